@@ -1,5 +1,5 @@
-//! The released shapes of functions that have changed since, for `src/compat/`; and forwards for
-//! released fields, which Rust allows only in the crate of their type.
+//! Keeps the released API compiling: functions with their released signatures, for `src/compat/`,
+//! and `Deref` for fields that have moved. Rust allows that `Deref` only in the crate of the type.
 
 use std::ops::{Deref, DerefMut};
 
@@ -7,17 +7,19 @@ use rustbalance_onion::config::ServiceSettings;
 
 use crate::{Config, Service};
 
-/// Print a configuration, with the defaults of the keys that `config` cannot carry.
+/// Returns the text of `check --explain`. Keys for which `Config` has no field show their defaults.
 pub fn explain(config: &Config) -> String {
     crate::explain::explain(&config.clone().into())
 }
 
-/// The changes that take effect only at the next start, of the keys that a `Config` carries.
+/// Returns the changed keys that take effect only at the next start. Compares only the keys for
+/// which `Config` has a field.
 pub fn differences(before: &Config, now: &Config) -> Vec<String> {
     crate::restart::differences(&before.clone().into(), &now.clone().into())
 }
 
-/// `service.name` is `service.settings.name`, and so for each field of the settings.
+/// Lets callers write `service.name` for `service.settings.name`, and likewise for the other
+/// fields.
 #[doc(hidden)]
 impl Deref for Service {
     type Target = ServiceSettings;

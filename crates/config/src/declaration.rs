@@ -1,4 +1,5 @@
-//! The macro that turns the declarations of [`crate::keys`] into readers.
+//! The macro `table!`, which turns the key declarations in [`crate::keys`] into structs, their
+//! readers and their schema.
 
 /// Declares a table and its keys:
 ///
@@ -14,19 +15,23 @@
 /// }
 /// ```
 ///
-/// makes the struct `RawTurbo` with a field for each key, which reads itself (`RawTable`). A
-/// field is named as its key, unless `as "key"` follows. Behind `=` stand the default, the unit
-/// where the name has none, `Effect`, and the value in the checked configuration, which
-/// `check --explain` prints. With `[place]` behind the name, it knows where it stands in the file.
-/// A method named as the field gives the typed value or the default ([`crate::value`]).
+/// This generates the struct `RawTurbo` with a field for each key, and implements `RawTable`, which
+/// reads the struct from TOML. `Open` is the table's `Form` in the example file, and `FullConfig`
+/// the type that holds its checked values.
+///
+/// * A key has the name of its field, unless `as "key"` follows the field.
+/// * After `=` come the default; the unit, if the key's name has none; the `Effect` of a change;
+///   and a closure that returns the checked value for `check --explain`.
+/// * `[place]` after the struct's name adds a field with the table's position in the file.
+/// * A method with the field's name returns the typed value or the default ([`crate::value`]).
 macro_rules! table {
     (
         $(#[doc = $about:literal])*
-        $raw:ident $([$place:ident])? $heading:literal, $form:ident, of $means:ty {
+        $raw:ident $([$place:ident])? $heading:literal, $form:ident, of $checked:ty {
             $(
                 $(#[doc = $text:literal])*
                 $field:ident $(as $name:literal)?: $kind:ty =
-                    $how:ident $default:tt $(.or_rather $words:tt)?,
+                    $how:ident $default:tt $(.in_words $words:tt)?,
                     $($unit:literal,)? $effect:ident, |$part:pat_param| $shown:expr;
             )*
         }
@@ -35,7 +40,7 @@ macro_rules! table {
         #[derive(Debug, Default)]
         pub(crate) struct $raw {
             $(
-                /// Where the table stands.
+                /// The table's position in the file.
                 pub $place: $crate::reader::At<()>,
             )?
             $(
@@ -49,7 +54,7 @@ macro_rules! table {
         }
 
         impl $crate::kinds::RawTable for $raw {
-            type Means = $means;
+            type Checked = $checked;
 
             const TABLE: &'static $crate::schema::Table = &$crate::schema::Table {
                 heading: $heading,
@@ -57,7 +62,7 @@ macro_rules! table {
                 form: $crate::schema::Form::$form,
                 keys: &[$($crate::schema::Key {
                     name: $crate::declaration::name!($field $($name)?),
-                    default: $how $default $(.or_rather $words)?,
+                    default: $how $default $(.in_words $words)?,
                     unit: concat!($($unit)?),
                     effect: $crate::schema::Effect::$effect,
                     text: concat!($($text, "\n"),*),
@@ -65,7 +70,7 @@ macro_rules! table {
                 }),*],
             };
 
-            const SHOWN: &'static [fn(&$means) -> $crate::shown::Shown] =
+            const SHOWN: &'static [fn(&$checked) -> $crate::shown::Shown] =
                 &[$(|$part| $crate::shown::Shown::from($shown)),*];
 
             fn take<'i>(
@@ -104,7 +109,7 @@ macro_rules! table {
     };
 }
 
-/// The name of a key: that of its field, unless there is another.
+/// Expands to a key's name: the `as "key"` literal if given, otherwise the field's name.
 macro_rules! name {
     ($field:ident) => {
         stringify!($field)

@@ -1,8 +1,8 @@
-//! The effective configuration as TOML with comments: what `check --explain` prints. It can be read
-//! back as a configuration file. No key's contents and no password is in it.
+//! Prints the effective configuration as TOML with comments, for `check --explain`. The output is a
+//! valid configuration file, and contains no secret key and no password.
 //!
-//! The declaration of a key (in `keys`) says what is printed of it. This module has the order of
-//! the tables, and the values of more than one line.
+//! Each key's declaration (in `keys`) defines its printed value. This module orders the tables, and
+//! adds comments and `[arti]`.
 
 use std::fmt::Write;
 
@@ -19,10 +19,10 @@ use crate::kinds::RawTable;
 use crate::settings::Service;
 use crate::shown::{Shown, quoted_path};
 
-/// Print a configuration.
+/// Returns the configuration as TOML with comments.
 pub fn explain(config: &FullConfig) -> String {
     let mut text = String::new();
-    write_config(config, &mut text).expect("a String takes all that is written to it");
+    write_config(config, &mut text).expect("writing to a String cannot fail");
     text
 }
 
@@ -52,14 +52,14 @@ fn write_config(config: &FullConfig, out: &mut String) -> std::fmt::Result {
     if !config.arti.is_empty() {
         let mut arti = toml::Value::Table(config.arti.clone());
         redact(&mut arti);
-        let whole = toml::Table::from_iter([("arti".to_owned(), arti)]);
-        let printed = toml::to_string(&whole).map_err(|_| std::fmt::Error)?;
+        let document = toml::Table::from_iter([("arti".to_owned(), arti)]);
+        let printed = toml::to_string(&document).map_err(|_| std::fmt::Error)?;
         writeln!(out, "\n# arti's own configuration, as it was written\n{}", printed.trim_end())?;
     }
     Ok(())
 }
 
-/// `[[service]]`, and the tables below it.
+/// Writes `[[service]]` and its subtables.
 fn write_service(config: &FullConfig, service: &Service, out: &mut String) -> std::fmt::Result {
     let extension = config.extension.service(&service.settings.name);
     let service = &FullService { service: service.clone(), extension };
@@ -85,13 +85,13 @@ fn write_service(config: &FullConfig, service: &Service, out: &mut String) -> st
     service.settings.remotes.iter().try_for_each(|remote| write_table::<RawRemote>(remote, out))
 }
 
-fn write_table<T: RawTable>(table: &T::Means, out: &mut String) -> std::fmt::Result {
+fn write_table<T: RawTable>(table: &T::Checked, out: &mut String) -> std::fmt::Result {
     writeln!(out, "\n{}", T::TABLE.heading)?;
     write_keys::<T>(table, out)
 }
 
-/// The keys of a table, in the order of their declarations.
-fn write_keys<T: RawTable>(table: &T::Means, out: &mut String) -> std::fmt::Result {
+/// Writes the keys of a table, in the order of their declarations.
+fn write_keys<T: RawTable>(table: &T::Checked, out: &mut String) -> std::fmt::Result {
     for (key, shown) in T::TABLE.keys.iter().zip(T::SHOWN) {
         match shown(table) {
             Shown::Value(value) if key.unit.is_empty() => writeln!(out, "{} = {value}", key.name)?,
@@ -106,7 +106,7 @@ fn write_keys<T: RawTable>(table: &T::Means, out: &mut String) -> std::fmt::Resu
     Ok(())
 }
 
-/// Take bridge lines and passwords in URLs out of arti's tables.
+/// Redacts bridge lines and passwords in arti's tables, including passwords in URLs.
 fn redact(value: &mut toml::Value) {
     match value {
         toml::Value::String(text) => {
@@ -120,8 +120,8 @@ fn redact(value: &mut toml::Value) {
         toml::Value::Table(table) => {
             for (key, value) in table.iter_mut() {
                 match value {
-                    toml::Value::String(text) if secret(key) => REDACTED.clone_into(text),
-                    toml::Value::Array(values) if secret(key) => {
+                    toml::Value::String(text) if is_secret(key) => REDACTED.clone_into(text),
+                    toml::Value::Array(values) if is_secret(key) => {
                         *values = vec![toml::Value::String(REDACTED.to_owned())];
                     }
                     value => redact(value),
@@ -133,6 +133,6 @@ fn redact(value: &mut toml::Value) {
 }
 
 /// Whether the values of a key are secret.
-fn secret(key: &str) -> bool {
+fn is_secret(key: &str) -> bool {
     key == "bridges" || key.contains("password")
 }

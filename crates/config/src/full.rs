@@ -1,10 +1,10 @@
 //! The whole configuration: the released [`Config`], and beside it the keys for which `Config` has
 //! no field.
 //!
-//! A program may build a `Config` and each type below it as a literal, so none of them ever gets a
-//! field or a variant. A later key is a field of [`ConfigExtension`] or [`ServiceExtension`]
-//! instead. The entry points that return a `Config` refuse such a key; no list of keys is kept for
-//! that.
+//! Other programs may build a `Config` and its field types with struct literals, so adding a field
+//! or a variant would break them. A new key becomes a field of [`ConfigExtension`] or
+//! [`ServiceExtension`] instead. The functions that return a `Config` refuse a file with such a
+//! key; they find it by comparing values, so no list of new keys has to be maintained.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -20,10 +20,10 @@ use crate::limits::ADDED_SERVICES_DEFAULT;
 use crate::problem::ConfigError;
 use crate::settings::{Config, Overrides, Service};
 
-/// A checked configuration that can carry every key of the file, also those of later versions.
+/// A checked configuration with every key of the file, including keys that later versions add.
 ///
-/// Get one from [`ConfigBuilder::build_full`](crate::builder::ConfigBuilder::build_full), from a
-/// file with [`FullConfig::load`], or from a [`Config`], to which it dereferences.
+/// Create it with [`ConfigBuilder::build_full`](crate::builder::ConfigBuilder::build_full), from a
+/// file with [`FullConfig::load`], or from a [`Config`]. It dereferences to `Config`.
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub struct FullConfig {
@@ -34,7 +34,7 @@ pub struct FullConfig {
     pub extension: ConfigExtension,
 }
 
-/// The keys for which [`Config`] has no field. `Default` means that none of them is written.
+/// The keys for which [`Config`] has no field. `Default` is the value when the file sets none.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct ConfigExtension {
@@ -44,11 +44,12 @@ pub struct ConfigExtension {
     pub control: ControlKeys,
     /// `None` for the default; see [`ConfigExtension::added_services_max`].
     pub(crate) added_services_max: Option<usize>,
-    /// `[defence]` of a configuration without a service. Otherwise each service carries it.
+    /// `[defence]`, if no service is configured. Otherwise it is in the settings of each service.
     pub(crate) defence: DefenceSettings,
-    /// The same for `[single_onion]`.
+    /// `[single_onion]`, if no service is configured. Otherwise it is in the settings of each
+    /// service.
     pub(crate) single_onion: Option<SingleOnion>,
-    /// By the name of the service; see [`ConfigExtension::service`].
+    /// The keys of each service, by its name; see [`ConfigExtension::service`].
     pub(crate) services: BTreeMap<String, ServiceExtension>,
 }
 
@@ -56,14 +57,14 @@ pub struct ConfigExtension {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct ServiceExtension {
-    /// The file that gets the onion address.
+    /// The file to which the onion address is written.
     pub hostname_file: Option<PathBuf>,
-    /// Whether `[service.pow] queue_rate` is `"auto"`. The settings have the default rate then.
+    /// Whether `[service.pow] queue_rate` is `"auto"`. If so, `PowSettings` has the default rate.
     pub is_queue_rate_auto: bool,
-    /// The most instances that keep introduction points; `None` for all.
+    /// The maximum number of instances that keep introduction points; `None` for all.
     pub intro_instances: Option<u16>,
-    /// The ports with `proxy_protocol = "tor"`, each by its first number. Their configuration has
-    /// version 1.
+    /// The first virtual port of each range with `proxy_protocol = "tor"`. The `PortConfig` of such
+    /// a range has `ProxyProtocol::V1`.
     pub tor_line_ports: BTreeSet<u16>,
 }
 
@@ -71,15 +72,15 @@ pub struct ServiceExtension {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct ControlKeys {
-    /// Where the control port is. If this is set, one of the other two is set as well.
+    /// The control port's address. If it is set, `cookie_file` or `password` is set too.
     pub listen: Option<ControlAddress>,
-    /// The file that gets the cookie.
+    /// The file to which the authentication cookie is written.
     pub cookie_file: Option<PathBuf>,
     /// The hash of the password.
     pub password: Option<HashedPassword>,
 }
 
-/// Where the control port is.
+/// The address of the control port.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ControlAddress {
     /// A loopback address.
@@ -88,20 +89,21 @@ pub enum ControlAddress {
     Unix(PathBuf),
 }
 
-/// A service with all of its keys, from which the declarations in [`crate::keys`] show values.
+/// A service together with its extension keys, for `check --explain`.
 pub(crate) struct FullService {
     pub service: Service,
     pub extension: ServiceExtension,
 }
 
-/// A port with all of its keys, as [`FullService`] is a service.
+/// A port together with its extension key, for `check --explain`.
 pub(crate) struct FullPort {
     pub port: PortConfig,
+    /// Whether `proxy_protocol` is `"tor"`.
     pub has_tor_line: bool,
 }
 
 impl FullConfig {
-    /// Single onion mode, if the process is in it.
+    /// Returns the settings of single onion mode, if the process uses that mode.
     pub fn single_onion(&self) -> Option<&SingleOnion> {
         let without_services = self.extension.single_onion.as_ref();
         self.config.single_onion().or(without_services.filter(|_| self.services.is_empty()))
@@ -112,7 +114,7 @@ impl FullConfig {
         self.services.first().map_or(self.extension.defence, |service| service.settings.defence)
     }
 
-    /// The configuration, overridden by the options of the command line.
+    /// Applies the command line's options to the configuration.
     ///
     /// # Errors
     /// As [`Config::with_overrides`].
@@ -123,17 +125,18 @@ impl FullConfig {
 }
 
 impl ConfigExtension {
-    /// The keys of the service with this name.
+    /// Returns the extension keys of the service `name`.
     pub fn service(&self, name: &str) -> ServiceExtension {
         self.services.get(name).cloned().unwrap_or_default()
     }
 
-    /// The most services that may be added at run time.
+    /// Returns the maximum number of services that may be added at run time.
     pub fn added_services_max(&self) -> usize {
         self.added_services_max.unwrap_or(ADDED_SERVICES_DEFAULT)
     }
 
-    /// Set the keys of a service. Defaults are not stored, so that equal keys compare equal.
+    /// Stores the extension keys of a service. Defaults are not stored, so that equal
+    /// configurations compare equal.
     pub(crate) fn set_service(&mut self, name: &str, extension: ServiceExtension) {
         if extension != ServiceExtension::default() {
             self.services.insert(name.to_owned(), extension);
@@ -214,7 +217,7 @@ mod tests {
         assert_eq!(full.extension.service("wiki").hostname_file, Some("/srv/hostname".into()));
         let text = explain(&full);
         let file = Path::new("/etc/rustbalance.toml");
-        let again = FullConfig::from_text(&text, file).expect("what is printed can be read");
+        let again = FullConfig::from_text(&text, file).expect("the printed text is valid");
         assert_eq!(again.extension, full.extension);
         for refused in [builder.build(), Config::from_text(&text, file)] {
             let error = refused.expect_err("`Config` has no field for the key");
@@ -237,7 +240,7 @@ mod tests {
         let full = builder.build_full().expect("the keys are right");
         assert_eq!(full.extension.service("shop").tor_line_ports, [81].into());
         let again = FullConfig::from_text(&explain(&full), Path::new("/etc/rustbalance.toml"));
-        assert_eq!(again.expect("what is printed can be read").extension, full.extension);
+        assert_eq!(again.expect("the printed text is valid").extension, full.extension);
         let error = builder.build().expect_err("`Config` has no such version");
         let keys: Vec<&str> = error.problems().iter().map(|found| &*found.key).collect();
         assert_eq!(keys, ["service[0].port[1].proxy_protocol"]);

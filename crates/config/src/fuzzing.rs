@@ -1,4 +1,4 @@
-//! The entry of the fuzz target for a torrc.
+//! The entry point of the fuzz target for the torrc import.
 //!
 //! Called by `fuzz/` and by the test that replays its corpus. The entry panics when an invariant is
 //! broken, and returns whether the input was accepted. No input reaches a file of this machine:
@@ -9,14 +9,14 @@ use std::path::Path;
 use crate::FullConfig;
 use crate::import::torrc::import_text;
 
-/// No user can make a directory here, so the kernel ends each look-up before the input's part of
-/// the path, even if that part begins with `..`.
+/// A directory that no user can create. The kernel's path resolution fails here, before it reaches
+/// the input's part of the path, even if that part begins with `..`.
 const NOWHERE: &str = "/proc/no-such-directory/";
 
 /// The tables that an import writes.
 const TABLES: [&str; 4] = ["service", "single_onion", "turbo", "arti"];
 
-/// The text of a torrc, imported with `--without Sandbox`.
+/// Imports `data` as a torrc, with `--without Sandbox`, and checks the result.
 pub fn torrc(data: &[u8]) -> bool {
     let imported = import_text(&String::from_utf8_lossy(data), &["Sandbox".to_owned()], confined);
     let (text, warnings) = match imported {
@@ -39,7 +39,7 @@ pub fn torrc(data: &[u8]) -> bool {
     true
 }
 
-/// An option's value, with its paths below [`NOWHERE`].
+/// Returns an option's value with its path moved below [`NOWHERE`].
 fn confined(name: &str, value: &str) -> String {
     if name == "HiddenServiceDir" {
         return format!("{NOWHERE}{value}");
@@ -51,12 +51,9 @@ fn confined(name: &str, value: &str) -> String {
     }
 }
 
-/// A text for a terminal says something, and has no control character but line ends.
+/// Asserts that `text` is not empty and has no control character except line feeds.
 fn assert_printable(text: &str) {
-    assert!(
-        !text.is_empty() && !text.contains(|one: char| one.is_control() && one != '\n'),
-        "{text:?}"
-    );
+    assert!(!text.is_empty() && !text.contains(|c: char| c.is_control() && c != '\n'), "{text:?}");
 }
 
 #[cfg(test)]

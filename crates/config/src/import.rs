@@ -1,4 +1,4 @@
-//! Configurations of other programs, as configurations of ours.
+//! Converts the configurations of other programs into RustBalance's.
 //!
 //! ```text
 //!   config.yaml --yaml--> OnionBalance --to_toml--> text for people, or with
@@ -7,8 +7,8 @@
 //!   torrc --> text for people
 //! ```
 //!
-//! Called by `rustbalance-cli`. Reads the files that it is given and those that they include, and
-//! no key.
+//! Called by `rustbalance-cli`. Reads the given files and the files that they include, and never a
+//! secret key.
 
 pub mod escape;
 pub mod first_rustbalance;
@@ -22,13 +22,13 @@ use rustbalance_vault::client_keys::{self, ClientFile, ClientFileError};
 
 use crate::{ConfigError, FullConfig, Problem};
 
-/// The directory in a `HiddenServiceDir` with a file for each client that tor serves.
+/// The subdirectory of a `HiddenServiceDir` that has a file for each authorized client.
 pub const AUTHORIZED_CLIENTS: &str = "authorized_clients";
 
-/// The clients of a `HiddenServiceDir`; without any, tor serves everybody.
+/// Reads the authorized clients of a `HiddenServiceDir`. If there are none, the service is public.
 ///
 /// # Errors
-/// [`ClientFileError`], also for a link that leads nowhere in place of the directory.
+/// [`ClientFileError`], also if the directory is a dangling symbolic link.
 pub fn client_files(service_directory: &Path) -> Result<Vec<ClientFile>, ClientFileError> {
     let directory = service_directory.join(AUTHORIZED_CLIENTS);
     match directory.symlink_metadata() {
@@ -37,18 +37,18 @@ pub fn client_files(service_directory: &Path) -> Result<Vec<ClientFile>, ClientF
     }
 }
 
-/// Check the text that `file` has become as `check` reads it, so that no import prints a
-/// configuration that is refused. `is_marked` holds for a gap that the text tells its reader to
-/// fill.
+/// Checks `text`, the conversion of `file`, as `rustbalance check` would, so that an import never
+/// prints an invalid configuration. Problems for which `is_marked` returns true are ignored: they
+/// are gaps that a comment in `text` asks the operator to fill.
 ///
 /// # Errors
-/// The problems of the text, by their keys.
+/// The remaining problems, each with its key and without a line number.
 pub fn check_result(
     text: &str,
     file: &Path,
     is_marked: impl Fn(&Problem) -> bool,
 ) -> Result<(), ConfigError> {
-    // The default depends on the user who runs the service.
+    // Set `state_dir`, because its default depends on the user who runs the service.
     let text = format!("state_dir = \"/var/lib/rustbalance\"\n{text}");
     let Err(error) = FullConfig::from_text(&text, file) else { return Ok(()) };
     let problems = error.problems().iter().filter(|problem| !is_marked(problem)).map(|problem| {
@@ -59,8 +59,9 @@ pub fn check_result(
     if problems.is_empty() { Ok(()) } else { Err(ConfigError::wrong(file, problems)) }
 }
 
-/// A path below the directory of `file`, absolute where the working directory is known.
+/// Resolves `path` against the directory of `file`. The result is absolute, unless the working
+/// directory is unknown.
 fn beside(file: &Path, path: &str) -> PathBuf {
-    let below = file.parent().unwrap_or(Path::new("")).join(path);
-    std::path::absolute(&below).unwrap_or(below)
+    let joined = file.parent().unwrap_or(Path::new("")).join(path);
+    std::path::absolute(&joined).unwrap_or(joined)
 }

@@ -1,12 +1,15 @@
-//! Every key of the configuration, declared once: how it is read, what holds without it, what it is
-//! for, when a change takes effect, and how `check --explain` prints it.
+//! Declares every configuration key once: its type, its default, its documentation, when a change
+//! takes effect, and how `check --explain` prints it.
 //!
-//! From a declaration are made: the struct that is read ([`crate::raw`]), the value of a key that
-//! is not written ([`crate::value`]), what a misspelt key may have meant
-//! ([`crate::schema::advice`]), `check --explain` ([`crate::explain`]), what SIGHUP says cannot
-//! change ([`crate::restart`]), the annotated example and the tables of the reference
-//! (`tests/documents.rs` beside this file says how they are written anew). [`crate::checked`]
-//! checks the values.
+//! [`crate::checked`] checks the values. The declarations generate:
+//!
+//! * the structs into which the file is read ([`crate::raw`]);
+//! * the default values ([`crate::value`]);
+//! * the suggestions for a misspelt key ([`crate::schema::advice`]);
+//! * the output of `check --explain` ([`crate::explain`]);
+//! * the list of changes that a reload cannot apply ([`crate::restart`]);
+//! * the annotated example file and the tables of the reference. `tests/documents.rs`, beside this
+//!   file, explains how to regenerate them.
 
 mod cluster;
 mod control;

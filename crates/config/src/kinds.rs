@@ -8,22 +8,26 @@ use crate::reader::{At, Document, TableReader};
 use crate::schema::Table;
 use crate::shown::Shown;
 
-/// A value of the simple types.
+/// The value of a key that accepts both an integer and a string.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Scalar {
     Integer(i64),
     Text(String),
 }
 
+/// A string.
 pub(crate) struct Text;
 
+/// An integer.
 pub(crate) struct Number;
 
 /// `true` or `false`.
 pub(crate) struct Switch;
 
+/// A list of strings.
 pub(crate) struct Texts;
 
+/// A list of integers.
 pub(crate) struct Numbers;
 
 /// A port, or a range of them in quotes.
@@ -35,35 +39,35 @@ pub(crate) struct NumberOrAuto;
 /// A whole number, or `"per-instance"`.
 pub(crate) struct NumberOrPerInstance;
 
-/// A table that another crate reads, as a whole.
+/// A table that is passed unchecked to another crate.
 pub(crate) struct OpaqueTable;
 
 impl KeyType for Text {
     type Raw = Option<At<String>>;
 
-    fn read<'i>(table: &TableReader<'_, 'i>, name: &str, d: &mut Document<'i>) -> Self::Raw {
-        let value = table.value(name, d)?;
-        text(&value, d)
+    fn read<'i>(table: &TableReader<'_, 'i>, name: &str, doc: &mut Document<'i>) -> Self::Raw {
+        let value = table.value(name, doc)?;
+        text(&value, doc)
     }
 }
 
 impl KeyType for Number {
     type Raw = Option<At<i64>>;
 
-    fn read<'i>(table: &TableReader<'_, 'i>, name: &str, d: &mut Document<'i>) -> Self::Raw {
-        let value = table.value(name, d)?;
-        number(&value, d)
+    fn read<'i>(table: &TableReader<'_, 'i>, name: &str, doc: &mut Document<'i>) -> Self::Raw {
+        let value = table.value(name, doc)?;
+        number(&value, doc)
     }
 }
 
 impl KeyType for Switch {
     type Raw = Option<At<bool>>;
 
-    fn read<'i>(table: &TableReader<'_, 'i>, name: &str, d: &mut Document<'i>) -> Self::Raw {
-        let value = table.value(name, d)?;
+    fn read<'i>(table: &TableReader<'_, 'i>, name: &str, doc: &mut Document<'i>) -> Self::Raw {
+        let value = table.value(name, doc)?;
         let switch = value.value.as_bool();
         if switch.is_none() {
-            d.wrong_type(&value, "true or false");
+            doc.wrong_type(&value, "true or false");
         }
         switch.map(|switch| value.with(switch))
     }
@@ -72,153 +76,154 @@ impl KeyType for Switch {
 impl KeyType for Texts {
     type Raw = Option<At<Vec<At<String>>>>;
 
-    fn read<'i>(table: &TableReader<'_, 'i>, name: &str, d: &mut Document<'i>) -> Self::Raw {
-        let value = table.value(name, d)?;
-        let elements = table.elements(&value, "a list of texts, as in [\"a\", \"b\"]", d)?;
-        Some(value.with(elements.iter().filter_map(|element| text(element, d)).collect()))
+    fn read<'i>(table: &TableReader<'_, 'i>, name: &str, doc: &mut Document<'i>) -> Self::Raw {
+        let value = table.value(name, doc)?;
+        let elements = table.elements(&value, "a list of texts, as in [\"a\", \"b\"]", doc)?;
+        Some(value.with(elements.iter().filter_map(|element| text(element, doc)).collect()))
     }
 }
 
 impl KeyType for Numbers {
     type Raw = Option<At<Vec<At<i64>>>>;
 
-    fn read<'i>(table: &TableReader<'_, 'i>, name: &str, d: &mut Document<'i>) -> Self::Raw {
-        let value = table.value(name, d)?;
-        let elements = table.elements(&value, "a list of whole numbers, as in [2, 3]", d)?;
-        Some(value.with(elements.iter().filter_map(|element| number(element, d)).collect()))
+    fn read<'i>(table: &TableReader<'_, 'i>, name: &str, doc: &mut Document<'i>) -> Self::Raw {
+        let value = table.value(name, doc)?;
+        let elements = table.elements(&value, "a list of whole numbers, as in [2, 3]", doc)?;
+        Some(value.with(elements.iter().filter_map(|element| number(element, doc)).collect()))
     }
 }
 
 impl KeyType for PortOrRange {
     type Raw = Option<At<Scalar>>;
 
-    fn read<'i>(table: &TableReader<'_, 'i>, name: &str, d: &mut Document<'i>) -> Self::Raw {
-        scalar(table, name, "a port, as in 80, or a range, as in \"8000-8010\"", d)
+    fn read<'i>(table: &TableReader<'_, 'i>, name: &str, doc: &mut Document<'i>) -> Self::Raw {
+        scalar(table, name, "a port, as in 80, or a range, as in \"8000-8010\"", doc)
     }
 }
 
 impl KeyType for NumberOrAuto {
     type Raw = Option<At<Scalar>>;
 
-    fn read<'i>(table: &TableReader<'_, 'i>, name: &str, d: &mut Document<'i>) -> Self::Raw {
-        scalar(table, name, "a whole number or \"auto\"", d)
+    fn read<'i>(table: &TableReader<'_, 'i>, name: &str, doc: &mut Document<'i>) -> Self::Raw {
+        scalar(table, name, "a whole number or \"auto\"", doc)
     }
 }
 
 impl KeyType for NumberOrPerInstance {
     type Raw = Option<At<Scalar>>;
 
-    fn read<'i>(table: &TableReader<'_, 'i>, name: &str, d: &mut Document<'i>) -> Self::Raw {
-        scalar(table, name, "a whole number or \"per-instance\"", d)
+    fn read<'i>(table: &TableReader<'_, 'i>, name: &str, doc: &mut Document<'i>) -> Self::Raw {
+        scalar(table, name, "a whole number or \"per-instance\"", doc)
     }
 }
 
 impl KeyType for OpaqueTable {
     type Raw = toml::Table;
 
-    fn read<'i>(table: &TableReader<'_, 'i>, name: &str, d: &mut Document<'i>) -> Self::Raw {
-        let Some(value) = table.value(name, d) else { return toml::Table::new() };
+    fn read<'i>(table: &TableReader<'_, 'i>, name: &str, doc: &mut Document<'i>) -> Self::Raw {
+        let Some(value) = table.value(name, doc) else { return toml::Table::new() };
         if !value.value.is_table() {
-            d.wrong_type(&value, &format!("a table with the heading [{name}]"));
+            doc.wrong_type(&value, &format!("a table with the heading [{name}]"));
             return toml::Table::new();
         }
-        // The text is TOML, or nothing would be read of it.
-        let whole: toml::Table = d.text.parse().unwrap_or_default();
+        // The text has already been parsed once, so this cannot fail.
+        let whole: toml::Table = doc.text.parse().unwrap_or_default();
         whole.get(name).and_then(toml::Value::as_table).cloned().unwrap_or_default()
     }
 }
 
-/// Tables of one name, `[[name]]`.
+/// An array of tables, `[[name]]`.
 impl<T: RawTable + std::fmt::Debug> KeyType for Vec<T> {
     type Raw = Vec<T>;
 
     const INNER: Option<&'static Table> = Some(T::TABLE);
 
-    fn read<'i>(table: &TableReader<'_, 'i>, name: &str, d: &mut Document<'i>) -> Self::Raw {
-        let tables = table.tables(name, T::TABLE, d);
-        tables.iter().map(|table| T::take(table, d)).collect()
+    fn read<'i>(table: &TableReader<'_, 'i>, name: &str, doc: &mut Document<'i>) -> Self::Raw {
+        let tables = table.tables(name, T::TABLE, doc);
+        tables.iter().map(|table| T::take(table, doc)).collect()
     }
 }
 
-/// A table whose absence says something.
+/// An optional table: an absent table differs from an empty one.
 impl<T: RawTable + std::fmt::Debug> KeyType for Option<T> {
     type Raw = Option<T>;
 
     const INNER: Option<&'static Table> = Some(T::TABLE);
 
-    fn read<'i>(table: &TableReader<'_, 'i>, name: &str, d: &mut Document<'i>) -> Self::Raw {
-        table.table(name, T::TABLE, d).map(|table| T::take(&table, d))
+    fn read<'i>(table: &TableReader<'_, 'i>, name: &str, doc: &mut Document<'i>) -> Self::Raw {
+        table.table(name, T::TABLE, doc).map(|table| T::take(&table, doc))
     }
 }
 
-/// What a value is as a text; noted where it is none.
-fn text<'i>(value: &At<&DeValue<'i>>, d: &mut Document<'i>) -> Option<At<String>> {
+/// Returns `value` as a string, or reports a wrong type.
+fn text<'i>(value: &At<&DeValue<'i>>, doc: &mut Document<'i>) -> Option<At<String>> {
     let text = value.value.as_str();
     if text.is_none() {
-        d.wrong_type(value, "a text in quotes");
+        doc.wrong_type(value, "a text in quotes");
     }
     text.map(|text| value.with(text.to_owned()))
 }
 
-/// What a value is as a whole number; noted where it is none.
-fn number<'i>(value: &At<&DeValue<'i>>, d: &mut Document<'i>) -> Option<At<i64>> {
+/// Returns `value` as an integer, or reports a wrong type.
+fn number<'i>(value: &At<&DeValue<'i>>, doc: &mut Document<'i>) -> Option<At<i64>> {
     let number = integer(value);
     if number.is_none() {
-        d.wrong_type(value, "a whole number");
+        doc.wrong_type(value, "a whole number");
     }
     number
 }
 
-/// A whole number or a text; noted where it is neither.
+/// Reads the key `name` as an integer or a string, or reports a wrong type.
 fn scalar<'i>(
     table: &TableReader<'_, 'i>,
     name: &str,
     wanted: &str,
-    d: &mut Document<'i>,
+    doc: &mut Document<'i>,
 ) -> Option<At<Scalar>> {
-    let value = table.value(name, d)?;
+    let value = table.value(name, doc)?;
     if let Some(text) = value.value.as_str() {
         return Some(value.with(Scalar::Text(text.to_owned())));
     }
     let number = integer(&value);
     if number.is_none() {
-        d.wrong_type(&value, wanted);
+        doc.wrong_type(&value, wanted);
     }
     number.map(|number| number.with(Scalar::Integer(number.value)))
 }
 
-/// The whole number that a value is. One that does not fit 64 bits becomes the largest that does:
-/// every range check refuses it.
+/// Returns `value` if it is an integer. An overflow saturates to `i64::MIN` or `i64::MAX`, for the
+/// range check to refuse.
 fn integer(value: &At<&DeValue<'_>>) -> Option<At<i64>> {
     let number = value.value.as_integer()?;
-    let beyond = if number.as_str().starts_with('-') { i64::MIN } else { i64::MAX };
-    let parsed = i64::from_str_radix(number.as_str(), number.radix()).unwrap_or(beyond);
+    let saturated = if number.as_str().starts_with('-') { i64::MIN } else { i64::MAX };
+    let parsed = i64::from_str_radix(number.as_str(), number.radix()).unwrap_or(saturated);
     Some(value.with(parsed))
 }
 
-/// A table as it was typed. [`crate::declaration::table`] implements this for each declaration.
+/// An unchecked table, as read from the file. [`crate::declaration::table`] implements this trait
+/// for each declared table.
 pub(crate) trait RawTable: Sized {
-    /// What it becomes when it is checked.
-    type Means: 'static;
+    /// The type that holds the table's checked values.
+    type Checked: 'static;
 
-    /// What may be written.
+    /// The table's schema.
     const TABLE: &'static Table;
 
-    /// For each key of [`RawTable::TABLE`], its value in what was checked.
-    const SHOWN: &'static [fn(&Self::Means) -> Shown];
+    /// For each key of [`RawTable::TABLE`], a function that returns its checked value for printing.
+    const SHOWN: &'static [fn(&Self::Checked) -> Shown];
 
-    /// Take its values out of a document.
+    /// Reads the table's values, and records problems in `document`.
     fn take<'i>(table: &TableReader<'_, 'i>, document: &mut Document<'i>) -> Self;
 }
 
 /// The type of a key: how its value is read.
 pub(crate) trait KeyType {
-    /// What was typed, with its line; or nothing.
+    /// The unchecked value with its line. `Default` stands for an absent key.
     type Raw: fmt::Debug + Default;
 
-    /// The table that stands under the key.
+    /// The schema of the key's value, if the value is a table or a list of tables.
     const INNER: Option<&'static Table> = None;
 
-    /// Take the value of `name` out of a table, noting a wrong type.
+    /// Reads the key `name` of `table`, and records a wrong type in `document`.
     fn read<'i>(table: &TableReader<'_, 'i>, name: &str, document: &mut Document<'i>) -> Self::Raw;
 }

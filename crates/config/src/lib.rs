@@ -1,4 +1,5 @@
-//! The configuration: reads and checks it, prints it, and converts it from and to other programs'.
+//! Reads, checks and prints the configuration, and converts it from and to the formats of other
+//! programs.
 //!
 //! ```text
 //!                        keys (each declared once: name, type, default, text, effect)
@@ -9,8 +10,8 @@
 //! ```
 //!
 //! A new key is declared in `keys`, checked in [`checked`], stored in [`full`], and used in the
-//! crate that it concerns. The crates below this one get only their own settings, in their own
-//! types.
+//! crate that it concerns. The crates that this crate depends on get only their own settings, in
+//! their own types.
 //!
 //! Only [`generate`] writes files. Nothing here looks up a host name; an error text may look up the
 //! number of a network interface.

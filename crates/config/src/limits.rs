@@ -1,4 +1,4 @@
-//! The bounds of this crate, and the relations between them.
+//! The limits and defaults of the configuration, and the relations between them.
 
 pub(crate) use rustbalance_ctor::limits::*;
 pub(crate) use rustbalance_onion::limits::*;
@@ -10,26 +10,26 @@ pub(crate) use rustbalance_vault::limits::*;
 
 // The file and the process.
 
-/// The size of a configuration file.
+/// The maximum size of a configuration file.
 pub const CONFIG_FILE_BYTES_MAX: usize = 1 << 20;
 
-/// Problems of a configuration that are printed; the others are counted.
+/// The maximum number of a configuration's problems that are printed; the rest are counted.
 pub(crate) const PROBLEMS_PRINTED_MAX: usize = 50;
 
-/// How long open streams are served after SIGTERM, unless configured: below the 90 seconds after
-/// which systemd kills.
+/// The default time for which open streams are served after SIGTERM. It is below the 90 seconds
+/// after which systemd kills the process.
 pub const DRAIN_SECONDS_DEFAULT: u64 = 30;
 
 /// Longest drain that can be configured.
 pub const DRAIN_SECONDS_MAX: u64 = 3600;
 
-/// Part of the machine's or the cgroup's memory that the process may hold, unless configured.
+/// The default memory budget, as a percentage of the machine's or the cgroup's memory.
 pub const MEMORY_PERCENT_DEFAULT: u8 = 75;
 
-/// Smallest budget that can be configured: an instance holds more than this without a client.
+/// The smallest configurable memory budget. Even an idle instance uses more.
 pub const MEMORY_BYTES_MIN: u64 = 32 << 20;
 
-/// CPUs that can be named: the kernel's `cpu_set_t` has this many bits.
+/// The highest configurable CPU number: the kernel's `cpu_set_t` has 1024 bits.
 pub const CPU_NUMBER_MAX: u16 = 1023;
 
 /// How long a data core may poll before it sleeps. A core that polls for longer would hardly sleep.
@@ -38,7 +38,7 @@ pub const SPIN_MICROSECONDS_MAX: u32 = 1_000;
 /// The largest `warn_days`.
 pub const CREDENTIALS_WARN_DAYS_MAX: u64 = 366;
 
-/// The most time periods for which credentials are kept beside sealed keys.
+/// The maximum number of time periods for which a service with a sealed key stores credentials.
 pub const STORED_PERIODS_MAX: u32 = 30;
 
 /// The longest time in `[defence]`: a year.
@@ -48,13 +48,13 @@ const _: () = assert!(DRAIN_SECONDS_DEFAULT <= DRAIN_SECONDS_MAX);
 
 // Services.
 
-/// Characters in a service's name, which is part of file names in the state directory.
+/// The maximum length of a service's name, which is part of file names in the state directory.
 pub const SERVICE_NAME_CHARS_MAX: usize = 64;
 
-/// `[[service.port]]` tables of one service.
+/// The maximum number of `[[service.port]]` tables of one service.
 pub const PORTS_PER_SERVICE_MAX: usize = 256;
 
-/// INTRODUCE2 in a burst where only the rate is configured (C tor:
+/// The default burst of INTRODUCE2 cells if only the rate is configured (C tor:
 /// `HiddenServiceEnableIntroDoSBurstPerSec`).
 pub const INTRO_DOS_BURST_DEFAULT: u32 = 200;
 
@@ -64,10 +64,10 @@ pub const INTRO_DOS_MAX: u32 = i32::MAX as u32;
 /// The highest `queue_rate` of `[service.pow]`.
 pub(crate) const POW_QUEUE_RATE_MAX: u32 = 1_000_000;
 
-/// Streams for a circuit that can be configured at most (the stream id has 16 bits, and 0 is none).
+/// The largest `streams_per_circuit_max`: a stream ID has 16 bits, and 0 is reserved.
 pub const STREAMS_PER_CIRCUIT_MAX: u32 = 65_535;
 
-/// Largest rate and burst for a circuit that can be configured: a terabyte.
+/// The largest configurable rate and burst of a circuit, in streams or bytes.
 pub const CIRCUIT_RATE_MAX: u64 = 1 << 40;
 
 /// The shortest `verify_interval_s`. By default there is no periodic check: no other software asks
@@ -104,16 +104,16 @@ const _: () = assert!(THEFT_CHECK_SECONDS_DEFAULT <= THEFT_CHECK_SECONDS_MAX);
 /// Largest number of connections of a backend that can be configured.
 pub const BACKEND_CONNECTIONS_MAX: u32 = 1_000_000;
 
-/// The largest `queue_max`: each waiting stream holds a stream of a client's circuit.
+/// The largest `queue_max`. Each entry of the queue keeps a stream of a client's circuit open.
 pub const BACKEND_QUEUE_MAX: u32 = 65_536;
 
 /// Longest slow start that can be configured.
 pub const BACKEND_SLOW_START_SECONDS_MAX: u64 = 3600;
 
-/// Longest wait for a backend that can be configured. A Tor client gives up a BEGIN earlier.
+/// The longest configurable wait for a backend. A Tor client times out its BEGIN before that.
 pub const BACKEND_CONNECT_SECONDS_MAX: u64 = 120;
 
-/// Longest times without bytes that can be configured: a day.
+/// The longest `idle_timeout_s` and `half_close_timeout_s`: a day.
 pub const STREAM_IDLE_SECONDS_MAX: u64 = 24 * 3600;
 
 /// Time from one health check to the next, unless configured (HAProxy's `inter`).
@@ -122,39 +122,39 @@ pub const CHECK_INTERVAL_SECONDS_DEFAULT: u64 = 2;
 /// The longest configurable time between two health checks.
 pub const CHECK_INTERVAL_SECONDS_MAX: u64 = 3600;
 
-/// Time for the answer to a health check, unless configured.
+/// The default timeout of a health check.
 pub const CHECK_TIMEOUT_SECONDS_DEFAULT: u64 = 2;
 
-/// Good checks until a backend is up, unless configured (HAProxy's `rise`).
+/// The default number of passed checks in a row that mark a backend as up (HAProxy's `rise`).
 pub const CHECK_RISE_DEFAULT: u32 = 2;
 
-/// Bad checks until a backend is down, unless configured (HAProxy's `fall`).
+/// The default number of failed checks in a row that mark a backend as down (HAProxy's `fall`).
 pub const CHECK_FALL_DEFAULT: u32 = 3;
 
-/// Most checks in a row that can be asked for.
+/// The largest `rise` and `fall`.
 pub const CHECK_RISE_FALL_MAX: u32 = 100;
 
-/// How long a change in an instance's health must last before the introduction points are divided
-/// again: longer than a backend's restart.
+/// How long a change in an instance's health must last before the published introduction points are
+/// redistributed among the instances. It is longer than a backend's restart.
 pub const HEALTH_MS: u64 = 10_000;
 
 /// The longest configurable time between two look-ups of a backend's name.
 pub const RESOLVE_SECONDS_MAX: u64 = 24 * 3600;
 
-/// Names that a port may allow.
+/// The maximum number of names in a port's `allow_hostnames`.
 pub const ALLOWED_NAMES_MAX: usize = 256;
 
-/// Characters in a host name (RFC 1035, section 2.3.4, without the final dot).
+/// The maximum length of a host name (RFC 1035, section 2.3.4, without the final dot).
 pub const HOST_NAME_CHARS_MAX: usize = 253;
 
-/// Connections that the kernel accepts ahead for each listener and core, unless configured; more
-/// than `net.core.somaxconn` (4096 by default) have no effect.
+/// The default listen(2) backlog for each listener and core. The kernel caps it at
+/// `net.core.somaxconn` (4096 by default).
 pub const LISTEN_BACKLOG_DEFAULT: u32 = 4096;
 
 /// Largest backlog that can be configured.
 pub const LISTEN_BACKLOG_MAX: u32 = 65_535;
 
-/// Listeners of one process.
+/// The maximum number of `[[listen]]` tables.
 pub const LISTENS_MAX: usize = 64;
 
 const _: () = assert!(BACKEND_CONNECT_SECONDS_DEFAULT <= BACKEND_CONNECT_SECONDS_MAX);
@@ -172,13 +172,13 @@ pub const CLUSTER_ROTATION_SECONDS_MAX: u64 = 86_400;
 /// The longest `island_after_s`, `refound_after_s` and `evict_s`.
 pub const CLUSTER_WAIT_SECONDS_MAX: u64 = 86_400;
 
-/// The largest weight of a node in the draw for the publisher.
+/// The largest weight of a node in the random choice of the publisher.
 pub const CLUSTER_WEIGHT_MAX: u16 = 100;
 
 /// How long Roulette publishes one selection of nodes, unless configured.
 pub const ROULETTE_EPOCH_SECONDS_DEFAULT: u64 = 600;
 
-/// Nodes that Roulette publishes at a time, unless configured.
+/// The default number of nodes that Roulette publishes at a time.
 pub const ROULETTE_DRAW_DEFAULT: u16 = 3;
 
 /// The largest `draw`: Roulette needs twice as many nodes as it publishes.
@@ -186,25 +186,26 @@ pub const ROULETTE_DRAW_MAX: u16 = CLUSTER_MEMBERS_MAX as u16 / 2;
 
 // C tor daemons, managed and generated.
 
-/// Daemons that `ctor generate` proposes; on a machine with more CPUs it says that more can be had.
+/// The maximum number of daemons that `ctor generate` chooses by default. On a machine with more
+/// CPUs it prints that more daemons are possible.
 pub const CTOR_DAEMONS_PROPOSED_MAX: u16 = 8;
 
-/// Daemons that `ctor generate` makes at most: OnionBalance takes two introduction points of each
-/// and has no bound of its own, and clients reject a descriptor with more than
+/// The maximum number of daemons for `ctor generate`. OnionBalance publishes two introduction
+/// points of each daemon without limiting the total, and clients reject a descriptor with more than
 /// `INTRO_POINTS_MAX`.
 pub const CTOR_DAEMONS_MAX: u16 = 10;
 
-/// File descriptors that a generated daemon may open: one for each stream and each link.
+/// The file descriptor limit of a generated daemon, which needs one for each stream and each link.
 pub const CTOR_DESCRIPTORS: u32 = 262_144;
 
-/// Daemons that one process runs at most: each is a core's worth of work.
+/// The maximum number of daemons that one process manages. Each can keep a core busy.
 pub const CTOR_INSTANCES_MAX: u16 = 64;
 
-/// Longest path of a unix socket that HAProxy listens on: it first binds a temporary one, with its
-/// process id appended.
+/// The longest path of a unix socket for HAProxy, which first binds the path with its process ID
+/// appended.
 pub const HAPROXY_SOCKET_PATH_BYTES_MAX: usize = 97;
 
-/// The suffix of a unix socket's temporary name: a dot and a process id.
+/// The maximum length of the suffix of a unix socket's temporary name: a dot and a process ID.
 pub const SOCKET_SUFFIX_BYTES_MAX: usize = 8;
 
 const _: () = assert!(CTOR_DAEMONS_MAX * 2 <= INTRO_POINTS_MAX as u16);
@@ -212,58 +213,59 @@ const _: () = assert!(CTOR_DAEMONS_PROPOSED_MAX <= CTOR_DAEMONS_MAX);
 
 // Imports.
 
-/// Lists and maps within each other in a YAML file: OnionBalance's has four.
+/// The maximum nesting of lists and maps in a YAML file. OnionBalance's file has four levels.
 pub const YAML_DEPTH_MAX: usize = 16;
 
-/// A torrc together with all files that it includes.
+/// The maximum size of a torrc together with all included files.
 #[cfg(feature = "import")]
 pub(crate) const TORRC_BYTES_MAX: usize = 1 << 20;
 
-/// Files within each other, the first included (C tor: `MAX_INCLUDE_RECURSION_LEVEL`).
+/// The maximum nesting of `%include`, counting the torrc itself (C tor:
+/// `MAX_INCLUDE_RECURSION_LEVEL`).
 pub(crate) const TORRC_DEPTH_MAX: usize = 31;
 
-/// Files that are read, each as often as it is included.
+/// The maximum number of files that are read. A file counts each time that it is included.
 pub(crate) const TORRC_FILES_MAX: usize = 1024;
 
-/// Options in all files: more than the ports that a configuration can have.
+/// The maximum number of options in all files. It exceeds the ports that a configuration can have.
 pub(crate) const TORRC_OPTIONS_MAX: usize = 20_000;
 
-/// Directory entries that all `%include` lines look at.
+/// The maximum number of directory entries that all `%include` lines together examine.
 pub(crate) const TORRC_ENTRIES_MAX: usize = 10_000;
 
-/// Bytes of a path in a torrc (`PATH_MAX`).
+/// The maximum length of a path in a torrc (`PATH_MAX`).
 #[cfg(feature = "import")]
 pub(crate) const TORRC_PATH_BYTES_MAX: usize = 4096;
 
-/// Characters of a torrc's text that a comment or a message repeats; the rest is cut off.
+/// The maximum length of a quotation from a torrc in a comment or message; the rest is cut off.
 #[cfg(feature = "import")]
 pub(crate) const TORRC_SHOWN_CHARS_MAX: usize = 200;
 
-/// Problems of a torrc that are printed; the others are counted.
+/// The maximum number of a torrc's problems that are printed; the rest are counted.
 #[cfg(feature = "import")]
 pub(crate) const TORRC_PROBLEMS_MAX: usize = 100;
 
 const _: () = assert!(SERVICES_MAX * PORTS_PER_SERVICE_MAX < TORRC_OPTIONS_MAX);
 const _: () = assert!(TORRC_DEPTH_MAX <= TORRC_FILES_MAX && TORRC_FILES_MAX <= TORRC_ENTRIES_MAX);
 
-// Relations between the bounds of the crates below.
+// Relations between the limits of the crates that this crate depends on.
 
 const _: () = assert!(HYDRA_HOLD_SECONDS_DEFAULT < HYDRA_HARM_SECONDS_MAX);
 const _: () = assert!(HYDRA_HOLD_SECONDS_DEFAULT <= HYDRA_HOLD_SECONDS_MAX);
-// An upload that hangs is tried again in this time.
+// A descriptor upload that hangs is retried before Hydra stops waiting for the HSDirs.
 const _: () = assert!(
     HYDRA_ALL_UPLOADS_SECONDS_MAX * 1000 > UPLOAD_ATTEMPT_MS_MAX + 2 * UPLOAD_BACKOFF_MS_MIN
 );
-// There must be a round for a loss for each swap of a burst.
+// Each swap removes an instance, so each swap of a burst needs its own round of uploads.
 const _: () = assert!(HYDRA_SWAPS_BURST <= LOSS_ROUNDS_BURST);
-// There is a round for each swap and for the nodes of each of Roulette's epochs, and with it a
-// place for its digests (`PUBLISHED_KEPT_MAX`).
+// The rate limit on rounds of uploads allows a round for each swap and each Roulette epoch. The
+// list of published descriptors' digests (`PUBLISHED_KEPT_MAX`) then has room for them too.
 const _: () = assert!(
     HYDRA_SWAPS_PER_HOUR_MAX as u64 + 3600 / ROULETTE_EPOCH_SECONDS_MIN
         <= 3600 / PUBLISH_ROUND_INTERVAL_SECONDS
 );
 
-/// Services that may be added at run time, by default. One more is refused.
+/// The default of `added_services_max`: the number of services that may be added at run time.
 pub(crate) const ADDED_SERVICES_DEFAULT: usize = 256;
-/// The most that `added_services_max` may be.
+/// The largest `added_services_max`.
 pub(crate) const ADDED_SERVICES_MAX: usize = 1024;

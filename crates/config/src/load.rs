@@ -59,7 +59,7 @@ impl FullConfig {
 impl TryFrom<FullConfig> for Config {
     type Error = ConfigError;
 
-    /// Fails with a problem for each key that a `Config` would lose.
+    /// Fails with a problem for each key that is set and for which `Config` has no field.
     fn try_from(full: FullConfig) -> Result<Config, ConfigError> {
         if full.services.is_empty() {
             let fix = "add a [[service]], or change the program to `FullConfig`";
@@ -72,12 +72,13 @@ impl TryFrom<FullConfig> for Config {
         if full.extension == ConfigExtension::default() {
             return Ok(full.config);
         }
-        // `check --explain` prints every key, so the lost keys are those that it prints otherwise.
+        // `check --explain` prints every key. To name the lost keys, compare its output with and
+        // without the extension.
         let printed = |config: &FullConfig| {
             explain(config).parse().map_or(Value::Boolean(false), Value::Table)
         };
-        let carried = FullConfig::from(full.config.clone());
-        let mut keys = differing_keys("", &printed(&full), Some(&printed(&carried)));
+        let reduced = FullConfig::from(full.config.clone());
+        let mut keys = differing_keys("", &printed(&full), Some(&printed(&reduced)));
         if keys.is_empty() {
             keys.push(String::new());
         }
@@ -88,55 +89,55 @@ impl TryFrom<FullConfig> for Config {
     }
 }
 
-/// The paths of the keys below `path` whose value in `full` is not that in `carried`.
-fn differing_keys(path: &str, full: &Value, carried: Option<&Value>) -> Vec<String> {
+/// Returns the paths of the keys below `path` whose values differ between `full` and `reduced`.
+fn differing_keys(path: &str, full: &Value, reduced: Option<&Value>) -> Vec<String> {
     match full {
-        _ if Some(full) == carried => Vec::new(),
+        _ if Some(full) == reduced => Vec::new(),
         Value::Table(table) => {
-            let below = |(name, value): (&String, &Value)| {
+            let recurse = |(name, value): (&String, &Value)| {
                 let path = if path.is_empty() { name.clone() } else { format!("{path}.{name}") };
-                differing_keys(&path, value, carried.and_then(|table| table.get(name)))
+                differing_keys(&path, value, reduced.and_then(|table| table.get(name)))
             };
-            table.iter().flat_map(below).collect()
+            table.iter().flat_map(recurse).collect()
         }
         Value::Array(tables) if tables.iter().any(Value::is_table) => {
-            let below = |(index, value): (usize, &Value)| {
-                let carried = carried.and_then(|tables| tables.get(index));
-                differing_keys(&format!("{path}[{index}]"), value, carried)
+            let recurse = |(index, value): (usize, &Value)| {
+                let reduced = reduced.and_then(|tables| tables.get(index));
+                differing_keys(&format!("{path}[{index}]"), value, reduced)
             };
-            tables.iter().enumerate().flat_map(below).collect()
+            tables.iter().enumerate().flat_map(recurse).collect()
         }
         _ => vec![path.to_owned()],
     }
 }
 
 impl Config {
-    /// As [`FullConfig::load`].
+    /// Like [`FullConfig::load`], but returns a `Config`.
     ///
     /// # Errors
-    /// Also [`ConfigError::Wrong`] for a key that only a `FullConfig` can carry.
+    /// Also [`ConfigError::Wrong`] for a key for which `Config` has no field.
     pub fn load(file: &Path) -> Result<Config, ConfigError> {
         FullConfig::load(file)?.try_into()
     }
 
-    /// As [`FullConfig::from_value`].
+    /// Like [`FullConfig::from_value`], but returns a `Config`.
     ///
     /// # Errors
-    /// Also [`ConfigError::Wrong`] for a key that only a `FullConfig` can carry.
+    /// Also [`ConfigError::Wrong`] for a key for which `Config` has no field.
     pub fn from_value(value: &impl serde::Serialize, base: &Path) -> Result<Config, ConfigError> {
         FullConfig::from_value(value, base)?.try_into()
     }
 
-    /// As [`FullConfig::from_text`].
+    /// Like [`FullConfig::from_text`], but returns a `Config`.
     ///
     /// # Errors
-    /// Also [`ConfigError::Wrong`] for a key that only a `FullConfig` can carry.
+    /// Also [`ConfigError::Wrong`] for a key for which `Config` has no field.
     pub fn from_text(text: &str, file: &Path) -> Result<Config, ConfigError> {
         FullConfig::from_text(text, file)?.try_into()
     }
 }
 
-/// Read a file that is small enough to be a configuration.
+/// Reads a configuration file of at most [`CONFIG_FILE_BYTES_MAX`] bytes.
 pub(crate) fn read_file(file: &Path) -> Result<String, ConfigError> {
     let path = file.to_owned();
     let bytes_max = CONFIG_FILE_BYTES_MAX;

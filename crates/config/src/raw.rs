@@ -1,4 +1,5 @@
-//! The text of a file to [`RawConfig`]: what was typed, each value with its line. No meaning yet.
+//! Parses a file's text into a [`RawConfig`], in which each value has its line number. The values
+//! are checked later, by [`crate::checked`].
 
 use toml::de::DeTable;
 
@@ -8,7 +9,7 @@ use crate::kinds::RawTable as _;
 use crate::problem::Problem;
 use crate::reader::{Document, TableReader};
 
-/// Read a file's text: what could be read, and all that is wrong with syntax, types and keys.
+/// Returns the values that could be read, and all syntax errors, wrong types and unknown keys.
 pub(crate) fn read(text: &str) -> (RawConfig, Vec<Problem>) {
     let mut document = Document::new(text, RawConfig::TABLE);
     let (parsed, errors) = DeTable::parse_recoverable(text);
@@ -27,7 +28,7 @@ pub(crate) fn read(text: &str) -> (RawConfig, Vec<Problem>) {
         document.problems.push(Problem { line, key: String::new(), reason, fix: fix.to_owned() });
     }
     if !document.problems.is_empty() {
-        // What the parser guessed after an error would only bring wrong advice.
+        // After a syntax error the parser's result is a guess, and would cause misleading errors.
         return (RawConfig::default(), document.problems);
     }
     let top = TableReader::top(parsed.get_ref(), &mut document);
@@ -40,7 +41,7 @@ fn without_comment(line: &str) -> &str {
     line.split_once('#').map_or(line, |(before, _)| before)
 }
 
-/// The key, or the heading, of a line that is no TOML; never a value.
+/// Returns the key or the table heading in an invalid line, for an error message; never a value.
 fn key_of(line: &str) -> Option<&str> {
     let line = line.trim();
     let key = match line.split_once('=') {
@@ -48,6 +49,6 @@ fn key_of(line: &str) -> Option<&str> {
         None if line.starts_with('[') => without_comment(line).trim(),
         None => return None,
     };
-    let of_a_key = |c: char| c.is_ascii_alphanumeric() || "_-.[]\"' ".contains(c);
-    (!key.is_empty() && key.chars().all(of_a_key)).then_some(key)
+    let is_key_char = |c: char| c.is_ascii_alphanumeric() || "_-.[]\"' ".contains(c);
+    (!key.is_empty() && key.chars().all(is_key_char)).then_some(key)
 }

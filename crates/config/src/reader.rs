@@ -1,4 +1,4 @@
-//! Walks a parsed TOML document and takes out values with their lines, noting every wrong type and
+//! Reads values with their line numbers from a parsed TOML document. Records every wrong type and
 //! every unknown key instead of stopping at the first.
 
 use toml::Spanned;
@@ -7,14 +7,14 @@ use toml::de::{DeTable, DeValue};
 use crate::problem::Problem;
 use crate::schema::{self, Table};
 
-/// A value with the place where it stands.
+/// A value with its position in the file.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct At<T> {
-    /// What was typed.
+    /// The value as written in the file.
     pub value: T,
     /// Line in the file, from 1.
     pub line: usize,
-    /// The key's path.
+    /// The key's dotted path, as in `service[0].name`.
     pub key: String,
 }
 
@@ -23,22 +23,22 @@ impl<T> At<T> {
         Problem::at(self.line, &self.key, reason, fix)
     }
 
-    /// Another value at the same place.
+    /// Returns `value` with the position of `self`.
     pub(crate) fn with<U>(&self, value: U) -> At<U> {
         At { value, line: self.line, key: self.key.clone() }
     }
 }
 
-/// The text of a document and what was found wrong in it.
+/// The text of a document, and the problems found in it.
 #[derive(Debug)]
 pub(crate) struct Document<'i> {
     /// The file's contents.
     pub text: &'i str,
-    /// The keys at the top of the file, with all tables below them.
+    /// The schema of the top-level table, which includes all other tables.
     top: &'static Table,
     /// The byte at which each line begins.
     line_starts: Vec<usize>,
-    /// What is wrong, in the order found.
+    /// The problems, in the order found.
     pub problems: Vec<Problem>,
 }
 
@@ -50,7 +50,7 @@ impl<'i> Document<'i> {
         Document { text, top, line_starts, problems: Vec::new() }
     }
 
-    /// The line, from 1, at a byte of the text.
+    /// Returns the number of the line, from 1, that contains this byte offset.
     pub(crate) fn line(&self, byte: usize) -> usize {
         self.line_starts.partition_point(|start| *start <= byte)
     }
@@ -72,11 +72,11 @@ impl<'i> Document<'i> {
 /// One table that is being read.
 #[derive(Debug)]
 pub(crate) struct TableReader<'t, 'i> {
-    /// Its keys.
+    /// The parsed table.
     table: &'t DeTable<'i>,
     /// Path of the table; empty for the top.
     key: String,
-    /// Line of its heading.
+    /// The line of the table's heading.
     line: usize,
 }
 
@@ -85,7 +85,7 @@ impl<'t, 'i> TableReader<'t, 'i> {
         TableReader::new(table, document.top, String::new(), 1, document)
     }
 
-    /// A table; its unknown keys are noted at once.
+    /// Creates a reader, and records a problem for each key that `schema` does not have.
     fn new(
         table: &'t DeTable<'i>,
         schema: &'static Table,
@@ -106,7 +106,7 @@ impl<'t, 'i> TableReader<'t, 'i> {
         reader
     }
 
-    /// Where the table stands.
+    /// Returns the table's position in the file.
     pub(crate) fn place(&self) -> At<()> {
         At { value: (), line: self.line, key: self.key.clone() }
     }
@@ -116,14 +116,14 @@ impl<'t, 'i> TableReader<'t, 'i> {
         if self.key.is_empty() { name.to_owned() } else { format!("{}.{name}", self.key) }
     }
 
-    /// The value of a key, if it was typed.
+    /// Returns the value of the key `name`, if the table has it.
     pub(crate) fn value(&self, name: &str, document: &Document<'i>) -> Option<At<&'t DeValue<'i>>> {
         let (key, value) = self.table.get_key_value(name)?;
         let line = document.line(key.span().start);
         Some(At { value: value.get_ref(), line, key: self.path(name) })
     }
 
-    /// A list whose elements are texts, or tables with keys of `schema`.
+    /// Reads the key `name` as a list whose elements are strings, or tables with keys of `schema`.
     pub(crate) fn texts_or_tables(
         &self,
         name: &str,
@@ -137,8 +137,7 @@ impl<'t, 'i> TableReader<'t, 'i> {
             if let Some(text) = element.value.as_str() {
                 found.push(TextOrTable::Text(element.with(text.to_owned())));
             } else if let Some(table) = element.value.as_table() {
-                let (key, line) = (element.key, element.line);
-                let table = TableReader::new(table, schema, key, line, document);
+                let table = TableReader::new(table, schema, element.key, element.line, document);
                 found.push(TextOrTable::Table(table));
             } else {
                 document.wrong_type(&element, "an address in quotes");
@@ -147,7 +146,7 @@ impl<'t, 'i> TableReader<'t, 'i> {
         Some(value.with(found))
     }
 
-    /// A table `[name]`.
+    /// Returns a reader for the subtable `[name]`, if present.
     pub(crate) fn table(
         &self,
         name: &str,
@@ -165,7 +164,8 @@ impl<'t, 'i> TableReader<'t, 'i> {
         }
     }
 
-    /// Tables `[[name]]`, each with its place in the path, as in `service[0]`.
+    /// Returns a reader for each table `[[name]]`. Each path includes the index, as in
+    /// `service[0]`.
     pub(crate) fn tables(
         &self,
         name: &str,
@@ -179,7 +179,8 @@ impl<'t, 'i> TableReader<'t, 'i> {
         for element in elements {
             match element.value.as_table() {
                 Some(table) => {
-                    let (key, line) = (element.key, element.line);
+                    let key = element.key;
+                    let line = element.line;
                     tables.push(TableReader::new(table, schema, key, line, document));
                 }
                 None => document.wrong_type(&element, &wanted),
@@ -188,7 +189,7 @@ impl<'t, 'i> TableReader<'t, 'i> {
         tables
     }
 
-    /// The elements of a list, each with its own line and its place in the path.
+    /// Returns the elements of a list, each with its own line and with its index in its path.
     pub(crate) fn elements(
         &self,
         value: &At<&'t DeValue<'i>>,
@@ -208,7 +209,7 @@ impl<'t, 'i> TableReader<'t, 'i> {
     }
 }
 
-/// An element of a list that has a short and a long form.
+/// A list element that may be written as a string or as a table.
 #[derive(Debug)]
 pub(crate) enum TextOrTable<'t, 'i> {
     /// The short form.

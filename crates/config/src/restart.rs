@@ -1,4 +1,5 @@
-//! The settings that a running process keeps until its next start; SIGHUP reports their changes.
+//! Finds changed settings that a running process cannot apply until its next start. A reload
+//! (SIGHUP) reports them.
 
 use crate::full::FullConfig;
 use crate::keys::{
@@ -8,8 +9,8 @@ use crate::keys::{
 use crate::kinds::RawTable;
 use crate::schema::{Effect, ExampleLine, Key, Table};
 
-/// The changes that take effect only at the next start: their keys, or the table's heading if that
-/// holds for all of its keys.
+/// Returns the changed keys that take effect only at the next start. If all keys of a table need a
+/// restart, the table's heading is returned in place of its keys.
 pub fn differences(before: &FullConfig, now: &FullConfig) -> Vec<String> {
     let mut found = differing::<RawConfig>(before, now);
     found.extend(differing::<RawTurbo>(before, now));
@@ -32,8 +33,8 @@ pub fn differences(before: &FullConfig, now: &FullConfig) -> Vec<String> {
     found
 }
 
-/// What differs in one table.
-fn differing<T: RawTable<Means = FullConfig>>(
+/// Returns the names of the changed keys of table `T` that need a restart.
+fn differing<T: RawTable<Checked = FullConfig>>(
     before: &FullConfig,
     now: &FullConfig,
 ) -> Vec<String> {
@@ -46,10 +47,10 @@ fn differing<T: RawTable<Means = FullConfig>>(
     names
 }
 
-/// The name of a key that holds from the next start on, in a message.
+/// Returns the name by which messages refer to a key that needs a restart.
 pub(crate) fn name(table: &Table, key: &Key) -> String {
-    let whole = table.keys.iter().all(|key| key.effect == Effect::Restart);
-    match (table.heading, whole) {
+    let all_need_restart = table.keys.iter().all(|key| key.effect == Effect::Restart);
+    match (table.heading, all_need_restart) {
         ("", _) if key.default.line == ExampleLine::Foreign => format!("[{}]", key.name),
         ("", _) => key.name.to_owned(),
         (heading, true) => heading.to_owned(),

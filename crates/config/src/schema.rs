@@ -1,5 +1,5 @@
-//! The parts of a key's declaration ([`crate::keys`] has all of them), and the advice for a
-//! misspelt key.
+//! The schema types that the key declarations in [`crate::keys`] fill in, and the advice for a
+//! misspelt key. Tests generate the annotated example file and the reference from the schema.
 
 use std::fmt;
 
@@ -9,137 +9,138 @@ use crate::shown::quoted;
 #[derive(Debug)]
 #[cfg_attr(not(test), expect(dead_code, reason = "tests make the documents of it"))]
 pub(crate) struct Table {
-    /// As written in a heading; empty for the top of the file.
+    /// The heading, as in `[turbo]`; empty for the top-level table.
     pub heading: &'static str,
-    /// What it is for: in the example above its heading.
+    /// The description above the heading in the example file.
     pub about: &'static str,
-    /// How it stands in the example.
+    /// How the example file shows the table.
     pub form: Form,
-    /// Its keys, in the order in which they are shown.
+    /// The keys, in the order in which they are shown.
     pub keys: &'static [Key],
 }
 
-/// How a table stands in the annotated example.
+/// How the example file shows a table.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Form {
-    /// With its heading.
+    /// As a normal table.
     Open,
-    /// As a whole in a comment.
+    /// Commented out, including its heading.
     Commented,
-    /// In a comment, as a value in braces.
+    /// Commented out, as an inline table.
     Inline,
 }
 
+/// One key of a table.
 #[derive(Debug)]
 #[cfg_attr(not(test), expect(dead_code, reason = "tests make the documents of it"))]
 pub(crate) struct Key {
-    /// As written.
+    /// The name in the file.
     pub name: &'static str,
-    /// The value where it is not written.
+    /// The default.
     pub default: DefaultValue,
-    /// What its values count or mean, where its name does not end with a unit; `check --explain`
-    /// prints it behind the value.
+    /// The unit or a short note, if the name does not end with a unit. `check --explain` prints it
+    /// after the value.
     pub unit: &'static str,
     pub effect: Effect,
-    /// What it is for. The first paragraph stands in the example and in the reference, the others
-    /// in the reference alone.
+    /// The description. The example file has its first paragraph, and the reference has all of it.
     pub text: &'static str,
-    /// The table, or tables, that stand under it.
+    /// The schema of the value, if the value is a table or a list of tables.
     pub inner: Option<&'static Table>,
 }
 
-/// What holds where a key is not written, and how the annotated example shows the key.
+/// A key's default, and how the example file shows the key.
 #[derive(Debug)]
 #[cfg_attr(not(test), expect(dead_code, reason = "tests make the documents of it"))]
 pub(crate) struct DefaultValue {
-    /// In words; empty where `value` says it.
+    /// A description of the default; empty if `value` is enough.
     pub words: &'static str,
-    /// What the example shows.
+    /// The value in the example file.
     pub value: Toml,
-    /// How it shows it.
+    /// The form of the key's line in the example file.
     pub line: ExampleLine,
 }
 
-/// How a key stands in the annotated example.
+/// The form of a key's line in the example file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum ExampleLine {
-    /// `#key = value`: without the `#` it means what it means with it.
+    /// `#key = value`: the value is the default, so uncommenting the line changes nothing.
     Holds,
-    /// `# key = value`: the value is one of many.
+    /// `# key = value`: the value is only a sample.
     Sample,
-    /// `key = value`: a configuration has to say it.
+    /// `key = value`: the key is required or recommended.
     Written,
-    /// Not at all: tables of its own stand for it.
+    /// No line: the key names subtables, which are shown with their own headings.
     None,
-    /// As a table, which `value` has with its heading: another crate reads what is in it.
+    /// A table that another crate reads. `value` has its whole text, including the heading.
     Foreign,
 }
 
-/// A value as TOML has it.
+/// A TOML value.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Toml {
     Number(u64),
     /// A text, without its quotes.
     Text(&'static str),
     Switch(bool),
-    /// Anything else, as it is written.
+    /// Any other value, in TOML syntax.
     Written(&'static str),
 }
 
-/// When a change of a key takes effect in a process that runs.
+/// When a change of a key takes effect in a running process.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Effect {
-    /// With SIGHUP.
+    /// At a reload (SIGHUP).
     Reload,
-    /// With the next start or upgrade; SIGHUP says so.
+    /// At the next start or upgrade; a reload reports the pending change.
     Restart,
-    /// With the next start; SIGHUP refuses it.
+    /// At the next start; a reload refuses the change.
     Start,
 }
 
-/// The number that holds.
+/// Declares an integer default.
 pub(crate) const fn number(number: u64) -> DefaultValue {
     DefaultValue { words: "", value: Toml::Number(number), line: ExampleLine::Holds }
 }
 
-/// The text that holds.
+/// Declares a string default.
 pub(crate) const fn text(text: &'static str) -> DefaultValue {
     DefaultValue { words: "", value: Toml::Text(text), line: ExampleLine::Holds }
 }
 
-/// What holds, `true` or `false`.
+/// Declares a boolean default.
 pub(crate) const fn switch(on: bool) -> DefaultValue {
     DefaultValue { words: "", value: Toml::Switch(on), line: ExampleLine::Holds }
 }
 
-/// What holds, of another type, as TOML.
+/// Declares a default of another type, in TOML syntax.
 pub(crate) const fn written(toml: &'static str) -> DefaultValue {
     DefaultValue { words: "", value: Toml::Written(toml), line: ExampleLine::Holds }
 }
 
-/// No value expresses the default, so `words` describe it; `sample` shows a possible value.
+/// Declares a default that no value expresses: `words` describe it, and `sample` is a possible
+/// value.
 pub(crate) const fn unset(words: &'static str, sample: &'static str) -> DefaultValue {
     DefaultValue { words, value: Toml::Written(sample), line: ExampleLine::Sample }
 }
 
-/// The key is required or recommended; `words` say what happens without it.
+/// Declares a required or recommended key. `words` describe what happens without it.
 pub(crate) const fn needed(words: &'static str, sample: &'static str) -> DefaultValue {
     DefaultValue { words, value: Toml::Written(sample), line: ExampleLine::Written }
 }
 
-/// There are no such tables.
+/// Declares a key for subtables, which are absent by default.
 pub(crate) const fn absent() -> DefaultValue {
     DefaultValue { words: "", value: Toml::Written(""), line: ExampleLine::None }
 }
 
-/// A table that is read elsewhere, as in `sample`.
+/// Declares a table that another crate reads. The example file shows `sample`.
 pub(crate) const fn foreign(sample: &'static str) -> DefaultValue {
     DefaultValue { words: "", value: Toml::Written(sample), line: ExampleLine::Foreign }
 }
 
 impl DefaultValue {
-    /// The same default, which the documents describe with `words`.
-    pub(crate) const fn or_rather(mut self, words: &'static str) -> DefaultValue {
+    /// Sets the description of the default, for a default that the value alone does not explain.
+    pub(crate) const fn in_words(mut self, words: &'static str) -> DefaultValue {
         self.words = words;
         self
     }
@@ -157,7 +158,7 @@ impl fmt::Display for Toml {
 }
 
 impl Table {
-    /// This table and all below it, in the order of the example.
+    /// Returns this table and all nested tables, in the order of the example file.
     pub(crate) fn all(&'static self) -> Vec<&'static Table> {
         let below = self.keys.iter().filter_map(|key| key.inner).flat_map(Table::all);
         std::iter::once(self).chain(below).collect()
@@ -169,21 +170,22 @@ impl Table {
     }
 }
 
-/// The fix for an operator who wrote `unknown` in `table`; `top` is the top of the file.
+/// Returns advice for an operator who wrote the key `unknown` in `table`. `top` is the top-level
+/// table.
 pub(crate) fn advice(top: &'static Table, table: &Table, unknown: &str) -> String {
     if let Some(near) = nearest(table, unknown) {
         return format!("did you mean `{near}`?");
     }
-    // The top itself has no heading.
-    let owner = top.all().into_iter().skip(1).find(|other| other.has(unknown));
-    if let Some(other) = owner {
-        return format!("it belongs to {}", other.heading);
+    // Skip the top-level table, which has no heading to name.
+    let owner = top.all().into_iter().skip(1).find(|candidate| candidate.has(unknown));
+    if let Some(owner) = owner {
+        return format!("it belongs to {}", owner.heading);
     }
     let names: Vec<&str> = table.keys.iter().map(|key| key.name).collect();
     format!("remove it; the keys here are {}", names.join(", "))
 }
 
-/// The key that is a typing error away from `unknown`: one edit for every three characters.
+/// Returns the key that is closest to `unknown`, allowing one edit for every three characters.
 fn nearest(table: &Table, unknown: &str) -> Option<&'static str> {
     let edits_max = (unknown.chars().count() / 3).max(1);
     let names = table.keys.iter().map(|key| key.name);

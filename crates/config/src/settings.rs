@@ -13,10 +13,10 @@ use rustbalance_vault::config::Unlock;
 use crate::limits::INSTANCES_MAX;
 use crate::memory::MemoryMax;
 
-/// The name of a service that has none.
+/// The default name of a service.
 pub const SERVICE_NAME_DEFAULT: &str = "main";
 
-/// The name of the service that is the dashboard.
+/// The name of the onion service that serves the dashboard.
 pub const DASHBOARD_SERVICE: &str = "dashboard";
 
 /// The backend socket of the dashboard's service, below the state directory.
@@ -25,28 +25,29 @@ pub const DASHBOARD_SOCKET: &str = "dashboard.sock";
 /// The admin socket, below the state directory.
 pub const ADMIN_SOCKET_DEFAULT: &str = "admin.sock";
 
-/// Our own lines from `info` up and arti's from `warn` up. `tor_netdir` warns every second on small
-/// networks; the last two warn at each try while there is no network, which we report ourselves.
+/// Logs RustBalance from `info` up and arti from `warn` up, with three exceptions. `tor_netdir`
+/// warns every second on small networks. `tor_circmgr::mgr` and `tor_dirmgr::bootstrap` warn at
+/// each attempt while the network is down, which RustBalance reports itself.
 pub const LOG_LEVEL_DEFAULT: &str =
     "warn,rustbalance=info,tor_netdir=error,tor_circmgr::mgr=error,tor_dirmgr::bootstrap=error";
 
 /// A checked configuration, with defaults filled in.
 ///
-/// Get one from [`ConfigBuilder`](crate::builder::ConfigBuilder), or from a file with
+/// Create it with [`ConfigBuilder`](crate::builder::ConfigBuilder), or from a file with
 /// [`Config::load`]. The fields follow the file's tables. Changes to them are not checked again.
 ///
-/// This type and the types of its fields never grow. `FullConfig` also carries the later keys.
+/// This type and its field types never get new fields. Newer keys are in `FullConfig`.
 #[derive(Clone, Debug)]
 pub struct Config {
-    /// The file it comes from; `None` for the command line's.
+    /// The configuration file; `None` if the configuration was built from the command line.
     pub file: Option<PathBuf>,
-    /// Where keys, sockets and arti's state lie. Absolute.
+    /// The absolute path of the directory for keys, sockets and arti's state.
     pub state_dir: PathBuf,
     /// How long open streams are served after SIGTERM.
     pub drain: Duration,
     /// How much memory the process may hold.
     pub memory_max: MemoryMax,
-    /// At least one.
+    /// The services; at least one.
     pub services: Vec<Service>,
     /// Listeners for C tor daemons and balancers; no two at one address.
     pub listens: Vec<ListenConfig>,
@@ -73,32 +74,33 @@ pub struct Config {
 /// A service: one onion address.
 #[derive(Clone, Debug)]
 pub struct Service {
-    /// Its name, and the settings that `rustbalance-onion` needs.
+    /// The service's name, and the settings that `rustbalance-onion` needs.
     pub settings: ServiceSettings,
-    /// The key file; `None`: one is made in the state directory, see [`Config::key_file`].
+    /// The key file. With `None`, a key is generated in the state directory; see
+    /// [`Config::key_file`].
     pub key_path: Option<PathBuf>,
     /// The credentials file that replaces the key, if any.
     pub credentials_path: Option<PathBuf>,
     /// Whether the keys come from another node of the cluster.
     pub has_clusters_key: bool,
-    /// Whether everybody is to be served even if C tor has authorized clients for the key.
+    /// Whether the service is public even if C tor has authorized clients for the key.
     pub is_declared_public: bool,
     /// The limits of each client circuit.
     pub circuit_limits: CircuitLimits,
-    /// At least one; their ranges do not overlap.
+    /// The ports: at least one, with ranges that do not overlap.
     pub ports: Vec<PortConfig>,
 }
 
 /// Keys and credentials, of all services.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Vault {
-    /// How long before the end of credentials the operator is told.
+    /// How long before credentials expire the log starts to warn.
     pub warn_before: Duration,
-    /// The source of the secret that opens sealed files.
+    /// The source of the secret that decrypts sealed key files.
     pub unlock: Unlock,
     /// Whether a master key must be in protected memory.
     pub requires_memory: bool,
-    /// For how many time periods credentials are kept beside sealed keys.
+    /// For how many time periods a service with a sealed key stores credentials.
     pub stored_periods: u32,
     /// Whether every hand-over of keys in a cluster needs `cluster approve`.
     pub requires_approval: bool,
@@ -107,14 +109,14 @@ pub struct Vault {
 /// In-process instances.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Turbo {
-    /// `false`: one instance, whatever else is written.
+    /// If `false`, there is one instance, regardless of `instances`.
     pub enabled: bool,
-    /// How many.
+    /// The number of instances.
     pub instances: InstanceCount,
-    /// How many Tor stacks they share.
+    /// The number of Tor stacks that the instances share.
     pub stacks: StackCount,
-    /// Local addresses that links to guards go out from: those of stack `n` from number `n` modulo
-    /// their count. Empty: whichever the kernel chooses.
+    /// The source addresses of links to guards. Stack `n` uses the address at index `n` modulo the
+    /// length. If the list is empty, the kernel chooses.
     pub source_addresses: Vec<Ipv4Addr>,
     /// The CPUs that data cores are pinned to, in order; `None`: chosen by the machine's topology.
     pub cores: Option<Vec<usize>>,
@@ -132,7 +134,7 @@ pub enum CircuitEngine {
     /// RustBalance's own engine.
     #[default]
     Native,
-    /// arti's, which takes more CPU for a byte.
+    /// arti's engine, which needs more CPU time per byte.
     Arti,
 }
 
@@ -169,7 +171,7 @@ impl Turbo {
         .max(1)
     }
 
-    /// Returns how many sets of guards know this machine if it runs `stacks` Tor stacks.
+    /// Returns how many sets of guards see this machine's address if it runs `stacks` Tor stacks.
     pub fn guard_sets(&self, stacks: u16) -> u16 {
         let sources = u16::try_from(self.source_addresses.len()).unwrap_or(u16::MAX).max(1);
         stacks.div_ceil(sources)
@@ -181,14 +183,14 @@ impl Turbo {
 pub enum InstanceCount {
     /// One for each physical core, with room for the control core and the backends.
     Auto,
-    /// This many; 0 only beside external instances.
+    /// A fixed number. 0 is allowed only with C tor daemons or remote instances.
     Fixed(u16),
 }
 
 /// How many Tor stacks (guards, links, directory) the instances share.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum StackCount {
-    /// This many, at least one.
+    /// A fixed number, at least one.
     Number(u16),
     /// One for each instance.
     PerInstance,
@@ -197,21 +199,21 @@ pub enum StackCount {
 /// C tor daemons that this process runs: each carries an instance of every service.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Ctor {
-    /// How many.
+    /// The number of daemons.
     pub instances: u16,
     /// The tor program: a path, or a name to find in `PATH`.
     pub binary: PathBuf,
-    /// A file whose lines end every torrc.
+    /// A file whose lines are appended to every torrc.
     pub extra_torrc: Option<PathBuf>,
 }
 
 impl Ctor {
-    /// The directory of a daemon, from 1, below the state directory.
+    /// The directory of daemon `number`, counted from 1, below the state directory.
     pub fn daemon_dir(state_dir: &Path, number: u16) -> PathBuf {
         state_dir.join("ctor").join(number.to_string())
     }
 
-    /// The socket at which a service's streams come from the daemon in `directory`.
+    /// The socket to which the daemon in `directory` forwards a service's streams.
     pub fn socket(directory: &Path, service: &str) -> PathBuf {
         directory.join(format!("{service}.sock"))
     }
@@ -222,23 +224,23 @@ impl Ctor {
 pub struct Cluster {
     /// Whether this process is a node.
     pub enabled: bool,
-    /// Its name; `None`: the host's.
+    /// The node's name; `None` means the host name.
     pub name: Option<String>,
-    /// Where it listens for other nodes.
+    /// The address on which the node listens for other nodes.
     pub listen: Option<SocketAddr>,
-    /// Its address as the other nodes see it, if that differs.
+    /// The address at which other nodes reach this node, if it differs from `listen`.
     pub advertise: Option<SocketAddr>,
-    /// How long it waits for other nodes.
+    /// The timeouts between nodes.
     pub pace: ClusterPace,
-    /// Its weight in the draw for the publisher.
+    /// The node's weight in the random choice of the publisher.
     pub weight: u16,
-    /// After how long another node publishes.
+    /// How long a node is the publisher before another node takes over.
     pub rotation: Duration,
-    /// How long it may be without a majority before it starts rediscovery.
+    /// How long the node may be without a majority before it starts to rediscover the other nodes.
     pub island_after: Duration,
-    /// How long rediscovery lasts before it continues with the nodes that it has found.
+    /// How long rediscovery lasts. The node then continues with the nodes that it has found.
     pub refound_after: Duration,
-    /// How long a node may be silent before it is evicted.
+    /// How long a node may be silent before it counts as `away` and is no longer a member.
     pub evict_after: Duration,
     /// Standby nodes, and when one replaces a flooded node.
     pub hydra: ClusterHydra,
@@ -249,58 +251,59 @@ pub struct Cluster {
 /// How long the nodes of a cluster wait for each other.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum ClusterPace {
-    /// They are near each other.
+    /// Short timeouts, for nodes in one local network.
     #[default]
     Lan,
-    /// They may be on several continents.
+    /// Long timeouts, for nodes that may be on different continents.
     Wan,
 }
 
-/// The paces by their names.
+/// The values of `[cluster] profile`.
 pub(crate) const PACES: [(&str, ClusterPace); 2] =
     [("lan", ClusterPace::Lan), ("wan", ClusterPace::Wan)];
 
-/// How the operator watches and steers RustBalance.
+/// The interfaces for monitoring and control: admin socket, dashboard, HTTP API and metrics.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Admin {
-    /// The unix socket; below the state directory where it is relative.
+    /// The admin socket. A relative path starts at the state directory.
     pub socket: PathBuf,
-    /// A unix socket that tells status as OnionBalance does; below the state directory where it is
-    /// relative.
+    /// A unix socket that reports status in OnionBalance's format. A relative path starts at the
+    /// state directory.
     pub onionbalance_socket: Option<PathBuf>,
-    /// Where the dashboard, the HTTP API and the metrics are; `None`: nowhere.
+    /// The address of the dashboard, the HTTP API and the metrics; `None` switches them off.
     pub listen: Option<SocketAddr>,
     /// Further host names that the dashboard answers to, in lower case, at any port.
     pub hosts: Vec<String>,
-    /// Whether the dashboard is an onion service as well: then it is the last of the services.
+    /// Whether the dashboard is also an onion service. If so, it is the last of
+    /// [`Config::services`].
     pub onion: bool,
 }
 
 /// The log of the binary.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Log {
-    /// tracing's directives, for the binary to check.
+    /// The filter directives of `tracing`. The binary validates them, not this crate.
     pub level: String,
-    /// Its format.
+    /// The output format.
     pub format: LogFormat,
 }
 
-/// The form of the log.
+/// The output format of the log.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum LogFormat {
-    /// For people on a terminal, for the journal where standard error leads to it, else JSON.
+    /// `Human` on a terminal, `Journald` if standard error goes to the journal, otherwise `Json`.
     #[default]
     Auto,
-    /// Lines for people.
+    /// Human-readable lines.
     Human,
-    /// A JSON object a line.
+    /// One JSON object per line.
     Json,
-    /// Fields of the journal.
+    /// Structured fields for systemd's journal.
     Journald,
 }
 
 impl LogFormat {
-    /// All of them, with their names.
+    /// All formats, with their names in the configuration.
     pub const ALL: [(&'static str, LogFormat); 4] = [
         ("auto", LogFormat::Auto),
         ("human", LogFormat::Human),
@@ -327,7 +330,7 @@ impl Config {
         }
     }
 
-    /// Where credentials are kept that a service gets from another node of the cluster.
+    /// The file for the credentials that a service receives from another node of the cluster.
     #[doc(hidden)]
     pub fn clusters_credentials_file(&self, service: &Service) -> PathBuf {
         self.state_dir.join(format!("{}.periods", service.settings.name))
@@ -338,20 +341,20 @@ impl Config {
         self.state_dir.join(&self.admin.socket)
     }
 
-    /// The path of the socket that tells status as OnionBalance does.
+    /// The path of the socket that reports status in OnionBalance's format.
     pub fn onionbalance_socket(&self) -> Option<PathBuf> {
         self.admin.onionbalance_socket.as_ref().map(|path| self.state_dir.join(path))
     }
 }
 
-/// Nodes that stand by.
+/// The settings for standby nodes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ClusterHydra {
     /// Whether swaps are off, manual or automatic.
     pub mode: HydraMode,
-    /// How many.
+    /// The number of standby nodes.
     pub standby: u16,
-    /// Flooded nodes that are replaced in an hour at most.
+    /// The maximum number of swaps per hour.
     pub swaps_per_hour: u32,
 }
 
@@ -360,13 +363,13 @@ pub struct ClusterHydra {
 pub struct Roulette {
     /// The level, until the operator sets another.
     pub level: RouletteLevel,
-    /// Nodes that are published at a time.
+    /// The number of nodes that are published at a time.
     pub draw: u16,
     /// How long one selection lasts at the level `Calm`.
     pub epoch: Duration,
-    /// Whether a node keeps its introduction points for its next turn.
+    /// Whether a node keeps its introduction points until it is selected again.
     pub reuse_points: bool,
-    /// How long points that are not used again still answer; `None`: the level decides.
+    /// How long retired introduction points still answer; `None` means the level's default.
     pub grace: Option<Duration>,
 }
 
@@ -377,12 +380,12 @@ pub enum RouletteLevel {
     Off,
     /// After each epoch.
     Calm,
-    /// As often as clients can follow.
+    /// Every five minutes; clients could not follow faster changes.
     Panic,
 }
 
 impl RouletteLevel {
-    /// All of them, with their names.
+    /// All levels, with their names in the configuration.
     pub const ALL: [(&'static str, RouletteLevel); 3] = [
         ("off", RouletteLevel::Off),
         ("calm", RouletteLevel::Calm),

@@ -1,5 +1,5 @@
-//! Values as `check --explain` prints them. Each declaration in [`crate::keys`] makes one for its
-//! key.
+//! Values as `check --explain` prints them. Each declaration in [`crate::keys`] converts its key's
+//! value to a [`Shown`].
 
 use std::path::Path;
 use std::time::Duration;
@@ -7,17 +7,17 @@ use std::time::Duration;
 /// The printed form of a key's value.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum Shown {
-    /// `key = value`, with the value as TOML has it.
+    /// Prints `key = value`. The string is in TOML syntax.
     Value(String),
-    /// That it is not set, and what holds then.
+    /// Prints a comment that the key is not set, with a description of its default.
     Unset,
-    /// Nothing: tables stand for it, or another key makes it useless.
+    /// Prints nothing: the key names subtables, or another key makes it irrelevant.
     Nothing,
 }
 
 impl Shown {
-    /// Its value, or nothing.
-    pub(crate) fn if_there<T>(value: Option<T>) -> Shown
+    /// Converts `Some` to the value, and `None` to [`Shown::Nothing`].
+    pub(crate) fn if_some<T>(value: Option<T>) -> Shown
     where
         Shown: From<T>,
     {
@@ -34,8 +34,8 @@ where
     }
 }
 
-/// Values that TOML writes as Rust does.
-macro_rules! shown_as_it_is {
+/// Implements `From` for types whose `Display` output is valid TOML.
+macro_rules! shown_by_display {
     ($($value:ty),*) => {
         $(impl From<$value> for Shown {
             fn from(value: $value) -> Shown {
@@ -45,7 +45,7 @@ macro_rules! shown_as_it_is {
     };
 }
 
-shown_as_it_is!(bool, u8, u16, u32, u64, u128);
+shown_by_display!(bool, u8, u16, u32, u64, u128);
 
 impl From<&str> for Shown {
     fn from(text: &str) -> Shown {
@@ -65,25 +65,25 @@ impl From<&Path> for Shown {
     }
 }
 
-/// In seconds: a key with another unit shows the number itself.
+/// Prints whole seconds. A key with another unit must convert its duration to a number first.
 impl From<Duration> for Shown {
     fn from(duration: Duration) -> Shown {
         Shown::from(duration.as_secs())
     }
 }
 
-/// The word that stands for a value in the configuration.
+/// Returns the configuration's word for `value`, from the table `words`.
 pub(crate) fn word<T: PartialEq>(words: &[(&'static str, T)], value: &T) -> &'static str {
-    let found = words.iter().find(|(_, other)| other == value);
+    let found = words.iter().find(|(_, candidate)| candidate == value);
     found.map(|(word, _)| *word).expect("each value has a word")
 }
 
-/// A text in TOML's quotes.
+/// Quotes a text as a TOML string.
 pub(crate) fn quoted(text: &str) -> String {
     toml::Value::String(text.to_owned()).to_string()
 }
 
-/// A path in TOML's quotes.
+/// Quotes a path as a TOML string.
 pub(crate) fn quoted_path(path: &Path) -> String {
     quoted(&path.to_string_lossy())
 }

@@ -1,7 +1,7 @@
-//! The value of a key that has a default: what was typed, or what its declaration says.
+//! The value of a key that has a default: the value in the file, or else the declared default.
 //!
-//! [`crate::declaration::table`] makes a method for each such key. The compiler reports a method
-//! that is not called, so no check in [`crate::checked`] can have a default of its own.
+//! [`crate::declaration::table`] generates a method for each such key. If a check in
+//! [`crate::checked`] used a default of its own, the compiler would report the method as unused.
 
 use crate::kinds::{KeyType, Scalar};
 use crate::reader::At;
@@ -9,27 +9,31 @@ use crate::reader::At;
 /// A key's value, together with its default.
 #[derive(Clone, Debug)]
 pub(crate) struct KeyValue<T> {
-    /// What was typed; or the default, which is checked in the same way, at line 0.
+    /// The value in the file, or else the default with line 0. Both are checked in the same way.
     pub at: At<T>,
     pub default: T,
 }
 
 impl<T: Clone> KeyValue<T> {
-    pub(crate) fn new(key: &str, typed: Option<&At<T>>, default: impl Declares<T>) -> KeyValue<T> {
+    pub(crate) fn new(
+        key: &str,
+        typed: Option<&At<T>>,
+        default: impl DeclaredDefault<T>,
+    ) -> KeyValue<T> {
         let default = default.as_typed();
         let unwritten = || At { value: default.clone(), line: 0, key: key.to_owned() };
         KeyValue { at: typed.map_or_else(unwritten, At::clone), default }
     }
 
-    /// What holds.
+    /// Returns the value in the file, or else the default.
     pub(crate) fn value(self) -> T {
         self.at.value
     }
 }
 
-/// A field of a table as it was typed, with one value in it.
+/// Names the value type `T` of a raw table's field `Option<At<T>>`.
 pub(crate) trait OneValue {
-    /// The type of that value.
+    /// The type `T`.
     type Value;
 }
 
@@ -37,43 +41,44 @@ impl<T> OneValue for Option<At<T>> {
     type Value = T;
 }
 
-/// A default in a declaration, of a key whose values are read as `T`.
-pub(crate) trait Declares<T> {
-    /// As if it had been typed.
+/// Converts a declared default to `T`, the type in which the key's values are read.
+pub(crate) trait DeclaredDefault<T> {
+    /// Returns the default as if it had been read from the file.
     fn as_typed(&self) -> T;
 }
 
-impl Declares<i64> for u64 {
+impl DeclaredDefault<i64> for u64 {
     fn as_typed(&self) -> i64 {
         self.cast_signed()
     }
 }
 
-impl Declares<bool> for bool {
+impl DeclaredDefault<bool> for bool {
     fn as_typed(&self) -> bool {
         *self
     }
 }
 
-impl Declares<String> for &str {
+impl DeclaredDefault<String> for &str {
     fn as_typed(&self) -> String {
         (*self).to_owned()
     }
 }
 
-impl Declares<Scalar> for u64 {
+impl DeclaredDefault<Scalar> for u64 {
     fn as_typed(&self) -> Scalar {
         Scalar::Integer(self.as_typed())
     }
 }
 
-impl Declares<Scalar> for &str {
+impl DeclaredDefault<Scalar> for &str {
     fn as_typed(&self) -> Scalar {
         Scalar::Text(self.as_typed())
     }
 }
 
-/// The method of a key, if its default is a number, a text or a switch, whatever other keys say.
+/// Generates a key's method if its default is a plain `number`, `text` or `switch`. Other defaults,
+/// such as those that depend on other keys, get no method.
 macro_rules! method {
     ($field:ident: $kind:ty = number($default:expr)) => {
         $crate::value::method!($field: $kind, $default);
@@ -86,7 +91,7 @@ macro_rules! method {
     };
     ($field:ident: $kind:ty = $($other:tt)*) => {};
     ($field:ident: $kind:ty, $default:expr) => {
-        /// What was typed for the key of this name, or its default.
+        /// Returns the value of this key in the file, or else its default.
         pub(crate) fn $field(&self) -> $crate::value::ValueOf<$kind> {
             let typed = self.$field.as_ref();
             $crate::value::KeyValue::new(stringify!($field), typed, $default)
@@ -96,5 +101,5 @@ macro_rules! method {
 
 pub(crate) use method;
 
-/// The value of a key of the type `K`.
+/// The [`KeyValue`] of a key whose [`KeyType`] is `K`.
 pub(crate) type ValueOf<K> = KeyValue<<<K as KeyType>::Raw as OneValue>::Value>;

@@ -7,10 +7,11 @@
 //!                                       when an introduction circuit changes
 //! ```
 //!
-//! The daemon carries an instance of every service and publishes nothing: this module reads the
-//! instances' introduction points from its control port and reports them to the crate `components`,
-//! which passes them on to be merged. tor closes all of the points at once when the shared random
-//! value changes; the next query, within a second, finds the new ones.
+//! The daemon runs an instance of every service and publishes no descriptor. This module reads the
+//! instances' descriptors from the control port and reports them to the crate `components`, which
+//! has their introduction points merged into the published descriptor. tor closes all its points at
+//! once when the shared random value changes; the next query, within a second, finds the new
+//! points.
 
 use std::fs::{DirBuilder, File, TryLockError};
 use std::io::{self, Write as _};
@@ -27,38 +28,38 @@ use crate::limits::{self, LINE_FILE_BYTES_MAX};
 use crate::process::Process;
 use crate::torrc::{HiddenService, Torrc, TorrcError, ob_config};
 
-/// What a daemon is started with.
+/// The settings with which a daemon is started.
 #[derive(Clone, Debug)]
 pub struct DaemonSettings {
-    /// Its number, from 1.
+    /// The daemon's number, from 1.
     pub number: u16,
-    /// tor's program.
+    /// The tor executable.
     pub binary: PathBuf,
-    /// Its own directory.
+    /// The directory for the daemon's files.
     pub directory: PathBuf,
-    /// The CPU it shall run on.
+    /// The CPU to pin the daemon to.
     pub cpu: Option<usize>,
-    /// The operator's lines for its torrc.
+    /// The operator's extra lines for the torrc.
     pub extra: String,
 }
 
-/// A service that the daemon is to carry.
+/// A service of which the daemon runs an instance.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Carried {
-    /// Its name, which is also that of its directory.
+    /// The service's name, which also names the instance's directory.
     pub name: String,
-    /// The address for which the instance answers as well, with `.onion`.
+    /// The service's onion address, with `.onion`: the `MasterOnionAddress` of the instance.
     pub master: String,
     /// The service's part of the torrc. Its directory is [`DaemonSettings::service_dir`].
     pub service: HiddenService,
 }
 
-/// What is reported of a daemon.
+/// A status update about a daemon.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum DaemonReport<'a> {
     /// The current descriptor of a service, and the instance's address, without `.onion`.
     Descriptor {
-        /// The service.
+        /// The service's name.
         name: &'a str,
         /// The instance's own address.
         address: &'a str,
@@ -67,23 +68,23 @@ pub enum DaemonReport<'a> {
     },
     /// A service has no descriptor yet.
     NoDescriptor {
-        /// The service.
+        /// The service's name.
         name: &'a str,
     },
     /// The daemon has links to these guards.
     Guards {
-        /// Their identities.
+        /// The guards' identities, each as `$` and the fingerprint.
         guards: &'a [String],
     },
-    /// The daemon serves no client; the reason.
+    /// The daemon is down and serves no client.
     Down {
-        /// A sentence without addresses.
+        /// The reason, as a sentence that contains no address.
         reason: &'a str,
     },
 }
 
 impl DaemonReport<'_> {
-    /// The daemon cannot start yet, in an upgrade.
+    /// The report during an upgrade, while the old process still runs its daemon.
     pub const WITH_PREDECESSOR: DaemonReport<'static> =
         DaemonReport::Down { reason: "the old process still runs the daemons" };
 }
@@ -93,7 +94,7 @@ impl DaemonReport<'_> {
 pub struct Close {
     /// The circuit's number, as in tor's PROXY line.
     pub circuit: u32,
-    /// Told whether it was open; dropped when the daemon is not there.
+    /// Receives whether the circuit was open. Dropped without an answer if the daemon is down.
     pub closed: oneshot::Sender<bool>,
 }
 
@@ -102,7 +103,7 @@ pub struct Close {
 enum DaemonError {
     #[error("cannot {action} {path}: {source}", path = .path.display())]
     File {
-        /// What was done.
+        /// The failed action, as a verb.
         action: &'static str,
         /// The file.
         path: PathBuf,
@@ -115,45 +116,45 @@ enum DaemonError {
     /// The program could not be started.
     #[error("cannot start {binary}: {source}", binary = .binary.display())]
     Start {
-        /// tor.
+        /// The tor executable.
         binary: PathBuf,
         /// The system's error.
         #[source]
         source: io::Error,
     },
     /// The daemon has ended.
-    #[error("the daemon ended ({how}){complaint}")]
+    #[error("the daemon ended ({exit_status}){complaint}")]
     Ended {
-        /// Its exit status.
-        how: String,
-        /// Its last warning, if it had not come up.
+        /// The exit status.
+        exit_status: String,
+        /// The daemon's last warning, if it ended before its control port answered.
         complaint: String,
     },
-    /// The conversation with its control port failed.
+    /// The control connection failed.
     #[error(transparent)]
     Control(#[from] ControlError),
-    /// Its control port did not appear in time.
+    /// The control port did not appear in time.
     #[error("the daemon has no control port after {} s", limits::CTOR_START_SECONDS_MAX)]
     NoControl,
 }
 
 impl DaemonSettings {
-    /// Where the instance of a service has its keys.
+    /// The `HiddenServiceDir` of the daemon's instance of a service.
     pub fn service_dir(&self, name: &str) -> PathBuf {
         self.directory.join(format!("service-{name}"))
     }
 
-    /// Its control port.
+    /// The path of the daemon's control socket.
     fn control(&self) -> PathBuf {
         self.directory.join("control.sock")
     }
 
-    /// Where tor keeps its state.
+    /// The daemon's `DataDirectory`.
     fn data(&self) -> PathBuf {
         self.directory.join("data")
     }
 
-    /// Its torrc for these services.
+    /// Returns the daemon's torrc for these services.
     ///
     /// # Errors
     /// [`TorrcError`]: a path that a torrc cannot contain.
@@ -167,7 +168,7 @@ impl DaemonSettings {
             options: vec![("Log", "notice stdout".to_owned()), ("RunAsDaemon", "0".to_owned())],
             control_socket: Some(self.control()),
             owner: Some(std::process::id()),
-            services: carried.iter().map(|one| one.service.clone()).collect(),
+            services: carried.iter().map(|instance| instance.service.clone()).collect(),
             extra: self.extra.clone(),
             ..Torrc::default()
         };
@@ -175,9 +176,9 @@ impl DaemonSettings {
     }
 }
 
-/// Run a daemon until `stop` ends. `carried` may change: the daemon then reads its torrc again, and
-/// keeps what has not changed. A request in `closes` is for the process that runs when the request
-/// is read.
+/// Runs a daemon until `stop` completes. When `carried` changes, the daemon reloads its torrc, and
+/// keeps the unchanged services. A request in `closes` goes to the tor process that is running when
+/// the request is received.
 pub async fn run(
     settings: &DaemonSettings,
     mut carried: watch::Receiver<Vec<Carried>>,
@@ -225,7 +226,8 @@ async fn lock(directory: &Path, report: &mut impl FnMut(DaemonReport<'_>)) -> Op
     }
 }
 
-/// Run one process, from writing its files to its end; `None` when `stop` ended it.
+/// Writes the files and runs one tor process until it ends. Returns the reason, or `None` if `stop`
+/// ended it.
 async fn run_once(
     settings: &DaemonSettings,
     carried: &mut watch::Receiver<Vec<Carried>>,
@@ -233,8 +235,8 @@ async fn run_once(
     report: &mut impl FnMut(DaemonReport<'_>),
     stop: impl Future<Output = ()>,
 ) -> Option<DaemonError> {
-    let now = carried.borrow_and_update().clone();
-    let started = write_files(settings, &now).and_then(|torrc| {
+    let services = carried.borrow_and_update().clone();
+    let started = write_files(settings, &services).and_then(|torrc| {
         let binary = &settings.binary;
         let failed = |source| DaemonError::Start { binary: binary.clone(), source };
         Process::start(settings.number, binary, &torrc, settings.cpu).map_err(failed)
@@ -243,49 +245,49 @@ async fn run_once(
         Ok(process) => process,
         Err(error) => return Some(error),
     };
-    // The circuits of earlier requests ended with the process before.
+    // Drop the queued requests: their circuits ended with the previous tor process.
     while closes.try_recv().is_ok() {}
     let end = {
         let (up, is_up) = watch::channel(false);
-        let talk = converse(settings, now, carried, closes, report, up);
-        let mut talk = std::pin::pin!(talk);
+        let polling = poll_control(settings, services, carried, closes, report, up);
+        let mut polling = std::pin::pin!(polling);
         let mut stop = std::pin::pin!(stop);
         loop {
             process.is_up = *is_up.borrow();
             tokio::select! {
                 ended = process.run() => break DaemonEnd::Process(ended),
-                error = talk.as_mut() => break DaemonEnd::Talk(error),
+                error = polling.as_mut() => break DaemonEnd::Control(error),
                 () = stop.as_mut() => break DaemonEnd::Stopped,
-                // From now on warnings are no longer about its configuration.
-                () = came_up(&is_up), if !process.is_up => {}
+                // Wakes the loop to set `is_up`: later warnings are not about the torrc.
+                () = wait_until_up(&is_up), if !process.is_up => {}
             }
         }
     };
     let end = match end {
         DaemonEnd::Stopped => None,
         DaemonEnd::Process(ended) => Some(ended_error(ended, &mut process)),
-        DaemonEnd::Talk(error) => {
+        DaemonEnd::Control(error) => {
             report(DaemonReport::Down { reason: &error.to_string() });
-            // The process often ends at the same moment, and its exit status and last warning say
-            // more.
-            let patience = Duration::from_millis(limits::CTOR_END_MS_MAX);
-            let said = tokio::time::timeout(patience, process.run()).await;
-            Some(said.map_or(error, |ended| ended_error(ended, &mut process)))
+            // The process often exits at the same moment. Its exit status and last warning are then
+            // the more useful error.
+            let grace = Duration::from_millis(limits::CTOR_END_MS_MAX);
+            let exited = tokio::time::timeout(grace, process.run()).await;
+            Some(exited.map_or(error, |ended| ended_error(ended, &mut process)))
         }
     };
     process.end().await;
     end
 }
 
-/// How a process, or the conversation with it, has ended.
+/// Why a run of the daemon ended: a stop, the exit of the process, or a failed control connection.
 enum DaemonEnd {
     Stopped,
     Process(io::Result<std::process::ExitStatus>),
-    Talk(DaemonError),
+    Control(DaemonError),
 }
 
-/// Wait until the daemon has answered.
-async fn came_up(is_up: &watch::Receiver<bool>) {
+/// Waits until the daemon's control port has answered.
+async fn wait_until_up(is_up: &watch::Receiver<bool>) {
     let mut is_up = is_up.clone();
     if is_up.wait_for(|up| *up).await.is_err() {
         std::future::pending::<()>().await;
@@ -294,18 +296,18 @@ async fn came_up(is_up: &watch::Receiver<bool>) {
 
 /// The error for a process that has ended.
 fn ended_error(ended: io::Result<std::process::ExitStatus>, process: &mut Process) -> DaemonError {
-    let how = ended.map_or_else(|error| error.to_string(), |status| status.to_string());
+    let exit_status = ended.map_or_else(|error| error.to_string(), |status| status.to_string());
     let complaint = process.complaint.take().filter(|_| !process.is_up);
     DaemonError::Ended {
-        how,
+        exit_status,
         complaint: complaint.map_or_else(String::new, |text| format!(": {text}")),
     }
 }
 
 /// Poll the daemon's control port until the connection fails.
-async fn converse(
+async fn poll_control(
     settings: &DaemonSettings,
-    mut now: Vec<Carried>,
+    mut services: Vec<Carried>,
     carried: &mut watch::Receiver<Vec<Carried>>,
     closes: &mut mpsc::Receiver<Close>,
     report: &mut impl FnMut(DaemonReport<'_>),
@@ -326,12 +328,13 @@ async fn converse(
                 Err(error) => return error.into(),
             }
         }
-        for one in &now {
-            if let Err(error) = ask(settings, &mut control, one, report).await {
+        for service in &services {
+            if let Err(error) = query_descriptor(settings, &mut control, service, report).await {
                 return error.into();
             }
         }
-        let least = tokio::time::Instant::now() + Duration::from_millis(limits::CTOR_POLL_MS_MIN);
+        let earliest =
+            tokio::time::Instant::now() + Duration::from_millis(limits::CTOR_POLL_MS_MIN);
         let next = tokio::time::Instant::now() + Duration::from_millis(limits::CTOR_POLL_MS);
         let changed = loop {
             let close = tokio::select! {
@@ -348,8 +351,8 @@ async fn converse(
             }
         };
         if changed {
-            now = carried.borrow_and_update().clone();
-            let reloaded = match write_files(settings, &now) {
+            services = carried.borrow_and_update().clone();
+            let reloaded = match write_files(settings, &services) {
                 Ok(_) => control.command("SIGNAL RELOAD").await.map_err(DaemonError::from),
                 Err(error) => Err(error),
             };
@@ -357,20 +360,23 @@ async fn converse(
                 return error;
             }
         }
-        // Introduction circuits often come up three at a time: wait, and ask once for all.
-        tokio::time::sleep_until(least).await;
+        // Introduction circuits often open three at a time. Wait, so that one query covers them
+        // all.
+        tokio::time::sleep_until(earliest).await;
     }
 }
 
 /// Connect to a daemon that was just started, and take ownership of it.
 async fn connect(settings: &DaemonSettings) -> Result<Control, DaemonError> {
-    let patience = Duration::from_secs(limits::CTOR_START_SECONDS_MAX);
-    let deadline = Instant::now() + patience;
-    let (socket, cookie) = (settings.control(), settings.data().join("control_auth_cookie"));
+    let timeout = Duration::from_secs(limits::CTOR_START_SECONDS_MAX);
+    let deadline = Instant::now() + timeout;
+    let socket = settings.control();
+    let cookie = settings.data().join("control_auth_cookie");
     let mut control = loop {
         match Control::connect(&socket, &cookie).await {
             Ok(control) => break control,
-            // The socket exists before the cookie; an earlier run's socket may exist before both.
+            // Retry until the deadline: tor creates the socket before the cookie, and a stale
+            // socket of an earlier run may exist before either.
             Err(error) if Instant::now() >= deadline => {
                 tracing::debug!(daemon = settings.number, "{error}");
                 return Err(DaemonError::NoControl);
@@ -385,15 +391,15 @@ async fn connect(settings: &DaemonSettings) -> Result<Control, DaemonError> {
     Ok(control)
 }
 
-/// Ask for a service's descriptor.
-async fn ask(
+/// Queries the daemon for a service's descriptor, and reports the result.
+async fn query_descriptor(
     settings: &DaemonSettings,
     control: &mut Control,
-    one: &Carried,
+    service: &Carried,
     report: &mut impl FnMut(DaemonReport<'_>),
 ) -> Result<(), ControlError> {
-    let name = &one.name;
-    // tor makes the keys, and with them the host name.
+    let name = &service.name;
+    // tor writes this file when it generates the instance's keys.
     let hostname = read_text(&settings.service_dir(name).join("hostname"), LINE_FILE_BYTES_MAX);
     let hostname = hostname.unwrap_or_default();
     let address = hostname.trim().trim_end_matches(".onion");
@@ -437,7 +443,7 @@ async fn close_circuit(control: &mut Control, close: Close) -> Result<(), Contro
     Ok(())
 }
 
-/// The guards that it has links to.
+/// Queries the guards to which the daemon has links.
 async fn guards(control: &mut Control) -> Result<Vec<String>, ControlError> {
     Ok(guards_in(&control.command("GETINFO entry-guards orconn-status").await?))
 }
@@ -445,11 +451,11 @@ async fn guards(control: &mut Control) -> Result<Vec<String>, ControlError> {
 /// The guards that a reply lists as up and as connected, each as `$` and its fingerprint.
 pub(crate) fn guards_in(reply: &[String]) -> Vec<String> {
     let is_identity = |text: &&str| {
-        text.strip_prefix('$').is_some_and(|hex| hex.bytes().all(|one| one.is_ascii_hexdigit()))
+        text.strip_prefix('$').is_some_and(|hex| hex.bytes().all(|byte| byte.is_ascii_hexdigit()))
     };
-    let relays = |which: &str, with: &str| -> Vec<String> {
-        let text = reply.iter().find_map(|text| text.strip_prefix(which)).unwrap_or_default();
-        let lines = text.lines().filter(|line| line.contains(with));
+    let relays = |key: &str, state: &str| -> Vec<String> {
+        let text = reply.iter().find_map(|text| text.strip_prefix(key)).unwrap_or_default();
+        let lines = text.lines().filter(|line| line.contains(state));
         lines.filter_map(|line| line.get(..41)).filter(is_identity).map(str::to_owned).collect()
     };
     let linked = relays("orconn-status=", " CONNECTED");
@@ -462,28 +468,28 @@ pub(crate) fn guards_in(reply: &[String]) -> Vec<String> {
 fn write_files(settings: &DaemonSettings, carried: &[Carried]) -> Result<PathBuf, DaemonError> {
     let text = settings.torrc(carried)?;
     make_directory(&settings.data())?;
-    for one in carried {
-        let directory = settings.service_dir(&one.name);
+    for service in carried {
+        let directory = settings.service_dir(&service.name);
         make_directory(&directory)?;
-        write(&directory.join("ob_config"), &ob_config(&one.master))?;
+        write(&directory.join("ob_config"), &ob_config(&service.master))?;
     }
     let path = settings.directory.join("torrc");
     write(&path, &text)?;
     Ok(path)
 }
 
-/// Make a directory and those above it, with access for us alone.
+/// Creates a directory and its missing parents, with mode 0700.
 fn make_directory(path: &Path) -> Result<(), DaemonError> {
     let made = DirBuilder::new().recursive(true).mode(0o700).create(path);
     made.map_err(|source| DaemonError::File { action: "make", path: path.to_owned(), source })
 }
 
-/// Replace a file, whole or not at all.
+/// Replaces a file atomically.
 fn write(path: &Path, text: &str) -> Result<(), DaemonError> {
-    let beside = path.with_extension("new");
-    no_follow::create(&beside, 0o600)
+    let temporary = path.with_extension("new");
+    no_follow::create(&temporary, 0o600)
         .and_then(|mut file| file.write_all(text.as_bytes()))
-        .and_then(|()| std::fs::rename(&beside, path))
+        .and_then(|()| std::fs::rename(&temporary, path))
         .map_err(|source| DaemonError::File { action: "write", path: path.to_owned(), source })
 }
 

@@ -1,4 +1,4 @@
-//! The entry of the fuzz target for what a C tor daemon writes to its control port.
+//! The entry point of the fuzz target for the output of a C tor daemon's control port.
 //!
 //! Called by `fuzz/` and by the test that replays its corpus. The entry panics when an invariant is
 //! broken, and returns whether the input was accepted. It opens no socket and no file.
@@ -11,13 +11,14 @@ use crate::daemon::{descriptor_in, guards_in};
 use crate::limits::{CTOR_REFUSAL_CHARS_MAX, CTOR_REPLY_BYTES_MAX};
 use crate::lines::LineReader;
 
-/// The key of the descriptor that is asked for.
+/// The `GETINFO` key of the requested descriptor.
 const DESCRIPTOR_KEY: &str = "hs/service/desc/id/a";
 
-/// A bound of lines that short inputs reach.
+/// A line length limit that is small enough for short inputs to exceed.
 const SHORT_LINE_BYTES_MAX: usize = 64;
 
-/// Replies and events of a control port.
+/// Parses `data` as control port output, once whole and once in small pieces, and checks that the
+/// results are the same.
 pub fn control_reply(data: &[u8]) -> bool {
     let splits = [data.len().max(1), 1 + data.len() % 7];
     let [whole, cut] = splits.map(|piece_bytes| short_lines(data, piece_bytes));
@@ -30,14 +31,14 @@ pub fn control_reply(data: &[u8]) -> bool {
         assert!(!reply.is_empty());
         assert!(reply.iter().map(|text| 1 + text.len()).sum::<usize>() <= CTOR_REPLY_BYTES_MAX);
         for guard in guards_in(reply) {
-            assert!(guard.len() == 41 && guard.bytes().all(|one| one.is_ascii_graphic()));
+            assert!(guard.len() == 41 && guard.bytes().all(|byte| byte.is_ascii_graphic()));
         }
         assert!(descriptor_in(reply, DESCRIPTOR_KEY).is_none_or(|text| text.ends_with('\n')));
     }
     whole.iter().any(Result::is_ok)
 }
 
-/// A control port that sends these bytes in pieces, and drops commands.
+/// A fake control port that sends `data` in pieces of `piece_bytes`, and discards commands.
 fn port(
     data: &[u8],
     piece_bytes: usize,
@@ -46,12 +47,13 @@ fn port(
     ControlStream::new(BufReader::with_capacity(piece_bytes, stream))
 }
 
-/// The reply to each command, until the conversation ends.
+/// Sends commands until the connection fails, and returns all replies.
 fn replies(data: &[u8], piece_bytes: usize) -> Vec<Result<Vec<String>, ControlError>> {
-    let (mut port, mut replies) = (port(data, piece_bytes), Vec::new());
+    let mut port = port(data, piece_bytes);
+    let mut replies = Vec::new();
     loop {
         let reply = port.exchange("GETINFO a").now_or_never().expect("the stream never waits");
-        let goes_on = matches!(reply, Ok(_) | Err(ControlError::Refused { .. }));
+        let is_open = matches!(reply, Ok(_) | Err(ControlError::Refused { .. }));
         if let Err(ControlError::Refused { text, .. }) = &reply {
             assert!(text.chars().count() <= CTOR_REFUSAL_CHARS_MAX);
         }
@@ -59,20 +61,20 @@ fn replies(data: &[u8], piece_bytes: usize) -> Vec<Result<Vec<String>, ControlEr
             assert!(!error.to_string().contains(char::is_control), "{error:?}");
         }
         replies.push(reply);
-        if !goes_on {
+        if !is_open {
             return replies;
         }
     }
 }
 
-/// How many changes of introduction circuits an idle conversation reports.
+/// Counts the introduction circuit events in `data` while no command is pending.
 fn intro_events(data: &[u8], piece_bytes: usize) -> usize {
     let mut port = port(data, piece_bytes);
     let next = || port.intro_circuit().now_or_never().expect("the stream never waits").ok();
     std::iter::from_fn(next).count()
 }
 
-/// The lines up to the first that is too long.
+/// Returns the lines before the first line that is too long.
 fn short_lines(data: &[u8], piece_bytes: usize) -> Vec<String> {
     let source = BufReader::with_capacity(piece_bytes, data);
     let mut reader = LineReader::new(source, SHORT_LINE_BYTES_MAX);

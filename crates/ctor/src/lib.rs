@@ -5,9 +5,10 @@
 //!         '--> control (commands, events) --> lines (bounded)
 //! ```
 //!
-//! The crate `components` runs daemons, and `config::generate` writes a torrc; both know the
-//! services. Nothing here knows arti, the contents of a descriptor or a backend. The files written
-//! here contain no secret: tor makes its own keys, and the master key is not among them.
+//! The crate `components` runs the daemons, and `config::generate` writes torrcs; both pass in the
+//! services. This crate does not use arti, parse descriptors or connect to backends. The files that
+//! it writes contain no secret: tor generates the instances' keys itself, and never gets the master
+//! key.
 
 pub mod control;
 pub mod daemon;

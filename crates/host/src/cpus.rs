@@ -1,8 +1,9 @@
-//! Which CPU each core runs on.
+//! Plans which CPU the control core and each data core are pinned to. A *core* here is one of
+//! RustBalance's pinned threads.
 //!
 //! Respects the CPUs that this process may use (`sched_getaffinity(2)`, so cpusets and `taskset`)
-//! and the CPU time that its cgroup grants (`cpu.max`). From four CPUs up the control core has one
-//! of its own; below that it shares the first data core's. [`Topology`] orders the CPUs.
+//! and the CPU time that its cgroup grants (`cpu.max`). With four or more CPUs the control core has
+//! a CPU to itself; with fewer it shares the first data core's CPU. [`Topology`] orders the CPUs.
 
 use std::path::Path;
 
@@ -12,7 +13,7 @@ use rustbalance_runtime::pinning::{available_cores, remember_available_cores};
 use crate::limits;
 use crate::topology::Topology;
 
-/// From this many CPUs on, the control core has one of its own and some stay free.
+/// With at least this many CPUs, the control core gets its own CPU, and some CPUs stay free.
 const SEPARATE_CPUS_MIN: usize = 4;
 
 /// Which CPU each thread is pinned to.
@@ -20,21 +21,21 @@ const SEPARATE_CPUS_MIN: usize = 4;
 pub struct Plan {
     /// The control core's CPU; `None` leaves it to the scheduler.
     pub control: Option<usize>,
-    /// One CPU for each data core of the start.
+    /// The CPU of each data core that exists at the start.
     pub data: Vec<usize>,
-    /// The CPUs that data cores may have, in order. Empty: no thread is pinned, and `data` tells
-    /// only the number of data cores.
+    /// The CPUs available to data cores, in order. If empty, no thread is pinned, and only the
+    /// length of `data` matters.
     pub cpus: Vec<usize>,
-    /// What the operator should know.
+    /// Warnings for the operator.
     pub warnings: Vec<String>,
 }
 
 impl Plan {
-    /// The CPU of a data core, also of one that comes later: where there are more cores than CPUs,
-    /// they share them in turn.
+    /// Returns the CPU of a data core, including a core that is added at run time. With more cores
+    /// than CPUs, the CPUs are assigned round-robin.
     pub fn cpu_of(&self, core: u16) -> usize {
-        let turn = usize::from(core).checked_rem(self.cpus.len());
-        turn.map_or(0, |turn| self.cpus[turn])
+        let index = usize::from(core).checked_rem(self.cpus.len());
+        index.map_or(0, |index| self.cpus[index])
     }
 
     /// Whether data cores are pinned.
@@ -42,7 +43,7 @@ impl Plan {
         !self.cpus.is_empty()
     }
 
-    /// As many data cores, with every thread left to the scheduler.
+    /// Returns the plan with the same number of data cores, but without pinning.
     #[must_use]
     pub fn unpinned(self) -> Plan {
         Plan { control: None, cpus: Vec::new(), ..self }
@@ -54,18 +55,18 @@ pub fn available_topology() -> Topology {
     Topology::read(Path::new("/"), &available_cores())
 }
 
-/// The CPU time that the cgroup of this process, or one above it, grants, in CPUs; `None` without
-/// a quota (`cpu.max` of cgroup v2, `cpu.cfs_quota_us` of v1).
+/// Returns the CPU quota of this process's cgroup or its ancestors, in CPUs; `None` without a quota
+/// (`cpu.max` of cgroup v2, `cpu.cfs_quota_us` of v1).
 pub fn quota_cpus() -> Option<f64> {
     quota_below(Path::new(cgroup::MOUNT), &cgroup::own())
 }
 
-/// Decide which CPU runs which core. `instances` of `None` means one for each physical core but the
-/// control core's, with a quarter of the CPUs left free, and no more than the cgroup's CPU time
-/// keeps busy; `explicit` names the data cores' CPUs.
+/// Decides which CPU runs which core. `explicit` lists the data cores' CPUs. If `instances` is
+/// `None`, there is one data core for each physical core except the control core's, limited so that
+/// a quarter of the CPUs stays free and the cgroup's quota is not exceeded.
 ///
-/// Under a quota below the number of CPUs only `explicit` pins: such a process shares its CPUs with
-/// others, and all would choose the same ones.
+/// If the quota is below the number of CPUs, threads are pinned only if `explicit` is given: such a
+/// process shares its CPUs with other processes, which would all choose the same CPUs.
 pub fn plan(instances: Option<usize>, explicit: Option<&[usize]>) -> Plan {
     remember_available_cores();
     plan_for_topology(&available_topology(), quota_cpus(), instances, explicit)
@@ -100,7 +101,7 @@ pub(crate) fn plan_for_topology(
         }
         None => (cores[0], cores.clone(), cores.len()),
     };
-    // A part of a CPU keeps an instance busy as well.
+    // Round up: a fraction of a CPU is still worth an instance.
     let granted = quota.map_or(usize::MAX, |cpus| cpus.ceil().max(1.0) as usize);
     let wanted = instances.unwrap_or(auto.min(granted));
     let wanted = wanted.clamp(1, usize::from(limits::INSTANCES_MAX));
@@ -119,14 +120,15 @@ pub(crate) fn plan_for_topology(
         ));
     }
     let cpus = data;
-    let data = (0..wanted).map(|turn| cpus[turn % cpus.len()]).collect();
+    let data = (0..wanted).map(|index| cpus[index % cpus.len()]).collect();
     let is_shared = quota.is_some_and(|cpus| cpus < cores.len() as f64);
     let plan = Plan { control: (!is_shared).then_some(control), data, cpus, warnings };
     if is_shared && explicit.is_none() { plan.unpinned() } else { plan }
 }
 
-/// A CPU for each of this many other processes of ours, such as C tor daemons: first those without
-/// a thread of `plan`, then the data cores', from the last one on. None where `plan` pins nothing.
+/// Returns a CPU for each of `daemons` child processes, such as C tor daemons: first the CPUs
+/// without a thread of `plan`, then the data cores' CPUs in reverse order. Returns an empty list if
+/// `plan` pins nothing.
 pub fn cpus_beside(plan: &Plan, cpus: &[usize], daemons: usize) -> Vec<usize> {
     if !plan.is_pinned() {
         return Vec::new();
@@ -134,12 +136,12 @@ pub fn cpus_beside(plan: &Plan, cpus: &[usize], daemons: usize) -> Vec<usize> {
     let free = cpus.iter().filter(|cpu| !plan.data.contains(cpu) && plan.control != Some(**cpu));
     let order: Vec<usize> = free.chain(plan.data.iter().rev()).copied().collect();
     let order = if order.is_empty() { vec![0] } else { order };
-    (0..daemons).map(|turn| order[turn % order.len()]).collect()
+    (0..daemons).map(|index| order[index % order.len()]).collect()
 }
 
-/// The smallest quota on the way to the root, see [`cgroup::smallest`].
-fn quota_below(root: &Path, own: &str) -> Option<f64> {
-    cgroup::smallest(root, own, "cpu", quota_of)
+/// Returns the smallest quota of the process's cgroup and its ancestors; see [`cgroup::smallest`].
+fn quota_below(root: &Path, proc_self_cgroup: &str) -> Option<f64> {
+    cgroup::smallest(root, proc_self_cgroup, "cpu", quota_of)
 }
 
 /// The quota of one cgroup, in CPUs.
@@ -163,7 +165,7 @@ fn quota_of(group: &Path) -> Option<f64> {
 mod tests {
     use super::{Plan, Topology, cpus_beside, plan_for_topology, quota_below};
 
-    /// Without a quota.
+    /// Plans for these CPUs, without a quota.
     fn plan_for(cpus: &[usize], instances: Option<usize>, explicit: Option<&[usize]>) -> Plan {
         plan_for_topology(&Topology::flat(cpus), None, instances, explicit)
     }
@@ -195,7 +197,7 @@ mod tests {
         write("system.slice", "cpu.max", "150000 100000\n");
         assert_eq!(quota_below(root.path(), "0::/system.slice/rb.service\n"), Some(1.5));
         assert_eq!(quota_below(root.path(), "0::/user.slice\n"), None);
-        // A container: its path outside is not mounted in it.
+        // In a container, the host's cgroup path is not mounted.
         write("", "cpu.max", "50000 100000\n");
         assert_eq!(quota_below(root.path(), "0::/docker/1234\n"), Some(0.5));
         // Version 1, beside other controllers.
@@ -243,7 +245,8 @@ mod tests {
 
     #[test]
     fn daemons_are_put_where_no_thread_of_ours_is_first() {
-        let (data, cpus) = (vec![1, 2], vec![1, 2]);
+        let data = vec![1, 2];
+        let cpus = vec![1, 2];
         let plan = Plan { control: Some(0), data, cpus, warnings: Vec::new() };
         assert_eq!(cpus_beside(&plan, &[0, 1, 2, 3, 4], 4), [3, 4, 2, 1]);
         assert_eq!(cpus_beside(&plan, &[0, 1, 2], 3), [2, 1, 2]);

@@ -1,10 +1,10 @@
-//! The machine: its CPUs and which thread runs on each, the kernel's settings, and checks of both.
+//! The host machine: its CPUs, the pinning of threads, the kernel's settings, and checks of them.
 //!
 //! | module | job |
 //! |---|---|
-//! | [`topology`], [`cpus`], [`sizing`] | how many instances a start has, and on which CPUs |
+//! | [`topology`], [`cpus`], [`sizing`] | decide how many instances to start, and on which CPUs |
 //! | [`tune`] | compares the kernel's settings with `tuning/*.toml`, and changes them |
-//! | [`doctor`] | finds what would go wrong on this machine |
+//! | [`doctor`] | finds problems that would affect a service on this machine |
 
 pub mod compat;
 pub mod cpus;

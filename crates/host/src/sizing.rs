@@ -1,5 +1,5 @@
-//! How many instances a start has, and on which CPUs: from `[turbo]`, the machine, and the choice
-//! that `rustbalance turbo` keeps in the state directory.
+//! Decides how many instances to start, and on which CPUs. The inputs are `[turbo]`, the machine,
+//! and the operator's choice, which `rustbalance turbo` stores in the state directory.
 
 pub mod choice;
 
@@ -12,24 +12,24 @@ use crate::cpus::Plan;
 use crate::limits;
 use crate::topology::Topology;
 
-/// How many instances are wanted, and by whose choice.
+/// The configured number of instances, and the operator's override.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct TurboOptions {
-    /// What carries the instances whose number can change: `Arti` or `Ctor`.
+    /// The kind of instance whose number can change: in-process (`Arti`) or C tor daemons (`Ctor`).
     pub engine: Engine,
-    /// What `[turbo]` says, and what that is on this machine.
+    /// The number as written in `[turbo]`, and the setting that it resolves to on this machine.
     pub configured: (ConfiguredCount, TurboSetting),
-    /// What the operator has chosen in its place.
+    /// The operator's override, set by `rustbalance turbo`.
     pub chosen: Option<TurboSetting>,
 }
 
 impl TurboOptions {
-    /// The setting in force.
+    /// Returns the override, or else the configured setting.
     pub fn setting(&self) -> TurboSetting {
         self.chosen.unwrap_or(self.configured.1)
     }
 
-    /// The most instances that there may be.
+    /// Returns the maximum number of instances for `engine`.
     pub fn most(&self) -> u16 {
         match self.engine {
             Engine::Ctor => limits::CTOR_INSTANCES_MAX,
@@ -38,22 +38,21 @@ impl TurboOptions {
     }
 }
 
-/// Which CPU runs what, with as many instances as the operator has chosen, or as the configuration
-/// says.
+/// Plans the CPUs for the operator's chosen number of instances, or else the configured number.
 pub fn plan(config: &Config) -> Plan {
-    plan_for(&turbo_now(config))
+    plan_for(&effective_turbo(config))
 }
 
-/// [`plan`] for a process with these CPUs and this quota of their time.
+/// [`plan`] for a process with these CPUs and this CPU quota.
 pub(crate) fn plan_for_topology(config: &Config, topology: &Topology, quota: Option<f64>) -> Plan {
-    let turbo = turbo_now(config);
+    let turbo = effective_turbo(config);
     let cores = cores_wanted(&turbo, topology.order().len());
     let plan = crate::cpus::plan_for_topology(topology, quota, cores, turbo.cores.as_deref());
     if turbo.pin { plan } else { plan.unpinned() }
 }
 
-/// The configuration with the number that `instances = "auto"` means on this machine, for warnings
-/// that depend on that number.
+/// Returns the configuration with `instances = "auto"` replaced by the number for this machine, for
+/// warnings that depend on that number.
 pub fn with_auto_counted(config: &Config) -> Config {
     let mut counted = config.clone();
     if config.turbo.instances == InstanceCount::Auto {
@@ -63,8 +62,8 @@ pub fn with_auto_counted(config: &Config) -> Config {
     counted
 }
 
-/// `[turbo]`, with as many instances as the operator has chosen.
-fn turbo_now(config: &Config) -> Turbo {
+/// Returns `[turbo]` with the operator's override applied.
+fn effective_turbo(config: &Config) -> Turbo {
     let chosen = turbo_options(config).and_then(|turbo| turbo.chosen);
     match chosen {
         Some(chosen) if config.turbo.instances != InstanceCount::Fixed(0) => Turbo {
@@ -76,8 +75,8 @@ fn turbo_now(config: &Config) -> Turbo {
     }
 }
 
-/// The number of instances that the operator has chosen while the service ran, where it holds in
-/// place of what `[turbo]` says.
+/// Returns the number of instances that the operator has set at run time, if it still overrides
+/// `[turbo]`.
 pub fn chosen_instances(config: &Config) -> Option<u16> {
     turbo_options(config)?.chosen.map(TurboSetting::count)
 }
@@ -89,20 +88,21 @@ fn plan_for(turbo: &Turbo) -> Plan {
     if turbo.pin { plan } else { plan.unpinned() }
 }
 
-/// How many data cores `turbo` asks for where there are so many CPUs; `None` leaves it to the plan.
+/// Returns the number of data cores that `turbo` asks for on a machine with `cpus` CPUs, or `None`
+/// to let [`crate::cpus::plan`] decide.
 fn cores_wanted(turbo: &Turbo, cpus: usize) -> Option<usize> {
     let instances = turbo.instance_count(cpus);
     match turbo.instances {
         // The plan knows which CPUs are data cores, and the cgroup's quota.
         InstanceCount::Auto if turbo.enabled => None,
-        // Listeners are on every data core all the same.
+        // Without instances, data cores are still needed: each one serves the listeners.
         _ if instances == 0 => None,
         _ => Some(usize::from(instances)),
     }
 }
 
-/// The wanted number of instances: that of `[turbo]`, and the operator's choice in the state
-/// directory, if there is one. `None` if the process runs no instances.
+/// Returns the configured number of instances, with the operator's override from the state
+/// directory, if any. Returns `None` if the process runs no instances.
 pub fn turbo_options(config: &Config) -> Option<TurboOptions> {
     if config.turbo.instances == InstanceCount::Fixed(0) {
         let instances = config.ctor.instances;
@@ -113,8 +113,8 @@ pub fn turbo_options(config: &Config) -> Option<TurboOptions> {
             chosen: choice::load(&config.state_dir, written),
         });
     }
-    let on = plan_for(&Turbo { enabled: true, ..config.turbo.clone() });
-    let instances = u16::try_from(on.data.len()).unwrap_or(limits::INSTANCES_MAX);
+    let enabled_plan = plan_for(&Turbo { enabled: true, ..config.turbo.clone() });
+    let instances = u16::try_from(enabled_plan.data.len()).unwrap_or(limits::INSTANCES_MAX);
     let written = ConfiguredCount::of(&config.turbo, None);
     Some(TurboOptions {
         engine: Engine::Arti,

@@ -1,4 +1,5 @@
-//! What arti takes for the TLS stream of a link: its end of a [`SharedLink`].
+//! The TLS connector and stream that arti uses for a link. The stream is arti's end of a
+//! [`SharedLink`].
 
 use std::borrow::Cow;
 use std::io;
@@ -14,7 +15,7 @@ use tor_rtcompat::{CertifiedConn, StreamOps};
 use crate::shared::{LinkPipe, SharedLink};
 use crate::{replay, tls};
 
-/// What arti reads and writes a link's cells on.
+/// The stream on which arti reads and writes a link's cells.
 pub struct LinkTls {
     stream: LinkPipe,
     /// The relay's TLS certificate, which its CERTS cell has to name.
@@ -25,9 +26,9 @@ impl AsyncRead for LinkTls {
     fn poll_read(
         mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,
-        room: &mut [u8],
+        buffer: &mut [u8],
     ) -> Poll<io::Result<usize>> {
-        Pin::new(&mut self.stream).poll_read(cx, room)
+        Pin::new(&mut self.stream).poll_read(cx, buffer)
     }
 }
 
@@ -49,7 +50,8 @@ impl AsyncWrite for LinkTls {
     }
 }
 
-// `LinkStream::open` sets TCP_NOTSENT_LOWAT, whatever the consensus tells arti about KIST.
+// Socket options are not passed on: `LinkStream::open` sets TCP_NOTSENT_LOWAT, regardless of the
+// consensus's KIST parameters.
 impl StreamOps for LinkTls {}
 
 impl CertifiedConn for LinkTls {
@@ -69,7 +71,7 @@ impl CertifiedConn for LinkTls {
     }
 }
 
-/// Opens such streams.
+/// Does the TLS handshake with a relay, and returns a [`LinkTls`].
 pub struct Connector(pub(crate) rustls::ClientConfig);
 
 #[async_trait]

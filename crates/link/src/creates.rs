@@ -1,12 +1,12 @@
-//! Follows the cells of a link in both directions, and notes in its [`FirstHop`] which relay it
-//! leads to and how that relay answers CREATEs. No cell is changed.
+//! Observes the cells of a link in both directions, and records in the link's [`FirstHop`] the
+//! relay's identity and how the relay answers CREATE cells. No cell is changed.
 //!
-//! arti reports neither: the refusals of circuits that it builds on its own stay inside of it, and
-//! behind an `outbound_proxy` every socket has the proxy's address. Cells are as in tor-spec, "Cell
-//! format"; certificates as in cert-spec.
+//! arti reports neither fact: it does not expose the refusals of circuits that it builds for
+//! itself, and behind an `outbound_proxy` every socket has the proxy's address. Cells are as in
+//! tor-spec, "Cell format"; certificates as in cert-spec.
 //!
-//! The identity is that of the first CERTS, which is the one that arti verifies, and it counts only
-//! when arti has accepted the handshake by sending NETINFO.
+//! The identity is taken from the first CERTS cell, which is the cell that arti verifies. It is
+//! recorded only after arti has accepted the handshake by sending NETINFO.
 
 use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
@@ -25,10 +25,10 @@ use crate::multiplexer::LinkCell;
 
 /// The type of the certificate that a relay's identity key has signed.
 const IDENTITY_V_SIGNING: u8 = 4;
-/// The type of its extension that has this key.
+/// The type of the certificate extension that contains the identity key.
 const SIGNED_WITH_KEY: u8 = 4;
 
-/// The circuits whose CREATE has no answer yet, each with the time at which it left.
+/// The circuits whose CREATE has no answer yet, each with the time at which it was sent.
 #[derive(Default)]
 struct UnansweredCreates {
     by_circuit: HashMap<u32, Instant>,
@@ -42,20 +42,22 @@ impl UnansweredCreates {
         self.by_age.insert((now, circuit));
     }
 
-    /// Returns whether the circuit was among them.
+    /// Removes a circuit, and returns whether it was present.
     fn remove(&mut self, circuit: u32) -> bool {
         self.by_circuit.remove(&circuit).is_some_and(|at| self.by_age.remove(&(at, circuit)))
     }
 }
 
-/// Reads the cells of one link along, and keeps its [`FirstHop`] up to date.
+/// Observes the cells of one link, and keeps the link's [`FirstHop`] up to date.
 #[derive(Default)]
 pub(crate) struct Creates {
-    /// Set at the first CERTS, to the identity that it names.
+    /// The unverified identity in the first CERTS cell. The outer `None` means no CERTS yet; the
+    /// inner `None` means that the cell had no identity.
     claimed: Option<Option<RelayIdentity>>,
     unanswered: UnansweredCreates,
     first_hop: FirstHop,
-    /// Where others read it; `None` on a thread that is no core.
+    /// The record in which other components read `first_hop`; `None` if the link's thread is not a
+    /// core.
     record: Option<Arc<LinkRecord>>,
 }
 
@@ -64,26 +66,26 @@ impl Creates {
         Creates { record, ..Creates::default() }
     }
 
-    /// Bytes have come from the relay.
+    /// Records that bytes have arrived from the relay.
     pub(crate) fn note_alive(&mut self) {
         if self.first_hop.silent_since.take().is_some() {
-            self.record();
+            self.update_record();
         }
     }
 
-    /// An earlier process has used the relay as a guard.
+    /// Records that the old process of an upgrade used the relay as a guard.
     pub(crate) fn note_guard(&mut self) {
         self.first_hop.is_guard = true;
     }
 
-    /// The answers to the CREATEs so far may go to another process.
+    /// Forgets the pending CREATEs, whose answers may go to the other process of an upgrade.
     pub(crate) fn forget_unanswered(&mut self) {
         self.unanswered = UnansweredCreates::default();
         self.first_hop.silent_since = None;
-        self.record();
+        self.update_record();
     }
 
-    /// This cell has come from the relay.
+    /// Records a cell from the relay.
     #[inline]
     pub(crate) fn received(&mut self, LinkCell { circuit, command, bytes }: LinkCell<'_>) {
         // Release builds have no trace level.
@@ -101,10 +103,10 @@ impl Creates {
             CREATED_FAST if self.unanswered.remove(circuit) => {}
             _ => return,
         }
-        self.record();
+        self.update_record();
     }
 
-    /// This cell goes to the relay.
+    /// Records a cell that is sent to the relay.
     #[inline]
     pub(crate) fn sent(&mut self, LinkCell { circuit, command, .. }: LinkCell<'_>) {
         tracing::trace!(circuit, command, "a cell has left");
@@ -119,11 +121,11 @@ impl Creates {
             DESTROY if self.unanswered.remove(circuit) => {}
             _ => return,
         }
-        self.record();
+        self.update_record();
     }
 
-    /// Let others read what is known.
-    fn record(&mut self) {
+    /// Copies the current `first_hop` to the shared record.
+    fn update_record(&mut self) {
         let now = time::now();
         if self.first_hop.is_late(now) {
             self.first_hop.late_at = Some(now);
@@ -135,7 +137,7 @@ impl Creates {
     }
 }
 
-/// The identity that the body of a CERTS names.
+/// Parses the relay's Ed25519 identity from the body of a CERTS cell.
 fn identity(certs: &[u8]) -> tor_bytes::Result<Option<RelayIdentity>> {
     let mut certs = Reader::from_slice(certs);
     for _ in 0..certs.take_u8()? {
@@ -198,7 +200,7 @@ pub(crate) mod tests {
         let asked = exchange(&[2, 3, 4].map(|id| cell(id, CREATE2)), &[]);
         assert_eq!(asked.guard(), Some(IDENTITY));
         assert!(asked.asked_at.is_some() && asked.silent_since.is_some());
-        // The end of a circuit that was made, and of one that we gave up, are no refusals.
+        // A DESTROY is not a refusal if the circuit was created, or if we destroyed it first.
         let ends = [cell(2, CREATED2), cell(2, DESTROY), cell(3, DESTROY)];
         let ended = exchange(&[cell(3, DESTROY)], &ends);
         assert!(ended.created_at.is_some() && ended.refused_at.is_none());
@@ -207,7 +209,7 @@ pub(crate) mod tests {
         assert!(refused.refused_at.is_some() && refused.asked_at.is_none());
     }
 
-    /// arti reads no cell behind the relay's NETINFO before it sends its own.
+    /// arti reads no cell after the relay's NETINFO until it has sent its own NETINFO.
     #[test]
     fn a_second_certs_does_not_change_the_identity() {
         let mut link = Creates::new(None);

@@ -1,14 +1,16 @@
-//! The entry of the fuzz target `tls_record`. Unit tests replay its corpus.
+//! The entry point of the fuzz target `tls_record`. Unit tests replay its corpus.
 
 use crate::tls::keys::{TlsSuite, TrafficKeys};
 use crate::tls::{Plaintext, RecordLayer, SealedBytes};
 
-/// Reads `suite | cut | steps`, where each step has the relay seal any content as any type, change
-/// its keys, flip a bit, or send raw bytes. Returns whether every record was accepted.
+/// Reads the input as `suite | cut | steps`: the cipher suite, the size of the pieces in which
+/// bytes are received, and the actions of a simulated relay. In each step the relay seals any
+/// content as any type, updates its keys, flips a bit, or sends raw bytes. Returns whether every
+/// record was accepted.
 ///
 /// # Panics
-/// If data comes out that the relay has not sent, or if the cutting of the bytes or a hand-over of
-/// the state changes the outcome.
+/// If the record layer yields data that the relay has not sent, or if the piece size or an export
+/// and import of the state changes the outcome.
 pub fn tls_record(input: &[u8]) -> bool {
     let [suite, cut, steps @ ..] = input else { return false };
     if let Some(mut imported) = RecordLayer::import(input) {
@@ -41,7 +43,7 @@ pub fn tls_record(input: &[u8]) -> bool {
     whole.1.is_ok()
 }
 
-/// Returns the relay's bytes, and the data among them.
+/// Simulates the relay. Returns the bytes on the wire, and the application data sealed in them.
 fn play_relay(mut keys: TrafficKeys, mut steps: &[u8]) -> (Vec<u8>, Vec<u8>) {
     let (mut wire, mut sent): (Vec<u8>, Vec<u8>) = Default::default();
     while let [operation, kind, length, rest @ ..] = steps {
@@ -55,7 +57,8 @@ fn play_relay(mut keys: TrafficKeys, mut steps: &[u8]) -> (Vec<u8>, Vec<u8>) {
             _ => {
                 let mut inner = content.repeat(if *operation == u8::MAX { 128 } else { 1 });
                 keys.seal_message(*kind, &mut sealed, &inner);
-                // A type of zero is padding, and the last other byte is the type.
+                // Trailing zeros are padding, and the last non-zero byte is the content type. 23 is
+                // application data.
                 inner.push(*kind);
                 while inner.pop_if(|byte| *byte == 0).is_some() {}
                 sent.extend(inner.strip_suffix(&[23]).unwrap_or_default());

@@ -1,5 +1,5 @@
-//! Passes the open links of a process to the new process of an upgrade. A second link would arm a
-//! guard's defence against denial of service.
+//! Passes the open links of a process to the new process of an upgrade. Opening a second link
+//! instead could trigger a guard's denial-of-service defence.
 //!
 //! 1. The old process [offers](offer_all) each link, and the new one
 //!    [becomes a guest](InheritedLinks::receive) on it.
@@ -7,8 +7,9 @@
 //! 3. Once it is ready, the new process [takes](InheritedLinks::take) the sockets and the TLS
 //!    states, and the old one is the guest until it ends.
 //!
-//! `shared::connection::forwarding` has the messages on one link. Every function here is for the
-//! links of the calling core's process.
+//! A *guest* sends and receives its cells through the process that has the link's socket;
+//! `shared::connection::forwarding` describes that protocol. Every function here acts on the links
+//! of the calling core's process.
 
 #[cfg(test)]
 mod tests;
@@ -31,38 +32,38 @@ use crate::offer::LinkOffer;
 use crate::replay::{Replay, replaying};
 use crate::shared::{LinkConnection, LinkPipe, LostLink, SharedLink};
 
-/// The version of the messages. Links pass only between processes that have the same.
+/// The version of the hand-over protocol. Links pass only between processes with the same version.
 pub const VERSION: u32 = 1;
 
-/// The links that the new process has from the old one.
+/// The links that the new process has inherited from the old process.
 #[derive(Default)]
 pub struct InheritedLinks {
     links: Vec<Arc<SharedLink>>,
     lost: Arc<LostLink>,
 }
 
-/// An inherited link that arti has to dial.
+/// An inherited link, whose relay arti has to dial so that it verifies and adopts the link.
 pub struct InheritedLink {
     /// The relay's identity.
     pub relay: RelayIdentity,
     /// The relay's address.
     pub peer: SocketAddr,
-    /// Whether it was opened for circuits of one hop.
+    /// Whether the link was opened for one-hop circuits, in single onion mode.
     pub is_direct: bool,
 }
 
 /// Whether every link to a guard can pass to another process.
 pub fn can_pass_guards() -> bool {
-    holds_for_guards(LinkConnection::can_pass)
+    all_guard_links(LinkConnection::can_pass)
 }
 
-/// Whether the other process uses every link to a guard: none has opened since the offer, and none
-/// is opening.
+/// Whether every link to a guard is shared with the other process: no such link has opened since
+/// the offer, and no dial is in progress.
 pub fn shares_all_guards() -> bool {
-    !is_dialling() && holds_for_guards(|connection| connection.is_guest() || connection.has_guest())
+    !is_dialling() && all_guard_links(|connection| connection.is_guest() || connection.has_guest())
 }
 
-/// Offer each verified link that can pass, and then send an empty message.
+/// Offers each verified link that can be passed on, then sends an empty message to end the list.
 pub async fn offer_all(stream: UnixStream) -> io::Result<()> {
     let until = time::now() + Duration::from_secs(limits::OFFER_DIAL_SECONDS_MAX);
     while is_dialling() && time::now() < until {
@@ -84,7 +85,7 @@ pub async fn offer_all(stream: UnixStream) -> io::Result<()> {
     .await
 }
 
-/// The upgrade has failed: close the new process's circuits. It can take no link any more.
+/// Closes the new process's circuits after a failed upgrade. That process can then take no link.
 pub fn remove_guests() {
     for (_, link) in shared_links() {
         link.with_connection(LinkConnection::remove_guest);
@@ -95,12 +96,12 @@ impl InheritedLinks {
     /// Become a guest on each link that the old process offers.
     pub async fn receive(stream: UnixStream) -> io::Result<InheritedLinks> {
         let mut offers = exchange(stream, receive_offers).await?;
-        // The cores of a stack take turns, so its guards' links lie on different cores.
+        // Assign links round-robin, guards first, so that a stack's guards get different cores.
         offers.sort_by_key(|(offer, _)| (offer.stack, !offer.is_guard));
         let mut inherited = InheritedLinks::default();
-        for (turn, (offer, sockets)) in offers.into_iter().enumerate() {
+        for (index, (offer, sockets)) in offers.into_iter().enumerate() {
             let cores = cores_of_stack(offer.stack);
-            let core = turn.checked_rem(cores.len()).map(|at| &cores[at]);
+            let core = index.checked_rem(cores.len()).map(|at| &cores[at]);
             let core = core.ok_or_else(|| io::Error::other("a Tor stack has no data core"))?;
             let lost = if offer.is_guard { Arc::downgrade(&inherited.lost) } else { Weak::new() };
             let (done, link) = oneshot::channel();
@@ -116,22 +117,23 @@ impl InheritedLinks {
         self.lost.get().is_some()
     }
 
-    /// Ask for the socket and the TLS state of each link. One that is stalled passes later.
+    /// Requests the socket and the TLS state of each link. A stalled link is passed later.
     pub fn take(&self) {
         for link in &self.links {
             link.with_connection(LinkConnection::ask_for_state);
         }
     }
 
-    /// Whether each link has passed or ended.
+    /// Whether each link has been taken over or has closed.
     pub fn are_taken(&self) -> bool {
         let is_guest = |link: &Arc<SharedLink>| link.with_connection(|open| open.is_guest());
         !self.links.iter().any(|link| is_guest(link) == Some(true))
     }
 }
 
-/// Call `dial` once for each inherited link of a stack. arti's first poll of a dial there opens the
-/// link; a link that arti does not accept is closed.
+/// Calls `dial` once for each inherited link of a stack. `dial` must poll arti's dial of the relay
+/// once; that poll replays the handshake and gives arti the link. A link that arti does not accept
+/// is closed.
 pub fn verify_inherited(stack: u16, mut dial: impl FnMut(InheritedLink)) {
     for (record, link) in shared_links().filter(|(record, _)| record.stack == stack) {
         let relay = link.unverified.lock().unwrap_or_else(PoisonError::into_inner).take();
@@ -153,8 +155,9 @@ fn shared_links() -> impl Iterator<Item = (Arc<LinkRecord>, Arc<SharedLink>)> {
     records.filter_map(|record| link_record::shared_link(&record).map(|link| (record, link)))
 }
 
-fn holds_for_guards(holds: fn(&mut LinkConnection) -> bool) -> bool {
-    let fails = |connection: &mut LinkConnection| connection.leads_to_guard() && !holds(connection);
+/// Whether `check` returns true for every open link to a guard.
+fn all_guard_links(check: fn(&mut LinkConnection) -> bool) -> bool {
+    let fails = |connection: &mut LinkConnection| connection.leads_to_guard() && !check(connection);
     !shared_links().any(|(_, link)| link.with_connection(fails) == Some(true))
 }
 
@@ -200,15 +203,15 @@ fn inherit(
     Ok(link)
 }
 
-/// Send or receive on a thread that may block.
+/// Runs `transfer`, which sends or receives on `stream`, on a blocking thread and with timeouts.
 async fn exchange<T: Send + 'static>(
     stream: UnixStream,
-    talk: impl FnOnce(&UnixStream) -> io::Result<T> + Send + 'static,
+    transfer: impl FnOnce(&UnixStream) -> io::Result<T> + Send + 'static,
 ) -> io::Result<T> {
-    let longest = Some(Duration::from_secs(limits::OFFER_SECONDS_MAX));
+    let timeout = Some(Duration::from_secs(limits::OFFER_SECONDS_MAX));
     stream.set_nonblocking(false)?;
-    stream.set_read_timeout(longest)?;
-    stream.set_write_timeout(longest)?;
-    let talked = blocking::spawn(move || talk(&stream)).await.map_err(io::Error::other)?;
-    talked.unwrap_or_else(|panic| std::panic::resume_unwind(panic))
+    stream.set_read_timeout(timeout)?;
+    stream.set_write_timeout(timeout)?;
+    let result = blocking::spawn(move || transfer(&stream)).await.map_err(io::Error::other)?;
+    result.unwrap_or_else(|panic| std::panic::resume_unwind(panic))
 }

@@ -1,10 +1,10 @@
-//! Holds DESTROY cells, so that they reach arti [`limits::DESTROY_HELD_MS`] late.
+//! Delays the DESTROY cells for arti by [`limits::DESTROY_HELD_MS`].
 //!
-//! tor-proto 0.47 ends a link, with every circuit in it, when a DESTROY comes for a circuit that
-//! has just ended on our side and whose end the link's reactor has not handled yet (arti's issue
-//! 269; the log says "Programming error"). Both sides often end a circuit for the same reason at
-//! the same time, and a client can cause that on purpose. By the time that a held DESTROY is passed
-//! on, the reactor has long known of such an end.
+//! tor-proto 0.47 closes a link, with all its circuits, if a DESTROY arrives for a circuit that has
+//! just ended on our side, before the link's reactor has handled that end (arti's issue 269; the
+//! log shows "Programming error"). Both sides often end a circuit for the same reason at the same
+//! time, and a client can cause that on purpose. The delay gives the reactor time to handle the
+//! local end first.
 
 use std::collections::VecDeque;
 use std::time::{Duration, Instant};
@@ -13,8 +13,8 @@ use rustbalance_circuit::cell::{BODY_AT, CELL_BYTES};
 
 use crate::limits;
 
-/// The DESTROYs that arti does not know of yet, the oldest first: when each is due, and its circuit
-/// ID, command and reason.
+/// The delayed DESTROY cells, oldest first. Each entry has the due time and the cell's first bytes:
+/// circuit ID, command and reason.
 #[derive(Default)]
 pub(crate) struct LateDestroys(VecDeque<(Instant, [u8; BODY_AT + 1])>);
 
@@ -24,12 +24,13 @@ impl LateDestroys {
         self.0.extend(cell.first_chunk().map(|start| (due, *start)));
     }
 
-    /// Returns when the next one is due.
+    /// Returns when the oldest cell is due.
     pub(crate) fn due(&self) -> Option<Instant> {
         self.0.front().map(|(due, _)| *due)
     }
 
-    /// Append those that are due to arti's bytes, and the oldest while too many are held.
+    /// Appends the due cells to `arti`, the bytes for arti. If too many cells are held, the oldest
+    /// are released early.
     pub(crate) fn release(&mut self, arti: &mut Vec<u8>, now: Instant) {
         while let Some((due, start)) = self.0.front()
             && (*due <= now || self.0.len() > limits::DESTROYS_HELD_MAX)

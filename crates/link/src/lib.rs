@@ -8,7 +8,8 @@
 //! ```
 //!
 //! [`multiplexer`] and [`tls::RecordLayer`] have no I/O. [`shared`] joins them with the socket.
-//! In an upgrade, [`handover`] passes open links to the new process.
+//! In an upgrade, [`handover`] passes open links to the new process. An *engine* is RustBalance's
+//! circuit engine, of which each data core has one.
 
 mod connector;
 mod creates;

@@ -1,10 +1,10 @@
-//! One link to a relay, shared by circuit ID between arti and the engines of several cores. A
-//! second link would arm the relay's defence against denial of service.
+//! Shares one link to a relay, by circuit ID, between arti and the circuit engines of several cores
+//! (the *parties*). A second link could trigger the relay's denial-of-service defence.
 //!
 //! Each party chooses its IDs at random from the whole range, so the relay cannot tell the parties
-//! apart. An ID belongs to the party that has sent its CREATE, until a DESTROY either way; a CREATE
-//! for an ID in use does not leave, and is answered with DESTROY. All else goes to arti, which also
-//! does the link's handshake.
+//! apart. An ID belongs to the party that sent its CREATE, until a DESTROY in either direction. A
+//! CREATE for an ID in use is not sent, and is answered locally with DESTROY. Received cells
+//! without an owner go to arti, which also does the link's handshake.
 
 mod framing;
 mod handover;
@@ -23,7 +23,7 @@ pub use self::framing::LinkCell;
 use self::padding::Padding;
 use crate::limits;
 
-/// Who has circuits on a link.
+/// An owner of circuits on a link.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum LinkParty {
     /// arti's reactor of the link.
@@ -34,45 +34,45 @@ pub enum LinkParty {
 
 /// Takes the cells that a [`Multiplexer`] has routed.
 pub trait CellSink {
-    /// A cell has come for a party. An engine gets only cells of fixed length.
+    /// Called with a received cell for `party`. An engine gets only cells of fixed length.
     fn received(&mut self, party: LinkParty, cell: LinkCell<'_>);
 
-    /// A party's CREATE does not leave, and this DESTROY is its answer.
+    /// Called when a CREATE of `party` is not sent. `destroy` is the answer for that party.
     fn refused(&mut self, party: LinkParty, destroy: LinkCell<'_>);
 
-    /// A party's cell leaves.
+    /// Called with each cell that a party sends to the relay.
     fn sent(&mut self, cell: LinkCell<'_>);
 }
 
 /// Routes the cells of one link.
 #[derive(Default)]
 pub struct Multiplexer {
-    /// Finds the relay's cells.
+    /// Splits the relay's bytes into cells.
     inward: Framer,
-    /// Finds arti's.
+    /// Splits arti's bytes into cells.
     outward: Framer,
-    /// Whose each ID is.
+    /// The owner of each circuit ID.
     ids: Ids,
-    /// When padding is due.
+    /// The padding timer.
     padding: Padding,
-    /// Whether an earlier process has done the handshake, so that arti's must not leave.
+    /// Whether an earlier process did the handshake. If so, arti's handshake cells are not sent.
     is_inherited: bool,
 }
 
 /// The circuit IDs of a link.
 #[derive(Default)]
 struct Ids {
-    /// The party of each; `None` for one that is held after its DESTROY.
+    /// The owner of each ID; `None` while the ID is held back from reuse after its DESTROY.
     owners: HashMap<u32, Option<LinkParty>>,
-    /// Those that are held, each until a time, the earliest first.
+    /// The held IDs with their expiry times, the earliest first.
     held: VecDeque<(Instant, u32)>,
 }
 
 impl Multiplexer {
-    /// Bytes have come from the relay.
+    /// Routes the cells in `bytes`, received from the relay, to `sink`.
     pub fn receive(&mut self, bytes: &[u8], now: Instant, sink: &mut impl CellSink) {
         let ids = &mut self.ids;
-        // The cells of a circuit often follow each other.
+        // Cache the last lookup: the cells of a circuit often follow each other.
         let mut last = None;
         self.inward.read(bytes, |cell| {
             let owner = match last {
@@ -88,7 +88,7 @@ impl Multiplexer {
         });
     }
 
-    /// arti has written bytes. The whole cells for the relay are appended to `wire`.
+    /// Splits the bytes that arti has written into cells, and appends the cells to send to `wire`.
     pub fn send_for_arti(
         &mut self,
         bytes: &[u8],
@@ -107,7 +107,7 @@ impl Multiplexer {
         });
     }
 
-    /// An engine has whole cells for the relay: those that must not leave are removed.
+    /// Filters an engine's cells in `wire` in place, removing the cells that must not be sent.
     pub fn send_for_engine(
         &mut self,
         engine: u32,
@@ -131,7 +131,7 @@ impl Multiplexer {
         }
     }
 
-    /// An engine is gone: a DESTROY for each of its circuits is appended to `wire`.
+    /// Removes an engine, and appends a DESTROY for each of its circuits to `wire`.
     pub fn remove_engine(
         &mut self,
         engine: u32,
@@ -149,8 +149,8 @@ impl Multiplexer {
         }
     }
 
-    /// Send the link's padding in arti's place, whose timer knows arti's cells alone. `range` is
-    /// that of `nf_ito_low` and `nf_ito_high`.
+    /// Takes over the link's padding from arti, whose timer sees only arti's own cells. `range` is
+    /// the consensus's `nf_ito_low` and `nf_ito_high`.
     pub fn take_over_padding(&mut self, range: (Duration, Duration)) {
         self.padding.range = Some(range);
     }
@@ -166,7 +166,8 @@ impl Multiplexer {
 }
 
 impl Ids {
-    /// Whether a party's cell may leave.
+    /// Returns whether a party's cell may be sent, and updates the owners for a CREATE or a
+    /// DESTROY.
     fn admit(
         &mut self,
         party: LinkParty,
@@ -175,7 +176,7 @@ impl Ids {
         sink: &mut impl CellSink,
     ) -> bool {
         let id = cell.circuit;
-        let leaves = match cell.command {
+        let is_sent = match cell.command {
             command::CREATE2 | command::CREATE_FAST => {
                 self.expire(now);
                 let is_free = id != 0 && !self.owners.contains_key(&id);
@@ -185,17 +186,17 @@ impl Ids {
                 }
                 is_free
             }
-            // arti also destroys IDs that it has only reserved.
+            // arti also sends DESTROY for IDs that it reserved and never used. Drop such a cell.
             command::DESTROY => self.destroy(id, party, now),
             _ => true,
         };
-        if leaves {
+        if is_sent {
             sink.sent(cell);
         }
-        leaves
+        is_sent
     }
 
-    /// Hold an ID, if it is this party's.
+    /// Starts the hold of `id` if `party` owns it, and returns whether it did.
     fn destroy(&mut self, id: u32, party: LinkParty, now: Instant) -> bool {
         let is_own = self.owners.get(&id) == Some(&Some(party));
         if is_own {
@@ -214,7 +215,7 @@ impl Ids {
         while let Some(&(until, id)) = self.held.front()
             && until <= now
         {
-            // An ID that was held here may have come back in use, with another process's state.
+            // A held ID may be in use again, after the import of another process's state.
             if self.owners.get(&id) == Some(&None) {
                 self.owners.remove(&id);
             }

@@ -1,10 +1,11 @@
 //! The message in which the old process of an upgrade offers one link:
 //!
 //! ```text
-//!   stack: 2 | is direct | is a guard's | relay: 32 | age in ms: 8 | address | certificate | cells
+//!   stack: 2 | is_direct | is_guard | relay: 32 | age in ms: 8 | address | certificate | cells
 //! ```
 //!
-//! Each of the last three follows its length of four bytes. The address is text.
+//! Sizes are in bytes, and each flag has one byte. The last three fields each have a four-byte
+//! length prefix. The address is text.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -12,8 +13,11 @@ use std::time::Duration;
 use rustbalance_runtime::first_hop::RelayIdentity;
 use tor_bytes::Reader;
 
+/// The description of an open link, from which the new process replays the handshake.
 pub(crate) struct LinkOffer {
+    /// The number of the Tor stack that uses the link.
     pub(crate) stack: u16,
+    /// Whether the link was opened for one-hop circuits, in single onion mode.
     pub(crate) is_direct: bool,
     pub(crate) is_guard: bool,
     pub(crate) relay: RelayIdentity,
@@ -22,7 +26,7 @@ pub(crate) struct LinkOffer {
     pub(crate) peer: SocketAddr,
     /// The relay's TLS certificate.
     pub(crate) certificate: Vec<u8>,
-    /// The relay's cells of the handshake.
+    /// The cells that the relay sent in the handshake.
     pub(crate) cells: Vec<u8>,
 }
 

@@ -1,15 +1,17 @@
-//! Lets arti open a link that is open already. Within [`replaying`], a dial connects to nothing,
-//! TLS yields the inherited link, and the relay's recorded cells answer arti's handshake.
+//! Makes arti adopt a link that is already open, after an upgrade. Inside [`replaying`], a dial
+//! opens no socket, the TLS connector returns the inherited link, and the relay's recorded cells
+//! answer arti's handshake.
 //!
-//! The wall clock shows the time of the first handshake meanwhile. A link outlives its certificate,
-//! which C tor issues for two days, and the age of a NETINFO is no skew of the clock.
+//! During the replay, arti's wall clock is set back to the time of the original handshake.
+//! Otherwise the link's certificate, which C tor issues for two days, could have expired, and arti
+//! would take the old timestamp in NETINFO for clock skew.
 
 use std::cell::RefCell;
 use std::time::Duration;
 
 use crate::shared::LinkPipe;
 
-/// An inherited link, as arti gets it.
+/// The data for one replay.
 pub(crate) struct Replay {
     /// arti's end of the link and the TLS certificate, until arti has taken them.
     pub(crate) stream: Option<(LinkPipe, Vec<u8>)>,
@@ -21,7 +23,7 @@ thread_local! {
     static REPLAY: RefCell<Option<Replay>> = const { RefCell::new(None) };
 }
 
-/// Call `open`, in which arti dials the link's relay.
+/// Calls `open` with `replay` active on this thread. `open` must make arti dial the link's relay.
 pub(crate) fn replaying<T>(replay: Replay, open: impl FnOnce() -> T) -> T {
     /// Ends the replay after a panic too.
     struct Replaying;

@@ -1,10 +1,10 @@
-//! arti's `Runtime`, as a type of size zero.
+//! Implements arti's `Runtime` as a zero-sized type.
 //!
-//! arti clones and boxes its runtime for every cell sent: a type of size zero costs nothing there.
-//! All that it does goes to the *calling thread's* core, so a circuit's reactor runs on the core
-//! that asked for the circuit. The one exception is a link's reactor: arti spawns it on the core
-//! that happened to ask first, and [`CoreRuntime`] moves it to a data core, because a link on the
-//! control core would take a third of a data core's work there.
+//! arti clones and boxes its runtime for every cell sent, which is free for a zero-sized type.
+//! Every operation uses the *calling thread's* core, so a circuit's reactor runs on the core that
+//! requested the circuit. The one exception is a link's reactor: arti spawns it on whichever core
+//! first requested the link, and [`CoreRuntime`] moves it to a data core. On the control core, a
+//! link would cost a third of a data core's work.
 //!
 //! How a link's reactor is recognised: `spawn_obj` is `#[track_caller]` and arti's
 //! `SpawnExt::spawn` passes the location on, so the source file of the spawn is known. This holds
@@ -58,17 +58,17 @@ fn spawn_kind(caller: &Location<'_>) -> Option<SpawnKind> {
 }
 
 thread_local! {
-    /// Whether the task that runs here builds a circuit.
+    /// Whether the task being polled builds a circuit.
     static IN_BUILD: Cell<bool> = const { Cell::new(false) };
-    /// Whether it is a background task of a guard manager.
+    /// Whether the task being polled is a background task of arti's guard manager.
     static IN_GUARD_TASK: Cell<bool> = const { Cell::new(false) };
     /// The tasks that arti has spawned within [`without_spawning`].
     static HELD_BACK: RefCell<Option<Vec<FutureObj<'static, ()>>>> = const { RefCell::new(None) };
 }
 
-/// Call arti, and return the tasks that it spawns meanwhile, for the caller to spawn.
+/// Runs `call`. The tasks that arti spawns meanwhile are not started, but returned to the caller.
 pub fn without_spawning<T>(call: impl FnOnce() -> T) -> (T, Vec<FutureObj<'static, ()>>) {
-    /// Tasks are spawned again after a panic too.
+    /// Restores normal spawning on drop, also after a panic.
     struct Holding;
     impl Drop for Holding {
         fn drop(&mut self) {
@@ -81,20 +81,21 @@ pub fn without_spawning<T>(call: impl FnOnce() -> T) -> (T, Vec<FutureObj<'stati
     (returned, HELD_BACK.take().unwrap_or_default())
 }
 
+/// Polls `task` with the thread-local `flag` set.
 fn poll_flagged(
     flag: &'static LocalKey<Cell<bool>>,
     task: &mut FutureObj<'static, ()>,
     cx: &mut Context<'_>,
 ) -> Poll<()> {
     /// Unsets the flag when the poll ends, and when it panics.
-    struct Inside(&'static LocalKey<Cell<bool>>);
-    impl Drop for Inside {
+    struct FlagGuard(&'static LocalKey<Cell<bool>>);
+    impl Drop for FlagGuard {
         fn drop(&mut self) {
             self.0.set(false);
         }
     }
     flag.set(true);
-    let _inside = Inside(flag);
+    let _guard = FlagGuard(flag);
     Pin::new(task).poll(cx)
 }
 
@@ -103,7 +104,7 @@ pub fn is_guard_manager_task() -> bool {
     IN_GUARD_TASK.get()
 }
 
-/// A background task of a guard manager: one that tor-guardmgr's `lib.rs` starts.
+/// A background task of a guard manager, that is, a task spawned in tor-guardmgr's `lib.rs`.
 struct GuardTask(FutureObj<'static, ()>);
 
 fn mark_guard_task(task: FutureObj<'static, ()>, caller: &Location<'_>) -> FutureObj<'static, ()> {
@@ -121,13 +122,14 @@ impl Future for GuardTask {
     }
 }
 
-/// A task that builds a circuit. Of the two that tor-circmgr's `build.rs` starts for each circuit
-/// this is the first; the circuit's reactor is started from inside of it.
+/// A task that builds a circuit. tor-circmgr's `build.rs` spawns two tasks for each circuit: first
+/// this task, and then, from inside it, the circuit's reactor.
 struct Build(FutureObj<'static, ()>);
 
 static BUILDS: AtomicUsize = AtomicUsize::new(0);
 
-/// Circuits that arti builds now in this process, also for callers that have given up.
+/// Returns the number of circuits that arti is building in this process, including builds whose
+/// callers have given up.
 pub fn circuit_builds() -> usize {
     BUILDS.load(Ordering::Relaxed)
 }
@@ -171,7 +173,7 @@ impl Spawn for CoreRuntime {
             Some(SpawnKind::Circuit) => try_spawn(Build::new(future)),
             None => try_spawn(future),
         };
-        // The caller must get the error: arti would blame the guard for a dead link.
+        // Return a failed spawn as an error. Otherwise arti would blame the guard for a dead link.
         is_spawned.then_some(()).ok_or_else(SpawnError::shutdown)
     }
 }
@@ -180,7 +182,7 @@ impl SleepProvider for CoreRuntime {
     type SleepFuture = Sleep;
 
     fn sleep(&self, duration: Duration) -> Self::SleepFuture {
-        // arti sleeps for no time before it dials, and a replay has one poll.
+        // arti sleeps for a zero duration before it dials, but a replay must finish in one poll.
         match duration.is_zero() && replay::age().is_some() {
             true => time::no_sleep(),
             false => time::sleep(duration),
@@ -202,7 +204,7 @@ impl CoarseTimeProvider for CoreRuntime {
     }
 }
 
-/// The answer of a blocking job, or the panic that it ended with.
+/// A future for the result of a blocking job. If the job panicked, polling resumes the panic.
 pub struct ThreadHandle<T>(oneshot::Receiver<std::thread::Result<T>>);
 
 impl<T> Future for ThreadHandle<T> {
@@ -211,7 +213,7 @@ impl<T> Future for ThreadHandle<T> {
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<T> {
         match std::task::ready!(Pin::new(&mut self.0).poll(cx)) {
             Ok(Ok(answer)) => Poll::Ready(answer),
-            // As the trait asks: a panic of the job goes on in the task that waits for it.
+            // The trait requires that the job's panic resumes in the waiting task.
             Ok(Err(panic)) => std::panic::resume_unwind(panic),
             // No thread could be started.
             Err(oneshot::Canceled) => panic!("no thread for a blocking job"),
@@ -235,14 +237,14 @@ impl Blocking for CoreRuntime {
         F: Future,
         F::Output: Send + 'static,
     {
-        // Called on a thread of the pool, which drives nothing itself.
+        // This runs on a thread of the blocking pool, which has no executor of its own.
         futures::executor::block_on(future)
     }
 }
 
 /// The error of an operation that a service never does.
-fn unsupported(what: &'static str) -> io::Error {
-    io::Error::new(io::ErrorKind::Unsupported, what)
+fn unsupported(reason: &'static str) -> io::Error {
+    io::Error::new(io::ErrorKind::Unsupported, reason)
 }
 
 #[async_trait]

@@ -6,9 +6,10 @@
 //!   arti's reactor ------------ bytes, under a lock ------> task --> LinkConnection --> socket
 //! ```
 //!
-//! A batch is sealed where the engine has written it, and the ring sends it from there. The task
-//! opens received records where the ring has put them, and gives each engine references to its
-//! cells. It runs on the core whose ring has the socket, and ends when the socket fails or arti
+//! An engine attaches to the link through a [`LinkPort`], and sends its cells in batches. A batch
+//! is encrypted in the engine's buffer, and the I/O ring sends it from there. The link's task
+//! decrypts received records in the ring's buffers, and gives each engine references to its cells.
+//! The task runs on the core whose ring has the socket, and ends when the socket fails or arti
 //! drops its end.
 
 mod connection;
@@ -35,41 +36,46 @@ pub use self::port::LinkPort;
 use self::task::LinkTask;
 use crate::tls::TlsSession;
 
-/// Set once an inherited link to a guard has ended in the old process, which dials the guard again.
+/// Set when an inherited link to a guard closes while the old process still has its socket. The old
+/// process then dials the guard again, and the `DialHold` keeps this process from doing so too.
 pub(crate) type LostLink = OnceLock<Option<DialHold>>;
 
-/// What the task of a link shares with arti and the engines.
+/// The state that a link's task shares with arti and the engines.
 pub struct SharedLink {
-    /// The core of the task.
+    /// The core that runs the task.
     owner: CoreId,
-    /// Locked by that core, and by another to attach a party. `None` once the task has ended.
-    /// Only the task wakes others under this lock: on a core that ends, a wake drops its task.
+    /// Locked by the `owner` core, and by other cores to attach an engine. `None` once the task has
+    /// ended. Only the task may wake other tasks while it holds this lock: on a core that is
+    /// shutting down, a wake drops the woken task.
     connection: Mutex<Option<Box<LinkConnection>>>,
-    /// From all ports to the task, in order. The ports and their credits bound it.
+    /// Messages from the ports to the task, each with its port's number. The number of ports and
+    /// their credits bound the queue.
     messages: SegQueue<(u32, PortMessage)>,
     task: AtomicWaker,
     /// Bytes from and to arti.
     pipe: Mutex<PipeState>,
-    /// The relay of an inherited link, until arti is given the link.
+    /// The relay's identity, while an inherited link has not yet been given to arti.
     pub(crate) unverified: Mutex<Option<RelayIdentity>>,
-    /// Set by arti when it has written or dropped its end; the task takes no lock without it.
-    pipe_has_news: AtomicBool,
+    /// Set by arti when it has written or dropped its end. The task locks `pipe` for sending only
+    /// if this is set.
+    pipe_changed: AtomicBool,
     /// Set by the task as it ends.
     is_closed: AtomicBool,
 }
 
-/// What a port tells the task.
+/// A message from a port to the task.
 enum PortMessage {
-    /// A batch from another core, or one that waits for the TLS state.
+    /// A batch to send: from another core, or from the link's core during a hand-over of the TLS
+    /// state.
     Cells(Vec<u8>),
-    /// The port on the link's core has written a batch, and waits for its next turn.
+    /// A port on the link's core has sent a batch itself, and waits for its credit to be returned.
     Written,
-    /// The port is gone: its circuits are destroyed.
+    /// The port was dropped, so its circuits must be destroyed.
     Detach,
 }
 
 impl SharedLink {
-    /// Share a connection on which no cell has gone yet, and spawn its task.
+    /// Creates a link right after its TLS handshake, and spawns its task.
     pub(crate) fn start(
         stream: LinkStream,
         session: TlsSession,
@@ -78,7 +84,8 @@ impl SharedLink {
         SharedLink::spawn(LinkConnection::new(stream, Some(session), certificate), Weak::new())
     }
 
-    /// Share any connection. arti can read its waiting cells before the task has run.
+    /// Creates a link from a new or inherited connection, and spawns its task. arti can read the
+    /// cells already queued for it before the task first runs.
     pub(crate) fn spawn(mut connection: LinkConnection, lost: Weak<LostLink>) -> Arc<SharedLink> {
         let record = connection.stream.record();
         let inward = std::mem::take(&mut connection.parties.arti).into();
@@ -90,10 +97,10 @@ impl SharedLink {
             task: AtomicWaker::new(),
             pipe: Mutex::new(PipeState { inward, ..PipeState::default() }),
             unverified: Mutex::default(),
-            pipe_has_news: AtomicBool::new(false),
+            pipe_changed: AtomicBool::new(false),
             is_closed: AtomicBool::new(false),
         });
-        // A task that is not spawned closes the link as it is dropped.
+        // If the spawn fails, the task is dropped, which closes the link.
         let task = LinkTask::new(Arc::clone(&link), lost);
         match record {
             Some(record) => {
@@ -115,7 +122,8 @@ impl SharedLink {
         self.owner
     }
 
-    /// Read or change the connection from any thread, and wake the task; `None` once it has ended.
+    /// Runs `call` on the connection from any thread, and wakes the task. Returns `None` if the
+    /// task has ended.
     pub(crate) fn with_connection<T>(
         &self,
         call: impl FnOnce(&mut LinkConnection) -> T,

@@ -19,8 +19,8 @@ pub(super) fn check_control(
     let cookie_file = raw.cookie_file.as_ref().map(|typed| checker.path(typed));
     let password = raw.hashed_password.as_ref().and_then(|typed| {
         let fix = "write what that command prints, and not the password";
-        let note = |error| checker.problems.push(typed.problem(format!("{error}"), fix));
-        typed.value.parse().map_err(note).ok()
+        let report = |error| checker.problems.push(typed.problem(format!("{error}"), fix));
+        typed.value.parse().map_err(report).ok()
     });
     let typed = raw.listen().at;
     let listen = check_address(&typed, checker);
@@ -32,7 +32,7 @@ pub(super) fn check_control(
     let mut sockets = sockets.chain(admin.onionbalance_socket.as_deref());
     let is_taken = match &listen {
         Some(ControlAddress::Tcp(address)) => admin.listen == Some(*address),
-        Some(ControlAddress::Unix(path)) => sockets.any(|other| state_dir.join(other) == *path),
+        Some(ControlAddress::Unix(path)) => sockets.any(|taken| state_dir.join(taken) == *path),
         None => false,
     };
     if is_taken {

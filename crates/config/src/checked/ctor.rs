@@ -8,7 +8,7 @@ use crate::keys::RawCtor;
 use crate::limits::{CTOR_INSTANCES_MAX, SOCKET_SUFFIX_BYTES_MAX};
 use crate::settings::{Ctor, Service};
 
-/// Check the table. Where daemons have their sockets depends on `state_dir`.
+/// Checks `[ctor]`, including the length of the daemons' socket paths below `state_dir`.
 pub(super) fn check_ctor(
     raw: &RawCtor,
     state_dir: &Path,
@@ -17,7 +17,7 @@ pub(super) fn check_ctor(
 ) -> Ctor {
     let instances = checker.within(raw.instances(), 0..=CTOR_INSTANCES_MAX);
     let binary = match raw.binary().at {
-        // A name alone is looked for in the directories of `PATH`.
+        // A name without a slash is searched for in `PATH` later.
         typed if !typed.value.is_empty() && !typed.value.contains('/') => {
             PathBuf::from(typed.value)
         }
@@ -33,7 +33,7 @@ pub(super) fn check_ctor(
     ctor
 }
 
-/// Whether the system can name the daemons' sockets in this state directory.
+/// Checks that the path of each daemon's socket is short enough for a unix socket address.
 pub(super) fn check_sockets(
     ctor: &Ctor,
     state_dir: &Path,
@@ -45,7 +45,7 @@ pub(super) fn check_sockets(
     let directory = Ctor::daemon_dir(state_dir, ctor.instances);
     services.iter().try_for_each(|service| {
         let mut longest = Ctor::socket(&directory, &service.settings.name).into_os_string();
-        // The socket is made under another, longer name first.
+        // The socket is first bound under a longer, temporary name.
         longest.push("x".repeat(SOCKET_SUFFIX_BYTES_MAX));
         address::check_unix_path(Path::new(&longest))
     })

@@ -1,5 +1,6 @@
-//! The `Default` of a checked table is what its check makes of a table in which nothing was typed:
-//! the declarations in [`crate::keys`] hold the only defaults. Hydra has its own, in `policy`.
+//! `Default` for the checked tables. Each default is the result of checking an empty table, so
+//! default values are declared only in [`crate::keys`]. `Hydra` has its own `Default`, in the crate
+//! `policy`.
 
 use std::path::{Path, PathBuf};
 
@@ -11,9 +12,10 @@ use super::ctor::check_ctor;
 use crate::full::ConfigExtension;
 use crate::settings::{Admin, Cluster, ClusterHydra, Ctor, Log, Roulette, Turbo, Vault};
 
-/// What `check` makes of an empty table.
-fn of_empty<R: Default, T>(check: impl FnOnce(&R, &mut Checker<'_>) -> T) -> T {
-    let (problems, warnings) = (&mut Vec::new(), Vec::new());
+/// Runs `check` on an empty table and returns the result.
+fn check_empty<R: Default, T>(check: impl FnOnce(&R, &mut Checker<'_>) -> T) -> T {
+    let problems = &mut Vec::new();
+    let warnings = Vec::new();
     let extension = ConfigExtension::default();
     let mut checker = Checker { base: PathBuf::new(), problems, warnings, serves: true, extension };
     let checked = check(&R::default(), &mut checker);
@@ -21,7 +23,7 @@ fn of_empty<R: Default, T>(check: impl FnOnce(&R, &mut Checker<'_>) -> T) -> T {
     checked
 }
 
-/// `Default` for each of these types.
+/// Implements `Default` for each `Type = value;` line.
 macro_rules! defaults {
     ($($table:ty = $value:expr;)*) => {
         $(impl Default for $table {
@@ -33,25 +35,25 @@ macro_rules! defaults {
 }
 
 defaults! {
-    Admin = of_empty(|raw, checker| check_admin(raw, Path::new("/"), checker));
-    Cluster = of_empty(check_cluster);
+    Admin = check_empty(|raw, checker| check_admin(raw, Path::new("/"), checker));
+    Cluster = check_empty(check_cluster);
     ClusterHydra = Cluster::default().hydra;
-    Ctor = of_empty(|raw, checker| check_ctor(raw, Path::new("/"), &[], checker));
-    Log = of_empty(check_log);
+    Ctor = check_empty(|raw, checker| check_ctor(raw, Path::new("/"), &[], checker));
+    Log = check_empty(check_log);
     Roulette = Cluster::default().roulette;
-    Turbo = of_empty(|raw, checker| check_turbo(raw, true, false, checker))
+    Turbo = check_empty(|raw, checker| check_turbo(raw, true, false, checker))
         .expect("the defaults pass their check");
-    Vault = of_empty(check_vault);
+    Vault = check_empty(check_vault);
 }
 
 #[cfg(test)]
 mod tests {
-    use super::of_empty;
+    use super::check_empty;
     use crate::checked::Hydra;
     use crate::checked::hydra::check_hydra;
 
     #[test]
     fn the_default_of_hydra_is_that_of_an_empty_table() {
-        assert_eq!(of_empty(|raw, checker| check_hydra(raw, None, checker)), Hydra::default());
+        assert_eq!(check_empty(|raw, checker| check_hydra(raw, None, checker)), Hydra::default());
     }
 }

@@ -1,4 +1,4 @@
-//! Checks `[defence]`, which each service's settings carry.
+//! Checks `[defence]`. The result is copied into the settings of each service.
 
 use std::time::Duration;
 

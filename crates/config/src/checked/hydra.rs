@@ -15,12 +15,12 @@ use crate::reader::At;
 use crate::settings::{InstanceCount, Turbo};
 use crate::value::KeyValue;
 
-/// `swaps_per_hour`, of `[hydra]` and of `[cluster.hydra]`.
+/// Checks `swaps_per_hour` of `[hydra]` or `[cluster.hydra]`.
 pub(super) fn check_swaps(key: KeyValue<i64>, checker: &mut Checker<'_>) -> u32 {
     checker.within(key, 1..=HYDRA_SWAPS_PER_HOUR_MAX)
 }
 
-/// `mode`, of `[hydra]` and of `[cluster.hydra]`.
+/// Checks `mode` of `[hydra]` or `[cluster.hydra]`.
 pub(super) fn check_mode(typed: &At<String>, checker: &mut Checker<'_>) -> HydraMode {
     let known = HydraMode::ALL.iter().find(|(name, _)| *name == typed.value);
     known.map(|(_, mode)| *mode).unwrap_or_else(|| {
@@ -30,29 +30,31 @@ pub(super) fn check_mode(typed: &At<String>, checker: &mut Checker<'_>) -> Hydra
     })
 }
 
-/// Move the thresholds that `[cluster.hydra]` has to `[hydra]`: a process detects floods once, for
-/// its instances and as a node.
+/// Moves the flood thresholds from `[cluster.hydra]` to `[hydra]`, and reports a threshold that has
+/// different values in the two tables. A process uses the same flood detection for its instances
+/// and for itself as a cluster node.
 pub(super) fn join_thresholds(raw: &mut RawConfig, checker: &mut Checker<'_>) {
-    let (own, nodes) = (&mut raw.hydra, &mut raw.cluster.hydra);
-    for (own, nodes) in [
-        (&mut own.rate_factor, nodes.rate_factor.take()),
-        (&mut own.rate_floor, nodes.rate_floor.take()),
-        (&mut own.harm_percent, nodes.harm_percent.take()),
-        (&mut own.half_life_s, nodes.half_life_s.take()),
-        (&mut own.rendezvous_floor, nodes.rendezvous_floor.take()),
-        (&mut own.busy_percent, nodes.busy_percent.take()),
-        (&mut own.hold_s, nodes.hold_s.take()),
+    let local = &mut raw.hydra;
+    let cluster = &mut raw.cluster.hydra;
+    for (local, cluster) in [
+        (&mut local.rate_factor, cluster.rate_factor.take()),
+        (&mut local.rate_floor, cluster.rate_floor.take()),
+        (&mut local.harm_percent, cluster.harm_percent.take()),
+        (&mut local.half_life_s, cluster.half_life_s.take()),
+        (&mut local.rendezvous_floor, cluster.rendezvous_floor.take()),
+        (&mut local.busy_percent, cluster.busy_percent.take()),
+        (&mut local.hold_s, cluster.hold_s.take()),
     ] {
-        let Some(nodes) = nodes else { continue };
-        let own = own.get_or_insert_with(|| nodes.clone());
-        if own.value != nodes.value {
-            let reason = format!("{} is {}, and a node has one threshold", own.key, own.value);
-            checker.problems.push(nodes.problem(reason, "remove one of the two"));
+        let Some(cluster) = cluster else { continue };
+        let local = local.get_or_insert_with(|| cluster.clone());
+        if local.value != cluster.value {
+            let reason = format!("{} is {}, and a node has one threshold", local.key, local.value);
+            checker.problems.push(cluster.problem(reason, "remove one of the two"));
         }
     }
 }
 
-/// `[hydra]`, beside `[turbo]` where that makes sense.
+/// Checks `[hydra]`. If `turbo` is given, also checks that not all instances are standbys.
 pub(super) fn check_hydra(
     raw: &RawHydra,
     turbo: Option<&Turbo>,
@@ -63,7 +65,7 @@ pub(super) fn check_hydra(
     let instances = turbo.and_then(|turbo| match turbo.instances {
         _ if !turbo.enabled => Some(1),
         InstanceCount::Fixed(instances) => Some(instances),
-        // As many as the machine has cores, which the preflight of `rustbalance-node` checks.
+        // The number depends on the machine; `rustbalance-node` checks it at the start.
         InstanceCount::Auto => None,
     });
     if let (Some(typed), Some(instances)) = (&raw.standby, instances)

@@ -7,21 +7,21 @@ use crate::keys::{RawConfig, RawListen};
 use crate::limits::{LISTEN_BACKLOG_MAX, LISTENS_MAX};
 use crate::settings::Service;
 
-/// All listeners, each of which leads to a port of one of `services`.
+/// Checks all listeners. Each must forward to a port of one of `services`.
 pub(super) fn check_listens(
     raw: &RawConfig,
     services: &[Service],
     checker: &mut Checker<'_>,
 ) -> Vec<ListenConfig> {
-    if let Some(beyond) = raw.listens.get(LISTENS_MAX) {
+    if let Some(excess) = raw.listens.get(LISTENS_MAX) {
         let fix = format!("keep {LISTENS_MAX} of them");
-        checker.problems.push(beyond.place.problem("there are too many listeners", fix));
+        checker.problems.push(excess.place.problem("there are too many listeners", fix));
         return Vec::new();
     }
     let mut listens: Vec<ListenConfig> = Vec::new();
     for raw in &raw.listens {
         let Some(listen) = check_listen(raw, services, checker) else { continue };
-        if listens.iter().any(|other| other.address == listen.address) {
+        if listens.iter().any(|earlier| earlier.address == listen.address) {
             let place = raw.address.as_ref().map_or(raw.place.clone(), |typed| typed.with(()));
             let reason = format!("another [[listen]] has the address {}", listen.address);
             checker.problems.push(place.problem(reason, "give each an address of its own"));
@@ -44,7 +44,7 @@ fn check_listen(
     let service = service?;
     let serves = |port| {
         let mut ports = service.ports.iter();
-        ports.any(|one| (one.virtual_first..=one.virtual_last).contains(&port))
+        ports.any(|range| (range.virtual_first..=range.virtual_last).contains(&port))
     };
     match (&raw.virtual_port, virtual_port) {
         (Some(typed), Some(port)) if !serves(port) => {
@@ -114,7 +114,7 @@ fn check_address(raw: &RawListen, checker: &mut Checker<'_>) -> Option<BackendAd
     Some(address)
 }
 
-/// `service`, which may be left out if there is only one.
+/// Finds the service that the key `service` names. The key is optional with a single service.
 fn check_service<'s>(
     raw: &RawListen,
     services: &'s [Service],
@@ -131,7 +131,7 @@ fn check_service<'s>(
             let found = services.iter().find(|service| service.settings.name == typed.value);
             if found.is_none() {
                 let names: Vec<&str> =
-                    services.iter().map(|one| one.settings.name.as_str()).collect();
+                    services.iter().map(|service| service.settings.name.as_str()).collect();
                 let reason = format!("there is no service \"{}\"", typed.value);
                 let fix = format!("write one of {}", names.join(", "));
                 checker.problems.push(typed.problem(reason, fix));

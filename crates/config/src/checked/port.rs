@@ -1,4 +1,4 @@
-//! Checks `[[service.port]]`, its backends and how they are checked.
+//! Checks `[[service.port]]`, with its backends and its health check.
 
 use std::net::IpAddr;
 use std::time::Duration;
@@ -22,7 +22,7 @@ use crate::limits::{
 use crate::reader::At;
 use crate::value::KeyValue;
 
-/// `virtual`: first and last port.
+/// Checks `virtual`, and returns the first and the last port of its range.
 pub(super) fn check_virtual(raw: &RawPort, checker: &mut Checker<'_>) -> Option<(u16, u16)> {
     let Some(typed) = &raw.virtual_ports else {
         if !checker.reported(&format!("{}.virtual", raw.place.key)) {
@@ -56,13 +56,13 @@ pub(super) fn check_virtual(raw: &RawPort, checker: &mut Checker<'_>) -> Option<
     None
 }
 
-/// A port number, which is never 0.
+/// Parses a port number from 1 to 65535.
 fn port_number(text: &str) -> Option<u16> {
     let digits = text.bytes().all(|byte| byte.is_ascii_digit());
     text.parse().ok().filter(|port| digits && *port > 0)
 }
 
-/// `backends` or `hello`: one of the two.
+/// Checks that the port has either `backends` or `hello = true`, and returns its target.
 pub(super) fn check_target(raw: &RawPort, checker: &mut Checker<'_>) -> Option<PortTarget> {
     let hello = raw.hello().value();
     match (&raw.backends, hello) {
@@ -88,7 +88,7 @@ pub(super) fn check_target(raw: &RawPort, checker: &mut Checker<'_>) -> Option<P
     }
 }
 
-/// `allow_hostnames`, in lower case.
+/// Checks `allow_hostnames`, and returns the names in lower case.
 fn check_allowed(typed: Option<&At<Vec<At<String>>>>, checker: &mut Checker<'_>) -> Vec<String> {
     let Some(typed) = typed else { return Vec::new() };
     if typed.value.len() > ALLOWED_NAMES_MAX {
@@ -96,20 +96,20 @@ fn check_allowed(typed: Option<&At<Vec<At<String>>>>, checker: &mut Checker<'_>)
         checker.problems.push(typed.problem("there are too many names", fix));
         return Vec::new();
     }
-    let of_a_name = |c: char| c.is_ascii_alphanumeric() || c == '-' || c == '.' || c == '_';
+    let is_name_char = |c: char| c.is_ascii_alphanumeric() || c == '-' || c == '.' || c == '_';
     let mut names = Vec::new();
-    for one in &typed.value {
-        let name = one.value.to_ascii_lowercase();
-        let good = !name.is_empty()
+    for entry in &typed.value {
+        let name = entry.value.to_ascii_lowercase();
+        let is_valid = !name.is_empty()
             && name.len() <= HOST_NAME_CHARS_MAX
-            && name.chars().all(of_a_name)
+            && name.chars().all(is_name_char)
             && !name.starts_with(['.', '-'])
             && name.parse::<IpAddr>().is_err()
             && !address::is_onion(&name);
-        if !good {
-            let reason = format!("\"{}\" is not a host name", one.value.escape_debug());
+        if !is_valid {
+            let reason = format!("\"{}\" is not a host name", entry.value.escape_debug());
             let fix = "write names alone, as in [\"app.internal\"]; addresses need none";
-            checker.problems.push(one.problem(reason, fix));
+            checker.problems.push(entry.problem(reason, fix));
         }
         names.push(name);
     }
@@ -135,7 +135,7 @@ fn warn_of_names_and_onions(target: &PortTarget, place: &At<()>, checker: &mut C
     }
 }
 
-/// The backends, and that none is there twice.
+/// Checks the list of backends, in which no address may occur twice.
 fn check_backends(
     list: &At<Vec<RawBackend>>,
     allowed: &[String],
@@ -161,7 +161,7 @@ fn check_backends(
             complete = false;
             continue;
         };
-        if backends.iter().any(|other| other.address == backend.address) {
+        if backends.iter().any(|earlier| earlier.address == backend.address) {
             let reason = format!("the backend {} is in the list already", backend.address);
             let place = raw.address.as_ref().map_or(raw.place.clone(), |typed| typed.with(()));
             checker.problems.push(place.problem(reason, "name each backend once"));
@@ -203,7 +203,7 @@ fn check_backend(
     })
 }
 
-/// Everything about a port but which one it is and what is behind it.
+/// Checks the remaining keys of a port, whose range and target are already checked.
 pub(super) fn check_port(
     raw: &RawPort,
     (virtual_first, virtual_last): (u16, u16),
@@ -213,7 +213,7 @@ pub(super) fn check_port(
     let seconds =
         |key, range, checker: &mut Checker<'_>| Duration::from_secs(checker.within(key, range));
     let timeouts = 1..=BACKEND_CONNECT_SECONDS_MAX;
-    let far = target.is_far();
+    let has_onion_backend = target.is_far();
     PortConfig {
         virtual_first,
         virtual_last,
@@ -223,7 +223,7 @@ pub(super) fn check_port(
             target.connect_timeout().as_secs(),
         )),
         balance: check_choice(&raw.balance().at, &Balance::NAMES, checker).unwrap_or_default(),
-        check: raw.check.as_ref().map(|raw| check_check(raw, far, checker)),
+        check: raw.check.as_ref().map(|raw| check_health(raw, has_onion_backend, checker)),
         queue_max: checker.within(raw.queue_max(), 0..=BACKEND_QUEUE_MAX),
         queue_timeout: seconds(raw.queue_timeout_s(), timeouts, checker),
         idle_timeout: match seconds(raw.idle_timeout_s(), 0..=STREAM_IDLE_SECONDS_MAX, checker) {
@@ -242,7 +242,7 @@ pub(super) fn check_port(
     }
 }
 
-/// One of several words; `None` for a wrong one.
+/// Returns the value that `choices` has for the typed word, or reports an unknown word.
 pub(super) fn check_choice<T: Copy>(
     typed: &At<String>,
     choices: &[(&str, T)],
@@ -257,15 +257,16 @@ pub(super) fn check_choice<T: Copy>(
     found.map(|(_, choice)| *choice)
 }
 
-/// `[service.port.check]`; by default a `far` backend is asked less often, and may take longer.
-fn check_check(raw: &RawCheck, far: bool, checker: &mut Checker<'_>) -> CheckConfig {
-    let (interval_default, timeout_default) = match far {
+/// Checks `[service.port.check]`. With an onion backend, the default interval and timeout are
+/// longer.
+fn check_health(raw: &RawCheck, has_onion_backend: bool, checker: &mut Checker<'_>) -> CheckConfig {
+    let (interval_default, timeout_default) = match has_onion_backend {
         true => (ONION_CHECK_SECONDS_DEFAULT, ONION_CHECK_SECONDS_DEFAULT),
         false => (CHECK_INTERVAL_SECONDS_DEFAULT, CHECK_TIMEOUT_SECONDS_DEFAULT),
     };
     let kinds = [("tcp", false), ("http", true)];
     let http = raw.kind.as_ref().and_then(|typed| check_choice(typed, &kinds, checker));
-    // A path is enough to say that HTTP is meant.
+    // Without `kind`, a `path` or a `host` implies an HTTP check.
     let http = http.unwrap_or(raw.path.is_some() || raw.host.is_some());
     let request = match http {
         true => CheckRequest::Http {
@@ -285,23 +286,24 @@ fn check_check(raw: &RawCheck, far: bool, checker: &mut Checker<'_>) -> CheckCon
         checker.number(raw.interval_s.as_ref(), 1..=CHECK_INTERVAL_SECONDS_MAX, interval_default);
     let timeout =
         checker.number(raw.timeout_s.as_ref(), 1..=BACKEND_CONNECT_SECONDS_MAX, timeout_default);
-    let times = 1..=CHECK_RISE_FALL_MAX;
+    let counts = 1..=CHECK_RISE_FALL_MAX;
     CheckConfig {
         request,
         interval: Duration::from_secs(interval),
         timeout: Duration::from_secs(timeout),
-        rise: checker.within(raw.rise(), times.clone()),
-        fall: checker.within(raw.fall(), times),
+        rise: checker.within(raw.rise(), counts.clone()),
+        fall: checker.within(raw.fall(), counts),
     }
 }
 
-/// A text that goes into the request of a check as it is: printable ASCII without spaces.
+/// Checks a text that is copied unescaped into a health check's HTTP request. The text must be
+/// printable ASCII without spaces.
 fn check_text(
     KeyValue { at: typed, default }: KeyValue<String>,
-    good: impl Fn(&str) -> bool,
+    is_valid: impl Fn(&str) -> bool,
     checker: &mut Checker<'_>,
 ) -> String {
-    if !good(&typed.value) || !typed.value.bytes().all(|byte| byte.is_ascii_graphic()) {
+    if !is_valid(&typed.value) || !typed.value.bytes().all(|byte| byte.is_ascii_graphic()) {
         let reason = format!("\"{}\" is not valid in an HTTP request", typed.value.escape_debug());
         let fix = format!("write printable ASCII without spaces, as in \"{default}\"");
         checker.problems.push(typed.problem(reason, fix));

@@ -21,9 +21,9 @@ pub(super) fn check_pow(raw: &RawService, checker: &mut Checker<'_>) -> PowSetti
             POW_QUEUE_RATE_DEFAULT
         }
     };
-    let bursts = queue_rate..=POW_QUEUE_RATE_MAX * POW_QUEUE_BURST_SECONDS;
+    let burst_range = queue_rate..=POW_QUEUE_RATE_MAX * POW_QUEUE_BURST_SECONDS;
     let default = queue_rate * POW_QUEUE_BURST_SECONDS;
-    let queue_burst = checker.number(raw.pow.queue_burst.as_ref(), bursts, default);
+    let queue_burst = checker.number(raw.pow.queue_burst.as_ref(), burst_range, default);
     PowSettings { enabled: raw.pow.enabled().value(), queue_rate, queue_burst }
 }
 
@@ -31,7 +31,8 @@ pub(super) fn is_rate_auto(raw: &RawService) -> bool {
     matches!(raw.pow.queue_rate().value(), Scalar::Text(text) if text == "auto")
 }
 
-/// Refuse proof of work where an instance could not verify it.
+/// Refuses proof of work if an instance could not verify the solutions: in a build without the
+/// feature, with C tor daemons, or with remote instances.
 pub(super) fn check_verifiers(raw: &RawConfig, daemons: u16, checker: &mut Checker<'_>) {
     for service in &raw.services {
         let Some(typed) = service.pow.enabled.as_ref().filter(|typed| typed.value) else {

@@ -12,21 +12,21 @@ use crate::limits::{
     SERVICE_NAME_CHARS_MAX,
 };
 
-/// The remote instances of a service; no two may share an address or a name.
+/// Checks the remote instances of a service. No two may share an address or a name.
 pub(super) fn check_remotes(raw: &RawService, checker: &mut Checker<'_>) -> Vec<RemoteConfig> {
-    if let Some(beyond) = raw.remotes.get(REMOTES_MAX) {
+    if let Some(excess) = raw.remotes.get(REMOTES_MAX) {
         let fix = format!("keep {REMOTES_MAX} of them");
-        checker.problems.push(beyond.place.problem("there are too many remote instances", fix));
+        checker.problems.push(excess.place.problem("there are too many remote instances", fix));
         return Vec::new();
     }
     let mut remotes: Vec<RemoteConfig> = Vec::new();
     for (number, raw) in raw.remotes.iter().enumerate() {
         let Some(remote) = check_remote(raw, number, checker) else { continue };
-        if remotes.iter().any(|other| other.address == remote.address) {
+        if remotes.iter().any(|earlier| earlier.address == remote.address) {
             let fix = "name each remote instance once; a weight gives one a larger share";
             let reason = "this service has a remote instance of this address already";
             checker.problems.push(raw.place.problem(reason, fix));
-        } else if remotes.iter().any(|other| other.name == remote.name) {
+        } else if remotes.iter().any(|earlier| earlier.name == remote.name) {
             let reason = format!("this service has a remote instance \"{}\" already", remote.name);
             let fix = "give each remote instance a name of its own";
             checker.problems.push(raw.place.problem(reason, fix));
@@ -36,20 +36,21 @@ pub(super) fn check_remotes(raw: &RawService, checker: &mut Checker<'_>) -> Vec<
     remotes
 }
 
-/// How often remote instances are polled.
+/// Checks the shortest and the longest interval between two polls of a remote instance.
 pub(super) fn check_interval(raw: &RawService, checker: &mut Checker<'_>) -> RemoteInterval {
     let range = 1..=REMOTE_INTERVAL_SECONDS_MAX;
-    let (least, most) = (&raw.remote_interval_min_s, &raw.remote_interval_max_s);
+    let typed_min = &raw.remote_interval_min_s;
+    let typed_max = &raw.remote_interval_max_s;
     let min = checker.within(raw.remote_interval_min_s(), range.clone());
     let default = raw.remote_interval_max_s().default.cast_unsigned();
-    let max = checker.number(most.as_ref(), range, default.max(min));
-    if let Some(typed) = most
+    let max = checker.number(typed_max.as_ref(), range, default.max(min));
+    if let Some(typed) = typed_max
         && max < min
     {
         let reason = format!("{max} is less than remote_interval_min_s, which is {min}");
         checker.problems.push(typed.problem(reason, format!("write at least {min}")));
     }
-    if let Some(typed) = least.as_ref().filter(|_| min < REMOTE_INTERVAL_SECONDS_CALM_MIN) {
+    if let Some(typed) = typed_min.as_ref().filter(|_| min < REMOTE_INTERVAL_SECONDS_CALM_MIN) {
         checker.warnings.push(format!(
             "{}: {min} s is for private networks: on the public one each poll builds some \
              circuits; write {REMOTE_INTERVAL_SECONDS_CALM_MIN} or more",
@@ -85,8 +86,8 @@ fn check_remote(raw: &RawRemote, number: usize, checker: &mut Checker<'_>) -> Op
     remote.probe = raw.probe().value();
     remote.client_key = raw.client_key.as_ref().map(|typed| checker.path(typed));
     if let Some(name) = &raw.name {
-        let long = name.value.chars().count() > SERVICE_NAME_CHARS_MAX;
-        if name.value.is_empty() || long || name.value.chars().any(char::is_control) {
+        let is_too_long = name.value.chars().count() > SERVICE_NAME_CHARS_MAX;
+        if name.value.is_empty() || is_too_long || name.value.chars().any(char::is_control) {
             let reason = "this is not a valid instance name";
             let fix = format!("write 1 to {SERVICE_NAME_CHARS_MAX} characters");
             checker.problems.push(name.problem(reason, fix));

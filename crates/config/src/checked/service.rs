@@ -36,7 +36,7 @@ impl Service {
     }
 }
 
-/// Check one `[[service]]`; `None` where a problem left nothing to go on with.
+/// Checks one `[[service]]`. Returns `None` if its ports are missing or invalid.
 pub(super) fn check_service(raw: &RawService, checker: &mut Checker<'_>) -> Option<Service> {
     let name = check_name(&raw.name().at, checker);
     let intro_points_per_instance =
@@ -50,7 +50,8 @@ pub(super) fn check_service(raw: &RawService, checker: &mut Checker<'_>) -> Opti
     let streams_per_circuit_max =
         checker.within(raw.streams_per_circuit_max(), 1..=STREAMS_PER_CIRCUIT_MAX);
     let circuit_limits = CircuitLimits {
-        // By default the circuit's own limit is enough, which only circuits of instances have.
+        // Set only if the key is written. By default the instance's own limit for each circuit is
+        // enough, although it does not apply to a listener's clients.
         streams_max: raw.streams_per_circuit_max.as_ref().map(|_| streams_per_circuit_max),
         streams: check_rate(
             raw.streams_per_circuit_per_second.as_ref(),
@@ -65,11 +66,13 @@ pub(super) fn check_service(raw: &RawService, checker: &mut Checker<'_>) -> Opti
         over: check_choice(&raw.over_limit().at, &OVER_LIMIT, checker).unwrap_or_default(),
         allow_unknown_ports: raw.allow_unknown_ports().value(),
     };
-    let (each, all) = (intro_points_per_instance, intro_points_max);
-    if each > all {
+    let per_instance = intro_points_per_instance;
+    let total = intro_points_max;
+    if per_instance > total {
         let typed = raw.intro_points_per_instance.as_ref().or(raw.intro_points_max.as_ref());
         let place = typed.map_or(raw.place.clone(), |typed| typed.with(()));
-        let reason = format!("one instance would keep {each} introduction points of {all} in all");
+        let reason =
+            format!("one instance would keep {per_instance} introduction points of {total} in all");
         let fix = "write at most intro_points_max for intro_points_per_instance";
         checker.problems.push(place.problem(reason, fix));
     }
@@ -125,7 +128,7 @@ fn check_ports_and_extension(
     ports
 }
 
-/// The file for the onion address, which no earlier service may have.
+/// Checks `hostname_file`. No two services may have the same file.
 fn check_hostname_file(raw: &RawService, checker: &mut Checker<'_>) -> Option<PathBuf> {
     let typed = raw.hostname_file.as_ref()?;
     let path = Some(checker.path(typed));
@@ -137,7 +140,7 @@ fn check_hostname_file(raw: &RawService, checker: &mut Checker<'_>) -> Option<Pa
     path
 }
 
-/// The directory of authorized clients; a public service has none.
+/// Checks the directory of authorized clients, which cannot be combined with `public = true`.
 fn check_clients(raw: &RawService, checker: &mut Checker<'_>) -> Option<PathBuf> {
     let typed = raw.clients.directory.as_ref()?;
     if raw.clients.public().value() {
@@ -147,7 +150,7 @@ fn check_clients(raw: &RawService, checker: &mut Checker<'_>) -> Option<PathBuf>
     Some(checker.path(typed))
 }
 
-/// The file of credentials: only in place of a key.
+/// Checks `credentials`, which cannot be combined with `key`.
 fn check_credentials(raw: &RawService, checker: &mut Checker<'_>) -> Option<PathBuf> {
     let typed = raw.credentials.as_ref()?;
     if raw.key.is_some() {
@@ -157,7 +160,7 @@ fn check_credentials(raw: &RawService, checker: &mut Checker<'_>) -> Option<Path
     Some(checker.path(typed))
 }
 
-/// An interval within its bounds, or 0: never without a command.
+/// Checks an interval in seconds. Returns `None` for 0, which switches the periodic check off.
 fn check_interval_or_0(
     key: KeyValue<i64>,
     range: RangeInclusive<u64>,
@@ -166,7 +169,7 @@ fn check_interval_or_0(
     (key.at.value != 0).then(|| Duration::from_secs(checker.within(key, range)))
 }
 
-/// A rate; the default burst is ten seconds' worth.
+/// Checks a rate and its burst. The default burst is ten times the rate.
 fn check_rate(
     per_second: Option<&At<i64>>,
     burst: Option<&At<i64>>,
@@ -185,15 +188,16 @@ fn check_rate(
     Some(Rate { per_second, burst })
 }
 
-/// A name is part of file names in the state directory, so it is kept simple.
+/// Checks a service's name. Few characters are allowed, because the name is part of file names in
+/// the state directory.
 fn check_name(typed: &At<String>, checker: &mut Checker<'_>) -> String {
     let name = &typed.value;
-    let simple = |c: char| c.is_ascii_alphanumeric() || c == '_' || c == '-';
-    let good = !name.is_empty()
+    let is_name_char = |c: char| c.is_ascii_alphanumeric() || c == '_' || c == '-';
+    let is_valid = !name.is_empty()
         && name.len() <= SERVICE_NAME_CHARS_MAX
         && !name.starts_with('-')
-        && name.chars().all(simple);
-    if !good {
+        && name.chars().all(is_name_char);
+    if !is_valid {
         let fix = format!(
             "write 1 to {SERVICE_NAME_CHARS_MAX} of the characters a-z, A-Z, 0-9, - and _, not \
              starting with -"
@@ -205,7 +209,7 @@ fn check_name(typed: &At<String>, checker: &mut Checker<'_>) -> String {
     name.clone()
 }
 
-/// The DoS extension is on where a rate is configured.
+/// Checks the rate and burst of the introduction points' DoS extension. Without a rate it is off.
 fn check_intro_dos(raw: &RawService, checker: &mut Checker<'_>) -> Option<IntroDos> {
     let Some(typed) = &raw.dos_rate_per_second else {
         if let Some(burst) = &raw.dos_burst {
@@ -228,7 +232,7 @@ fn check_intro_dos(raw: &RawService, checker: &mut Checker<'_>) -> Option<IntroD
     Some(IntroDos { rate_per_second, burst })
 }
 
-/// The ports of a service, and that no two overlap.
+/// Checks the ports of a service. No two ranges may overlap.
 fn check_ports(raw: &RawService, checker: &mut Checker<'_>) -> Option<Vec<PortConfig>> {
     if raw.ports.is_empty() {
         if !checker.serves {
@@ -240,9 +244,9 @@ fn check_ports(raw: &RawService, checker: &mut Checker<'_>) -> Option<Vec<PortCo
         }
         return None;
     }
-    if let Some(beyond) = raw.ports.get(PORTS_PER_SERVICE_MAX) {
+    if let Some(excess) = raw.ports.get(PORTS_PER_SERVICE_MAX) {
         let fix = format!("keep {PORTS_PER_SERVICE_MAX} of them; a range needs one table only");
-        checker.problems.push(beyond.place.problem("there are too many ports", fix));
+        checker.problems.push(excess.place.problem("there are too many ports", fix));
         return None;
     }
     let mut complete = true;
@@ -251,8 +255,8 @@ fn check_ports(raw: &RawService, checker: &mut Checker<'_>) -> Option<Vec<PortCo
     for raw in &raw.ports {
         let range = port::check_virtual(raw, checker);
         if let (Some((first, last)), Some(typed)) = (range, &raw.virtual_ports) {
-            let other = taken.iter().find(|(from, to, _)| first <= *to && *from <= last);
-            if let Some((from, to, line)) = other {
+            let overlap = taken.iter().find(|(from, to, _)| first <= *to && *from <= last);
+            if let Some((from, to, line)) = overlap {
                 let common = first.max(*from)..=last.min(*to);
                 let reason = match common.start() == common.end() {
                     true => format!("port {} is taken by line {line}", common.start()),

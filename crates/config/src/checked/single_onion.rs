@@ -1,4 +1,4 @@
-//! Checks `[single_onion]`, which each service's settings carry.
+//! Checks `[single_onion]`. The result is copied into the settings of each service.
 
 use rustbalance_onion::config::SingleOnion;
 
@@ -6,13 +6,14 @@ use super::checker::Checker;
 use crate::keys::RawConfig;
 use crate::settings::{CircuitEngine, Config, Turbo};
 
-/// `[single_onion]`; `None` for anonymous services.
+/// Checks `[single_onion]`. Returns `None` if the mode is off or the table has a problem.
 pub(super) fn check_single_onion(
     raw: &RawConfig,
     turbo: Option<&Turbo>,
     checker: &mut Checker<'_>,
 ) -> Option<SingleOnion> {
-    let (enabled, is_public) = (raw.single_onion.enabled(), raw.single_onion.location_is_public());
+    let enabled = raw.single_onion.enabled();
+    let is_public = raw.single_onion.location_is_public();
     let mut confirmed = Vec::new();
     for typed in raw.single_onion.confirmed.iter().flat_map(|list| &list.value) {
         match typed.value.parse() {
@@ -46,9 +47,9 @@ pub(super) fn check_single_onion(
 }
 
 impl Config {
-    /// Single onion mode, if all services are in it.
+    /// Returns the settings of single onion mode, if all services use that mode.
     pub fn single_onion(&self) -> Option<&SingleOnion> {
-        let mut all = self.services.iter().map(|service| service.settings.single_onion.as_ref());
-        all.next()?.filter(|_| all.all(|other| other.is_some()))
+        let mut modes = self.services.iter().map(|service| service.settings.single_onion.as_ref());
+        modes.next()?.filter(|_| modes.all(|mode| mode.is_some()))
     }
 }

@@ -1,20 +1,23 @@
-//! Where each part of a generated stack lies: all in one directory, or where Debian wants it.
+//! The file paths of the C tor, OnionBalance and HAProxy setup that `ctor generate` writes: either
+//! all in the output directory, or at Debian's standard locations.
 //!
-//! A path is the one by which the parts name each other. For Debian, the file is first written
-//! below the directory ([`Layout::written`]), and the operator copies it from there.
+//! The methods return the final paths, which the generated files refer to. For Debian, each file is
+//! first written below the output directory ([`Layout::written`]), and the operator copies it to
+//! its final path.
 
 use std::path::{Path, PathBuf};
 
-/// The paths of a generated stack.
+/// The paths of a generated setup.
 pub(super) struct Layout {
-    /// The directory, absolute.
+    /// The absolute path of the output directory.
     pub root: PathBuf,
-    /// Whether everything goes where Debian's packages look.
+    /// Whether to use the paths of Debian's packages.
     pub debian: bool,
 }
 
 impl Layout {
-    /// The name of a daemon, from 1, as Debian's `tor@NAME` has it: letters and digits alone.
+    /// The name of daemon `number`, counted from 1. Debian's `tor@NAME` allows only letters and
+    /// digits.
     pub fn daemon(number: usize) -> String {
         format!("rustbalance{number}")
     }
@@ -24,7 +27,7 @@ impl Layout {
         format!("{service}.key")
     }
 
-    /// Where a path is written now.
+    /// Returns where the generator writes the file whose final path is `path`.
     pub fn written(&self, path: &Path) -> PathBuf {
         match path.strip_prefix("/") {
             Ok(below) if self.debian && !path.starts_with(&self.root) => self.root.join(below),
@@ -32,12 +35,12 @@ impl Layout {
         }
     }
 
-    /// The path below the directory, or Debian's.
-    fn choose(&self, here: String, debian: String) -> PathBuf {
-        if self.debian { PathBuf::from(debian) } else { self.root.join(here) }
+    /// Returns `debian` in Debian's layout, otherwise `relative` below the output directory.
+    fn choose(&self, relative: String, debian: String) -> PathBuf {
+        if self.debian { PathBuf::from(debian) } else { self.root.join(relative) }
     }
 
-    /// The next steps for the operator.
+    /// The file with the operator's next steps.
     pub fn readme(&self) -> PathBuf {
         self.root.join("README.md")
     }
@@ -48,13 +51,13 @@ impl Layout {
         self.choose(format!("torrc.{number}"), format!("/etc/tor/instances/{name}/torrc"))
     }
 
-    /// A daemon's own files.
+    /// A daemon's `DataDirectory`.
     pub fn data(&self, number: usize) -> PathBuf {
         let name = Layout::daemon(number);
         self.choose(format!("tor.{number}"), format!("/var/lib/tor-instances/{name}"))
     }
 
-    /// A daemon's instance of a service.
+    /// A daemon's `HiddenServiceDir` for a service.
     pub fn service(&self, number: usize, service: &str) -> PathBuf {
         self.data(number).join(service)
     }
@@ -65,12 +68,14 @@ impl Layout {
         PathBuf::from(format!("/etc/systemd/system/tor@{name}.service.d/rustbalance.conf"))
     }
 
-    /// The directory of the sockets between daemons and HAProxy; Debian's is its package's.
+    /// The directory of the sockets between the daemons and HAProxy. On Debian it is the directory
+    /// of the haproxy package.
     pub fn sockets(&self) -> PathBuf {
         self.choose("run".to_owned(), "/run/haproxy".to_owned())
     }
 
-    /// The socket at which HAProxy takes a daemon's streams to the ports from this one on.
+    /// The socket on which HAProxy accepts a daemon's streams for the port range that begins at
+    /// `port`.
     pub fn socket(&self, number: usize, service: &str, port: u16) -> PathBuf {
         self.sockets().join(format!("tor{number}-{service}-{port}.sock"))
     }
@@ -96,17 +101,18 @@ impl Layout {
         self.onionbalance().with_file_name(Layout::key_name(service))
     }
 
-    /// The torrc of the tor that OnionBalance works through; on Debian it is `tor@default`.
+    /// The torrc of the tor daemon through which OnionBalance publishes. On Debian that daemon is
+    /// `tor@default`.
     pub(crate) fn publisher_torrc(&self) -> PathBuf {
         self.root.join("torrc.publisher")
     }
 
-    /// Its own files.
+    /// The `DataDirectory` of OnionBalance's tor daemon.
     pub(crate) fn publisher_data(&self) -> PathBuf {
         self.root.join("tor.publisher")
     }
 
-    /// Its control port.
+    /// The control socket of OnionBalance's tor daemon.
     pub(crate) fn publisher_control(&self) -> PathBuf {
         self.publisher_data().join("control")
     }

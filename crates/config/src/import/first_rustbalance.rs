@@ -1,11 +1,12 @@
-//! `config.toml` of the first RustBalance (of early 2026): a node of a cluster, whose C tor daemon
-//! carried a copy of the service, and which joined each client with another onion service.
+//! Imports the `config.toml` of the first RustBalance (early 2026). That program was a cluster node
+//! whose C tor daemon ran a copy of the service, and it proxied each client to another onion
+//! service.
 //!
-//! | its table | what becomes of it |
+//! | old table | converted to |
 //! |---|---|
 //! | `[master]` | the service and its key |
-//! | `[target]` | a port with an onion service as its backend; with `use_tls` it is to be named |
-//! | `[[backends]]` of its first months | remote instances |
+//! | `[target]` | a port with an onion service as its backend; with `use_tls`, a gap to fill in |
+//! | `[[backends]]`, in early versions | remote instances |
 //! | `[publish] max_intro_points` | `intro_points_max` |
 //! | `[health] http_probe_*` | `[service.port.check]` |
 //! | every other key | a warning with what to do, see `fates`; no value is shown |
@@ -30,64 +31,64 @@ mod fates;
 #[cfg(test)]
 mod tests;
 
-/// Where the file lies when its directory is given.
+/// The file that is read if the operator gives a directory.
 const FILE_NAME: &str = "config.toml";
 
-/// The port of the service, which it had fixed, and the target's where none was written.
+/// The old program's fixed virtual port, and its default for the target's port.
 const PORT_DEFAULT: i64 = 80;
 
-/// The settings of `config.toml` that have an equal here.
+/// The settings of `config.toml` that have an equivalent in RustBalance.
 #[derive(Clone, Debug)]
 pub struct FirstRustBalance {
-    /// The file.
+    /// The path of the imported file.
     pub file: PathBuf,
-    /// The key's file, absolute.
+    /// The absolute path of the master key's file.
     pub key: PathBuf,
-    /// The address that the file gives for that key; for comparison.
+    /// The onion address in the file, which the caller compares with the key's address.
     pub onion: Option<String>,
-    /// Introduction points in a descriptor.
+    /// The maximum number of introduction points in a descriptor.
     intro_points_max: Option<u8>,
-    /// The service behind it, unless there are remote instances alone.
+    /// The backend; `None` if the file has only remote instances.
     target: Option<OldBackend>,
-    /// The path and the seconds of health checks.
+    /// The HTTP path of the health check, and its timeout in seconds.
     check: Option<(String, i64)>,
-    /// Instances whose descriptors it fetched.
+    /// The remote instances, from `[[backends]]`.
     remotes: Vec<RemoteConfig>,
-    /// What looks wrong, or has no equal here, one sentence each.
+    /// One sentence for each setting that looks wrong or has no equivalent.
     pub warnings: Vec<String>,
 }
 
-/// What each client was joined with.
+/// The old `[target]`, to which clients were proxied.
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum OldBackend {
-    /// An onion service, as a backend of ours.
+    /// An onion service, which becomes the backend.
     Onion(BackendAddress),
-    /// The same, but with TLS, which it spoke itself and we do not.
+    /// An onion service behind TLS. The old program spoke TLS to it; RustBalance does not.
     Tls,
-    /// Whatever cannot be read as one.
+    /// The target is missing, or is not an onion address with a port.
     Unknown,
 }
 
-/// Reads the tables, noting everything that is wrong.
+/// Reads values from the file's tables, and collects all problems.
 struct Reader {
     tables: Table,
     problems: Vec<Problem>,
 }
 
 impl FirstRustBalance {
-    /// Read a file, or the one in a directory.
+    /// Reads the file `path`, or `config.toml` in the directory `path`.
     ///
     /// # Errors
-    /// The file cannot be read, or everything that is wrong in it.
+    /// The file cannot be read, or has problems; the error lists all of them.
     pub fn load(path: &Path) -> Result<FirstRustBalance, ConfigError> {
         let file = if path.is_dir() { path.join(FILE_NAME) } else { path.to_owned() };
         FirstRustBalance::from_text(&read_file(&file)?, &file)
     }
 
-    /// Check the text of a file.
+    /// Parses and checks the text of `file`.
     ///
     /// # Errors
-    /// Everything that is wrong in it.
+    /// The error lists all problems of the text.
     pub fn from_text(text: &str, file: &Path) -> Result<FirstRustBalance, ConfigError> {
         let tables = text.parse::<Table>().map_err(|error| {
             let before = error.span().and_then(|span| text.get(..span.start));
@@ -113,9 +114,9 @@ impl FirstRustBalance {
                      {most}, so {most} it is"
                 ));
             }
-            u8::try_from(number.clamp(1, most)).expect("it is a small number")
+            u8::try_from(number.clamp(1, most)).expect("INTRO_POINTS_MAX is a u8")
         });
-        let check = reader.check();
+        let check = reader.health_check();
         let remotes = reader.remotes();
         let target = reader.target(&mut warnings);
         reader.warn(&mut warnings);
@@ -134,15 +135,15 @@ impl FirstRustBalance {
         }
     }
 
-    /// The nearest configuration of ours, as a file. With `imported`, the key is read from there,
-    /// after the operator has brought it into a form that we read.
+    /// Returns the closest RustBalance configuration as TOML. If the old key has to be converted
+    /// with `rustbalance key import`, `imported` is the path of the converted key.
     pub fn to_toml(&self, imported: Option<&Path>) -> String {
         let mut out = HEAD.to_owned();
-        self.write(imported, &mut out).expect("a String takes everything");
+        self.write(imported, &mut out).expect("writing to a String cannot fail");
         out
     }
 
-    /// The file below its head.
+    /// Writes the tables that follow [`HEAD`].
     fn write(&self, imported: Option<&Path>, out: &mut String) -> std::fmt::Result {
         writeln!(out, "\n[[service]]\nname = \"main\"")?;
         match imported {
@@ -187,10 +188,10 @@ impl FirstRustBalance {
         }
         let Some((path, seconds)) = &self.check else { return Ok(()) };
         writeln!(out, "\n[service.port.check]\nkind = \"http\"\npath = {}", quoted(path))?;
-        let most = i64::try_from(BACKEND_CONNECT_SECONDS_MAX).expect("it is a small number");
+        let most = i64::try_from(BACKEND_CONNECT_SECONDS_MAX).expect("the limit fits an i64");
         let seconds = (*seconds).clamp(1, most);
         match target {
-            // Over Tor, that is shorter than a circuit takes.
+            // The old timeout is too short to build a circuit, so the default is kept.
             OldBackend::Onion(_) => {
                 writeln!(out, "# http_probe_timeout_secs was {seconds}; here 60")
             }
@@ -199,13 +200,13 @@ impl FirstRustBalance {
     }
 }
 
-/// Before a backend that is an onion service.
+/// The comment above a backend that is an onion service.
 const ONION: &str = "\
 # [target]: another onion service. Where its server is on this machine or beside it, name that
 # in its place, as in \"127.0.0.1:8080\": it saves a second way through Tor.
 ";
 
-/// In the place of backends, where the target wanted TLS.
+/// Replaces the list of backends if the target used TLS.
 const TLS: &str = "\
 # [target] had use_tls: the first RustBalance spoke TLS to it. RustBalance passes bytes as they
 # are, so name a server that speaks HTTP itself, as in \"127.0.0.1:8080\"; or write virtual = 443
@@ -214,14 +215,14 @@ const TLS: &str = "\
 backends = []
 ";
 
-/// In the place of backends, where there is no target.
+/// Replaces the list of backends if there is no valid target.
 const UNKNOWN: &str = "\
 # There is no [target] with an onion address. Name the server itself here, as in \"127.0.0.1:8080\":
 # until then this file is refused.
 backends = []
 ";
 
-/// What every reader of the file has to know.
+/// The comment at the top of the output.
 const HEAD: &str = "\
 # Made from the first RustBalance's configuration by `rustbalance import rustbalance-v0`. What is
 # different:
@@ -242,7 +243,7 @@ impl Reader {
         self.tables.get(table)?.get(key)
     }
 
-    fn wrong(&mut self, table: &str, key: &str, wanted: &str) {
+    fn report_wrong_type(&mut self, table: &str, key: &str, wanted: &str) {
         let reason = format!("this is not {wanted}");
         let key = format!("{table}.{key}");
         self.problems.push(Problem::nowhere(&key, reason, "correct it or take it out"));
@@ -251,7 +252,7 @@ impl Reader {
     fn text(&mut self, table: &str, key: &str) -> Option<String> {
         match self.value(table, key)? {
             Value::String(text) if !text.is_empty() => return Some(text.clone()),
-            _ => self.wrong(table, key, "a text in quotes"),
+            _ => self.report_wrong_type(table, key, "a text in quotes"),
         }
         None
     }
@@ -259,15 +260,15 @@ impl Reader {
     fn integer(&mut self, table: &str, key: &str) -> Option<i64> {
         match self.value(table, key)? {
             Value::Integer(number) => return Some(*number),
-            _ => self.wrong(table, key, "a whole number"),
+            _ => self.report_wrong_type(table, key, "a whole number"),
         }
         None
     }
 
-    /// Health checks, if they were switched on.
-    fn check(&mut self) -> Option<(String, i64)> {
-        let on = self.value("health", "http_probe_enabled").and_then(Value::as_bool);
-        if on != Some(true) {
+    /// Returns the health check's path and its timeout in seconds, if checks were enabled.
+    fn health_check(&mut self) -> Option<(String, i64)> {
+        let enabled = self.value("health", "http_probe_enabled").and_then(Value::as_bool);
+        if enabled != Some(true) {
             return None;
         }
         let path = self.text("health", "http_probe_path").unwrap_or_else(|| "/health".to_owned());
@@ -289,7 +290,7 @@ impl Reader {
                 }
             };
             match RemoteConfig::new(&address, number) {
-                Ok(remote) if remotes.iter().all(|other| other.address != remote.address) => {
+                Ok(remote) if remotes.iter().all(|known| known.address != remote.address) => {
                     remotes.push(remote);
                 }
                 Ok(_) => {}
@@ -311,7 +312,7 @@ impl Reader {
         };
         let tls = self.value("target", "use_tls").cloned();
         if !matches!(tls, None | Some(Value::Boolean(_))) {
-            self.wrong("target", "use_tls", "true or false");
+            self.report_wrong_type("target", "use_tls", "true or false");
         }
         if tls == Some(Value::Boolean(true)) {
             let text = "target.use_tls: RustBalance passes bytes as they are and speaks no TLS; \
@@ -332,7 +333,7 @@ impl Reader {
         }
     }
 
-    /// Every key that has no equal here, with what to do about it.
+    /// Adds a warning with advice for each key that has no equivalent.
     fn warn(&self, warnings: &mut Vec<String>) {
         warnings.extend(fates::warnings(&self.tables));
         if self.tables.contains_key("backends") {

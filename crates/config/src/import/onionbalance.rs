@@ -1,5 +1,5 @@
-//! `config.yaml` of OnionBalance 0.2 and GoBalance: frontends with their keys, and the instances
-//! whose introduction points they publish.
+//! Imports the `config.yaml` of OnionBalance 0.2 and GoBalance: frontends with their keys, and the
+//! instances whose introduction points the frontends publish.
 //!
 //! ```yaml
 //! services:
@@ -10,7 +10,7 @@
 //! status-socket-location: /run/onionbalance/control     # optional
 //! ```
 //!
-//! OnionBalance reads no other keys: each gets a warning and is ignored, as there.
+//! OnionBalance ignores all other keys. The import ignores them too, with a warning for each.
 
 use std::path::{Path, PathBuf};
 
@@ -33,52 +33,52 @@ use crate::settings::Config;
 mod tests;
 mod text;
 
-/// What `config.yaml` says.
+/// The contents of `config.yaml`.
 #[derive(Clone, Debug)]
 pub struct OnionBalance {
     file: PathBuf,
-    /// At least one.
+    /// The services; at least one.
     pub services: Vec<Frontend>,
-    /// Where status is told.
+    /// The path of the status socket.
     pub status_socket: Option<PathBuf>,
-    /// What is passed over, with its line: one sentence each.
+    /// One sentence for each ignored entry, with its line.
     pub warnings: Vec<String>,
 }
 
-/// One of its services.
+/// A service of OnionBalance.
 #[derive(Clone, Debug)]
 pub struct Frontend {
-    /// What we call it: OnionBalance has no names for services.
+    /// A generated name, because OnionBalance's services have none.
     pub name: String,
-    /// Its key file, absolute.
+    /// The absolute path of the key file.
     pub key: PathBuf,
-    /// At least one; no two with one address.
+    /// The instances: at least one, each with a different address.
     pub instances: Vec<RemoteConfig>,
 }
 
-/// What in-process instances beside those of the file shall serve, on virtual port 80.
+/// The target of virtual port 80 on the in-process instances.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum LocalPorts {
-    /// These servers.
+    /// Backend servers.
     Backends(Vec<BackendAddress>),
     /// The built-in page.
     Hello,
 }
 
-/// In-process instances beside those of the file.
+/// In-process instances to run in addition to the file's remote instances.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct InProcess {
-    /// How many; `None`: one for each core.
+    /// The number of instances; `None` means one for each core.
     pub instances: Option<u16>,
-    /// What they serve.
+    /// The target of their port.
     pub target: LocalPorts,
 }
 
-/// Reads the document, noting everything that is wrong.
+/// Reads the YAML document, and collects all problems.
 struct Reader<'a> {
     file: &'a Path,
     problems: Vec<Problem>,
-    /// What is passed over.
+    /// One sentence for each ignored entry.
     warnings: Vec<String>,
 }
 
@@ -86,7 +86,7 @@ impl OnionBalance {
     /// Read and check a file.
     ///
     /// # Errors
-    /// The file cannot be read, or everything that is wrong in it.
+    /// The file cannot be read, or has problems; the error lists all of them.
     pub fn load(file: &Path) -> Result<OnionBalance, ConfigError> {
         OnionBalance::from_text(&read_file(file)?, file)
     }
@@ -94,12 +94,13 @@ impl OnionBalance {
     /// Check the text of a file.
     ///
     /// # Errors
-    /// Everything that is wrong in it.
+    /// The error lists all problems of the text.
     pub fn from_text(text: &str, file: &Path) -> Result<OnionBalance, ConfigError> {
         let document =
             yaml::read(text).map_err(|problem| ConfigError::wrong(file, vec![problem]))?;
         let mut reader = Reader { file, problems: Vec::new(), warnings: Vec::new() };
-        let (mut services, mut status_socket) = (Vec::new(), None);
+        let mut services = Vec::new();
+        let mut status_socket = None;
         let keys = ["services", "status-socket-location"];
         if let Some(top) = reader.map(&document, "", &keys) {
             services = reader.services(&document, top);
@@ -113,12 +114,12 @@ impl OnionBalance {
         }
     }
 
-    /// The configuration that serves the same. With `base`, a file of ours, everything but the
-    /// services is as that says; without, it is the default, and there are no in-process instances
-    /// but those of `in_process`.
+    /// Converts to an equivalent RustBalance configuration. All settings but the services come from
+    /// the RustBalance configuration file `base`, if given. Otherwise they have their defaults, and
+    /// only `in_process` adds in-process instances.
     ///
     /// # Errors
-    /// What is wrong in `base`, or does not go together.
+    /// `base` has problems, or conflicts with the imported services.
     pub fn into_full_config(
         self,
         base: Option<&Path>,
@@ -129,8 +130,8 @@ impl OnionBalance {
             None => (RawConfig::default(), Vec::new()),
         };
         let file = base.unwrap_or(&self.file).to_owned();
-        let whole = |problem: &Problem| problem.key.is_empty();
-        if problems.iter().any(whole) {
+        let is_syntax_error = |problem: &Problem| problem.key.is_empty();
+        if problems.iter().any(is_syntax_error) {
             return Err(ConfigError::wrong(&file, problems));
         }
         if let Some(service) = raw.services.first() {
@@ -140,10 +141,10 @@ impl OnionBalance {
             problems.push(service.place.problem(reason, fix));
             return Err(ConfigError::wrong(&file, problems));
         }
-        let (ours, unexpected) = raw::read(&self.to_toml(in_process));
+        let (imported, unexpected) = raw::read(&self.to_toml(in_process));
         debug_assert!(unexpected.is_empty(), "{unexpected:?}");
         problems.extend(unexpected);
-        let raw = joined(raw, ours);
+        let raw = merge(raw, imported);
         let checked = checked::from_raw(raw, &file, problems);
         let mut config = checked.map_err(|error| match base {
             Some(_) => error,
@@ -154,10 +155,10 @@ impl OnionBalance {
         Ok(config)
     }
 
-    /// As [`into_full_config`](Self::into_full_config).
+    /// Like [`into_full_config`](Self::into_full_config), but returns a [`Config`].
     ///
     /// # Errors
-    /// Also a key of `base` that only a `FullConfig` can carry.
+    /// Also fails if `base` has a key for which `Config` has no field.
     pub fn into_config(
         self,
         base: Option<&Path>,
@@ -167,19 +168,20 @@ impl OnionBalance {
     }
 }
 
-/// Problems without lines: no operator has typed this text.
+/// Removes the line numbers, which refer to generated text that the operator has not seen.
 fn without_lines(error: ConfigError) -> ConfigError {
     let ConfigError::Wrong { file, mut problems } = error else { return error };
     problems.iter_mut().for_each(|problem| problem.line = None);
     ConfigError::Wrong { file, problems }
 }
 
-/// `base` with the services of `ours`, and with the other keys of `ours` that `base` does not set.
-fn joined(mut base: RawConfig, ours: RawConfig) -> RawConfig {
-    base.services = ours.services;
-    base.turbo.instances = base.turbo.instances.or(ours.turbo.instances);
+/// Returns `base` with the services of `imported`. Other imported keys apply only if `base` does
+/// not set them.
+fn merge(mut base: RawConfig, imported: RawConfig) -> RawConfig {
+    base.services = imported.services;
+    base.turbo.instances = base.turbo.instances.or(imported.turbo.instances);
     base.admin.onionbalance_socket =
-        base.admin.onionbalance_socket.or(ours.admin.onionbalance_socket);
+        base.admin.onionbalance_socket.or(imported.admin.onionbalance_socket);
     base
 }
 
@@ -188,7 +190,7 @@ impl Reader<'_> {
         self.warnings.push(format!("{line}: {key}: {text}"));
     }
 
-    /// The entries of a map; each unknown key gets a warning.
+    /// Returns the entries of the map `node`, and warns of each key that is not in `known`.
     fn map<'n>(&mut self, node: &'n YamlNode, key: &str, known: &[&str]) -> Option<&'n [MapEntry]> {
         let YamlValue::Map(entries) = &node.value else {
             let reason = format!("expected a map, found {}", node.value.kind());
@@ -203,7 +205,8 @@ impl Reader<'_> {
         Some(entries)
     }
 
-    /// A text with its line; a `needed` text that is missing is a problem.
+    /// Returns the line and the text of the entry `name`. An empty value is a problem only if the
+    /// entry is `needed`; a missing entry is for the caller to report.
     fn text<'n>(
         &mut self,
         entries: &'n [MapEntry],
@@ -228,7 +231,7 @@ impl Reader<'_> {
         None
     }
 
-    /// A list with at least one element, which has to be there.
+    /// Returns the elements of the list `name`, and reports a missing or empty list.
     fn list<'n>(
         &mut self,
         place: &YamlNode,
@@ -258,10 +261,10 @@ impl Reader<'_> {
 
     fn services(&mut self, document: &YamlNode, top: &[MapEntry]) -> Vec<Frontend> {
         let list = self.list(document, top, "", "services");
-        if let Some(beyond) = list.get(SERVICES_MAX) {
+        if let Some(excess) = list.get(SERVICES_MAX) {
             let fix = format!("keep {SERVICES_MAX} of them");
             let reason = "there are too many services";
-            self.problems.push(Problem::at(beyond.line, "services", reason, fix));
+            self.problems.push(Problem::at(excess.line, "services", reason, fix));
             return Vec::new();
         }
         let mut services: Vec<Frontend> = Vec::new();
@@ -277,13 +280,13 @@ impl Reader<'_> {
             }
             let Some((line, key)) = key else { continue };
             let file = beside(self.file, key);
-            if services.iter().any(|other| other.key == file) {
+            if services.iter().any(|service| service.key == file) {
                 let reason = "another service has this key as well";
                 let fix = "give all the instances to one service";
                 self.problems.push(Problem::at(line, &path(&place, "key"), reason, fix));
             }
-            let taken = |name: &str| services.iter().any(|other| other.name == name);
-            let name = name(&file, number, taken);
+            let taken = |name: &str| services.iter().any(|service| service.name == name);
+            let name = service_name(&file, number, taken);
             services.push(Frontend { name, key: file, instances });
         }
         services
@@ -297,10 +300,10 @@ impl Reader<'_> {
     ) -> Vec<RemoteConfig> {
         let list = self.list(place, entries, key, "instances");
         let key = path(key, "instances");
-        if let Some(beyond) = list.get(REMOTES_MAX) {
+        if let Some(excess) = list.get(REMOTES_MAX) {
             let fix = format!("keep {REMOTES_MAX} of them");
             let reason = "there are too many instances";
-            self.problems.push(Problem::at(beyond.line, &key, reason, fix));
+            self.problems.push(Problem::at(excess.line, &key, reason, fix));
             return Vec::new();
         }
         let mut instances: Vec<RemoteConfig> = Vec::new();
@@ -333,14 +336,14 @@ impl Reader<'_> {
                     continue;
                 }
             };
-            if instances.iter().any(|other| other.address == remote.address) {
+            if instances.iter().any(|instance| instance.address == remote.address) {
                 let text = "this instance is in the list already; once is enough";
                 self.warn(line, &address_key, text);
                 continue;
             }
             if let Some((_, name)) = self.text(entries, &key, "name", false)
                 && is_instance_name(name)
-                && instances.iter().all(|other| other.name != name)
+                && instances.iter().all(|instance| instance.name != name)
             {
                 name.clone_into(&mut remote.name);
             }
@@ -350,25 +353,25 @@ impl Reader<'_> {
     }
 }
 
-/// The path of a key below another.
+/// Returns the dotted path of the entry `name` in the map `key`.
 fn path(key: &str, name: &str) -> String {
     if key.is_empty() { name.to_owned() } else { format!("{key}.{name}") }
 }
 
-/// Whether an instance may have this name: names of our own making are for those without one.
+/// Whether an instance may keep this name. The prefix `remote-` is reserved for generated names.
 fn is_instance_name(name: &str) -> bool {
     let fits = name.chars().count() <= SERVICE_NAME_CHARS_MAX;
     fits && !name.chars().any(char::is_control) && !name.starts_with("remote-")
 }
 
-/// A service gets the name of its key file, unless that would write an onion address into logs and
-/// file names, or is no valid name.
-fn name(key: &Path, number: usize, taken: impl Fn(&str) -> bool) -> String {
+/// Names a service after its key file, or `service-N` if that name is invalid or taken, or could
+/// put an onion address into logs and file names.
+fn service_name(key: &Path, number: usize, taken: impl Fn(&str) -> bool) -> String {
     let stem = key.file_stem().and_then(|stem| stem.to_str()).unwrap_or_default();
-    let simple = |c: char| c.is_ascii_alphanumeric() || c == '_' || c == '-';
-    // An address has 56 characters.
-    let good = (1..=32).contains(&stem.len()) && !stem.starts_with('-');
-    if good && stem.chars().all(simple) && !taken(stem) {
+    let is_name_char = |c: char| c.is_ascii_alphanumeric() || c == '_' || c == '-';
+    // The length limit excludes onion addresses, which have 56 characters.
+    let is_valid = (1..=32).contains(&stem.len()) && !stem.starts_with('-');
+    if is_valid && stem.chars().all(is_name_char) && !taken(stem) {
         return stem.to_owned();
     }
     let numbered = |number: usize| format!("service-{number}");

@@ -1,12 +1,13 @@
-//! The onion services of a C tor's torrc, as a configuration of ours.
+//! Converts the onion services of a C tor's torrc into a RustBalance configuration.
 //!
 //! ```text
 //!   files --include, syntax, names--> options --+-- service, ports --> [[service]], comments
 //!                                               '-- process, links --> proxy, source, errors
 //! ```
 //!
-//! Called by the commands `import` and `check`. Writes nothing and reads no key: the configuration
-//! names the copies that `key import` makes, since tor's directories belong to tor's user.
+//! Called by the commands `import` and `check`. Writes no file and reads no secret key. tor's
+//! directories belong to tor's user, so the configuration refers to the copies of the keys that
+//! `key import` makes.
 
 mod include;
 mod links;
@@ -27,7 +28,7 @@ use super::check_result;
 use super::escape::{shown, shown_path};
 use crate::limits::{CONFIG_FILE_BYTES_MAX, SERVICES_MAX, TORRC_BYTES_MAX};
 
-/// What stands above the commands that copy the keys.
+/// The comment at the top of the output. The commands that copy the keys follow it.
 const HEAD: &str = "\
 # Made from a torrc by `rustbalance import torrc`. RustBalance takes over the onion services, and
 # is no SOCKS proxy or relay. Options from tor's command line or from its defaults file were not
@@ -37,19 +38,20 @@ const HEAD: &str = "\
 #
 ";
 
-/// The configuration for a torrc, and warnings. The options named in `without` are left out, at the
-/// operator's wish.
+/// Converts a torrc, and returns the configuration's text and warnings. The options in `without`
+/// (`--without`) are ignored.
 ///
 /// # Errors
-/// A file cannot be read; or every line that is wrong, and every protection that would be lost.
+/// A file cannot be read, a line is invalid, or an option that protects the services cannot be
+/// converted. The error lists all such lines.
 pub fn import(file: &Path, without: &[String]) -> Result<(String, Vec<String>), TorrcRefusal> {
     let mut report = TorrcReport::default();
     let lines = include::read(file, &mut report)?;
     convert(file, &lines, without, report)
 }
 
-/// [`import`], of a text whose `%include` lines are dropped. `value_for` gets each option's name
-/// and value, and returns the value to use.
+/// Like [`import`], but converts `text` and drops its `%include` lines. `value_for` gets each
+/// option's name and value, and returns the value to use.
 #[cfg(any(test, fuzzing))]
 pub(crate) fn import_text(
     text: &str,
@@ -58,7 +60,7 @@ pub(crate) fn import_text(
 ) -> Result<(String, Vec<String>), TorrcRefusal> {
     let entries = syntax::entries(text)
         .map_err(|(line, error)| TorrcRefusal::at(&format!("torrc:{line}"), error))?;
-    let lines = entries.into_iter().map(|entry| include::placed(entry, "torrc"));
+    let lines = entries.into_iter().map(|entry| include::to_line(entry, "torrc"));
     let lines: Vec<TorrcLine> = lines
         .filter(|line| !line.is("%include"))
         .map(|line| TorrcLine {
@@ -69,7 +71,7 @@ pub(crate) fn import_text(
     convert(Path::new("torrc"), &lines, without, TorrcReport::default())
 }
 
-/// The configuration for the options of a torrc and of the files that it includes.
+/// Converts the options of a torrc and of its included files.
 fn convert(
     file: &Path,
     lines: &[TorrcLine],
@@ -83,24 +85,24 @@ fn convert(
     for line in lines.iter().filter(|line| line.option.is_none()) {
         report_unknown(line, &mut report);
     }
-    let (of_services, of_process): (Vec<_>, Vec<_>) =
-        lines.into_iter().partition(|line| line.option.is_some_and(process::is_of_service));
+    let (service_lines, process_lines): (Vec<_>, Vec<_>) =
+        lines.into_iter().partition(|line| line.option.is_some_and(process::is_service_option));
     let refused = |problem: &str| Err(TorrcRefusal::at(&shown_path(file), problem));
-    if of_services.is_empty() {
+    if service_lines.is_empty() {
         report.finish()?;
         return refused("there is no HiddenServiceDir; give the torrc of an onion service");
     }
 
-    let services = services(&of_services, &mut report);
+    let services = services(&service_lines, &mut report);
     let mut text = HEAD.to_owned();
     text.extend(services.iter().map(|service| format!("#   {}\n", service.key_import)));
     text.extend(services.iter().map(|service| format!("\n{}", service.text)));
     let mut rest = String::new();
     for line in left_out {
-        report.warn(line, format_args!("left out by --without{}", consequence(line)));
+        report.warn(line, format_args!("left out by --without{}", omission_note(line)));
         rest.push_str(&line.comment("left out by --without"));
     }
-    rest.push_str(&process::convert(&of_process, &mut report));
+    rest.push_str(&process::convert(&process_lines, &mut report));
     if !rest.is_empty() {
         text.push_str(&format!("\n{rest}"));
     }
@@ -112,33 +114,35 @@ fn convert(
     Ok((text, warnings))
 }
 
-/// Refuse a name that may stand for an option of a service or for a protection; warn of another.
+/// Reports an unknown option name: as an error if it may abbreviate or misspell an option that
+/// configures or protects a service, otherwise as a warning.
 fn report_unknown(line: &TorrcLine, report: &mut TorrcReport) {
     let mut abbreviated = names::beginning_with(&line.name).peekable();
     let problem = if abbreviated.peek().is_some() {
-        let Some(option) = abbreviated.find(|option| process::matters(option)) else { return };
+        let Some(option) = abbreviated.find(|option| process::is_critical(option)) else { return };
         format!("tor may read this as {option}; write it out")
-    } else if let Some(option) = names::misspelled(&line.name, process::matters) {
+    } else if let Some(option) = names::misspelled(&line.name, process::is_critical) {
         format!("tor 0.4.9 has no such option; write {option} if that is meant")
     } else if names::begins_with(&line.name, "Hidden") {
         "tor 0.4.9 has no such option of a service; correct the name".to_owned()
     } else {
         return report.warn(line, "tor 0.4.9 has no such option; it is left out");
     };
-    let without = format!("import with `--without {}`{}", shown(&line.name), consequence(line));
+    let without = format!("import with `--without {}`{}", shown(&line.name), omission_note(line));
     report.refuse(line, format_args!("{problem}, or {without}"));
 }
 
-/// The end of a sentence about leaving a line out, if the line may be meant to begin a service.
-fn consequence(line: &TorrcLine) -> &'static str {
-    let meant = line.option.or_else(|| names::misspelled(&line.name, process::matters));
+/// Returns a clause for messages about leaving `line` out. The clause is empty unless the line is a
+/// `HiddenServiceDir`, possibly misspelt.
+fn omission_note(line: &TorrcLine) -> &'static str {
+    let meant = line.option.or_else(|| names::misspelled(&line.name, process::is_critical));
     match meant == Some(DIRECTORY) {
         true => ", so that the ports below it join the service above",
         false => "",
     }
 }
 
-/// Whether a file has a line that only a torrc has.
+/// Whether `file` is a torrc, judged by option names that only a torrc has.
 pub fn is_one(file: &Path) -> bool {
     const BEGINNINGS: [&str; 5] =
         ["hiddenservice", "%include", "socksport", "controlport", "datadirectory"];
@@ -147,10 +151,10 @@ pub fn is_one(file: &Path) -> bool {
         let is_assignment = line.split_whitespace().nth(1).is_none_or(|word| word.starts_with('='));
         BEGINNINGS.iter().any(|beginning| line.starts_with(beginning)) && !is_assignment
     };
-    include::text_of(file, TORRC_BYTES_MAX).is_ok_and(|(text, _)| text.lines().any(is_option))
+    include::read_text(file, TORRC_BYTES_MAX).is_ok_and(|(text, _)| text.lines().any(is_option))
 }
 
-/// The services that the `HiddenService*` lines make.
+/// Groups the `HiddenService*` lines by `HiddenServiceDir`, and converts each group to a service.
 fn services(lines: &[&TorrcLine], report: &mut TorrcReport) -> Vec<TorrcService> {
     for line in lines.iter().filter(|line| line.clears) {
         report.refuse(line, "a / before an option of a service is not read; remove the line");

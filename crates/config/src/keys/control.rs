@@ -1,4 +1,4 @@
-//! The control port: `[control]`.
+//! The keys of `[control]`: the control port.
 
 use rustbalance_types::redact::REDACTED;
 

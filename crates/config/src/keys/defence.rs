@@ -1,4 +1,4 @@
-//! The checks against guard discovery: `[defence]`.
+//! The keys of `[defence]`: the checks against guard discovery.
 
 use crate::declaration::table;
 use crate::full::FullConfig;

@@ -1,4 +1,4 @@
-//! What becomes of an instance that is flooded: `[hydra]`.
+//! The keys of `[hydra]`: flood detection, and the replacement of a flooded instance.
 
 use rustbalance_policy::hydra::HydraMode;
 

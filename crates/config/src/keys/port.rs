@@ -48,24 +48,24 @@ table! {
         ///
         /// See [Host names](docs/backends.md#host-names).
         allow_hostnames: Texts = unset("none", "[\"app.internal\"]"), "looked up past Tor", Reload,
-            |port| names(port);
+            |port| host_names(port);
 
         ///
         /// Seconds from one look-up of such a name to the next, 1 to 86400.
         resolve_interval_s: Number = number(RESOLVE_SECONDS_DEFAULT), Reload,
-            |port| match names(port) {
+            |port| match host_names(port) {
                 Shown::Value(_) => Shown::from(port.resolve_interval),
                 _ => Shown::Nothing,
             };
 
         /// `true`: instead of `backends`, serve a built-in test page that names the instance.
         hello: Switch = switch(false), "the built-in page", Reload,
-            |port| Shown::if_there((port.target == PortTarget::Hello).then_some(true));
+            |port| Shown::if_some((port.target == PortTarget::Hello).then_some(true));
 
         /// Seconds that a backend has to accept a connection, 1 to 120. 5 is ample for a local
         /// backend; a client whose stream is refused can try again.
         connect_timeout_s: Number = number(BACKEND_CONNECT_SECONDS_DEFAULT)
-            .or_rather("5; 60 where a backend is an onion service"), Reload,
+            .in_words("5; 60 where a backend is an onion service"), Reload,
             |port| port.connect_timeout;
 
         /// Streams that may wait while every backend is at its `connections_max`, 0 to 65536, and
@@ -160,7 +160,7 @@ table! {
         ///
         /// The status line of the final response decides (`100` and `103` are passed over); headers
         /// are ignored.
-        kind: Text = text("http").or_rather("`\"http\"` with `path` or `host`, else `\"tcp\"`"),
+        kind: Text = text("http").in_words("`\"http\"` with `path` or `host`, else `\"tcp\"`"),
             Reload, |check| match check.request {
                 CheckRequest::Tcp => "tcp",
                 CheckRequest::Http { .. } => "http",
@@ -180,12 +180,12 @@ table! {
 
         /// Seconds from one check to the next, give or take a tenth, 1 to 3600.
         interval_s: Number = number(CHECK_INTERVAL_SECONDS_DEFAULT)
-            .or_rather("2; 60 where a backend is an onion service"), Reload,
+            .in_words("2; 60 where a backend is an onion service"), Reload,
             |check| check.interval;
 
         /// Seconds that a backend has to answer, 1 to 120.
         timeout_s: Number = number(CHECK_TIMEOUT_SECONDS_DEFAULT)
-            .or_rather("2; 60 where a backend is an onion service"), Reload,
+            .in_words("2; 60 where a backend is an onion service"), Reload,
             |check| check.timeout;
 
         /// Good checks in a row until a backend is up, 1 to 100.
@@ -198,7 +198,7 @@ table! {
     }
 }
 
-/// A list of addresses, and of tables in their place.
+/// The type of the key `backends`: a list in which each element is an address or a table.
 pub(crate) struct Backends;
 
 impl KeyType for Backends {
@@ -220,7 +220,7 @@ impl KeyType for Backends {
     }
 }
 
-/// The backends of a port, each in its long form.
+/// Prints a port's backends for `check --explain`, each as an inline table.
 fn backends(port: &PortConfig) -> Shown {
     let PortTarget::Backends(backends) = &port.target else { return Shown::Nothing };
     let mut list = "[\n".to_owned();
@@ -236,8 +236,8 @@ fn backends(port: &PortConfig) -> Shown {
     Shown::Value(list)
 }
 
-/// Names of backends that are looked up, where there are some.
-fn names(port: &PortConfig) -> Shown {
+/// Prints the host names among a port's backends for `check --explain`, if there are any.
+fn host_names(port: &PortConfig) -> Shown {
     let PortTarget::Backends(backends) = &port.target else { return Shown::Nothing };
     let name = |address: &BackendAddress| match address {
         BackendAddress::Name { host, .. } => Some(quoted(host)),
@@ -250,14 +250,15 @@ fn names(port: &PortConfig) -> Shown {
     }
 }
 
-/// Whose streams a backend gets.
+/// The values of `lane`, each with the verdict of the circuits that such a backend serves.
 pub(crate) const LANES: [(&str, Verdict); 3] =
     [("normal", Verdict::Normal), ("preferred", Verdict::Preferred), ("banned", Verdict::Banned)];
 
-/// The word for C tor's form of version 1, which a released `PortConfig` cannot tell from `"v1"`.
+/// The value of `proxy_protocol` for C tor's variant of version 1. `PortConfig` stores it as `V1`,
+/// like `"v1"`.
 pub(crate) const TOR_LINE: &str = "tor";
 
-/// The header before a client's first byte.
+/// The values of `proxy_protocol`, each with the version of the PROXY header.
 pub(crate) const PROXY_PROTOCOLS: [(&str, Option<ProxyProtocol>); 4] = [
     ("v1", Some(ProxyProtocol::V1)),
     ("v2", Some(ProxyProtocol::V2)),

@@ -1,4 +1,4 @@
-//! Proof of work of one service: `[service.pow]`.
+//! The keys of `[service.pow]`: a service's proof of work.
 
 use crate::declaration::table;
 use crate::full::FullService;

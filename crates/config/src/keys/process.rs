@@ -279,7 +279,7 @@ table! {
     RawLog "[log]", Open, of FullConfig {
         /// tracing's directives, as in `"warn,rustbalance=debug"`. SIGHUP reads this again; the
         /// environment variable `RUSTBALANCE_LOG` overrides it.
-        level: Text = text(LOG_LEVEL_DEFAULT).or_rather(
+        level: Text = text(LOG_LEVEL_DEFAULT).in_words(
             "ours from `info` up, arti's from `warn` up, without what it repeats while there is \
              no network",
         ), Reload, |config| config.log.level.as_str();

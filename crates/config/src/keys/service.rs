@@ -31,7 +31,7 @@ table! {
         /// the address, when this one joins. Until then the service does not run.
         ///
         /// See [Keys](docs/keys.md#key-files).
-        key: Text = text("/var/lib/rustbalance/main.key").or_rather("`<name>.key` in `state_dir`"),
+        key: Text = text("/var/lib/rustbalance/main.key").in_words("`<name>.key` in `state_dir`"),
             Reload, |service| match service.credentials_path {
                 Some(_) => Shown::Nothing,
                 None if service.has_clusters_key => Shown::from(CLUSTERS_KEY),
@@ -86,7 +86,7 @@ table! {
         /// Introductions in a burst, at least the rate. Only with `dos_rate_per_second`.
         dos_burst: Number = unset("200, or the rate where that is larger", "200"),
             "INTRODUCE2 cells", Reload,
-            |service| Shown::if_there(service.settings.intro_dos.map(|dos| dos.burst));
+            |service| Shown::if_some(service.settings.intro_dos.map(|dos| dos.burst));
 
         /// Streams that one client circuit may have open, 1 to 65535. A browser needs some dozens;
         /// the limit bounds what one client can hold.
@@ -146,12 +146,12 @@ table! {
         /// fetches of their descriptors after a change, 1 to 3600; and between two fetches while
         /// nothing changes. A value below 15 brings a warning.
         remote_interval_min_s: Number = number(REMOTE_INTERVAL_SECONDS_MIN_DEFAULT), Reload,
-            |service| of_remotes(service, service.settings.remote_interval.min);
+            |service| remote_interval(service, service.settings.remote_interval.min);
 
         ///
         /// Seconds between two fetches while nothing changes, up to 3600.
         remote_interval_max_s: Number = number(REMOTE_INTERVAL_SECONDS_MAX_DEFAULT), Reload,
-            |service| of_remotes(service, service.settings.remote_interval.max);
+            |service| remote_interval(service, service.settings.remote_interval.max);
 
         /// The table `[service.clients]`.
         clients: RawClients = absent(), Reload, |_| Shown::Nothing;
@@ -211,19 +211,19 @@ table! {
     }
 }
 
-/// The burst of a rate, where there is one.
+/// Prints the burst for `check --explain`, if a rate is set.
 fn burst(rate: Option<Rate>) -> Shown {
-    Shown::if_there(rate.map(|rate| rate.burst))
+    Shown::if_some(rate.map(|rate| rate.burst))
 }
 
-/// What is of use only where there are remote instances.
-fn of_remotes(service: &Service, interval: std::time::Duration) -> Shown {
-    Shown::if_there((!service.settings.remotes.is_empty()).then_some(interval))
+/// Prints `interval` for `check --explain`, if the service has remote instances.
+fn remote_interval(service: &Service, interval: std::time::Duration) -> Shown {
+    Shown::if_some((!service.settings.remotes.is_empty()).then_some(interval))
 }
 
 /// The value of `key` for a key that comes from another node of the cluster.
 pub(crate) const CLUSTERS_KEY: &str = "cluster";
 
-/// What follows when a circuit goes over a limit.
+/// The values of `over_limit`, each with the action on a circuit that exceeds a limit.
 pub(crate) const OVER_LIMIT: [(&str, OverLimit); 2] =
     [("end", OverLimit::End), ("close", OverLimit::Close)];

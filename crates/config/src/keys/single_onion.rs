@@ -1,4 +1,4 @@
-//! Services that do not hide where they run: `[single_onion]`.
+//! The keys of `[single_onion]`: services that do not hide their location.
 
 use crate::declaration::table;
 use crate::full::FullConfig;
@@ -23,8 +23,8 @@ table! {
 
         /// Onion addresses that were served anonymously, and whose location may become public.
         confirmed: Texts = written("[]"), Reload, |config| {
-            let all = config.single_onion().into_iter().flat_map(|mode| &mode.confirmed);
-            Shown::Value(format!("{:?}", all.map(ToString::to_string).collect::<Vec<_>>()))
+            let addresses = config.single_onion().into_iter().flat_map(|mode| &mode.confirmed);
+            Shown::Value(format!("{:?}", addresses.map(ToString::to_string).collect::<Vec<_>>()))
         };
     }
 }

@@ -1,7 +1,8 @@
-//! The machine that is tuned: its CPUs and which of them are ours, its network cards, and whether
-//! the kernel's settings are this system's or its host's.
+//! Describes the machine to tune: its CPUs and which of them RustBalance uses, its network cards,
+//! and whether its kernel settings belong to a container's host.
 //!
-//! Everything is looked for below a root, `/` or `--root`: a copied tree stands for a machine.
+//! All paths are resolved below a root directory, `/` or `--root`, so a copy of a machine's files
+//! can stand in for the machine.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -20,38 +21,39 @@ use super::value;
 use crate::topology::Topology;
 use crate::{cpus, limits, sizing};
 
-/// Numbers of the first user and PID namespace (`PROC_USER_INIT_INO` and `PROC_PID_INIT_INO` of the
-/// kernel's linux/proc_ns.h).
-const FIRST_NAMESPACES: [(&str, u64); 2] =
+/// The inode numbers of the initial user and PID namespaces (`PROC_USER_INIT_INO` and
+/// `PROC_PID_INIT_INO` in the kernel's linux/proc_ns.h).
+const INITIAL_NAMESPACES: [(&str, u64); 2] =
     [("/proc/self/ns/user", 0xEFFF_FFFD), ("/proc/self/ns/pid", 0xEFFF_FFFC)];
 
-/// A sysctl that only the first network namespace has.
-const FIRST_NETWORK: &str = "/proc/sys/net/core/netdev_max_backlog";
+/// A sysctl that exists only in the initial network namespace.
+const INITIAL_NETNS_SYSCTL: &str = "/proc/sys/net/core/netdev_max_backlog";
 
-/// The programs that change what no file does.
+/// The programs for the settings that cannot be changed by writing a file.
 #[derive(Clone, Debug)]
 pub(crate) struct Programs {
     pub(crate) ethtool: PathBuf,
     pub(crate) systemctl: PathBuf,
 }
 
-/// The machine.
+/// The machine to tune.
 #[derive(Clone, Debug)]
 pub struct Machine {
     root: PathBuf,
-    /// `None` for a tree that is not the machine that runs.
+    /// `None` if the root is not `/`, because the programs would change the running machine.
     pub(crate) programs: Option<Programs>,
-    /// Its CPUs.
+    /// The online CPUs.
     pub cpus: BTreeSet<u16>,
-    /// The same, physical cores first.
+    /// The online CPUs, physical cores before their SMT siblings.
     order: Vec<u16>,
-    /// Those that threads and daemons of ours are pinned to; without pinning, all allowed ones.
+    /// The CPUs to which RustBalance pins its threads and daemons; without pinning, all allowed
+    /// CPUs.
     pub(crate) ours: BTreeSet<u16>,
-    /// The ports of our listeners, and of backends on this machine.
+    /// The TCP ports of RustBalance's listeners, and of backends on this machine.
     pub listeners: BTreeSet<u16>,
-    /// Why settings that all namespaces share are not to be written here.
+    /// In a container or a network namespace: the reason not to write machine-wide settings.
     pub shared: Option<&'static str>,
-    /// Which file sets which sysctl when the machine starts.
+    /// The lines of sysctl.d that set sysctls at boot.
     pub(crate) setters: Setters,
     /// A sentence for each file of sysctl.d or systemd that cannot be read.
     pub warnings: Vec<String>,
@@ -60,18 +62,18 @@ pub struct Machine {
 /// A network card.
 #[derive(Clone, Debug)]
 pub struct Card {
-    /// Its name.
+    /// The interface name.
     pub name: String,
     pub(crate) interrupts: BTreeSet<u16>,
-    /// Its queues to receive, by name, in order.
+    /// The names of the receive queues, in order.
     pub(crate) receive: Vec<String>,
     pub(crate) transmit: Vec<String>,
-    /// The CPUs that are to serve it, the first choice first.
+    /// The CPUs that should handle the card's interrupts and queues, the best first.
     pub cpus: Vec<u16>,
 }
 
 impl Machine {
-    /// The machine below `root`, on which a service with this configuration is to run.
+    /// Reads the machine below `root`. `config` is the configuration that will run on it.
     pub fn at(root: &Path, config: Option<&Config>) -> Machine {
         let programs =
             Programs { ethtool: PathBuf::from("ethtool"), systemctl: PathBuf::from("systemctl") };
@@ -100,15 +102,15 @@ impl Machine {
         machine
     }
 
-    /// A path of the machine, below the root.
+    /// Resolves an absolute path below the root.
     pub fn path(&self, path: &str) -> PathBuf {
         self.root.join(path.trim_start_matches('/'))
     }
 
-    /// What a file says.
+    /// Reads a file below the root, without its trailing white space.
     ///
     /// # Errors
-    /// What the system said.
+    /// The I/O error.
     pub fn read(&self, path: &str) -> io::Result<String> {
         let text = bounded_file::read_regular_text(&self.path(path), limits::SETTING_BYTES_MAX)?;
         Ok(text.trim_end().to_owned())
@@ -119,7 +121,7 @@ impl Machine {
         self.read(path).ok()
     }
 
-    /// The names in a directory, sorted; those with numbers at their end by these.
+    /// Returns the names in a directory, sorted. Trailing numbers sort numerically.
     pub fn names(&self, directory: &str) -> Vec<String> {
         let Ok(entries) = std::fs::read_dir(self.path(directory)) else { return Vec::new() };
         let names = entries.filter_map(|entry| entry.ok()?.file_name().into_string().ok());
@@ -131,23 +133,24 @@ impl Machine {
         names
     }
 
+    /// Whether the machine has CPUs that RustBalance does not use.
     pub(crate) fn has_others(&self) -> bool {
         !self.cpus.is_subset(&self.ours)
     }
 
-    /// The network cards; not what is made of software alone.
+    /// Returns the network cards, without virtual interfaces that have no device.
     pub(crate) fn cards(&self) -> Vec<Card> {
         let names = self.names("/sys/class/net").into_iter();
         let card = |name: String| {
-            let below = format!("/sys/class/net/{name}");
-            if !self.path(&format!("{below}/device")).exists() {
+            let dir = format!("/sys/class/net/{name}");
+            if !self.path(&format!("{dir}/device")).exists() {
                 return None;
             }
-            // Those of virtio are the device's above.
+            // With virtio, the interrupts belong to the parent device.
             let places = ["device/msi_irqs", "device/../msi_irqs"];
-            let interrupts = places.map(|place| self.names(&format!("{below}/{place}")));
-            let interrupts = interrupts.into_iter().find(|all| !all.is_empty());
-            let queues = self.names(&format!("{below}/queues")).into_iter();
+            let interrupts = places.map(|place| self.names(&format!("{dir}/{place}")));
+            let interrupts = interrupts.into_iter().find(|names| !names.is_empty());
+            let queues = self.names(&format!("{dir}/queues")).into_iter();
             let (receive, transmit) = queues.partition(|queue| queue.starts_with("rx-"));
             let numbers = interrupts.unwrap_or_default();
             let interrupts = numbers.iter().filter_map(|number| number.parse().ok()).collect();
@@ -158,25 +161,26 @@ impl Machine {
         names.filter_map(card).collect()
     }
 
-    /// The NUMA nodes that our CPUs are on; `None` where there is one node.
+    /// Returns the NUMA nodes of RustBalance's CPUs; `None` if the machine has only one node.
     pub(crate) fn nodes_of_ours(&self) -> Option<BTreeSet<u16>> {
         let online = value::list(&self.text("/sys/devices/system/node/online")?)?;
         let is_ours = |node: &u16| !self.cpus_of_node(*node).is_disjoint(&self.ours);
         (online.len() > 1).then(|| online.into_iter().filter(is_ours).collect())
     }
 
-    /// Whether a program of that name runs.
+    /// Whether a process with this name is running.
     pub fn runs(&self, program: &str) -> bool {
         let is_number = |name: &String| name.bytes().all(|byte| byte.is_ascii_digit());
         let mut processes = self.names("/proc").into_iter().filter(is_number);
         processes.any(|pid| self.text(&format!("/proc/{pid}/comm")).as_deref() == Some(program))
     }
 
-    /// The number of our network namespace, unless it is the first, or the machine a copy.
+    /// Returns the inode number of this process's network namespace; `None` in the initial
+    /// namespace, or if the root is a copy.
     pub(crate) fn network_namespace(&self) -> Option<u64> {
-        let is_first = !self.is_kernel() || self.path(FIRST_NETWORK).exists();
-        let number = || std::fs::metadata("/proc/self/ns/net").map_or(0, |about| about.ino());
-        (!is_first).then(number)
+        let is_initial = !self.is_live() || self.path(INITIAL_NETNS_SYSCTL).exists();
+        let number = || std::fs::metadata("/proc/self/ns/net").map_or(0, |metadata| metadata.ino());
+        (!is_initial).then(number)
     }
 
     fn cpus_of_node(&self, node: u16) -> BTreeSet<u16> {
@@ -184,9 +188,10 @@ impl Machine {
         cpus.and_then(|cpus| value::list(&cpus)).unwrap_or_default()
     }
 
-    /// The CPUs of a card's node that are not ours; where these are too few, ours there as well.
+    /// Returns the CPUs of the card's NUMA node that RustBalance does not use. If these are too
+    /// few, RustBalance's CPUs on that node follow.
     fn cpus_for(&self, card: &Card) -> Vec<u16> {
-        // That of virtio is the device's above; -1 stands for none.
+        // With virtio, the node belongs to the parent device. -1 means no node.
         let node = ["device/numa_node", "device/../numa_node"].into_iter().find_map(|place| {
             self.text(&format!("/sys/class/net/{}/{place}", card.name))?.parse().ok()
         });
@@ -202,26 +207,27 @@ impl Machine {
         cpus
     }
 
-    /// Whether a kernel answers for the files below the root, and no copy of them.
-    fn is_kernel(&self) -> bool {
-        let on = |path: &str, magic| {
+    /// Whether `/proc` or `/sys` below the root is the kernel's file system, and not a copy.
+    fn is_live(&self) -> bool {
+        let has_type = |path: &str, magic| {
             statfs(&self.path(path)).is_ok_and(|disk| disk.filesystem_type() == magic)
         };
-        on("/proc", PROC_SUPER_MAGIC) || on("/sys", SYSFS_MAGIC)
+        has_type("/proc", PROC_SUPER_MAGIC) || has_type("/sys", SYSFS_MAGIC)
     }
 
-    /// Whether we are in a namespace, where fs, vm, kernel and devices are the host's: root of a
-    /// container may be allowed to write them all the same.
+    /// Returns the reason not to write machine-wide settings, if this process is in a namespace.
+    /// The settings of fs, vm, kernel and devices are then the host's, although a container's root
+    /// may be allowed to write them.
     fn why_shared(&self) -> Option<&'static str> {
-        if !self.is_kernel() {
+        if !self.is_live() {
             return None;
         }
-        let is_first = |(path, number): (&str, u64)| {
-            std::fs::metadata(path).is_ok_and(|about| about.ino() == number)
+        let is_initial = |(path, number): (&str, u64)| {
+            std::fs::metadata(path).is_ok_and(|metadata| metadata.ino() == number)
         };
-        if !FIRST_NAMESPACES.into_iter().all(is_first) {
+        if !INITIAL_NAMESPACES.into_iter().all(is_initial) {
             Some("this is a container, and the setting is the host's; run `tune` on the host")
-        } else if !self.path(FIRST_NETWORK).exists() {
+        } else if !self.path(INITIAL_NETNS_SYSCTL).exists() {
             Some(
                 "this is a network namespace, and the setting is the whole machine's; run `tune` \
                  outside the namespace",
@@ -236,33 +242,34 @@ fn topology(root: &Path, cpus: &BTreeSet<u16>) -> Topology {
     Topology::read(root, &cpus.iter().copied().map(usize::from).collect::<Vec<_>>())
 }
 
-/// CPUs, as `tune` numbers them.
+/// Converts CPU numbers to `u16`, the type that `tune` uses.
 fn numbers(cpus: impl Iterator<Item = usize>) -> impl Iterator<Item = u16> {
     cpus.filter_map(|cpu| u16::try_from(cpu).ok())
 }
 
-/// The CPUs that a service with this configuration pins its threads and daemons to, if it does.
+/// Returns the CPUs to which this configuration pins threads and daemons; `None` without pinning.
 fn pinned(config: &Config, topology: &Topology, quota: Option<f64>) -> Option<BTreeSet<u16>> {
     let plan = sizing::plan_for_topology(config, topology, quota);
     let daemons = cpus::cpus_beside(&plan, topology.order(), usize::from(config.ctor.instances));
-    let all = plan.data.iter().copied().chain(plan.control).chain(daemons);
-    plan.is_pinned().then(|| numbers(all).collect())
+    let used = plan.data.iter().copied().chain(plan.control).chain(daemons);
+    plan.is_pinned().then(|| numbers(used).collect())
 }
 
-/// The TCP ports on which the service listens, and its backends on loopback.
+/// Returns the TCP ports on which RustBalance listens, and the ports of its backends on loopback.
 fn listeners(config: &Config) -> BTreeSet<u16> {
-    let port = |address: &BackendAddress, is_ours: bool| match address {
-        BackendAddress::Tcp(address) if is_ours || address.ip().is_loopback() => {
+    let port = |address: &BackendAddress, is_listener: bool| match address {
+        BackendAddress::Tcp(address) if is_listener || address.ip().is_loopback() => {
             Some(address.port())
         }
         BackendAddress::Localhost { port } => Some(*port),
         _ => None,
     };
     let own = [config.admin.listen, config.cluster.listen.filter(|_| config.cluster.enabled)];
-    let mut ports: BTreeSet<u16> = own.into_iter().flatten().map(|own| own.port()).collect();
+    let mut ports: BTreeSet<u16> =
+        own.into_iter().flatten().map(|address| address.port()).collect();
     ports.extend(config.listens.iter().filter_map(|listen| port(&listen.address, true)));
-    for one in config.services.iter().flat_map(|service| &service.ports) {
-        if let PortTarget::Backends(backends) = &one.target {
+    for service_port in config.services.iter().flat_map(|service| &service.ports) {
+        if let PortTarget::Backends(backends) = &service_port.target {
             ports.extend(backends.iter().filter_map(|backend| port(&backend.address, false)));
         }
     }

@@ -1,12 +1,13 @@
-//! Which file sets a sysctl when the machine starts: the one with the last line of sysctl.d(5) and
-//! /etc/sysctl.conf that names it, or else with the last pattern that matches it.
+//! Finds the line that sets a sysctl at boot. Among the files of sysctl.d(5) and /etc/sysctl.conf,
+//! that is the last line with the sysctl's exact name, or else the last pattern that matches it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 
 use super::drop_ins::DropIns;
 
-/// Directories, the strongest first: a file hides those of the same name behind it.
+/// The directories by priority, highest first. A file hides files of the same name in later
+/// directories.
 const DIRECTORIES: [&str; 5] = [
     "/etc/sysctl.d",
     "/run/sysctl.d",
@@ -15,9 +16,10 @@ const DIRECTORIES: [&str; 5] = [
     "/lib/sysctl.d",
 ];
 
-/// Read after all others by sysctl(8).
+/// The file that sysctl(8) reads last.
 const LAST: &str = "/etc/sysctl.conf";
 
+/// A line that sets a sysctl.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Setter {
     /// `file:line`.
@@ -28,16 +30,16 @@ pub(super) struct Setter {
 /// All lines that set sysctls.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Setters {
-    /// For each sysctl that a line names, the line that wins.
+    /// The last line for each exact name.
     named: BTreeMap<String, Setter>,
     /// Lines with `*` or `?` in their key, in their order.
     patterns: Vec<(String, Setter)>,
-    /// Sysctls that a line `-key` takes out of all patterns.
+    /// The sysctls that a line `-key` excludes from all patterns.
     excluded: BTreeSet<String>,
 }
 
 impl Setter {
-    /// Whether the administrator wrote it, and not the distribution.
+    /// Whether the line is in a file of the administrator, and not of the distribution.
     pub(super) fn is_administrators(&self) -> bool {
         !self.place.starts_with("/usr/lib/") && !self.place.starts_with("/lib/")
     }
@@ -56,14 +58,14 @@ impl Setters {
         setters
     }
 
-    /// The line that wins for a sysctl.
+    /// Returns the line that sets the sysctl `name` at boot.
     pub(super) fn of(&self, name: &str) -> Option<&Setter> {
         let mut patterns = self.patterns.iter().rev().filter(|_| !self.excluded.contains(name));
         let matching = || patterns.find(|(key, _)| matches(key, name)).map(|(_, setter)| setter);
         self.named.get(name).or_else(matching)
     }
 
-    /// Take a line that is no comment.
+    /// Parses and stores a line that is not a comment.
     fn add(&mut self, line: &str, place: String) {
         let name = |key: &str| key.trim().trim_start_matches(['-', '/']).replace('/', ".");
         let Some((key, value)) = line.split_once('=') else {
@@ -79,10 +81,10 @@ impl Setters {
     }
 }
 
-/// Whether a pattern of glob(7) stands for a sysctl; no wildcard stands for a dot.
+/// Whether a glob(7) pattern matches a sysctl's name. No wildcard matches a dot.
 fn matches(pattern: &str, name: &str) -> bool {
     let name = name.as_bytes();
-    // For each length, whether the pattern so far matches so many bytes of the name.
+    // `reached[n]`: whether the pattern so far matches the first `n` bytes of the name.
     let mut reached: Vec<bool> = (0..=name.len()).map(|length| length == 0).collect();
     for wanted in pattern.bytes() {
         let mut next = vec![wanted == b'*' && reached[0]];

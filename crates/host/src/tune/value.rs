@@ -1,10 +1,11 @@
-//! Values of settings: how the kernel writes them, and which of two is to hold.
+//! Values of kernel settings: their text formats, and the choice between the current and the wanted
+//! value.
 
 use std::collections::BTreeSet;
 
 use serde::Deserialize;
 
-/// A value.
+/// The value of a kernel setting.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Value {
     /// One number, or several in a row.
@@ -20,11 +21,11 @@ pub enum Value {
 pub(crate) enum Notation {
     /// Numbers with blanks between them.
     Numbers,
-    /// A word; where a file lists all choices, the one in brackets.
+    /// A word. If the file lists all choices, the word in brackets.
     Word,
     /// `0-2,5`.
     List,
-    /// A hexadecimal mask, with a comma between 32 bits each.
+    /// A hexadecimal bit mask, in comma-separated groups of 32 bits.
     Mask,
 }
 
@@ -32,19 +33,19 @@ pub(crate) enum Notation {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize, serde::Serialize)]
 #[serde(rename_all = "lowercase")]
 pub(crate) enum AllowedChange {
-    /// Only up: a larger value stays. A range only grows, a set too; a mask is set where it is
-    /// empty.
+    /// Only upwards: a larger current value is kept. A range or a set only grows, and a mask is
+    /// written only if it is empty.
     Raise,
-    /// Only down.
+    /// Only downwards.
     Lower,
-    /// To the value.
+    /// In either direction, to exactly the wanted value.
     Set,
-    /// Never: a value that differs is told.
+    /// Never: a differing value is only reported.
     Report,
 }
 
 impl Notation {
-    /// The value that a text says; `None` where it is none of this form.
+    /// Parses `text`; `None` if it is not in this notation.
     pub(super) fn read(self, text: &str) -> Option<Value> {
         let text = text.trim();
         match self {
@@ -78,33 +79,39 @@ impl Notation {
 }
 
 impl AllowedChange {
-    /// What is to hold where `now` holds and `wanted` is wanted. `is_range` is for two numbers that
-    /// are the ends of a range.
-    pub(super) fn aim(self, form: Notation, now: &Value, wanted: &Value, is_range: bool) -> Value {
+    /// Returns the value that the setting should get, given its `current` and its `wanted` value.
+    /// `is_range` marks two numbers as the ends of a range, whose lower end moves the opposite way.
+    pub(super) fn aim(
+        self,
+        form: Notation,
+        current: &Value,
+        wanted: &Value,
+        is_range: bool,
+    ) -> Value {
         let upwards = match self {
             AllowedChange::Raise => true,
             AllowedChange::Lower => false,
             AllowedChange::Set | AllowedChange::Report => return wanted.clone(),
         };
-        match (now, wanted) {
-            (Value::Numbers(now), Value::Numbers(wanted)) if now.len() == wanted.len() => {
-                let pairs = now.iter().zip(wanted).enumerate();
-                let aimed = pairs.map(|(index, (now, wanted))| {
+        match (current, wanted) {
+            (Value::Numbers(current), Value::Numbers(wanted)) if current.len() == wanted.len() => {
+                let pairs = current.iter().zip(wanted).enumerate();
+                let aimed = pairs.map(|(index, (current, wanted))| {
                     let upwards = upwards != (is_range && index == 0);
-                    if upwards { *now.max(wanted) } else { *now.min(wanted) }
+                    if upwards { *current.max(wanted) } else { *current.min(wanted) }
                 });
                 Value::Numbers(aimed.collect())
             }
-            (Value::Set(now), Value::Set(wanted)) => match form {
-                Notation::Mask if !now.is_empty() => Value::Set(now.clone()),
-                _ => Value::Set(now | wanted),
+            (Value::Set(current), Value::Set(wanted)) => match form {
+                Notation::Mask if !current.is_empty() => Value::Set(current.clone()),
+                _ => Value::Set(current | wanted),
             },
             _ => wanted.clone(),
         }
     }
 }
 
-/// `0-2,5`, as the kernel writes CPUs, nodes and ports.
+/// Parses a list such as `0-2,5`, the kernel's format for CPUs, nodes and ports.
 pub(super) fn list(text: &str) -> Option<BTreeSet<u16>> {
     let mut set = BTreeSet::new();
     for part in text.trim().split(',').filter(|part| !part.is_empty()) {
@@ -154,11 +161,11 @@ fn mask_text(set: &BTreeSet<u16>) -> String {
 mod tests {
     use super::{AllowedChange, Notation, Value};
 
-    /// What is to hold, as a text.
-    fn aim(direction: AllowedChange, form: Notation, now: &str, wanted: &str) -> String {
+    /// Calls [`AllowedChange::aim`] with texts.
+    fn aim(direction: AllowedChange, form: Notation, current: &str, wanted: &str) -> String {
         let read = |text| form.read(text).unwrap_or_else(|| panic!("{text:?} is no {form:?}"));
         let is_range = wanted == "15000 64000";
-        form.text(&direction.aim(form, &read(now), &read(wanted), is_range))
+        form.text(&direction.aim(form, &read(current), &read(wanted), is_range))
     }
 
     /// Proves that a value that is already better than the profile's is never made worse.
@@ -180,7 +187,7 @@ mod tests {
         assert_eq!(aim(Raise, Notation::Mask, "2", "f"), "00000002", "somebody has chosen");
     }
 
-    /// Proves that what the kernel writes is read, and written as it takes it.
+    /// Proves that the kernel's formats are parsed, and are printed as the kernel accepts them.
     #[test]
     fn lists_masks_and_choices_are_read_as_the_kernel_writes_them() {
         assert_eq!(

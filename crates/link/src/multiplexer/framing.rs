@@ -1,24 +1,24 @@
-//! Finds the cells in one direction of a link, however its bytes are cut (tor-spec, "Cell format").
+//! Splits one direction of a link into cells, wherever the reads end (tor-spec, "Cell format").
 
 use rustbalance_circuit::cell::{self, CELL_BYTES, COMMAND_AT, command};
 
 /// A whole cell, of fixed or of variable length.
 #[derive(Clone, Copy)]
 pub struct LinkCell<'a> {
-    /// Its circuit; 0 for a cell of variable length, which is about the link.
+    /// The circuit ID; 0 for a cell of variable length, which concerns the whole link.
     pub circuit: u32,
-    /// Its command. The first cell counts as VERSIONS; arti refuses any other.
+    /// The command. The first cell is assumed to be VERSIONS; arti refuses any other first cell.
     pub command: u8,
-    /// All its bytes.
+    /// The whole cell, including its header.
     pub bytes: &'a [u8],
 }
 
-/// Where a direction stands.
+/// The framing state of one direction.
 #[derive(Default)]
 pub(crate) struct Framer {
-    /// Whether VERSIONS has come: the first cell, and the only one with an ID of two bytes.
+    /// Whether VERSIONS has been read. It is the first cell, and the only cell with a two-byte ID.
     has_versions: bool,
-    /// The start of a cell whose end has not come: less than 65,542 bytes.
+    /// The received part of an incomplete cell: less than 65,542 bytes.
     pub(super) start: Vec<u8>,
 }
 
@@ -32,18 +32,19 @@ impl<'a> LinkCell<'a> {
 }
 
 impl Framer {
-    /// For bytes that do not begin with VERSIONS.
+    /// Creates a framer for a stream that does not begin with VERSIONS.
     pub(crate) fn after_versions() -> Framer {
         Framer { has_versions: true, start: Vec::new() }
     }
 
-    /// Give the cells that `bytes` complete to `found`, in order. Only the first may be a copy.
-    pub(crate) fn read(&mut self, mut bytes: &[u8], mut found: impl FnMut(LinkCell<'_>)) {
+    /// Calls `on_cell` for each cell that `bytes` complete, in order. Only a cell that began in an
+    /// earlier call is copied.
+    pub(crate) fn read(&mut self, mut bytes: &[u8], mut on_cell: impl FnMut(LinkCell<'_>)) {
         while !bytes.is_empty() {
             let piece;
             if self.start.is_empty() && bytes.len() >= self.needed(bytes) {
                 (piece, bytes) = bytes.split_at(self.needed(bytes));
-                found(self.complete(piece));
+                on_cell(self.complete(piece));
                 continue;
             }
             let missing = self.needed(&self.start) - self.start.len();
@@ -52,12 +53,13 @@ impl Framer {
             self.start.extend_from_slice(piece);
             if self.start.len() == self.needed(&self.start) {
                 let whole = std::mem::take(&mut self.start);
-                found(self.complete(&whole));
+                on_cell(self.complete(&whole));
             }
         }
     }
 
-    /// Returns the length of the next cell, or that of a header while its `start` does not tell.
+    /// Returns the length of the cell that begins with `start`, or the length of a header if
+    /// `start` is too short to determine it.
     fn needed(&self, start: &[u8]) -> usize {
         let id_bytes = if self.has_versions { COMMAND_AT } else { 2 };
         match start.get(id_bytes..id_bytes + 3) {

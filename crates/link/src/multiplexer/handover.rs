@@ -11,15 +11,15 @@ use tor_bytes::Reader;
 use super::{CellSink, LinkParty, Multiplexer};
 
 impl Multiplexer {
-    /// For a link whose handshake an earlier process has done.
+    /// Creates the multiplexer of a link whose handshake an earlier process did.
     pub(crate) fn inherited() -> Multiplexer {
         Multiplexer { is_inherited: true, ..Multiplexer::default() }
     }
 
-    /// Returns the state for the process that was the party `other`. From now on that process
-    /// forwards whole cells to this one.
-    pub(crate) fn export(&mut self, other: LinkParty) -> Vec<u8> {
-        self.ids.owners.retain(|_, owner| *owner != Some(other));
+    /// Exports the state for the other process, whose circuits belonged to the party `guest`. From
+    /// now on that process forwards whole cells to this process.
+    pub(crate) fn export(&mut self, guest: LinkParty) -> Vec<u8> {
+        self.ids.owners.retain(|_, owner| *owner != Some(guest));
         let mut state = Vec::new();
         for is_in_use in [true, false] {
             let ids = self.ids.owners.iter().filter(|(_, owner)| owner.is_some() == is_in_use);
@@ -30,16 +30,16 @@ impl Multiplexer {
         state
     }
 
-    /// Add the state of the process that is the party `other` from now on.
+    /// Imports the other process's state. Its circuits belong to the party `guest` from now on.
     pub(crate) fn import(
         &mut self,
         mut state: Reader<'_>,
-        other: LinkParty,
+        guest: LinkParty,
         now: Instant,
         sink: &mut impl CellSink,
     ) -> tor_bytes::Result<()> {
         for _ in 0..state.take_u32()? {
-            self.ids.owners.insert(state.take_u32()?, Some(other));
+            self.ids.owners.insert(state.take_u32()?, Some(guest));
         }
         for _ in 0..state.take_u32()? {
             self.ids.hold(state.take_u32()?, now);

@@ -1,60 +1,64 @@
 //! The timer of a link's padding (padding-spec, "Connection-level padding").
 //!
-//! arti decides whether a link is padded, and shows that by its PADDING cells. Its timer would
-//! also pad a link that is busy with an engine's cells, which neither arti nor C tor does. So its
-//! PADDING is dropped, and one leaves after a random time without any cell.
+//! arti decides whether a link is padded; its PADDING cells show that decision. But arti's timer
+//! does not see the engines' cells, so it would pad a busy link, which neither arti nor C tor
+//! normally does. Therefore arti's PADDING cells are dropped, and this timer sends a PADDING after
+//! a random time without any outgoing cell.
 
 use std::time::{Duration, Instant};
 
 use rand::{Rng, RngExt as _};
 
-/// Checks of the timer within the longest timeout, where the shortest is near zero.
+/// The maximum number of timer checks per longest timeout. It applies if the shortest timeout is
+/// near zero.
 const CHECKS_MAX: u32 = 16;
 
 /// The padding of one link.
 #[derive(Default)]
 pub(super) struct Padding {
-    /// The least and the most time without a cell; `None` while arti's PADDING passes.
+    /// The shortest and the longest timeout. While it is `None`, arti's PADDING cells are sent.
     pub(super) range: Option<(Duration, Duration)>,
-    /// When arti last wrote a cell, from its first PADDING on.
-    wanted_at: Option<Instant>,
-    /// When the last cell left.
+    /// When arti last wrote a cell; `None` before arti's first PADDING, and after arti stops
+    /// padding.
+    arti_wrote_at: Option<Instant>,
+    /// When the last cell was sent.
     sent_at: Option<Instant>,
-    /// The time without a cell after which the next PADDING leaves.
+    /// The idle time after which the next PADDING is sent.
     timeout: Option<Duration>,
 }
 
 impl Padding {
-    /// arti has written a cell; whether that is a PADDING which this timer replaces.
+    /// Records a cell that arti has written. Returns whether it is a PADDING that must be dropped.
     pub(super) fn note_arti_cell(&mut self, is_padding: bool, now: Instant) -> bool {
-        if is_padding || self.wanted_at.is_some() {
-            self.wanted_at = Some(now);
+        if is_padding || self.arti_wrote_at.is_some() {
+            self.arti_wrote_at = Some(now);
         }
         is_padding && self.range.is_some()
     }
 
-    /// A cell has left. Each silence has a timeout of its own: a long one that stayed would end the
-    /// padding of a link whose silences are all shorter.
+    /// Records a sent cell. Each idle period draws a new timeout: if a long timeout were kept, a
+    /// link whose idle periods are all shorter would never be padded again.
     pub(super) fn note_sent(&mut self, now: Instant) {
         (self.sent_at, self.timeout) = (Some(now), None);
     }
 
-    /// When to ask again, even if cells leave meanwhile: theirs may be the shorter timeout.
+    /// Returns when to check the timer again. That may be before the due time, because a cell sent
+    /// meanwhile draws a new timeout, which may be shorter.
     pub(super) fn next_check(&mut self, now: Instant, rng: &mut impl Rng) -> Option<Instant> {
-        let (least, most) = self.range?;
-        let due = self.due(now, rng)?.min(now + least.max(most / CHECKS_MAX));
+        let (shortest, longest) = self.range?;
+        let due = self.due(now, rng)?.min(now + shortest.max(longest / CHECKS_MAX));
         (due > now).then_some(due)
     }
 
-    /// When the next PADDING is due: after the greater of two uniform times.
+    /// Returns when the next PADDING is due. The timeout is the larger of two uniform samples.
     pub(super) fn due(&mut self, now: Instant, rng: &mut impl Rng) -> Option<Instant> {
-        let (least, most) = self.range?;
-        if now.saturating_duration_since(self.wanted_at?) > 2 * most {
-            // arti pads no more.
-            self.wanted_at = None;
+        let (shortest, longest) = self.range?;
+        if now.saturating_duration_since(self.arti_wrote_at?) > 2 * longest {
+            // arti has stopped padding this link.
+            self.arti_wrote_at = None;
             return None;
         }
-        let mut uniform = || rng.random_range(least..=most.max(least));
+        let mut uniform = || rng.random_range(shortest..=longest.max(shortest));
         Some(self.sent_at? + *self.timeout.get_or_insert_with(|| uniform().max(uniform())))
     }
 }

@@ -1,5 +1,5 @@
-//! A link's socket with its TLS and its multiplexer: cells go to the socket, and received bytes to
-//! their parties. Nothing here wakes a party.
+//! Joins a link's socket, TLS session and multiplexer: encrypts and sends cells, and routes
+//! received cells to arti and the engines. The link's task, not this module, wakes them.
 
 mod forwarding;
 
@@ -24,14 +24,15 @@ use crate::transcript::Transcript;
 /// The state of an open link.
 pub(crate) struct LinkConnection {
     pub(super) stream: LinkStream,
-    /// `None` while the other process of an upgrade has the TLS state, and `stream` leads there.
+    /// `None` while the other process of an upgrade has the TLS state. `stream` is then the unix
+    /// socket to that process.
     session: Option<TlsSession>,
     forwarding: Forwarding,
     multiplexer: Multiplexer,
     pub(super) parties: LinkParties,
     /// The number of the port that was attached last.
     last_port: u32,
-    /// Empty between calls, and kept for the memory of their lists.
+    /// Scratch buffers. They are empty between calls, and are kept to reuse their allocations.
     sealed: SealedBytes,
     plaintext: Plaintext,
 }
@@ -58,7 +59,7 @@ impl LinkConnection {
         &mut self.parties.transcript
     }
 
-    /// Add a port and return its number, unless the link has its maximum of ports.
+    /// Adds an engine's port and returns its number, or `None` if the link has too many ports.
     pub(super) fn attach(
         &mut self,
         port: &Arc<PortState>,
@@ -100,7 +101,8 @@ impl LinkConnection {
         due
     }
 
-    /// Open a piece of received bytes, and route its cells. Returns whether more may come.
+    /// Decrypts a buffer of received bytes, and routes its cells. Returns `false` if the relay has
+    /// closed the link.
     pub(super) fn receive(&mut self, mut piece: Vec<u8>) -> io::Result<bool> {
         let Some(session) = &mut self.session else {
             return self.receive_forwarded(piece).map(|()| true);
@@ -113,9 +115,10 @@ impl LinkConnection {
         }
         let now = time::now();
         let copied = Bytes::from(std::mem::take(copied));
-        self.parties.lending(&copied, |parties| self.multiplexer.receive(&copied, now, parties));
+        self.parties
+            .with_buffer(&copied, |parties| self.multiplexer.receive(&copied, now, parties));
         let piece = pool::share(piece);
-        self.parties.lending(&piece, |parties| {
+        self.parties.with_buffer(&piece, |parties| {
             in_place
                 .drain(..)
                 .for_each(|data| self.multiplexer.receive(&piece[data], now, parties));
@@ -123,7 +126,7 @@ impl LinkConnection {
         opened
     }
 
-    /// Seal cells in place and send them. A record ends after each `write_bytes`.
+    /// Encrypts cells in place and sends them. A record ends after every `write_bytes` bytes.
     fn send(&mut self, cells: Vec<u8>, write_bytes: usize) {
         let length = cells.len();
         self.sealed.vector = cells;

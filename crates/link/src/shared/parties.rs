@@ -1,4 +1,4 @@
-//! Takes a link's routed cells to arti and to the engines.
+//! Delivers a link's routed cells to its parties: arti, the engines, and the guest of an upgrade.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -20,13 +20,13 @@ use crate::transcript::Transcript;
 /// The other process of an upgrade counts as the engine with this number, which no port has.
 pub(super) const GUEST_PORT: u32 = 0;
 
-/// What a link and one engine share.
+/// The state that a link and one engine share.
 pub(super) struct PortState {
-    /// Runs of whole cells from the relay. The link pushes, and the engine pops.
+    /// Runs of consecutive cells from the relay. The link pushes, and the engine pops.
     pub(super) inward: SegQueue<Bytes>,
-    /// Their bytes, which bound them.
+    /// The bytes in `inward`. The link stops reading at [`limits::UNDELIVERED_BYTES_MAX`].
     pub(super) inward_bytes: AtomicUsize,
-    /// Batches that the engine may send. The engine subtracts, and the link adds.
+    /// The number of batches that the engine may send. The engine subtracts, and the link adds.
     pub(super) credits: AtomicUsize,
     pub(super) engine: Waker,
 }
@@ -35,11 +35,11 @@ pub(super) struct PortState {
 #[derive(Default)]
 pub(super) struct LinkParties {
     pub(super) ports: BTreeMap<u32, Arc<PortState>>,
-    /// The ports that have got cells and were not woken since, or have no room for more.
+    /// The ports that have new cells and have not been woken yet, or whose queue is full.
     filled: Vec<u32>,
     /// The received bytes that are being routed.
     piece: Bytes,
-    /// Cells in a row of `piece` that are for one port, which does not have them yet.
+    /// The current run, not yet queued: a port, and a range of consecutive cells in `piece` for it.
     run: Option<(u32, Range<usize>)>,
     /// Cells that are not in arti's pipe yet.
     pub(super) arti: Vec<u8>,
@@ -55,8 +55,8 @@ impl LinkParties {
         LinkParties { creates, transcript, ..LinkParties::default() }
     }
 
-    /// While `route` runs, engines get references to the cells that lie in `piece`.
-    pub(super) fn lending(&mut self, piece: &Bytes, route: impl FnOnce(&mut LinkParties)) {
+    /// Runs `route`. Meanwhile, cells that lie in `piece` are queued by reference, without a copy.
+    pub(super) fn with_buffer(&mut self, piece: &Bytes, route: impl FnOnce(&mut LinkParties)) {
         self.piece = piece.clone();
         route(self);
         self.end_run();
@@ -68,8 +68,8 @@ impl LinkParties {
         !self.filled.is_empty()
     }
 
-    /// Wake the engines that have cells. Returns whether all have room for more; if not, the engine
-    /// wakes the link's task when it has.
+    /// Wakes the engines that have cells. Returns whether all have room for more. An engine whose
+    /// queue is full wakes the link's task after it has emptied the queue.
     pub(super) fn wake_engines(&mut self) -> bool {
         self.filled.retain(|port| {
             let Some(port) = self.ports.get(port) else { return false };

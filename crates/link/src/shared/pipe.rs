@@ -1,4 +1,4 @@
-//! arti's end of a shared link: a stream of the bytes that are not an engine's.
+//! arti's end of a shared link: a byte stream of all cells that do not belong to an engine.
 
 use std::cell::Cell;
 use std::collections::VecDeque;
@@ -15,37 +15,37 @@ use super::SharedLink;
 use crate::limits;
 
 thread_local! {
-    /// The core that owns the link which arti has flushed last on this thread.
+    /// The core of the link that arti last flushed on this thread.
     static FLUSHED: Cell<Option<CoreId>> = const { Cell::new(None) };
 }
 
-/// The core that owns the link whose reactor arti spawns now: it does so right after it has flushed
-/// its NETINFO, in the same poll. The reactor has to live as long as the link's task, so both run
-/// on one core.
+/// Returns the core of the link whose reactor arti is spawning. arti spawns the reactor right after
+/// it has flushed its NETINFO, in the same poll. The reactor has to live as long as the link's
+/// task, so both run on the same core.
 pub(crate) fn take_flushed_owner() -> Option<CoreId> {
     FLUSHED.take()
 }
 
-/// Both directions between arti and the link's task.
+/// The buffers between arti and the link's task.
 #[derive(Default)]
 pub(super) struct PipeState {
-    /// What arti has not read.
+    /// Received bytes that arti has not read yet.
     pub(super) inward: VecDeque<u8>,
-    /// What the task has not taken.
+    /// Bytes from arti that the task has not sent yet.
     pub(super) outward: Vec<u8>,
-    /// arti's task, while it waits to read.
+    /// arti's waker, while arti waits to read.
     pub(super) reader: Option<Waker>,
-    /// The same, while it waits to write.
+    /// arti's waker, while arti waits to write.
     pub(super) writer: Option<Waker>,
-    /// Whether the task waits until arti has read.
-    pub(super) is_awaited: bool,
+    /// Whether `inward` is full, so that the link's task waits for arti to read.
+    pub(super) is_task_waiting: bool,
     /// How the link has ended: `Ok` if the relay has closed it.
     pub(super) end: Option<Result<(), io::ErrorKind>>,
     /// Whether arti has closed or dropped its end.
     pub(super) is_dropped: bool,
 }
 
-/// The stream. Dropping it closes the link.
+/// arti's stream of a link. Dropping it closes the link.
 pub(crate) struct LinkPipe(Arc<SharedLink>);
 
 impl SharedLink {
@@ -59,14 +59,14 @@ impl LinkPipe {
         LinkPipe(link)
     }
 
-    fn tell_task(&self) {
-        self.0.pipe_has_news.store(true, Ordering::SeqCst);
+    fn notify_task(&self) {
+        self.0.pipe_changed.store(true, Ordering::SeqCst);
         self.0.task.wake();
     }
 
     fn close(&self) {
         self.0.pipe().is_dropped = true;
-        self.tell_task();
+        self.notify_task();
     }
 }
 
@@ -80,7 +80,7 @@ impl AsyncRead for LinkPipe {
     fn poll_read(
         self: Pin<&mut Self>,
         cx: &mut Context<'_>,
-        room: &mut [u8],
+        buffer: &mut [u8],
     ) -> Poll<io::Result<usize>> {
         let mut state = self.0.pipe();
         if state.inward.is_empty() {
@@ -90,9 +90,10 @@ impl AsyncRead for LinkPipe {
             };
             return Poll::Ready(end.map(|()| 0).map_err(io::Error::from));
         }
-        let (length, is_awaited) = (state.inward.read(room), std::mem::take(&mut state.is_awaited));
+        let length = state.inward.read(buffer);
+        let is_task_waiting = std::mem::take(&mut state.is_task_waiting);
         drop(state);
-        if is_awaited {
+        if is_task_waiting {
             self.0.task.wake();
         }
         Poll::Ready(length)
@@ -115,7 +116,7 @@ impl AsyncWrite for LinkPipe {
         }
         state.outward.extend_from_slice(bytes);
         drop(state);
-        self.tell_task();
+        self.notify_task();
         Poll::Ready(Ok(bytes.len()))
     }
 

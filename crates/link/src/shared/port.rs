@@ -15,7 +15,7 @@ use super::parties::PortState;
 use super::{PortMessage, SharedLink};
 use crate::limits;
 
-/// The port. Dropping it destroys the engine's circuits on the link.
+/// An engine's attachment to a link. Dropping it destroys the engine's circuits on the link.
 pub struct LinkPort {
     link: Arc<SharedLink>,
     number: u32,
@@ -25,9 +25,9 @@ pub struct LinkPort {
 }
 
 impl LinkPort {
-    /// A new port of the calling core, unless the link has closed or has its maximum of ports. The
-    /// `engine` is woken for cells, for room and for the link's end. From now on the link pads
-    /// itself, by a timer of this range.
+    /// Attaches an engine on the calling core. Returns `None` if the link has closed or has too
+    /// many ports. `engine` is woken when cells arrive, when the link has room, and when the link
+    /// closes. From now on the link sends its own padding, with timeouts in the range `padding`.
     pub fn attach(
         link: &Arc<SharedLink>,
         padding: (Duration, Duration),
@@ -45,7 +45,7 @@ impl LinkPort {
         Some(LinkPort { link: Arc::clone(link), number, state, is_local })
     }
 
-    /// Give the runs of cells that have come to `read`. Returns whether more may come.
+    /// Passes each received run of cells to `read`. Returns whether the link is still open.
     pub fn receive(&self, mut read: impl FnMut(Bytes)) -> bool {
         let is_open = !self.link.is_closed();
         let PortState { inward, inward_bytes, .. } = &*self.state;
@@ -60,17 +60,17 @@ impl LinkPort {
         is_open
     }
 
-    /// Whether the link takes a batch now.
+    /// Whether the link accepts a batch now.
     pub fn has_room(&self) -> bool {
         self.state.credits.load(Ordering::SeqCst) > 0
     }
 
-    /// Returns an empty batch in which so many cells can be sealed and sent.
+    /// Returns an empty buffer with capacity for `cells` cells and their TLS overhead.
     pub fn batch(cells: usize) -> Vec<u8> {
         pool::take(cells * CELL_BYTES + limits::BATCH_TLS_BYTES_MAX)
     }
 
-    /// Send a batch of whole cells, for which the link [has room](Self::has_room).
+    /// Sends a batch of whole cells. The caller must check [`Self::has_room`] first.
     pub fn send(&self, batch: Vec<u8>) {
         let message = if self.is_local
             && let Some(connection) = &mut *self.link.connection()
@@ -78,7 +78,7 @@ impl LinkPort {
         {
             connection.send_for_engine(self.number, batch);
             let task_has_work = !self.link.messages.is_empty()
-                || self.link.pipe_has_news.load(Ordering::SeqCst)
+                || self.link.pipe_changed.load(Ordering::SeqCst)
                 || connection.parties.has_filled_ports();
             if connection.stream.has_room() && !task_has_work {
                 return;

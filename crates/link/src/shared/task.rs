@@ -1,4 +1,5 @@
-//! The task of a shared link: it waits for the socket, the parties and the timers.
+//! The task of a shared link: it polls the socket, the timers and the parties (arti, the engines'
+//! ports, and the guest of an upgrade).
 
 use std::io;
 use std::pin::Pin;
@@ -18,15 +19,15 @@ use crate::limits;
 /// Carries cells between the socket and the parties, until the link closes.
 pub(super) struct LinkTask {
     link: Arc<SharedLink>,
-    /// Whether arti's pipe was full when it was last seen.
+    /// Whether arti's pipe was full at the last check.
     is_pipe_full: bool,
-    /// Whether arti has sent last, so that a port is next.
+    /// Whether arti was the last to send. If so, an engine's port has the next turn.
     was_arti_last: bool,
-    /// Ready when padding may be due.
+    /// The timer for the next padding check.
     padding: Option<Sleep>,
-    /// Ready when a DESTROY for arti is due.
+    /// The timer for the next delayed DESTROY for arti.
     destroys: Option<Sleep>,
-    /// How the link has ended, for arti.
+    /// How the link ended. It is reported to arti when the task is dropped.
     end: Result<(), io::ErrorKind>,
     /// Set if the link ends while this process is its guest.
     lost: Weak<LostLink>,
@@ -69,7 +70,7 @@ impl LinkTask {
         if !arti.is_empty() || has_passed {
             cx.waker().wake_by_ref();
         }
-        // Without a ring, a PADDING leaves only here.
+        // If the socket is not on an I/O ring, only this poll writes a queued PADDING.
         ready!(connection.stream.poll_room(cx))?;
         Poll::Pending
     }
@@ -84,7 +85,7 @@ impl LinkTask {
             let has_room = connection.stream.poll_room(cx)?.is_ready();
             let has_guest_sent = has_room && connection.poll_guest(cx)?.is_ready();
             let has_room = has_room && !connection.is_passing();
-            if self.link.pipe_has_news.load(Ordering::SeqCst) {
+            if self.link.pipe_changed.load(Ordering::SeqCst) {
                 let is_next = !self.was_arti_last || self.link.messages.is_empty();
                 if has_room && is_next && self.send_for_arti(connection) {
                     continue;
@@ -111,10 +112,10 @@ impl LinkTask {
         Poll::Pending
     }
 
-    /// Send what arti has written; whether there was any.
+    /// Sends the bytes that arti has written. Returns whether there were any.
     fn send_for_arti(&mut self, connection: &mut LinkConnection) -> bool {
         let mut pipe = self.link.pipe();
-        self.link.pipe_has_news.store(pipe.is_dropped, Ordering::SeqCst);
+        self.link.pipe_changed.store(pipe.is_dropped, Ordering::SeqCst);
         let bytes = std::mem::take(&mut pipe.outward);
         let writer = pipe.writer.take();
         drop(pipe);
@@ -157,7 +158,7 @@ impl LinkTask {
                 pipe.inward.clear();
             }
             self.is_pipe_full = pipe.inward.len() >= limits::UNDELIVERED_BYTES_MAX;
-            pipe.is_awaited = self.is_pipe_full;
+            pipe.is_task_waiting = self.is_pipe_full;
             let reader = pipe.reader.take();
             drop(pipe);
             reader.into_iter().for_each(Waker::wake);
@@ -166,8 +167,8 @@ impl LinkTask {
     }
 }
 
-/// Call `run` unless the timer is pending, and set the timer to the time that it returns. That time
-/// only moves on, so a timer that runs is left alone.
+/// Calls `run` unless the timer is pending, and sets the timer to the time that `run` returns. That
+/// time never moves earlier, so a pending timer needs no update.
 fn poll_timer(
     timer: &mut Option<Sleep>,
     cx: &mut Context<'_>,
@@ -196,7 +197,7 @@ impl Future for LinkTask {
     }
 }
 
-/// Runs when the task's core dies, too.
+/// Closes the link and wakes all parties. This also runs if the task's core dies.
 impl Drop for LinkTask {
     fn drop(&mut self) {
         let Some(mut connection) = self.link.connection().take() else { return };

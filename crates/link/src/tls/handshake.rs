@@ -1,8 +1,9 @@
-//! The TLS handshake with a relay: rustls's, with the choices of arti, so that the ClientHello is
-//! arti's too.
+//! The TLS handshake with a relay. It uses rustls with arti's settings, so the ClientHello is the
+//! same as arti's.
 //!
-//! rustls's interface for kernel TLS gives the sequence numbers. It keeps the traffic secrets to
-//! itself, and without them no other process could follow a KeyUpdate. They come from its key log.
+//! rustls's interface for kernel TLS provides the sequence numbers, but not the traffic secrets,
+//! which another process needs to follow a KeyUpdate. The secrets are therefore taken from rustls's
+//! key log.
 
 use std::io;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -33,7 +34,7 @@ struct AnyCertificate(WebPkiSupportedAlgorithms);
 #[derive(Default)]
 struct TrafficSecrets(Mutex<[Option<Zeroizing<Vec<u8>>>; 2]>);
 
-/// Returns the configuration of links, with the process's provider of cryptography.
+/// Returns the TLS configuration for links, with the process's default crypto provider.
 pub(crate) fn client_config() -> ClientConfig {
     let builder = ClientConfig::builder();
     let verifier = AnyCertificate(builder.crypto_provider().signature_verification_algorithms);
@@ -44,7 +45,8 @@ pub(crate) fn client_config() -> ClientConfig {
     config
 }
 
-/// Do the handshake, and read no byte behind it. Returns the relay's certificate too.
+/// Does the handshake without reading past its end. Returns the session and the relay's
+/// certificate.
 pub(crate) async fn connect(
     mut config: ClientConfig,
     stream: &mut (impl AsyncRead + AsyncWrite + Unpin),
@@ -56,7 +58,7 @@ pub(crate) async fn connect(
     let mut connection = Box::new(ClientConnection::new(config.into(), name).map_err(invalid)?);
     let mut received = Ok(());
     loop {
-        // After an error this is the alert.
+        // After a receive error, this flight contains the TLS alert.
         let mut flight = SealedBytes::default();
         append_records(&mut connection, &mut flight);
         received.and(stream.write_all(&flight.vector).await)?;
@@ -80,7 +82,7 @@ pub(crate) async fn connect(
     Ok((TlsSession::InPlace(Box::new(RecordLayer::new(outward, inward))), certificate))
 }
 
-/// Give rustls exactly one record. The header goes first, so a peer without TLS fails at once.
+/// Feeds rustls exactly one record. The header is fed first, so a peer without TLS fails at once.
 async fn receive_record(
     connection: &mut ClientConnection,
     stream: &mut (impl AsyncRead + Unpin),

@@ -1,11 +1,11 @@
-//! OnionBalance's configuration as one of ours, for an operator to read and to change.
+//! Prints an imported OnionBalance configuration as commented TOML, for the operator to edit.
 
 use std::fmt::Write as _;
 
 use super::{Frontend, InProcess, LocalPorts, OnionBalance};
 use crate::shown::{quoted, quoted_path};
 
-/// What every reader of the file has to know.
+/// The comment at the top of the output.
 const HEAD: &str = "\
 # Made from OnionBalance's configuration by `rustbalance import onionbalance`. What is different:
 #
@@ -18,7 +18,7 @@ const HEAD: &str = "\
 #   intro_points_max.
 ";
 
-/// Why there are no in-process instances.
+/// The `[turbo]` table for a configuration without in-process instances.
 const NO_INSTANCES: &str = "
 [turbo]
 # OnionBalance carries no clients itself, and neither does this. With \"auto\" for instances, and a
@@ -27,18 +27,17 @@ instances = 0
 ";
 
 impl OnionBalance {
-    /// The configuration that serves the same, as a file of ours; relative paths have become
-    /// absolute.
+    /// Returns the equivalent RustBalance configuration as TOML, with absolute paths.
     pub fn to_toml(&self, in_process: Option<&InProcess>) -> String {
         let mut out = HEAD.to_owned();
-        self.write(in_process, &mut out).expect("a String takes everything");
+        self.write(in_process, &mut out).expect("writing to a String cannot fail");
         out
     }
 
-    /// The file below its head.
+    /// Writes the tables that follow [`HEAD`].
     fn write(&self, in_process: Option<&InProcess>, out: &mut String) -> std::fmt::Result {
         for service in &self.services {
-            write_service(service, in_process.map(|one| &one.target), out)?;
+            write_service(service, in_process.map(|local| &local.target), out)?;
         }
         match in_process {
             None => out.push_str(NO_INSTANCES),

@@ -1,7 +1,7 @@
-//! A torrc and the files that its `%include` lines name, as one list of options in tor's order.
+//! Reads a torrc and its `%include` files into one list of options, in tor's order.
 //!
-//! A relative path is below the working directory, as with tor. Every `TORRC_*` bound in `limits`
-//! counts over all files, so files that include each other end with an error.
+//! Relative paths start at the working directory, as in tor. Each `TORRC_*` limit applies to all
+//! files together, so an include cycle ends with an error.
 
 use std::ffi::OsString;
 use std::io::{self, Read as _};
@@ -18,30 +18,31 @@ use crate::limits::{
     TORRC_PATH_BYTES_MAX,
 };
 
-/// What has been read so far.
+/// The options read so far, and counters for the limits.
 #[derive(Default)]
 struct TorrcFiles {
     lines: Vec<TorrcLine>,
-    /// The `%include` lines that name no file.
+    /// The `%include` lines that match no file.
     unmatched: Vec<TorrcLine>,
     /// Bytes of all files.
     bytes: usize,
     files: usize,
+    /// Directory entries examined.
     entries: usize,
 }
 
-/// A part of a file name with wildcards.
+/// One element of a glob pattern.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Wildcard {
     /// `*`
     Many,
     /// `?`
     One,
-    /// A byte that stands for itself.
+    /// A literal byte.
     Byte(u8),
 }
 
-/// The options of a torrc.
+/// Reads the options of a torrc and of its included files.
 pub(super) fn read(file: &Path, report: &mut TorrcReport) -> Result<Vec<TorrcLine>, TorrcRefusal> {
     let mut files = TorrcFiles::default();
     files.read(file, 1, &shown_path(file))?;
@@ -51,52 +52,53 @@ pub(super) fn read(file: &Path, report: &mut TorrcReport) -> Result<Vec<TorrcLin
     Ok(files.lines)
 }
 
-/// The text of a regular file, of at most one byte more than `bytes_max`. Bytes that are not UTF-8,
-/// as in the comments of old files, become U+FFFD.
-pub(super) fn text_of(file: &Path, bytes_max: usize) -> io::Result<(String, usize)> {
+/// Reads at most `bytes_max + 1` bytes of a regular file, and returns the text and the number of
+/// bytes read. Invalid UTF-8, as in the comments of old files, becomes U+FFFD.
+pub(super) fn read_text(file: &Path, bytes_max: usize) -> io::Result<(String, usize)> {
     let mut bytes = Vec::new();
     bounded_file::open_regular(file)?.take(bytes_max as u64 + 1).read_to_end(&mut bytes)?;
     Ok((String::from_utf8_lossy(&bytes).into_owned(), bytes.len()))
 }
 
-/// An option with its place in a file.
-pub(super) fn placed(TorrcEntry { line, name, value }: TorrcEntry, shown_file: &str) -> TorrcLine {
-    let (place, clears) = (format!("{shown_file}:{line}"), name.starts_with('/'));
+/// Adds `FILE:LINE` to a parsed entry, and resolves its name to one of tor's options.
+pub(super) fn to_line(TorrcEntry { line, name, value }: TorrcEntry, shown_file: &str) -> TorrcLine {
+    let place = format!("{shown_file}:{line}");
+    let clears = name.starts_with('/');
     let name = name.trim_start_matches(['+', '/']).to_owned();
     TorrcLine { place, option: names::option(&name), name, value, clears }
 }
 
 impl TorrcFiles {
-    /// Add the options of a file, which was named at `from`.
+    /// Adds the options of `file`. Errors name `from`, the place that included the file.
     fn read(&mut self, file: &Path, depth: usize, from: &str) -> Result<(), TorrcRefusal> {
-        let beyond = |most: usize, what: &str| {
+        let too_many = |limit: usize, unit: &str| {
             let fix = "put the onion services and the options that protect them into one file";
-            TorrcRefusal::at(from, format_args!("the torrc has more than {most} {what}; {fix}"))
+            TorrcRefusal::at(from, format_args!("the torrc has more than {limit} {unit}; {fix}"))
         };
         if depth > TORRC_DEPTH_MAX {
-            return Err(beyond(
+            return Err(too_many(
                 TORRC_DEPTH_MAX,
                 "levels of %include, as if a file included itself",
             ));
         }
         self.files += 1;
         if self.files > TORRC_FILES_MAX {
-            return Err(beyond(TORRC_FILES_MAX, "files"));
+            return Err(too_many(TORRC_FILES_MAX, "files"));
         }
-        let (text, bytes) = text_of(file, TORRC_BYTES_MAX - self.bytes)
+        let (text, bytes) = read_text(file, TORRC_BYTES_MAX - self.bytes)
             .map_err(|error| unreadable(from, file, &error))?;
         self.bytes += bytes;
         if self.bytes > TORRC_BYTES_MAX {
-            return Err(beyond(TORRC_BYTES_MAX, "bytes"));
+            return Err(too_many(TORRC_BYTES_MAX, "bytes"));
         }
         let shown_file = shown_path(file);
         let entries = syntax::entries(&text)
             .map_err(|(line, error)| TorrcRefusal::at(&format!("{shown_file}:{line}"), error))?;
         for entry in entries {
             if self.lines.len() + self.unmatched.len() >= TORRC_OPTIONS_MAX {
-                return Err(beyond(TORRC_OPTIONS_MAX, "options"));
+                return Err(too_many(TORRC_OPTIONS_MAX, "options"));
             }
-            let line = placed(entry, &shown_file);
+            let line = to_line(entry, &shown_file);
             match line.is("%include") {
                 true => self.include(line, depth + 1)?,
                 false => self.lines.push(line),
@@ -107,7 +109,8 @@ impl TorrcFiles {
 
     /// Add the options of the files that a `%include` names.
     fn include(&mut self, line: TorrcLine, depth: usize) -> Result<(), TorrcRefusal> {
-        let (place, files_before) = (&line.place, self.files);
+        let place = &line.place;
+        let files_before = self.files;
         for path in self.expand(&line.value, place)? {
             if !path.is_dir() {
                 self.read(&path, depth, place)?;
@@ -127,7 +130,7 @@ impl TorrcFiles {
         Ok(())
     }
 
-    /// The paths that a pattern stands for, sorted.
+    /// Expands a glob pattern to a sorted list of paths.
     fn expand(&mut self, pattern: &str, place: &str) -> Result<Vec<PathBuf>, TorrcRefusal> {
         let refused = |problem| Err(TorrcRefusal::at(place, format_args!("%include: {problem}")));
         if pattern.is_empty() || pattern.len() > TORRC_PATH_BYTES_MAX || !is_plain(pattern) {
@@ -139,13 +142,13 @@ impl TorrcFiles {
         if pattern.contains('[') {
             return refused("brackets beside wildcards are not read; write only * and ?");
         }
-        // Up to the first wildcard there is one path; its directories need not be readable.
+        // The directories before the first wildcard are not listed, so they need not be readable.
         let special = pattern.find(['*', '?', '\\']).unwrap_or_default();
         let (start, rest) = pattern.split_at(pattern[..special].rfind('/').map_or(0, |at| at + 1));
         let mut paths = vec![PathBuf::from(start)];
         for part in rest.split('/').filter(|part| !part.is_empty()) {
             let wildcards = wildcards(part);
-            let mut below = Vec::new();
+            let mut matches = Vec::new();
             for path in &paths {
                 let names = match part {
                     "." | ".." => vec![OsString::from(part)],
@@ -153,20 +156,20 @@ impl TorrcFiles {
                 };
                 self.count_entry(place)?;
                 let is_match = |name: &OsString| is_match(&wildcards, name.as_encoded_bytes());
-                below.extend(names.into_iter().filter(is_match).map(|name| path.join(name)));
+                matches.extend(names.into_iter().filter(is_match).map(|name| path.join(name)));
             }
-            paths = below;
+            paths = matches;
         }
         paths.retain(|path| !is_absent(path) && (path.is_dir() || !pattern.ends_with('/')));
-        paths.sort_by(|one, other| one.as_os_str().cmp(other.as_os_str()));
+        paths.sort_by(|left, right| left.as_os_str().cmp(right.as_os_str()));
         Ok(paths)
     }
 
-    /// The names in a directory, sorted; none if the path is no directory.
+    /// Returns the sorted names in a directory; an empty list if the path is not a directory.
     fn names(&mut self, directory: &Path, place: &str) -> Result<Vec<OsString>, TorrcRefusal> {
         let entries = match Path::new(".").join(directory).read_dir() {
             Ok(entries) => entries,
-            Err(error) if says_absent(&error) => return Ok(Vec::new()),
+            Err(error) if is_not_found(&error) => return Ok(Vec::new()),
             Err(error) => return Err(unreadable(place, directory, &error)),
         };
         let mut names = Vec::new();
@@ -189,25 +192,26 @@ impl TorrcFiles {
     }
 }
 
-/// The problem of a file or directory that cannot be read.
+/// Returns the error for a file or directory that cannot be read.
 fn unreadable(place: &str, path: &Path, error: &io::Error) -> TorrcRefusal {
     let fix = "correct the path, or import as a user who may read it";
     TorrcRefusal::at(place, format_args!("cannot read {}: {error}; {fix}", shown_path(path)))
 }
 
-/// Whether an error says that a path leads nowhere.
-fn says_absent(error: &io::Error) -> bool {
+/// Whether `error` means that the path does not exist.
+fn is_not_found(error: &io::Error) -> bool {
     matches!(error.kind(), io::ErrorKind::NotFound | io::ErrorKind::NotADirectory)
 }
 
-/// Whether a path leads nowhere, as a link may.
+/// Whether `path` does not exist, or is a dangling symbolic link.
 fn is_absent(path: &Path) -> bool {
-    path.metadata().is_err_and(|error| says_absent(&error))
+    path.metadata().is_err_and(|error| is_not_found(&error))
 }
 
-/// The parts of one name of a pattern. A backslash makes the next byte stand for itself.
+/// Parses one path component of a pattern. A backslash escapes the next byte.
 fn wildcards(name: &str) -> Vec<Wildcard> {
-    let (mut parts, mut bytes) = (Vec::new(), name.bytes());
+    let mut parts = Vec::new();
+    let mut bytes = name.bytes();
     while let Some(byte) = bytes.next() {
         match byte {
             b'*' if parts.last() == Some(&Wildcard::Many) => {}
@@ -220,24 +224,27 @@ fn wildcards(name: &str) -> Vec<Wildcard> {
     parts
 }
 
-/// Whether a name matches. No wildcard matches a dot at its beginning. Only the last `*` is tried
-/// again, so the steps are at most the square of the name's 255 bytes.
+/// Whether `name` matches `pattern`. No wildcard matches a leading dot. The search backtracks only
+/// to the last `*`, so it takes at most 255 x 255 steps for the longest file name.
 fn is_match(pattern: &[Wildcard], name: &[u8]) -> bool {
     if name.starts_with(b".") && pattern.first() != Some(&Wildcard::Byte(b'.')) {
         return false;
     }
-    let (mut part, mut at, mut again) = (0, 0, None);
+    let mut part = 0;
+    let mut at = 0;
+    // The positions in the pattern and in the name just after the last `*`.
+    let mut retry = None;
     while let Some(byte) = name.get(at) {
-        match (pattern.get(part), again) {
-            (Some(Wildcard::Many), _) => (part, again) = (part + 1, Some((part + 1, at))),
-            (Some(one), _) if [Wildcard::One, Wildcard::Byte(*byte)].contains(one) => {
+        match (pattern.get(part), retry) {
+            (Some(Wildcard::Many), _) => (part, retry) = (part + 1, Some((part + 1, at))),
+            (Some(element), _) if [Wildcard::One, Wildcard::Byte(*byte)].contains(element) => {
                 (part, at) = (part + 1, at + 1);
             }
             (_, Some((after, from))) => {
-                (part, at, again) = (after, from + 1, Some((after, from + 1)));
+                (part, at, retry) = (after, from + 1, Some((after, from + 1)));
             }
             (_, None) => return false,
         }
     }
-    pattern[part..].iter().all(|one| *one == Wildcard::Many)
+    pattern[part..].iter().all(|element| *element == Wildcard::Many)
 }

@@ -1,4 +1,4 @@
-//! The proxy and the source address of tor's links to relays, as tables of ours.
+//! Converts the proxy and the source address of tor's links to relays into RustBalance's tables.
 
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 
@@ -8,13 +8,13 @@ use super::values;
 /// The option for the source address of all connections.
 pub(super) const SOURCE: &str = "OutboundBindAddress";
 
-/// The option for links to relays, which goes above [`SOURCE`] for each family of addresses.
+/// The option for links to relays. It overrides [`SOURCE`], separately for IPv4 and IPv6.
 pub(super) const SOURCE_OF_LINKS: &str = "OutboundBindAddressOR";
 
 /// The scheme and the address of a proxy.
 pub(super) struct TorrcProxy(&'static str, SocketAddr);
 
-/// The proxy that a line names.
+/// Parses the proxy address in `line`, and reports an address that RustBalance cannot use.
 pub(super) fn proxy(
     line: &TorrcLine,
     scheme: &'static str,
@@ -22,7 +22,7 @@ pub(super) fn proxy(
     report: &mut TorrcReport,
 ) -> Option<TorrcProxy> {
     let address = values::host_and_port(&line.value, default_port).and_then(|(host, port)| {
-        // Of a name's addresses tor prefers the one of IPv4.
+        // tor prefers the IPv4 address of a host name.
         let localhost = SocketAddr::from((Ipv4Addr::LOCALHOST, port));
         let is_localhost = host.eq_ignore_ascii_case("localhost");
         values::socket_address(host, port).or(is_localhost.then_some(localhost))
@@ -32,7 +32,7 @@ pub(super) fn proxy(
         Some(SocketAddr::V6(address)) if address.scope_id() != 0 => {
             "RustBalance reaches no proxy at an address with a zone; write another address"
         }
-        // arti's parser of URLs takes the scheme's default port for a missing one.
+        // arti's URL parser treats the scheme's default port as a missing port.
         Some(address) if (scheme, address.port()) == ("http", 80) => {
             "RustBalance reaches no HTTP proxy on port 80; give the proxy another port"
         }
@@ -42,7 +42,8 @@ pub(super) fn proxy(
     None
 }
 
-/// The tables for a proxy, and for the lines of [`SOURCE_OF_LINKS`] and of [`SOURCE`].
+/// Returns the TOML tables for the proxy and the source address. `sources` has the lines of
+/// [`SOURCE_OF_LINKS`], then the lines of [`SOURCE`]; a comment for each is added to `comments`.
 pub(super) fn tables(
     proxy: Option<TorrcProxy>,
     sources: [&[&TorrcLine]; 2],
@@ -83,7 +84,7 @@ pub(super) fn tables(
     tables
 }
 
-/// The addresses that the lines of one option set. To tor `0.0.0.0` and `[::]` set none.
+/// Parses the addresses in the lines of one option. tor treats `0.0.0.0` and `[::]` as not set.
 fn addresses<'lines>(
     lines: &[&'lines TorrcLine],
     report: &mut TorrcReport,
@@ -92,7 +93,7 @@ fn addresses<'lines>(
     for &line in lines {
         match values::ip_address(&line.value) {
             None => report.refuse(line, "write an IP address, as in 192.0.2.1 or [2001:db8::1]"),
-            Some(address) if bound.iter().any(|(set, _)| set.is_ipv4() == address.is_ipv4()) => {
+            Some(address) if bound.iter().any(|(seen, _)| seen.is_ipv4() == address.is_ipv4()) => {
                 report.refuse(line, "tor takes one address of IPv4 and one of IPv6; keep one");
             }
             Some(address) if address.is_unspecified() => {}

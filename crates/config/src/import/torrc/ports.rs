@@ -1,4 +1,4 @@
-//! `HiddenServicePort VIRTPORT [TARGET]` as `[[service.port]]`. Looks up no host name.
+//! Converts `HiddenServicePort VIRTPORT [TARGET]` to `[[service.port]]`. Resolves no host name.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
@@ -18,37 +18,38 @@ use crate::shown::quoted;
 #[derive(Default)]
 pub(super) struct TorrcPorts(BTreeMap<u16, Vec<TorrcTarget>>);
 
-/// Where streams go.
+/// The target of a virtual port.
 struct TorrcTarget {
-    /// What it means.
+    /// The parsed address.
     address: BackendAddress,
-    /// As a configuration writes it.
+    /// The address as it is written to the configuration.
     text: String,
-    /// Lines that name it: tor draws one of a port's lines for each stream.
+    /// The number of lines with this target. tor picks one of a port's lines at random for each
+    /// stream.
     weight: u16,
 }
 
-/// Why a line is no port.
+/// Why a `HiddenServicePort` line cannot be converted.
 #[derive(Debug, thiserror::Error)]
 enum TorrcPortError {
-    /// Neither of the forms.
+    /// The syntax is wrong.
     #[error(
         "write a port from 1 to 65535, then nothing, a port, ADDRESS, ADDRESS:PORT or unix:PATH"
     )]
     Form,
-    /// A socket below tor's working directory.
+    /// The path of a unix socket is relative.
     #[error("the socket's path is relative to where tor was started; write an absolute path")]
     Relative,
-    /// No address of a backend.
+    /// The target is not a valid backend address.
     #[error("{}; {}", shown(&.0.reason()), shown(&.0.fix()))]
     Address(AddressError),
-    /// A bound.
+    /// A limit is exceeded: the limit, and the things that it counts.
     #[error("there are more than {0} {1}; keep {0} of them")]
     TooMany(usize, &'static str),
 }
 
 impl TorrcPorts {
-    /// Add a line; returns what became of it.
+    /// Adds a `HiddenServicePort` line. Returns a description of the result, for a comment.
     pub(super) fn add(&mut self, line: &TorrcLine, report: &mut TorrcReport) -> String {
         self.try_add(&line.value).unwrap_or_else(|error| {
             report.refuse(line, error);
@@ -79,7 +80,7 @@ impl TorrcPorts {
         }
     }
 
-    /// [`Self::add`], of a value.
+    /// Parses the value of a line and adds its target. Returns a description of the result.
     fn try_add(&mut self, value: &str) -> Result<String, TorrcPortError> {
         let value = value.trim_ascii();
         let (port, target) = value.split_once([' ', '\t']).unwrap_or((value, ""));
@@ -89,13 +90,13 @@ impl TorrcPorts {
             BackendAddress::Name { .. } => "; its name is looked up past Tor, as tor does",
             _ => "",
         };
-        let fate = format!("virtual = {port}, backend {}{looked_up}", shown(&target.text));
+        let description = format!("virtual = {port}, backend {}{looked_up}", shown(&target.text));
         if self.0.len() == PORTS_PER_SERVICE_MAX && !self.0.contains_key(&port) {
             return Err(TorrcPortError::TooMany(PORTS_PER_SERVICE_MAX, "ports in the service"));
         }
         let targets = self.0.entry(port).or_default();
         let is_full = targets.len() == BACKENDS_PER_PORT_MAX;
-        match targets.iter_mut().find(|other| other.address == target.address) {
+        match targets.iter_mut().find(|known| known.address == target.address) {
             Some(same) if same.weight < BACKEND_WEIGHT_MAX => same.weight += 1,
             Some(_) => {
                 return Err(TorrcPortError::TooMany(BACKEND_WEIGHT_MAX.into(), "such lines"));
@@ -105,15 +106,16 @@ impl TorrcPorts {
             }
             None => targets.push(target),
         }
-        Ok(fate)
+        Ok(description)
     }
 }
 
-/// A port, which is never 0.
+/// Parses a port number from 1 to 65535.
 fn port_number(text: &str) -> Result<u16, TorrcPortError> {
     values::port(text).ok_or(TorrcPortError::Form)
 }
 
+/// Parses the `TARGET` of a line. Its port defaults to `virtual_port`.
 fn target(typed: &str, virtual_port: u16) -> Result<TorrcTarget, TorrcPortError> {
     if !is_plain(typed) {
         return Err(TorrcPortError::Form);
@@ -143,15 +145,15 @@ fn target(typed: &str, virtual_port: u16) -> Result<TorrcTarget, TorrcPortError>
     let host = host.to_ascii_lowercase();
     let is_name = host.len() <= HOST_NAME_CHARS_MAX
         && !host.starts_with(['-', '.'])
-        && host.contains(|one: char| one.is_ascii_alphabetic())
-        && host.chars().all(|one| one.is_ascii_alphanumeric() || "-._".contains(one));
+        && host.contains(|c: char| c.is_ascii_alphabetic())
+        && host.chars().all(|c| c.is_ascii_alphanumeric() || "-._".contains(c));
     if !is_name {
         return Err(TorrcPortError::Form);
     }
     let target = read(format!("{host}:{port}"), &[host])?;
     match target.address {
         BackendAddress::Name { .. } | BackendAddress::Localhost { .. } => Ok(target),
-        // `handler:80` and onion addresses, which mean something else to tor.
+        // `handler:80` and onion addresses are special in RustBalance, but host names to tor.
         _ => Err(TorrcPortError::Form),
     }
 }

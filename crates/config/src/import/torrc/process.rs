@@ -1,6 +1,6 @@
-//! The options of a torrc that hold for the whole tor process. One that changes what protects the
-//! services is carried over or refused; the others are listed by name. No value is repeated but an
-//! IP address, since values include passwords and bridges.
+//! Converts the torrc options that apply to the whole tor process. An option that affects the
+//! services' protection is converted or refused; the others are listed by name in a comment. The
+//! output repeats no value except IP addresses, because values include passwords and bridges.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -10,39 +10,39 @@ use super::report::{TorrcLine, TorrcReport};
 use super::values;
 use crate::import::escape::shown;
 
-/// What becomes of an option.
+/// How the import treats an option.
 #[derive(Clone, Copy)]
 enum TorrcRule {
     /// The option is an error for this reason, unless its value has no effect.
     Refused(TorrcKind, &'static str),
-    /// A comment says this.
+    /// The option is not converted, and the output gets a comment with this text.
     Noted(&'static str),
-    /// `outbound_proxy`, with this scheme and tor's default port.
+    /// Converted to `outbound_proxy`, with this URL scheme and this default port.
     Proxy(&'static str, u16),
-    /// `source_addresses`
+    /// Converted to `source_addresses`.
     Source,
-    /// `[single_onion]`, if both options of the rule are on.
+    /// Converted to `[single_onion]`, if both of tor's options for that mode are on.
     SingleOnion,
 }
 
-/// How tor reads an option's lines. A line with `/`, and but for a list a line without a value,
-/// makes the option 0 or empty, whatever its default is.
+/// How tor reads an option's lines. A line that starts with `/` sets the option to 0 or empty,
+/// whatever its default is. A line without a value does the same, except for a list.
 #[derive(Clone, Copy)]
 enum TorrcKind {
-    /// `0` or `1`, with the default. The last line holds.
+    /// `0` or `1`; the field is tor's default. The last line wins.
     Switch(bool),
-    /// A number, of which 0 has no effect. The last line holds.
+    /// A number; 0 has no effect. The last line wins.
     Number,
-    /// The last line holds.
+    /// Any text. The last line wins.
     Text,
-    /// All lines hold.
+    /// All lines apply.
     List,
 }
 
 use TorrcKind::{List, Number, Switch, Text};
 use TorrcRule::{Noted, Proxy, Refused, SingleOnion, Source};
 
-/// Options, and what becomes of them.
+/// The rule for each group of options.
 const RULES: &[(&[&str], TorrcRule)] = &[
     (
         &["UseBridges"],
@@ -125,15 +125,15 @@ const RULES: &[(&[&str], TorrcRule)] = &[
     (&["HiddenServiceStatistics"], Noted("nothing: it is an option of relays")),
 ];
 
-/// Why the addresses of guards are not carried over.
+/// The reason for refusing options that restrict the reachable addresses.
 const REACHABLE: &str = "RustBalance would dial guards at any address, unless reachable_addrs in \
     [arti.path_rules] lists some";
 
-/// Why another network is not carried over.
+/// The reason for refusing options that select a private Tor network.
 const PRIVATE_NETWORK: &str = "RustBalance would publish on the public Tor network, unless \
     [arti.tor_network] names another";
 
-/// Characters of a comment's line that lists names.
+/// The maximum width of the comment that lists the omitted options.
 const LIST_COLUMNS_MAX: usize = 100;
 
 impl TorrcRule {
@@ -155,24 +155,25 @@ fn rules() -> impl Iterator<Item = (&'static str, TorrcRule)> {
     RULES.iter().flat_map(|(options, rule)| options.iter().map(|option| (*option, *rule)))
 }
 
-/// Whether an option holds for the service above it, and not for the whole process.
-pub(super) fn is_of_service(option: &str) -> bool {
+/// Whether an option applies to the preceding `HiddenServiceDir`, and not to the whole process.
+pub(super) fn is_service_option(option: &str) -> bool {
     names::begins_with(option, SERVICE_PREFIX) && rule(option).is_none()
 }
 
-/// Whether an option belongs to a service, or protects the services.
-pub(super) fn matters(option: &str) -> bool {
-    is_of_service(option) || rule(option).is_some_and(|rule| !matches!(rule, Noted(_)))
+/// Whether an option configures a service or protects the services, and so must not be dropped
+/// silently.
+pub(super) fn is_critical(option: &str) -> bool {
+    is_service_option(option) || rule(option).is_some_and(|rule| !matches!(rule, Noted(_)))
 }
 
-/// The comments and tables for these lines.
+/// Converts the process-wide options, and returns TOML comments and tables.
 pub(super) fn convert(lines: &[&TorrcLine], report: &mut TorrcReport) -> String {
     let mut comments = String::new();
-    let in_force = in_force(lines, &mut comments, report);
+    let effective = effective_lines(lines, &mut comments, report);
     let mut proxy = None;
     let mut single_onion = Vec::new();
     for (option, rule) in rules() {
-        let Some(&line) = in_force.get(option).and_then(|lines| lines.last()) else { continue };
+        let Some(&line) = effective.get(option).and_then(|lines| lines.last()) else { continue };
         let value = if line.clears { "" } else { line.value.as_str() };
         let has_effect = match rule.kind() {
             Switch(default) => (value == "1") != default,
@@ -198,37 +199,37 @@ pub(super) fn convert(lines: &[&TorrcLine], report: &mut TorrcReport) -> String 
         }
     }
     let sources =
-        [SOURCE_OF_LINKS, SOURCE].map(|name| in_force.get(name).map_or(&[][..], |all| all));
+        [SOURCE_OF_LINKS, SOURCE].map(|name| effective.get(name).map_or(&[][..], |list| list));
     let tables = links::tables(proxy, sources, &mut comments, report);
-    let others = lines.iter().filter(|line| line.option.and_then(rule).is_none());
-    comments.push_str(&list(&others.map(|line| shown(&line.name)).collect()));
+    let omitted = lines.iter().filter(|line| line.option.and_then(rule).is_none());
+    comments.push_str(&omitted_comment(&omitted.map(|line| shown(&line.name)).collect()));
     comments + &single_onion_table(&single_onion, report) + &tables
 }
 
-/// The lines that tor goes by, for each option that is carried over or refused.
-fn in_force<'lines>(
+/// Returns the lines that take effect in tor, for each option that is converted or refused.
+fn effective_lines<'lines>(
     lines: &[&'lines TorrcLine],
     comments: &mut String,
     report: &mut TorrcReport,
 ) -> BTreeMap<&'static str, Vec<&'lines TorrcLine>> {
-    let mut in_force = BTreeMap::<_, Vec<_>>::new();
+    let mut effective = BTreeMap::<_, Vec<_>>::new();
     for &line in lines {
         let Some((option, rule)) = line.option.zip(line.option.and_then(rule)) else { continue };
         match (rule, rule.kind(), line.value.as_str()) {
             (Noted(note), ..) => comments.push_str(&line.comment(note)),
-            (_, List, _) if line.clears => drop(in_force.remove(option)),
+            (_, List, _) if line.clears => drop(effective.remove(option)),
             (_, List, "") => comments.push_str(&report.skip(line)),
-            (_, List, _) => in_force.entry(option).or_default().push(line),
+            (_, List, _) => effective.entry(option).or_default().push(line),
             (_, Switch(_), value) if !line.clears && !["", "0", "1"].contains(&value) => {
                 report.refuse(line, "write 0 or 1");
             }
-            _ => drop(in_force.insert(option, vec![line])),
+            _ => drop(effective.insert(option, vec![line])),
         }
     }
-    in_force
+    effective
 }
 
-/// The table for the lines that switch single onion mode on.
+/// Returns `[single_onion]` for the lines that enable single onion mode. A single line is an error.
 fn single_onion_table(lines: &[&TorrcLine], report: &mut TorrcReport) -> String {
     match lines {
         [] => String::new(),
@@ -240,14 +241,15 @@ fn single_onion_table(lines: &[&TorrcLine], report: &mut TorrcReport) -> String 
         }
         [line, ..] => {
             report.warn(line, "single onion mode: the location of this machine is public");
-            let comments: String = lines.iter().map(|one| one.comment("[single_onion]")).collect();
+            let comments: String =
+                lines.iter().map(|line| line.comment("[single_onion]")).collect();
             format!("\n{comments}[single_onion]\nenabled = true\nlocation_is_public = true\n")
         }
     }
 }
 
-/// A comment with the names of the options that do not concern an onion service.
-fn list(names: &BTreeSet<String>) -> String {
+/// Returns a comment that lists the options that do not concern an onion service.
+fn omitted_comment(names: &BTreeSet<String>) -> String {
     if names.is_empty() {
         return String::new();
     }

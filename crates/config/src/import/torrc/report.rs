@@ -1,4 +1,4 @@
-//! An option with its place, and what an import has to say about options.
+//! A torrc option with its file and line, and the errors and warnings of an import.
 
 use std::fmt::Display;
 
@@ -8,15 +8,15 @@ use crate::limits::TORRC_PROBLEMS_MAX;
 
 /// An option of a torrc or of a file that it includes.
 pub(super) struct TorrcLine {
-    /// `FILE:LINE`, fit to be printed.
+    /// `FILE:LINE`, escaped for printing.
     pub place: String,
-    /// Its name as it is written: letters, digits and underscores.
+    /// The name as written: letters, digits and underscores.
     pub name: String,
-    /// The option that tor takes the name for, if there is exactly one.
+    /// The option to which tor resolves the name; `None` if the name is unknown or ambiguous.
     pub option: Option<&'static str>,
-    /// Its value. It may be a password, and may hold any character.
+    /// The value. It may be a password, and may contain any character.
     pub value: String,
-    /// Whether a `/` stands before the name, which removes the option's earlier lines.
+    /// Whether the name has the prefix `/`, which removes the option's earlier lines.
     pub clears: bool,
 }
 
@@ -28,45 +28,45 @@ pub struct TorrcRefusal(Vec<String>);
 /// The problems and warnings so far.
 #[derive(Default)]
 pub(super) struct TorrcReport {
-    /// The first problems.
+    /// The first [`TORRC_PROBLEMS_MAX`] problems. Later problems are only counted.
     problems: Vec<String>,
     further_problems: usize,
-    /// What the operator has to know, though the import goes on.
+    /// Warnings, which do not stop the import.
     warnings: Vec<String>,
 }
 
 impl TorrcLine {
-    /// Whether the line has this option, or this name as it is written.
+    /// Whether `name` is the line's resolved option or its written name, ignoring case.
     pub(super) fn is(&self, name: &str) -> bool {
         self.option.is_some_and(|option| option.eq_ignore_ascii_case(name))
             || self.name.eq_ignore_ascii_case(name)
     }
 
-    /// A comment that says what became of the line, without its value.
-    pub(super) fn comment(&self, fate: impl Display) -> String {
-        format!("# {}: {} -> {fate}\n", self.place, shown(&self.name))
+    /// Returns a TOML comment with the line's place and name and the `outcome` of its conversion.
+    pub(super) fn comment(&self, outcome: impl Display) -> String {
+        format!("# {}: {} -> {outcome}\n", self.place, shown(&self.name))
     }
 
-    /// The same with its value, for an option that holds no secret.
-    pub(super) fn comment_with_value(&self, fate: impl Display) -> String {
-        format!("# {}: {} {}\n#     -> {fate}\n", self.place, self.name, shown(&self.value))
+    /// Like [`Self::comment`], but includes the value. Use it only for options without secrets.
+    pub(super) fn comment_with_value(&self, outcome: impl Display) -> String {
+        format!("# {}: {} {}\n#     -> {outcome}\n", self.place, self.name, shown(&self.value))
     }
 }
 
 impl TorrcRefusal {
-    /// One problem: `place: reason; fix`.
+    /// Creates a refusal with one problem. `problem` has the form `reason; fix`.
     pub(super) fn at(place: &str, problem: impl Display) -> TorrcRefusal {
         TorrcRefusal(vec![format!("{place}: {problem}")])
     }
 
-    /// The problems of the configuration that a torrc would become.
+    /// Creates a refusal from the problems of the converted configuration.
     pub(super) fn of_result(error: &ConfigError) -> TorrcRefusal {
         TorrcRefusal(vec![error.to_string()])
     }
 }
 
 impl TorrcReport {
-    /// Note a problem: `reason; fix`.
+    /// Records a problem, which has the form `reason; fix`.
     pub(super) fn refuse(&mut self, line: &TorrcLine, problem: impl Display) {
         match self.problems.len() < TORRC_PROBLEMS_MAX {
             true => self.problems.push(format!("{}: {}: {problem}", line.place, shown(&line.name))),
@@ -74,7 +74,7 @@ impl TorrcReport {
         }
     }
 
-    /// Note that a line protects the service in a way that is not carried over.
+    /// Records as a problem that a line protects the service in a way that cannot be converted.
     pub(super) fn refuse_protection(&mut self, line: &TorrcLine, reason: &str) {
         let name = shown(&line.name);
         let reading = match line.option.filter(|option| !option.eq_ignore_ascii_case(&line.name)) {
@@ -89,13 +89,13 @@ impl TorrcReport {
         self.warnings.push(format!("{}: {}: {warning}", line.place, shown(&line.name)));
     }
 
-    /// Note that tor skips a line without a value, and return a comment that says so.
+    /// Warns that tor skips a line without a value, and returns a TOML comment for the line.
     pub(super) fn skip(&mut self, line: &TorrcLine) -> String {
         self.warn(line, "it has no value, so tor skips it; write one, or remove the line");
         line.comment("nothing: it has no value")
     }
 
-    /// The warnings, unless there is a problem.
+    /// Returns the warnings, or the refusal if a problem was recorded.
     pub(super) fn finish(mut self) -> Result<Vec<String>, TorrcRefusal> {
         if self.further_problems > 0 {
             self.problems.push(format!("and {} more problems", self.further_problems));

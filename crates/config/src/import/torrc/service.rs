@@ -1,5 +1,5 @@
-//! A `HiddenServiceDir` and the `HiddenService*` lines below it, as one `[[service]]` with a
-//! comment for each line. Reads the service's `authorized_clients`, and not its key.
+//! Converts a `HiddenServiceDir` and the `HiddenService*` lines after it to one `[[service]]`, with
+//! a comment for each line. Reads the service's `authorized_clients`, but not its key.
 
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
@@ -34,11 +34,11 @@ const POW_RATE: &str = "HiddenServicePoWQueueRate";
 const POW_BURST: &str = "HiddenServicePoWQueueBurst";
 const INSTANCE: &str = "HiddenServiceOnionBalanceInstance";
 
-/// The largest number that tor takes.
+/// The largest number that tor accepts.
 const NUMBER_MAX: u32 = INTRO_DOS_MAX;
 
-/// The options with one value, each with tor's range and default. [`CIRCUIT_ID`] is 1 for
-/// `haproxy`.
+/// The single-valued options, each with tor's range and default. For [`CIRCUIT_ID`], 0 is `none`
+/// and 1 is `haproxy`.
 const SETTINGS: [(&str, RangeInclusive<u32>, u32); 14] = [
     (CIRCUIT_ID, 0..=1, 0),
     (VERSION, 3..=3, 3),
@@ -56,22 +56,22 @@ const SETTINGS: [(&str, RangeInclusive<u32>, u32); 14] = [
     (INSTANCE, 0..=1, 0),
 ];
 
-/// Characters of a directory's name that becomes the service's: too few for an onion address, which
-/// must not stand in the log.
+/// The longest directory name that is used as a service's name. The limit excludes onion addresses,
+/// which must not appear in the log.
 const NAME_CHARS_MAX: usize = 40;
 
-/// The values of [`SETTINGS`] that a service's lines give, each with the last of its lines.
+/// For each option of [`SETTINGS`] that a service sets: the value, and the last line that sets it.
 struct TorrcSettings<'lines>(BTreeMap<&'static str, (u32, &'lines TorrcLine)>);
 
-/// A service, as text.
+/// A converted service.
 pub(super) struct TorrcService {
-    /// Its name, which is also that of the directory for its key.
+    /// The service's name, which also names the directory for its key.
     pub name: String,
-    /// Its `HiddenServiceDir`, absolute.
+    /// The absolute path of the `HiddenServiceDir`.
     directory: PathBuf,
-    /// The command that copies its key and its clients.
+    /// The shell command that copies the key and the authorized clients.
     pub key_import: String,
-    /// Its tables.
+    /// The service's TOML tables, with comments.
     pub text: String,
 }
 
@@ -83,9 +83,9 @@ impl TorrcService {
         report: &mut TorrcReport,
     ) -> Option<TorrcService> {
         let (first, lines) = lines.split_first()?;
-        let directory = directory(first, earlier, report)?;
-        let name = name(&directory, earlier);
-        let clients = clients(first, &directory, report);
+        let directory = check_directory(first, earlier, report)?;
+        let name = unique_name(&directory, earlier);
+        let clients = count_clients(first, &directory, report);
         let (skipped, lines): (Vec<_>, Vec<_>) =
             lines.iter().copied().partition(|line| line.value.is_empty());
         let settings = TorrcSettings::read(&lines, report);
@@ -97,8 +97,9 @@ impl TorrcService {
         let mut text = first.comment_with_value(format_args!("[[service]], {key}"));
         let mut ports = TorrcPorts::default();
         for line in lines {
-            let fate = if line.is(PORT) { ports.add(line, report) } else { settings.fate(line) };
-            text.push_str(&line.comment_with_value(fate));
+            let outcome =
+                if line.is(PORT) { ports.add(line, report) } else { settings.outcome(line) };
+            text.push_str(&line.comment_with_value(outcome));
         }
         text.extend(skipped.iter().map(|line| report.skip(line)));
         text.push_str(&format!("[[service]]\nname = \"{name}\"\n{key}\n"));
@@ -127,7 +128,7 @@ impl TorrcService {
 }
 
 impl<'lines> TorrcSettings<'lines> {
-    /// Check the lines that are no ports.
+    /// Parses and checks all lines except `HiddenServicePort`.
     fn read(lines: &[&'lines TorrcLine], report: &mut TorrcReport) -> TorrcSettings<'lines> {
         let mut settings = TorrcSettings(BTreeMap::new());
         for (index, &line) in lines.iter().enumerate().filter(|(_, line)| !line.is(PORT)) {
@@ -145,7 +146,7 @@ impl<'lines> TorrcSettings<'lines> {
             let value = match (*option, range.end()) {
                 (CIRCUIT_ID, _) => position(&["none", "haproxy"], &line.value),
                 (_, 1) => position(&["0", "1"], &line.value),
-                // tor chooses the version.
+                // -1 lets tor choose the version.
                 (VERSION, _) if number == Some(-1) => Some(*default),
                 _ => number.and_then(|number| u32::try_from(number).ok()),
             };
@@ -179,9 +180,9 @@ impl<'lines> TorrcSettings<'lines> {
         settings
     }
 
-    /// The value in force.
+    /// Returns the option's value, or tor's default.
     fn get(&self, option: &str) -> u32 {
-        let default = || SETTINGS.iter().find(|one| one.0 == option).map_or(0, |one| one.2);
+        let default = || SETTINGS.iter().find(|row| row.0 == option).map_or(0, |row| row.2);
         self.0.get(option).map_or_else(default, |(value, _)| *value)
     }
 
@@ -190,7 +191,7 @@ impl<'lines> TorrcSettings<'lines> {
         queue_rate_and_burst(Some(self.get(POW_RATE)), Some(self.get(POW_BURST)))
     }
 
-    /// The line of `[[service]]` that stands for an option.
+    /// Returns the `key = value` line of `[[service]]` for an option, if one is needed.
     fn assignment(&self, option: &str) -> Option<String> {
         let value = self.get(option);
         let limits_introductions = self.get(DOS) == 1 && self.get(DOS_RATE) > 0;
@@ -207,8 +208,8 @@ impl<'lines> TorrcSettings<'lines> {
         })
     }
 
-    /// What became of a line that is no port.
-    fn fate(&self, line: &TorrcLine) -> String {
+    /// Describes how a line other than `HiddenServicePort` was converted, for a comment.
+    fn outcome(&self, line: &TorrcLine) -> String {
         let Some((&option, &(value, last))) = self.0.iter().find(|(option, _)| line.is(option))
         else {
             return String::new();
@@ -236,17 +237,17 @@ impl<'lines> TorrcSettings<'lines> {
     }
 }
 
-/// The place of a value among the words that an option takes.
+/// Returns the index of `value` in `words`, ignoring case.
 fn position(words: &[&str], value: &str) -> Option<u32> {
     words
         .iter()
         .zip(0..)
-        .find_map(|(word, place)| value.eq_ignore_ascii_case(word).then_some(place))
+        .find_map(|(word, index)| value.eq_ignore_ascii_case(word).then_some(index))
 }
 
-/// The directory of a `HiddenServiceDir`; a relative one is below the working directory, as with
-/// tor.
-fn directory(
+/// Checks a `HiddenServiceDir` and returns its absolute path. A relative path starts at the working
+/// directory, as in tor.
+fn check_directory(
     line: &TorrcLine,
     earlier: &[TorrcService],
     report: &mut TorrcReport,
@@ -256,7 +257,7 @@ fn directory(
     });
     let problem = match absolute {
         None => "the path is empty, too long, or no printable UTF-8; rename the directory",
-        Some(path) if earlier.iter().any(|other| other.directory == path) => {
+        Some(path) if earlier.iter().any(|service| service.directory == path) => {
             "another service has this directory; give each service its own"
         }
         Some(path) => return Some(path.components().collect()),
@@ -265,20 +266,20 @@ fn directory(
     None
 }
 
-/// A name that no earlier service has: the directory's, where it is fit for one.
-fn name(directory: &Path, earlier: &[TorrcService]) -> String {
-    let own = directory.file_name().unwrap_or_default().to_string_lossy();
-    let own = own.replace(|one: char| !one.is_ascii_alphanumeric() && one != '_', "-");
-    let own = own.trim_matches('-');
-    let is_fit = (1..=NAME_CHARS_MAX).contains(&own.len()) && own != DASHBOARD_SERVICE;
+/// Names a service after its directory, or `service-N` if that name is unsuitable or taken.
+fn unique_name(directory: &Path, earlier: &[TorrcService]) -> String {
+    let base = directory.file_name().unwrap_or_default().to_string_lossy();
+    let base = base.replace(|c: char| !c.is_ascii_alphanumeric() && c != '_', "-");
+    let base = base.trim_matches('-');
+    let is_usable = (1..=NAME_CHARS_MAX).contains(&base.len()) && base != DASHBOARD_SERVICE;
     let numbered = (earlier.len() + 1..).map(|number| format!("service-{number}"));
-    let mut names = is_fit.then(|| own.to_owned()).into_iter().chain(numbered);
-    let name = names.find(|name| earlier.iter().all(|other| other.name != *name));
+    let mut names = is_usable.then(|| base.to_owned()).into_iter().chain(numbered);
+    let name = names.find(|name| earlier.iter().all(|service| service.name != *name));
     name.expect("there are more numbers than services")
 }
 
-/// How many clients a service has; 0: it serves everybody.
-fn clients(line: &TorrcLine, directory: &Path, report: &mut TorrcReport) -> usize {
+/// Returns the number of authorized clients; 0 means that the service is public.
+fn count_clients(line: &TorrcLine, directory: &Path, report: &mut TorrcReport) -> usize {
     let files = client_files(directory).unwrap_or_else(|error| {
         let problem = match error.unlisted() {
             Some(cause) => format!(

@@ -1,20 +1,20 @@
-//! The text of one torrc as options with values (tor(1), THE CONFIGURATION FILE FORMAT).
+//! Parses the text of one torrc into options and values (tor(1), THE CONFIGURATION FILE FORMAT).
 //!
-//! Reads each line once. An error repeats nothing of the file, which may be no torrc at all.
+//! Reads each line once. Errors never quote the file, which may not be a torrc at all.
 
 use crate::address::quoted::{QuotesError, unquote};
 
 /// An option as it is written.
 pub(super) struct TorrcEntry {
-    /// The line in which it begins, from 1.
+    /// The number of the option's first line, from 1.
     pub line: usize,
-    /// Its name, with `+`, `/` or `%` if one stands before it.
+    /// The name, including a leading `+`, `/` or `%`.
     pub name: String,
-    /// Its value, without quotes, comments and line ends.
+    /// The value, without quotes, comments and line ends.
     pub value: String,
 }
 
-/// Why a line is no option.
+/// A syntax error in a line.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum TorrcSyntaxError {
     /// A zero byte, at which tor stops reading.
@@ -31,20 +31,20 @@ pub(super) enum TorrcSyntaxError {
     AfterQuotes,
 }
 
-/// White space, as tor has it.
+/// The characters that tor treats as white space.
 pub(super) const SPACE: [char; 6] = [' ', '\t', '\n', '\r', '\x0b', '\x0c'];
 
-/// The options of a file, or its first wrong line.
+/// Parses the options of a file. An error comes with the number of the first invalid line.
 pub(super) fn entries(text: &str) -> Result<Vec<TorrcEntry>, (usize, TorrcSyntaxError)> {
     let text = text.strip_prefix('\u{feff}').unwrap_or(text);
     if let Some(zero) = text.find('\0') {
         return Err((text[..zero].matches('\n').count() + 1, TorrcSyntaxError::Zero));
     }
-    // With CR alone as the end of lines, one comment would hide all options.
+    // If lines ended with CR only, the first comment would hide all options after it.
     if let Some(index) = text.lines().position(|line| line.trim_matches(SPACE).contains('\r')) {
         return Err((index + 1, TorrcSyntaxError::CarriageReturn));
     }
-    // tor removes them before it reads a line, so a backslash before CR LF continues the line.
+    // tor removes every CR before parsing, so a backslash before CR LF continues the line.
     let text = text.replace('\r', "");
     let mut lines = text.split_inclusive('\n').zip(1..);
     let mut entries = Vec::new();
@@ -59,25 +59,25 @@ pub(super) fn entries(text: &str) -> Result<Vec<TorrcEntry>, (usize, TorrcSyntax
     Ok(entries)
 }
 
-/// Name and value of the option that a line begins with.
+/// Parses the option that starts in the line `text`. Takes continuation lines from `following`.
 fn entry<'text>(
     text: &'text str,
     following: &mut impl Iterator<Item = &'text str>,
 ) -> Result<(&'text str, String), TorrcSyntaxError> {
-    let end = text.find(|one| SPACE.contains(&one) || one == '#' || one == '\\');
+    let end = text.find(|c| SPACE.contains(&c) || c == '#' || c == '\\');
     let (name, rest) = text.split_at(end.unwrap_or(text.len()));
     let bare = name.strip_prefix(['+', '/']).unwrap_or(name);
-    let is_name = bare.starts_with(|one: char| one.is_ascii_alphabetic() || one == '_')
-        && bare.chars().all(|one| one.is_ascii_alphanumeric() || one == '_');
+    let is_name = bare.starts_with(|c: char| c.is_ascii_alphabetic() || c == '_')
+        && bare.chars().all(|c| c.is_ascii_alphanumeric() || c == '_');
     if !is_name && name != "%include" {
         return Err(TorrcSyntaxError::Name);
     }
     let rest = rest.trim_start_matches([' ', '\t']);
-    let value = if rest.starts_with('"') { quoted(rest)? } else { plain(rest, following) };
+    let value = if rest.starts_with('"') { quoted(rest)? } else { unquoted(rest, following) };
     Ok((name, value))
 }
 
-/// A value in quotes, which has one line.
+/// Parses a quoted value, which cannot span lines.
 fn quoted(text: &str) -> Result<String, TorrcSyntaxError> {
     let mut is_escaped = false;
     let closing = text.bytes().skip(1).position(|byte| {
@@ -95,18 +95,18 @@ fn quoted(text: &str) -> Result<String, TorrcSyntaxError> {
     Ok(String::from_utf8_lossy(&bytes).into_owned())
 }
 
-/// A value without quotes. It goes on after a backslash at the end of a line, and from then on also
-/// after a line with a comment.
-fn plain<'text>(first: &'text str, following: &mut impl Iterator<Item = &'text str>) -> String {
+/// Parses an unquoted value. A backslash at the end of a line continues the value. Once a value is
+/// continued, a line with a comment continues it too.
+fn unquoted<'text>(first: &'text str, following: &mut impl Iterator<Item = &'text str>) -> String {
     let mut value = String::new();
     for (index, text) in std::iter::once(first).chain(following).enumerate() {
-        let (part, goes_on) = match (text.split_once('#'), text.strip_suffix("\\\n")) {
+        let (part, continues) = match (text.split_once('#'), text.strip_suffix("\\\n")) {
             (Some((part, _)), _) => (part, index > 0),
             (None, Some(part)) => (part, true),
             (None, None) => (text, false),
         };
         value.push_str(part);
-        if !goes_on {
+        if !continues {
             break;
         }
     }

@@ -1,16 +1,16 @@
-//! Numbers and addresses in the spellings that tor takes. Looks up no host name.
+//! Parses numbers and addresses in all the notations that tor accepts. Resolves no host name.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, SocketAddrV6};
 
 use super::syntax::SPACE;
 use crate::address::interface_number;
 
-/// A decimal number as strtol(3) reads it: white space and a sign may stand before it.
+/// Parses a decimal number like strtol(3), which allows leading white space and a sign.
 pub(super) fn integer(text: &str) -> Option<i32> {
     text.trim_start_matches(SPACE).parse().ok()
 }
 
-/// A port, which is never 0.
+/// Parses a port number from 1 to 65535.
 pub(super) fn port(text: &str) -> Option<u16> {
     u16::try_from(integer(text)?).ok().filter(|port| *port > 0)
 }
@@ -21,8 +21,8 @@ pub(super) fn is_zero(text: &str) -> bool {
     number.trim_matches(SPACE).parse() == Ok(0.0)
 }
 
-/// An IP address where tor asks no resolver: four decimal numbers, or IPv6 with or without
-/// brackets.
+/// Parses the IP addresses that tor reads without the resolver: dotted-decimal IPv4, or IPv6 with
+/// or without brackets.
 pub(super) fn ip_address(text: &str) -> Option<IpAddr> {
     match text.strip_prefix('[').and_then(|text| text.strip_suffix(']')) {
         Some(bare) => ipv6(bare).map(IpAddr::V6),
@@ -30,8 +30,8 @@ pub(super) fn ip_address(text: &str) -> Option<IpAddr> {
     }
 }
 
-/// The host and the port of `HOST[:PORT]`; `None` if the port is wrong. A text that is an IPv6
-/// address as a whole has no port.
+/// Splits `HOST[:PORT]`; `None` if the port is invalid. If all of `text` is an IPv6 address, the
+/// port is `default_port`.
 pub(super) fn host_and_port(text: &str, default_port: u16) -> Option<(&str, u16)> {
     let text = text.trim_start_matches(SPACE);
     match text.rsplit_once(':') {
@@ -40,8 +40,8 @@ pub(super) fn host_and_port(text: &str, default_port: u16) -> Option<(&str, u16)
     }
 }
 
-/// The address of a host that is no name. tor hands all but an [`ip_address`] to getaddrinfo(3),
-/// which also takes `127.1`, octal and hexadecimal numbers, and a zone.
+/// Parses a numeric host. tor passes everything but an [`ip_address`] to getaddrinfo(3), which also
+/// accepts `127.1`, octal and hexadecimal numbers, and an IPv6 zone.
 pub(super) fn socket_address(host: &str, port: u16) -> Option<SocketAddr> {
     let bare = host.strip_prefix('[').and_then(|host| host.strip_suffix(']')).unwrap_or(host);
     if let Some((address, zone)) = bare.split_once('%') {
@@ -52,7 +52,7 @@ pub(super) fn socket_address(host: &str, port: u16) -> Option<SocketAddr> {
     Some(SocketAddr::new(address, port))
 }
 
-/// An IPv6 address. The numbers of an IPv4 address at its end are decimal, even after a 0.
+/// Parses an IPv6 address. The numbers of a trailing IPv4 part are decimal, even with a leading 0.
 fn ipv6(text: &str) -> Option<Ipv6Addr> {
     let Some((groups, dotted)) = text.rsplit_once(':').filter(|(_, end)| end.contains('.')) else {
         return text.parse().ok();
@@ -61,8 +61,8 @@ fn ipv6(text: &str) -> Option<Ipv6Addr> {
     format!("{groups}:{}", numbers.collect::<Option<Vec<_>>>()?.join(".")).parse().ok()
 }
 
-/// An IPv4 address as inet_aton(3) reads it: up to four numbers as in C, of which the last fills
-/// the remaining bytes.
+/// Parses an IPv4 address like inet_aton(3): up to four numbers in C notation, the last of which
+/// fills the remaining bytes.
 fn numbers_and_dots(text: &str) -> Option<Ipv4Addr> {
     let number = |text: &str| match text.strip_prefix("0x").or_else(|| text.strip_prefix("0X")) {
         Some(hexadecimal) => digits(hexadecimal, 16),
@@ -77,7 +77,7 @@ fn numbers_and_dots(text: &str) -> Option<Ipv4Addr> {
     Some(octets.into())
 }
 
-/// A number without a sign.
+/// Parses a number without a sign.
 fn digits(text: &str, radix: u32) -> Option<u32> {
     u32::from_str_radix(text, radix).ok().filter(|_| !text.starts_with('+'))
 }

@@ -1,13 +1,14 @@
-//! A link that two processes use in an upgrade. The *host* has the TCP socket and the TLS state;
-//! the *guest* is one more party on the host's link, over a unix socket that carries plain cells.
+//! Shares a link between the two processes of an upgrade. The *host* has the TCP socket and the TLS
+//! state. The *guest* uses the host's link like one more engine, over a unix socket that carries
+//! cells without TLS.
 //!
 //! ```text
 //!   old process                                      new process
 //!   host                  <------- cells ------->    guest
-//!   sends no more         <------- TAKE ---------    sends no more
-//!   the kernel has all sealed records
-//!   the ring receives no more
-//!   gives the TLS state up -- STATE, STATE_END ->    adopts the TCP socket
+//!   stops sending         <------- TAKE ---------    stops sending
+//!   flushes its records to the kernel
+//!   stops receiving on the ring
+//!   exports the TLS state --- STATE, STATE_END ->    adopts the TCP socket
 //!   guest                 <------- cells ------->    host
 //! ```
 //!
@@ -36,10 +37,11 @@ use crate::offer::LinkOffer;
 use crate::shared::parties::GUEST_PORT;
 use crate::tls::{RecordLayer, TlsSession};
 
-/// The guest has sent its last cell as a guest.
+/// The guest requests the TLS state. It sends no further cell until it is the host.
 const TAKE: u8 = 0xf0;
-/// A part of the state: `length: 2 | the record layer's | the multiplexer's`.
+/// A chunk of the exported state, which is `length: 2 | record layer state | multiplexer state`.
 const STATE: u8 = 0xf1;
+/// All chunks of the state have been sent.
 const STATE_END: u8 = 0xf2;
 
 const GUEST: LinkParty = LinkParty::Engine(GUEST_PORT);
@@ -47,35 +49,35 @@ const GUEST: LinkParty = LinkParty::Engine(GUEST_PORT);
 /// This process's side of the unix socket.
 #[derive(Default)]
 pub(super) struct Forwarding {
-    /// Finds the other process's cells.
+    /// Splits the other process's bytes into cells.
     framer: Framer,
     step: PassingStep,
     /// In the host: the unix socket.
     guest: Option<Socket>,
-    /// In the host: ready when the guest has had no room for too long.
+    /// In the host: a timer that expires if the guest's socket stays full for too long.
     stall: Option<Sleep>,
-    /// Whether another process has got a descriptor of the TCP socket from this one.
+    /// Whether this process has sent a file descriptor of the TCP socket to another process.
     was_offered: bool,
-    /// In the new process: that descriptor, until it is adopted.
+    /// In the new process: the received file descriptor of the TCP socket, until it is adopted.
     offered: Option<OwnedFd>,
 }
 
-/// How far the TLS state is on its way to the new process.
+/// The progress of the TLS state's hand-over to the new process.
 #[derive(Default)]
 enum PassingStep {
     /// Cells flow both ways.
     #[default]
     Idle,
-    /// The old process waits until the kernel has its records.
+    /// The old process waits until it has written all its records to the kernel.
     Flushing,
-    /// The old process opens the last records that its ring has received.
+    /// The old process has stopped receiving, and decrypts the last records from its ring.
     Stopped,
-    /// The new process has so much of the state.
+    /// The new process has sent TAKE. The field collects the chunks of the state.
     Asked(Zeroizing<Vec<u8>>),
 }
 
 impl LinkConnection {
-    /// A guest's connection. The relay's cells of the handshake wait for arti.
+    /// Creates a guest's connection. The relay's recorded handshake cells are queued for arti.
     pub(crate) fn inherited(
         stream: LinkStream,
         offered: OwnedFd,
@@ -98,13 +100,14 @@ impl LinkConnection {
         record.is_some_and(|record| record.first_hop().guard().is_some())
     }
 
-    /// Whether the link stays open for the guest when arti has dropped it as idle. A guard's link
-    /// does not, because arti's next link would be a second.
+    /// Whether the link stays open for the guest after arti has dropped it as idle. A guard's link
+    /// does not, because arti's next link to that guard would be a second link.
     pub(crate) fn stays_for_guest(&self) -> bool {
         self.has_guest() && self.parties.ports.is_empty() && !self.leads_to_guard()
     }
 
-    /// Whether the link's state can pass to another process. That of TLS 1.2 stays in rustls.
+    /// Whether the link can pass to another process. A TLS 1.2 link cannot: its state stays in
+    /// rustls.
     pub(crate) fn can_pass(&mut self) -> bool {
         matches!(self.session, Some(TlsSession::InPlace(_))) && self.stream.ring_socket().is_ok()
     }
@@ -117,12 +120,13 @@ impl LinkConnection {
         self.forwarding.guest.is_some()
     }
 
-    /// Whether the TLS state is on its way. No cell may be sent meanwhile.
+    /// Whether the TLS state is being handed over. No cell may be sent meanwhile.
     pub(crate) fn is_passing(&self) -> bool {
         !matches!(self.forwarding.step, PassingStep::Idle)
     }
 
-    /// Take a guest in place of an earlier one. Returns its unix socket, and the TCP socket.
+    /// Adds a guest, replacing any earlier guest. Returns the file descriptors for the guest: its
+    /// end of the unix socket, and the TCP socket.
     pub(crate) fn add_guest(&mut self) -> io::Result<[OwnedFd; 2]> {
         self.remove_guest();
         let (ours, theirs) = UnixStream::pair()?;
@@ -152,7 +156,8 @@ impl LinkConnection {
         }
     }
 
-    /// Send the guest's next cells, or remove a guest that has ended. Ready after either.
+    /// Forwards the guest's next cells to the relay, or removes a guest that has disconnected.
+    /// Returns `Ready` in both cases.
     pub(crate) fn poll_guest(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         let Some(guest) = &self.forwarding.guest else { return Poll::Pending };
         match ready!(guest.poll_take(cx)) {
@@ -162,29 +167,30 @@ impl LinkConnection {
         Poll::Ready(Ok(()))
     }
 
-    /// Give the guest its cells. Ready when it has room for more, or is gone.
+    /// Sends the guest its received cells. Returns `Ready` if the guest has room for more, or is
+    /// gone.
     pub(crate) fn poll_guest_room(&mut self, cx: &mut Context<'_>) -> Poll<()> {
         let Forwarding { guest: Some(guest), stall, .. } = &mut self.forwarding else {
             return Poll::Ready(());
         };
-        let all = 0..self.parties.guest.len();
-        if !all.is_empty() {
-            guest.send_parts(std::mem::take(&mut self.parties.guest), &[all]);
+        let range = 0..self.parties.guest.len();
+        if !range.is_empty() {
+            guest.send_parts(std::mem::take(&mut self.parties.guest), &[range]);
         }
         // A guest that has ended is removed once its last cells are read.
         if guest.poll_room(cx).is_ready() {
             *stall = None;
             return Poll::Ready(());
         }
-        let longest = Duration::from_millis(limits::GUEST_STALL_MS_MAX);
-        ready!(Pin::new(stall.get_or_insert_with(|| time::sleep(longest))).poll(cx));
+        let stall_max = Duration::from_millis(limits::GUEST_STALL_MS_MAX);
+        ready!(Pin::new(stall.get_or_insert_with(|| time::sleep(stall_max))).poll(cx));
         tracing::warn!("the other process of the upgrade reads no cell: closing its circuits");
         self.remove_guest();
         cx.waker().wake_by_ref();
         Poll::Ready(())
     }
 
-    /// Stop the ring's receiving, once the guest has asked and the kernel has all sealed records.
+    /// Stops receiving on the ring, once the guest has sent TAKE and all records are flushed.
     pub(crate) fn stop_when_flushed(&mut self, cx: &mut Context<'_>) -> io::Result<()> {
         if let PassingStep::Flushing = self.forwarding.step {
             let socket = self.stream.ring_socket()?;
@@ -196,8 +202,8 @@ impl LinkConnection {
         Ok(())
     }
 
-    /// The stream has no further bytes. If the ring was stopped, pass the state and go on as the
-    /// guest; `None` if the link has ended.
+    /// Called when the stream yields no more bytes. If receiving was stopped for a hand-over, sends
+    /// the state and continues as the guest. Returns `None` if the link has ended instead.
     pub(crate) fn pass_state(&mut self) -> Option<()> {
         let PassingStep::Stopped = std::mem::take(&mut self.forwarding.step) else { return None };
         let TlsSession::InPlace(layer) = self.session.take()? else { return None };
@@ -212,7 +218,7 @@ impl LinkConnection {
         Some(())
     }
 
-    /// Read a piece from the other process.
+    /// Handles a buffer of bytes from the other process.
     pub(super) fn receive_forwarded(&mut self, piece: Vec<u8>) -> io::Result<()> {
         let mut framer = std::mem::take(&mut self.forwarding.framer);
         let mut outward = Vec::new();
@@ -224,8 +230,8 @@ impl LinkConnection {
         is_valid.then_some(()).ok_or_else(|| io::ErrorKind::InvalidData.into())
     }
 
-    /// Handle a cell of the other process; a guest's is appended to `outward`. `None` if the link
-    /// has to close.
+    /// Handles a cell from the other process. In the host, a cell for the relay is appended to
+    /// `outward`. Returns `None` if the link has to close.
     fn apply(&mut self, cell: LinkCell<'_>, outward: &mut Vec<u8>) -> Option<()> {
         let is_guest = self.is_guest();
         match (cell.command, &mut self.forwarding.step) {
@@ -263,7 +269,7 @@ impl LinkConnection {
         Some(())
     }
 
-    /// Send the host a message of at most 65,535 bytes.
+    /// Sends the other process a message whose body has at most 65,535 bytes.
     fn send_message(&mut self, command: u8, body: &[u8]) {
         let [high, low] = (body.len() as u16).to_be_bytes();
         let message = [&[0, 0, 0, 0, command, high, low], body].concat();
@@ -272,8 +278,8 @@ impl LinkConnection {
     }
 }
 
-/// A process that hangs with a descriptor of the socket must not keep the connection open: the
-/// guard would see it beside the next link.
+/// Shuts the TCP connection down, because a hung process with a descriptor of the socket would keep
+/// it open, and the guard would see it in addition to the next link.
 impl Drop for LinkConnection {
     fn drop(&mut self) {
         if self.forwarding.was_offered && !self.is_guest() {
