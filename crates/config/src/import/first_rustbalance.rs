@@ -277,9 +277,14 @@ impl Reader {
 
     fn remotes(&mut self) -> Vec<RemoteConfig> {
         let Some(list) = self.tables.get("backends").cloned() else { return Vec::new() };
-        let list = list.as_array().cloned().unwrap_or_default();
+        let Some(list) = list.as_array().filter(|list| list.len() <= REMOTES_MAX) else {
+            let reason = format!("it is no list of at most {REMOTES_MAX} instances");
+            let fix = format!("write up to {REMOTES_MAX} tables [[backends]]");
+            self.problems.push(Problem::nowhere("backends", reason, fix));
+            return Vec::new();
+        };
         let mut remotes: Vec<RemoteConfig> = Vec::new();
-        for (number, backend) in list.iter().take(REMOTES_MAX).enumerate() {
+        for (number, backend) in list.iter().enumerate() {
             let key = format!("backends[{number}].onion_address");
             let address = backend.get("onion_address").and_then(Value::as_str).unwrap_or_default();
             let address = match onion_alone(address) {

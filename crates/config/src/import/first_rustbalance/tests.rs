@@ -140,4 +140,9 @@ fn what_is_wrong_is_told() {
     wrong("[master]\n", "master.identity_key_path: it is missing");
     wrong("[master]\nidentity_key_path = 5\n", "identity_key_path: this is not a text");
     wrong("[master]\nidentity_key_path = \"k\"\n[[backends]]\n", "backends[0].onion_address: ");
+    let master = "[master]\nidentity_key_path = \"k\"\n";
+    let too_many = "[[backends]]\n".repeat(crate::limits::REMOTES_MAX + 1);
+    for text in [format!("backends = 1\n{master}"), format!("{master}{too_many}")] {
+        wrong(&text, "backends: it is no list of at most ");
+    }
 }
