@@ -30,14 +30,17 @@ pub(crate) fn run(args: ServiceArgs) -> ExitCode {
             let remove = |socket: &Path| services::remove(socket, &service);
             show(&target, remove, |()| Ok(format!("{service:?} is removed\n")))
         }
-        ServiceSubcommand::List { json: as_json, target } => show(&target, services::list, |list| {
-            let line = |service: &ListedService| {
-                let state = if service.reachable { "reachable" } else { "starting" };
-                row([&*service.name, &service.onion, state])
-            };
-            let rows = [row(["NAME", "ADDRESS", "STATE"])].into_iter().chain(list.iter().map(line));
-            if as_json { json(list) } else { Ok(table(&rows.collect())) }
-        }),
+        ServiceSubcommand::List { json: as_json, target } => {
+            show(&target, services::list, |list| {
+                let line = |service: &ListedService| {
+                    let state = if service.reachable { "reachable" } else { "starting" };
+                    row([&*service.name, &service.onion, state])
+                };
+                let rows =
+                    [row(["NAME", "ADDRESS", "STATE"])].into_iter().chain(list.iter().map(line));
+                if as_json { json(list) } else { Ok(table(&rows.collect())) }
+            })
+        }
     }
 }
 

@@ -88,8 +88,7 @@ impl MemoryWatch {
         let evicted = std::mem::take(&mut self.evicted);
         let before = self.before.take();
         if let Some(before) = before {
-            let helped =
-                before.saturating_sub(held) >= self.max / limits::MEMORY_TRIM_WORTH_ONE_OF;
+            let helped = before.saturating_sub(held) >= self.max / limits::MEMORY_TRIM_WORTH_ONE_OF;
             self.pause = match helped || evicted {
                 true => MemoryWatch::PAUSE_MIN,
                 false => (2 * self.pause).min(MemoryWatch::PAUSE_MAX),

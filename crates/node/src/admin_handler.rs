@@ -416,10 +416,9 @@ pub(crate) fn find_predecessor(
         .map_err(|error| error.to_string())?;
     let canonical = |path: &std::path::Path| std::fs::canonicalize(path).ok();
     match found {
-        Some(old) if canonical(&old.offer.state_dir) != canonical(&config.state_dir) => Err(format!(
-            "the running process has another state_dir: {}",
-            old.offer.state_dir.display()
-        )),
+        Some(old) if canonical(&old.offer.state_dir) != canonical(&config.state_dir) => Err(
+            format!("the running process has another state_dir: {}", old.offer.state_dir.display()),
+        ),
         found => Ok(found),
     }
 }

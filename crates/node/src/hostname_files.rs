@@ -33,8 +33,7 @@ impl HostnameFiles {
         let services = registry.all_configured();
         let serving = services.iter().filter(|shared| shared.command() == RunCommand::Serve);
         // During a reload two services may have the same name; the map keeps the newer service.
-        let onions: BTreeMap<_, _> =
-            serving.map(|shared| (shared.name(), &shared.onion)).collect();
+        let onions: BTreeMap<_, _> = serving.map(|shared| (shared.name(), &shared.onion)).collect();
         let mut errors = BTreeMap::new();
         for (service, onion) in onions {
             let Some(path) = extension.service(service).hostname_file else { continue };

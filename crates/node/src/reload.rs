@@ -503,8 +503,7 @@ mod tests {
         let listeners = process(directory.path()).listeners(directory.path());
         let path = directory.path().join("listener.sock");
         let ours = |backlog| listen(BackendAddress::Unix(path.clone()), backlog);
-        let inode =
-            || std::fs::metadata(&path).map(|file| file.ino()).expect("the socket exists");
+        let inode = || std::fs::metadata(&path).map(|file| file.ino()).expect("the socket exists");
         assert!(listeners.set(&[ours(10)], Occupied::Refuse).expect("the path is free"));
         let before = inode();
         let taken = std::net::TcpListener::bind("127.0.0.1:0").expect("loopback is up");

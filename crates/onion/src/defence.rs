@@ -97,8 +97,7 @@ impl Defence {
     pub fn totals(&self, closed: &BTreeMap<String, u64>) -> BTreeMap<String, u64> {
         let dropped = DROPPED_CELL_CAUSES.iter().filter_map(|cause| closed.get(*cause)).sum();
         let findings = FINDINGS.iter().zip(&self.totals);
-        let findings =
-            findings.map(|((name, _), total)| ((*name).to_owned(), total.load(Relaxed)));
+        let findings = findings.map(|((name, _), total)| ((*name).to_owned(), total.load(Relaxed)));
         findings.chain([("dropped_cell".to_owned(), dropped)]).collect()
     }
 

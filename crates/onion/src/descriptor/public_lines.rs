@@ -52,8 +52,7 @@ pub(crate) fn open<'a>(
     revision: u64,
 ) -> Option<(&'a str, String)> {
     let (head, rest) = text.split_once(LAYER_DELIMITERS[0])?;
-    let sealed =
-        STANDARD.decode(rest.split_once(LAYER_DELIMITERS[1])?.0.replace('\n', "")).ok()?;
+    let sealed = STANDARD.decode(rest.split_once(LAYER_DELIMITERS[1])?.0.replace('\n', "")).ok()?;
     let (salt, rest) = sealed.split_first_chunk::<16>()?;
     let mut layer = rest.split_last_chunk::<32>()?.0.to_vec();
     apply_cipher(period, revision, salt, &mut layer);

@@ -165,8 +165,7 @@ impl<'relay, T: Clone> Replica<'relay, T> {
         };
         let begin = owners.iter().position(|owner| owner.instance >= first).unwrap_or(0);
         let order = owners[begin..].iter().chain(&owners[..begin]);
-        let share_max =
-            owners.iter().map(|owner| i64::from(owner.share)).max().unwrap_or(0).max(1);
+        let share_max = owners.iter().map(|owner| i64::from(owner.share)).max().unwrap_or(0).max(1);
         // In the first pass every instance has credit for one point.
         let contributor =
             |owner: &&'points InstancePoints<T>| Contributor { owner, given: 0, credit: share_max };

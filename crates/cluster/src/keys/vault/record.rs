@@ -169,8 +169,7 @@ impl VaultRecord {
     pub(super) fn follow(&mut self, known: BTreeSet<Name32>, at_ms: u64) {
         for removed in std::mem::replace(&mut self.known, known.clone()).difference(&known) {
             let mut grants = self.grants.iter().filter(|grant| grant.says.machine == removed.0);
-            if !self.evicted.contains_key(removed)
-                || grants.any(|grant| !self.is_void(&grant.says))
+            if !self.evicted.contains_key(removed) || grants.any(|grant| !self.is_void(&grant.says))
             {
                 self.evict(*removed, at_ms);
             }
