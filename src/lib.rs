@@ -45,7 +45,7 @@
 //! | end | [`Running::drain`] or [`Running::stop`], then [`Running::join`] |
 //!
 //! [`Config`] and [`ProcessStatus`] never gain a field, so that a program that builds or matches
-//! them keeps compiling. [`FullConfig`] and [`FullStatus`] contain them, and grow.
+//! them keeps compiling. [`FullConfig`] and [`FullStatus`] contain them, and get the new fields.
 //!
 //! # What the program has to do
 //!

@@ -1,16 +1,19 @@
 //! The admin interfaces of RustBalance: status, commands, the admin socket, the HTTP API, the
 //! dashboard and the metrics.
 //!
-//! ```text
-//!   rustbalance status ... -> client -> admin socket -+
-//!   a new process ---------> upgrade -----^           |
-//!   browser, Prometheus ---> http (pages, metrics) ---+-> StatusSource, which the crate
-//!   OnionBalance's tools --> onionbalance ------------+   rustbalance-node implements
-//! ```
+//! | caller | goes through |
+//! |---|---|
+//! | `rustbalance status` and the other commands | the module `client`, and the admin socket |
+//! | the new process of an upgrade | the module `upgrade`, and the admin socket |
+//! | a browser, Prometheus | the module `http`: dashboard, API and metrics |
+//! | OnionBalance's monitoring tools | the module `onionbalance`, which has its own socket |
+//!
+//! All of them reach the running process through the trait `StatusSource`, which the crate
+//! `rustbalance-node` implements.
 //!
 //! This file and [`status`] hold plain values: the status, and the commands that an embedding
-//! program can give too. Every component in the diagram needs the feature `admin`, which also
-//! derives the API's schemas of those values.
+//! program can give too. Every module in the table needs the feature `admin`, which also derives
+//! the API's schemas of those values.
 
 #[cfg(feature = "admin")]
 mod clients;

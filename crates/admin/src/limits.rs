@@ -17,13 +17,13 @@ pub const ADMIN_SECONDS_MAX: u64 = 10;
 /// The new process fetches a directory and builds circuits in this time.
 pub const HANDOVER_SECONDS_MAX: u64 = 1_800;
 
-/// Longest revocation line that the old process of an upgrade reads: a list of 1,024 authorized
-/// clients takes 400 kB at most. A longer line is answered with an error.
+/// Longest line that the old process of an upgrade reads from the new one (see `revocations`). A
+/// list of 1,024 authorized clients takes 400 kB at most. A longer line is answered with an error.
 #[cfg(feature = "admin")]
 pub(crate) const REVOCATION_BYTES_MAX: u64 = 1 << 20;
 
-/// How long a command waits for the old process to answer a revocation before it fails. Longer than
-/// a managed daemon may take to close a circuit.
+/// How long the new process of an upgrade waits for the old one to answer a revocation; then the
+/// command fails. Longer than a managed C tor daemon may take to close a circuit.
 pub(crate) const REVOCATION_SECONDS_MAX: u64 = 5;
 
 const _: () = assert!(REVOCATION_SECONDS_MAX < HTTP_REQUEST_SECONDS_MAX);
@@ -71,10 +71,11 @@ pub const HTTP_LINGER_BYTES_MAX: u64 = 16 << 20;
 /// A connection is closed if its client reads no byte of an answer for this long.
 pub const HTTP_UNREAD_SECONDS_MAX: u64 = 10;
 
-/// Most concurrent streams of live events; a further request is answered with 503.
+/// Most concurrent streams of server-sent events, one for each open dashboard page; a further
+/// request is answered with 503.
 pub const HTTP_EVENT_STREAMS_MAX: usize = 32;
 
-/// Interval between two events of a stream.
+/// Interval between two server-sent events to an open dashboard page.
 pub const HTTP_EVENT_INTERVAL_MS: u64 = 1_000;
 
 /// Interval between two samples for the dashboard's charts.
@@ -89,7 +90,8 @@ pub const HTTP_LOGIN_IDLE_SECONDS: u64 = 3600;
 /// Lifetime of a login.
 pub const HTTP_LOGIN_SECONDS_MAX: u64 = 24 * 3600;
 
-/// Wrong tokens that are answered without delay. The correct token is always accepted at once.
+/// This many wrong tokens in quick succession are answered without delay. The correct token is
+/// always accepted at once.
 pub const HTTP_GUESSES_BURST: u32 = 5;
 /// After the burst, at most one wrong token is answered in each such interval.
 pub const HTTP_GUESS_INTERVAL_MS: u64 = 1_000;
@@ -113,13 +115,15 @@ pub const PAGES_EVENTS_MAX: usize = 100;
 /// that are not ready.
 pub const PAGES_SERVICES_OPEN_MAX: usize = 2;
 
-/// Most instances for which the dashboard shows the strip of state cells below the Turbo switch.
+/// Most instances for which the dashboard shows a row of coloured boxes, one for each instance,
+/// below the Turbo switch.
 pub const PAGES_STRIP_MAX: usize = 64;
 
-/// Most characters that a page shows of an external text: an error, a reason or an event.
+/// Most characters that a page shows of a text that it does not write itself: an error, a reason or
+/// an event.
 pub const PAGES_TEXT_CHARS_MAX: usize = 500;
 
-/// Longest lifetime of a verdict on a circuit: a day, which no client's circuit outlives.
+/// Longest lifetime of a verdict on a circuit: a day. No client's circuit lives longer.
 pub const VERDICT_SECONDS_MAX: u64 = 24 * 3600;
 
 /// How long unlocking sealed keys may take: scrypt takes seconds for each service.

@@ -1,12 +1,12 @@
 //! The admin socket: requests from other processes of this machine, and the answers.
 //!
-//! A unix socket in the state directory, mode 0600: a user who may read the master key may connect.
-//! It serves the API of [`http`], which the commands call through [`client`]. Two kinds of request
-//! begin with a line of JSON instead: the requests of an upgrade ([`upgrade`], [`revocations`]),
-//! and requests that carry a secret (`{"command":"unlock"}`, [`services`]), since an HTTP server
-//! would leave copies in its buffers. A request's length and duration and the number of connections
-//! are bounded. The server runs on the control core, and accesses the rest of the process only
-//! through a [`StatusSource`].
+//! The admin socket is a unix socket in the state directory. Its mode is 0600, so only a user who
+//! may read the master key can connect. It serves the API of [`http`], which the `rustbalance`
+//! subcommands call through [`client`]. Two kinds of request begin with a line of JSON instead: the
+//! requests of an upgrade ([`upgrade`], [`revocations`]), and requests that carry a secret
+//! (`{"command":"unlock"}`, [`services`]), since an HTTP server would leave copies in its buffers.
+//! A request's length and duration and the number of connections are bounded. The server runs on
+//! the control core, and accesses the rest of the process only through a [`StatusSource`].
 
 pub mod client;
 pub mod compat;
@@ -37,12 +37,14 @@ use crate::{
 
 const NOT_A_NODE: &str = "this process is not a cluster node";
 
-/// The running process, as the admin socket, the API, the dashboard and the metrics see it.
+/// The running process, as the admin socket, the API, the dashboard and the metrics see it. A
+/// method named `order_*` applies an operator's command.
 pub trait StatusSource: Send + Sync + 'static {
     /// Returns the status of the whole process.
     fn status(&self) -> status::ProcessStatus;
 
-    /// Returns the status with its extension fields; by default these are empty.
+    /// Returns the status with the fields of [`status::StatusExtension`]; by default these are
+    /// empty.
     fn full_status(&self) -> status::FullStatus {
         self.status().into()
     }
@@ -65,8 +67,8 @@ pub trait StatusSource: Send + Sync + 'static {
         None
     }
 
-    /// Revoke the clients that the new process of an upgrade has revoked. Returns whether this
-    /// process serves `onion`; by default `false`.
+    /// Called in the old process of an upgrade: revoke the authorized clients that the new process
+    /// has revoked. Returns whether this process serves `onion`; by default `false`.
     #[doc(hidden)]
     fn follow_clients(&self, onion: &str, update: &ClientsUpdate) -> bool {
         let _ = (onion, update);
@@ -83,8 +85,8 @@ pub trait StatusSource: Send + Sync + 'static {
         Err(TurboRefused::Fixed)
     }
 
-    /// Replace a published instance with a standby, at all requested services or at none; does not
-    /// wait for new descriptors. By default there is no instance.
+    /// Replace a published instance with a standby, either at all requested services or at none.
+    /// Does not wait for new descriptors. By default the request is refused.
     ///
     /// # Errors
     /// [`SwapRefused`]; nothing has changed then.
@@ -158,8 +160,8 @@ pub trait StatusSource: Send + Sync + 'static {
         0
     }
 
-    /// Set a verdict on a client's circuit. Returns the number of services that stored it; by
-    /// default 0.
+    /// Set a verdict on a client's circuit. Returns the number of services that stored the verdict;
+    /// by default 0.
     fn set_verdict(&self, request: &VerdictRequest) -> usize {
         let _ = request;
         0

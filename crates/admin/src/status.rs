@@ -61,7 +61,8 @@ pub struct ProcessStatus {
     /// The state of the connection to the Tor network.
     #[serde(default)]
     pub network: NetworkStatus,
-    /// The number of findings of each check against guard discovery.
+    /// For each check that detects guard discovery attacks, by its name: how often it has
+    /// triggered.
     #[serde(default)]
     pub defence_total: BTreeMap<String, u64>,
     /// Async tasks on all cores: a few for each circuit, stream and link.
@@ -78,8 +79,8 @@ pub struct ProcessStatus {
     pub look_ups: LookUpsStatus,
     /// Links to relays.
     pub links: Vec<LinkStatus>,
-    /// The number of additional links, to the rendezvous and introduction points of single onion
-    /// mode.
+    /// In single onion mode, the number of further links, which go directly to rendezvous and
+    /// introduction points.
     #[serde(default)]
     pub direct_links: u64,
     /// The managed C tor daemons.
@@ -157,12 +158,12 @@ pub struct CoreStatus {
     pub tasks: u64,
     /// CPU time of the core's thread so far.
     pub cpu_ms: Option<u64>,
-    /// How long the pending probe has waited, if one is pending. The core gets an empty task as a
-    /// probe every second.
+    /// Every second the core gets an empty task, a *probe*. This is how long the latest probe has
+    /// been waiting, if it has not run yet.
     pub waiting_ms: u64,
-    /// How long the probes have waited until they ran.
+    /// A histogram of how long the probes waited until they ran.
     pub lag: Durations,
-    /// Circuit reactors that were started on this core so far.
+    /// Circuits of every kind that were begun on this core.
     pub circuits_started_total: u64,
 }
 
@@ -204,7 +205,7 @@ pub struct MemoryStatus {
     /// Closed circuits that had no stream any more.
     #[serde(default)]
     pub circuits_closed_idle_total: u64,
-    /// Closed circuits that held the most memory.
+    /// Closed circuits that had open streams. This counts circuits, not bytes.
     #[serde(default)]
     pub circuits_closed_bytes_total: u64,
 }
@@ -240,7 +241,7 @@ pub struct ServiceStatus {
     pub descriptors: Vec<DescriptorStatus>,
     /// The backends of all ports.
     pub backends: Vec<BackendStatus>,
-    /// Counts of the refusals by per-circuit limits and verdicts.
+    /// How often per-circuit limits and verdicts have caused a refusal.
     #[serde(default)]
     pub circuits: CircuitsStatus,
     /// The result of the last verification of the HSDirs.
@@ -324,10 +325,11 @@ pub struct VerificationStatus {
     pub foreign_total: u64,
     /// Whether another process seems to have the key.
     pub alarm: bool,
-    /// Partial checks so far: of one HSDir every few hours, and of suspect HSDirs.
+    /// Checks of single HSDirs ("looks") so far: of one HSDir every few hours, and of HSDirs that
+    /// refused a descriptor.
     #[serde(default)]
     pub looks_total: u64,
-    /// When the last partial check ended (RFC 3339, UTC).
+    /// When the last check of a single HSDir ended (RFC 3339, UTC).
     #[serde(default)]
     pub looked_at: Option<String>,
 }
@@ -339,7 +341,7 @@ pub struct PublishedStatus {
     pub service: String,
     /// The onion address, with `.onion`.
     pub onion: String,
-    /// One descriptor for each live time period.
+    /// One descriptor for each time period that is published now.
     pub descriptors: Vec<PublishedDescriptor>,
 }
 
@@ -364,11 +366,13 @@ pub struct VerifiedStatus {
     pub service: String,
     /// The onion address, with `.onion`.
     pub onion: String,
-    /// A finding in words: nothing is published, or another process has the key.
+    /// A problem, as a sentence for the operator: nothing is published, or another process has the
+    /// key.
     pub reason: Option<String>,
     /// Whether another process seems to have the key.
     pub alarm: bool,
-    /// The names of the cluster's other nodes, by the instance number that their points have.
+    /// The names of the cluster's other nodes. The key is the instance number under which a node's
+    /// introduction points are listed.
     #[serde(default)]
     pub nodes: BTreeMap<usize, String>,
     /// The result for each HSDir; `None` if no HSDir could be asked.
@@ -452,7 +456,8 @@ pub struct InstanceStatus {
     pub changed_at: Option<String>,
     /// Introductions (INTRODUCE2 cells) that arrived.
     pub introductions_total: Option<u64>,
-    /// Introductions at points that were never published.
+    /// Introductions at points that no descriptor has named, which means that these points have
+    /// leaked.
     #[serde(default)]
     pub unnamed_introductions_total: Option<u64>,
     /// Rendezvous that are being built or open.
@@ -484,11 +489,12 @@ pub struct InstanceStatus {
     /// Rendezvous that could not be built.
     #[serde(default)]
     pub rendezvous_failed_total: Option<u64>,
-    /// Failed rendezvous that were never begun: circuit creation was backing off, and too many
-    /// waited.
+    /// Failed rendezvous that were never begun, because circuit creation was throttled ("braked")
+    /// and too many requests waited.
     #[serde(default)]
     pub rendezvous_braked_total: Option<u64>,
-    /// Failed rendezvous that were given up because newer ones waited.
+    /// Failed rendezvous whose circuits were abandoned, unfinished, to make room for newer
+    /// requests.
     #[serde(default)]
     pub rendezvous_given_up_total: Option<u64>,
     /// Rendezvous that are being built.
@@ -503,7 +509,7 @@ pub struct InstanceStatus {
     /// Streams that were refused.
     #[serde(default)]
     pub streams_refused_total: Option<u64>,
-    /// Circuit reactors that were started on this core so far, for every service.
+    /// Circuits of every kind and of every service that were begun on this instance's core.
     #[serde(default)]
     pub circuits_started_total: Option<u64>,
     /// The I/O back end of the instance's core: `uring` or `epoll`.
@@ -539,8 +545,8 @@ pub struct DescriptorStatus {
     pub hsdirs_total: u64,
     /// When the uploads began (RFC 3339, UTC).
     pub published_at: String,
-    /// When the descriptor is replaced at the latest (RFC 3339, UTC); changed points replace it
-    /// earlier.
+    /// When the descriptor is replaced at the latest (RFC 3339, UTC); it is replaced earlier if the
+    /// introduction points change.
     #[serde(default)]
     pub replaced_at: Option<String>,
 }

@@ -1,7 +1,7 @@
 //! The lower bound on the cost of a byte: one copy and all cryptography, for four relays and the
 //! virtual hop.
 //!
-//! `cargo bench -p rustbalance-circuit` prints nanoseconds for a byte of payload, for each back
+//! `cargo bench -p rustbalance-circuit` prints the nanoseconds per byte of payload, for each back
 //! end, protocol, number of circuits and direction. A batch has 31 cells of each circuit.
 
 use std::hint::black_box;
@@ -61,7 +61,8 @@ impl Circuits {
         }
     }
 
-    /// The cells are not authentic, which spares `open` only the comparisons of four bytes.
+    /// The cells are not authentic, but that saves almost no work: `open` still computes every
+    /// digest.
     fn receive(&mut self) {
         for (layers, cells) in self.layers.iter_mut().zip(self.cells.chunks_mut(RUN_CELLS)) {
             for layer in layers {

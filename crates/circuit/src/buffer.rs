@@ -29,12 +29,12 @@ pub(crate) fn wipe(bytes: &mut [u8]) {
 
 impl Buffer {
     /// Returns the queued bytes.
-    pub(crate) fn waiting(&self) -> &[u8] {
+    pub(crate) fn as_slice(&self) -> &[u8] {
         &self.bytes[self.start..]
     }
 
     /// Returns the queued bytes, mutably.
-    pub(crate) fn waiting_mut(&mut self) -> &mut [u8] {
+    pub(crate) fn as_mut_slice(&mut self) -> &mut [u8] {
         &mut self.bytes[self.start..]
     }
 
@@ -44,7 +44,7 @@ impl Buffer {
     }
 
     /// Make room for `more` bytes, which the caller appends to the returned vector.
-    pub(crate) fn room(&mut self, more: usize, memory: &mut Memory) -> &mut Vec<u8> {
+    pub(crate) fn reserve(&mut self, more: usize, memory: &mut Memory) -> &mut Vec<u8> {
         if self.bytes.capacity() - self.bytes.len() < more {
             self.grow(more, memory);
         }
@@ -70,23 +70,24 @@ impl Buffer {
 
     /// Remove all bytes.
     pub(crate) fn clear(&mut self, memory: &mut Memory) {
-        self.consume(self.waiting().len(), memory);
+        self.consume(self.as_slice().len(), memory);
     }
 
     /// Make room for `more` bytes: move the queued bytes to the start of this vector, or to a new
     /// vector. `Vec` must never reallocate by itself, which would leave an unwiped copy behind.
     fn grow(&mut self, more: usize, memory: &mut Memory) {
-        let waiting = self.waiting().len();
-        if waiting <= self.start && waiting + more <= self.capacity() {
+        let queued = self.as_slice().len();
+        if queued <= self.start && queued + more <= self.capacity() {
             let (free, used) = self.bytes.split_at_mut(std::mem::take(&mut self.start));
             copy::fill(free, used);
             wipe(used);
-            return self.bytes.truncate(waiting);
+            return self.bytes.truncate(queued);
         }
-        // A small vector grows fourfold, which saves copies; a large vector doubles.
-        let spare = if waiting < limits::SMALL_BUFFER_BYTES { waiting } else { waiting / 2 };
-        let mut bytes = memory.take(waiting + spare + more);
-        copy::append(&mut bytes, self.waiting());
+        // With the rounding in `take`, a small vector grows fourfold, which saves copies, and a
+        // large vector doubles.
+        let headroom = if queued < limits::SMALL_BUFFER_BYTES { queued } else { queued / 2 };
+        let mut bytes = memory.take(queued + headroom + more);
+        copy::append(&mut bytes, self.as_slice());
         self.clear(memory);
         self.bytes = bytes;
     }
@@ -94,7 +95,7 @@ impl Buffer {
 
 impl Drop for Buffer {
     fn drop(&mut self) {
-        wipe(self.waiting_mut());
+        wipe(self.as_mut_slice());
     }
 }
 
@@ -144,9 +145,9 @@ mod tests {
         let mut rng = StdRng::seed_from_u64(1);
         for _ in 0..2000 {
             let more: Vec<u8> = (0..rng.random_range(0..600)).map(|_| rng.random()).collect();
-            buffer.room(more.len(), &mut memory).extend_from_slice(&more);
+            buffer.reserve(more.len(), &mut memory).extend_from_slice(&more);
             model.extend(more);
-            assert_eq!(buffer.waiting(), model.make_contiguous());
+            assert_eq!(buffer.as_slice(), model.make_contiguous());
             let length = rng.random_range(0..=model.len().min(700));
             buffer.consume(length, &mut memory);
             model.drain(..length);

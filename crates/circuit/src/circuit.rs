@@ -36,7 +36,7 @@ pub(crate) struct Circuit {
     pub(crate) layers: Vec<RelayLayer>,
     /// The pending handshake with the next relay, and the consensus's `cc_sendme_inc`.
     pub(crate) extending: Option<(Box<Handshake>, u8)>,
-    /// KH of the last relay.
+    /// KH of the last relay: the handshake's output that authenticates an ESTABLISH_INTRO.
     pub(crate) binding: Binding,
     /// Set once the last relay was asked to be an introduction point.
     pub(crate) point: Option<PointState>,
@@ -64,10 +64,10 @@ pub(crate) enum Slot {
     },
 }
 
-// The nodes of a tree may be half empty.
+// A B-tree's nodes may be half empty, hence the factor 2.
 const _: () = assert!(2 * size_of::<(u16, Slot)>() <= SLOT_BYTES);
 
-/// The client's end of a rendezvous circuit: the virtual hop and its streams.
+/// The service's state for the client of a rendezvous circuit: the virtual hop and its streams.
 pub(crate) struct Client {
     /// The hop's keys; `None` while they are lent to a batch.
     pub(crate) hop: Option<Box<VirtualHop>>,
@@ -77,9 +77,10 @@ pub(crate) struct Client {
     queue: CellQueue,
     /// When the link last took cells from the queue, or when the empty queue received a cell.
     pub(crate) served_at: Instant,
-    /// Whether the circuit is in one of its link's lists of circuits with queued cells.
-    pub(crate) is_listed: bool,
-    /// The stream whose DATA is last in the queue, and the bytes that still fit into that cell.
+    /// Whether the circuit waits for a turn on its link, in the link's `ready` or `sparse` queue.
+    pub(crate) is_scheduled: bool,
+    /// If the last queued cell is DATA: its stream ID, and the bytes that still fit into it.
+    /// Otherwise `(0, 0)`.
     tail: (u16, usize),
     /// Full DATA cells that remain before the next cell with random padding.
     until_random: u16,
@@ -93,7 +94,7 @@ pub(crate) struct Client {
     pub(crate) streams_max: u32,
     /// The number of streams with too many unread bytes. While it is above 0, the circuit's SENDMEs
     /// are held back.
-    overfull: u32,
+    overfull_streams: u32,
     /// Streams that wait for room in the window or the queue.
     pub(crate) writers: VecDeque<StreamKey>,
     /// Whether the engine has a timer for `writers`.
@@ -119,7 +120,7 @@ impl Circuit {
 }
 
 impl Client {
-    /// A client that has sent nothing yet.
+    /// Returns the state for a client that has sent nothing yet.
     pub(crate) fn new(
         circuit_id: u32,
         hop: VirtualHop,
@@ -132,14 +133,14 @@ impl Client {
             window,
             queue: CellQueue::new(circuit_id),
             served_at: now,
-            is_listed: false,
+            is_scheduled: false,
             tail: (0, 0),
             until_random: RANDOM_AFTER_CELLS.start,
             slots: BTreeMap::new(),
             sweep_at: 0,
             streams: 0,
             streams_max,
-            overfull: 0,
+            overfull_streams: 0,
             writers: VecDeque::new(),
             has_timer: false,
         }
@@ -169,10 +170,11 @@ impl Client {
 
     /// Queue the SENDMEs that the circuit owes, unless an overfull stream holds them back.
     pub(crate) fn queue_sendmes(&mut self, memory: &mut Memory) {
-        while self.overfull == 0
+        while self.overfull_streams == 0
             && let Some(tag) = self.window.take_owed()
         {
             let mut data = [0; 23];
+            // Version 1, and the tag's length in two bytes.
             data[..3].copy_from_slice(&[1, 0, 20]);
             data[3..].copy_from_slice(&tag);
             let sendme = Message { command: command::SENDME, stream: 0, data: &data };
@@ -180,18 +182,18 @@ impl Client {
         }
     }
 
-    /// Update whether `stream` holds the circuit's SENDMEs back, which it does while it is
-    /// overfull, and queue the SENDMEs that are due.
-    pub(crate) fn note_unread(&mut self, stream: &mut Stream, memory: &mut Memory) {
+    /// Update `overfull_streams` after `stream`'s unread bytes or state have changed, and queue the
+    /// circuit's SENDMEs if no stream holds them back any more.
+    pub(crate) fn update_overfull(&mut self, stream: &mut Stream, memory: &mut Memory) {
         let holds = stream.is_overfull();
         let held = std::mem::replace(&mut stream.holds_sendmes, holds);
-        self.overfull = self.overfull + u32::from(holds) - u32::from(held);
+        self.overfull_streams = self.overfull_streams + u32::from(holds) - u32::from(held);
         self.queue_sendmes(memory);
     }
 
     /// Queue the SENDMEs, XON or XOFF that are due for a stream's amount of unread bytes.
     pub(crate) fn queue_signals(&mut self, stream: &mut Stream, memory: &mut Memory) {
-        self.note_unread(stream, memory);
+        self.update_overfull(stream, memory);
         while let Some((command, data)) = stream.next_signal() {
             self.queue_message(&Message { command, stream: stream.id, data }, memory);
         }
@@ -211,21 +213,23 @@ impl Client {
     ) -> (usize, usize) {
         let mut rest = &bytes[self.fill_tail(stream, bytes)..];
         let cells_max = cells_max.min(rest.len().div_ceil(RANDOM_CELL_DATA_BYTES));
-        let may_keep = self.queue.memory_bytes() < limits::SHARED_BYTES_MAX;
-        let owner = owner.filter(|_| may_keep && cells_max >= limits::SHARED_CELLS_MIN);
+        let may_share = self.queue.memory_bytes() < limits::SHARED_BYTES_MAX;
+        let owner = owner.filter(|_| may_share && cells_max >= limits::SHARED_CELLS_MIN);
         if owner.is_none() {
             self.queue.reserve(cells_max, memory);
         }
         let mut cells = 0;
         while cells < cells_max && !rest.is_empty() {
             let mut room = DATA_BYTES_MAX;
-            let full = (rest.len() / room).min(cells_max - cells).min(self.until_random.into());
+            let full_cells =
+                (rest.len() / room).min(cells_max - cells).min(self.until_random.into());
             if self.until_random == 0 {
                 room = RANDOM_CELL_DATA_BYTES;
                 self.until_random = rng.random_range(RANDOM_AFTER_CELLS);
             }
-            let owner = owner.filter(|_| full > 0);
-            let count = owner.map_or(1, |_| full);
+            // A run of full cells is queued by reference; otherwise one cell is copied.
+            let owner = owner.filter(|_| full_cells > 0);
+            let count = owner.map_or(1, |_| full_cells);
             let data;
             (data, rest) = rest.split_at((count * room).min(rest.len()));
             match owner {
@@ -243,7 +247,7 @@ impl Client {
         (cells, bytes.len() - rest.len())
     }
 
-    /// Move at most `cells_max` cells from the queue to a batch, padded.
+    /// Pad at most `cells_max` cells, and move them from the queue to a batch.
     pub(crate) fn dequeue(
         &mut self,
         cells_max: usize,

@@ -1,7 +1,7 @@
 //! The window of a circuit's virtual hop, and its SENDMEs (tor-spec, "Flow control").
 //!
 //! Only DATA cells count. After every `increment` cells the receiver sends a SENDME with the tag of
-//! the last cell, which proves that it has read them.
+//! the last cell, which proves that the receiver has read these cells.
 
 mod pacing;
 mod vegas;
@@ -43,8 +43,9 @@ pub(crate) struct Window {
     received: u32,
     /// The tags of the SENDMEs that we owe.
     owed: VecDeque<Tag>,
-    /// Whether the last write has found the window too small. Several SENDMEs may arrive in one
-    /// batch before the next write, and they must not make the window look unused.
+    /// Whether the last write has found the window too small. If so, the whole window is reported
+    /// to Vegas as in use: several SENDMEs may arrive before the next write, and `in_flight` would
+    /// then make the window look unused.
     pub(crate) is_limiting: bool,
 }
 
@@ -71,8 +72,8 @@ impl Window {
         self.vegas.as_ref().map(Vegas::parameters)
     }
 
-    /// Whether the round-trip time is known, and so long that waiting to batch with other circuits
-    /// costs little.
+    /// Whether the shortest round trip is known to be so long that a short delay, to share a batch
+    /// with other circuits, hardly matters.
     pub(crate) fn is_slow(&self) -> bool {
         let round_trip_us = self.vegas.as_ref().map_or(0, Vegas::least_round_trip_us);
         round_trip_us >= 1000 * limits::SLOW_ROUND_TRIP_MS

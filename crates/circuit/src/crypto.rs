@@ -2,7 +2,7 @@
 //!
 //! A circuit has one [`RelayLayer`] for each relay and one [`VirtualHop`] for the client. Both keep
 //! keys only: round keys and powers of hash keys are computed for each batch, on the stack. Nothing
-//! here allocates, locks, or lets a branch or an address depend on a key.
+//! here allocates, locks, or lets a branch or a memory address depend on a key.
 
 mod backend;
 mod cgo;

@@ -1,9 +1,12 @@
 //! The circuit engine: the circuits of one core.
 //!
-//! ```text
-//!   create --Extended--> extend --Extended--> ... --> meet --Begin--> accept, read, write, end
-//!                                                  '-> establish --Established--> introductions
-//! ```
+//! The caller begins a circuit with [`Engine::create`] and adds relays with [`Engine::extend`];
+//! [`Event::Extended`] reports each completed hop. The circuit then gets one of two uses:
+//!
+//! * [`Engine::join_client`] makes it a rendezvous circuit. [`Event::Begin`] reports each stream,
+//!   which the caller accepts, reads, writes and ends.
+//! * [`Engine::establish`] makes its last relay an introduction point. After
+//!   [`Event::Established`], [`Engine::poll_introduction`] returns the introductions.
 //!
 //! After any call the caller takes the events ([`Engine::poll_event`]) and, for each link that
 //! [`Engine::has_cells`], a batch ([`Engine::transmit`]). Cells are encrypted only when they are
@@ -43,7 +46,7 @@ pub struct Engine {
     rng: StdRng,
     /// The open links.
     links: Table<Link>,
-    /// Links that have received cells to send since [`Engine::poll_link`] last returned them.
+    /// Links for which cells were queued since [`Engine::poll_link`] last returned them.
     sendable: VecDeque<LinkKey>,
     /// The open circuits.
     circuits: Table<Circuit>,
@@ -61,7 +64,7 @@ pub struct Engine {
     memory_bytes_max: usize,
     /// Scratch vectors that every batch reuses.
     batch: Batch,
-    /// When cells were last received.
+    /// When cells were last received; [`Engine::trim`] uses this as the current time.
     received_at: Option<Instant>,
 }
 
@@ -75,16 +78,17 @@ struct Link {
     control: VecDeque<Cell>,
     /// Circuits with cells for their clients, in the order of their turns.
     ready: VecDeque<CircuitKey>,
-    /// Circuits that were idle and have few cells. They are served before the circuits in `ready`.
+    /// Circuits that were idle and have few cells, like the sparse flows of fq_codel. They are
+    /// served before the circuits in `ready`.
     sparse: VecDeque<CircuitKey>,
     /// Whether the link is in the engine's `sendable`.
-    is_listed: bool,
+    is_in_sendable: bool,
 }
 
 impl Link {
-    /// Add the link to `sendable`, unless it is listed already.
-    fn list(&mut self, key: LinkKey, sendable: &mut VecDeque<LinkKey>) {
-        if !std::mem::replace(&mut self.is_listed, true) {
+    /// Add the link to `sendable`, unless it is there already.
+    fn mark_sendable(&mut self, key: LinkKey, sendable: &mut VecDeque<LinkKey>) {
+        if !std::mem::replace(&mut self.is_in_sendable, true) {
             sendable.push_back(key);
         }
     }
@@ -95,15 +99,16 @@ impl Link {
 enum Timer {
     /// A stream whose rate allows it to send again.
     Rate(StreamKey),
-    /// The next writers of a circuit.
-    Turn(CircuitKey),
+    /// A circuit whose blocked streams get their turn to write.
+    Writers(CircuitKey),
 }
 
 /// Scratch space for one batch of cells.
 #[derive(Default)]
 struct Batch {
-    /// Inbound: for each sequence of consecutive cells of one circuit, the circuit, the index of
-    /// the input piece, and the cells' range in that piece.
+    /// Inbound: one entry for each sequence of consecutive cells of one circuit. It has the
+    /// circuit, an index into the `pieces` of [`Engine::receive_together`], and the cells' range in
+    /// that piece.
     order: Vec<(CircuitKey, usize, Range<usize>)>,
     /// Inbound: the cells, grouped by circuit.
     cells: Vec<Cell>,
@@ -146,17 +151,17 @@ impl Engine {
     /// Remove a link that has closed, and close its circuits.
     pub fn remove_link(&mut self, key: LinkKey) {
         let Some(link) = self.links.remove(key.0) else { return };
-        if link.is_listed {
+        if link.is_in_sendable {
             self.sendable.retain(|listed| *listed != key);
         }
         let mut circuits: Vec<CircuitKey> = link.circuits.into_values().collect();
         circuits.sort_unstable();
-        circuits.into_iter().for_each(|circuit| self.close_for(circuit, CloseCause::LinkLost));
+        circuits.into_iter().for_each(|circuit| self.close_with(circuit, CloseCause::LinkLost));
     }
 
     /// Close a circuit; its unsent cells are lost.
     pub fn close(&mut self, circuit: CircuitKey) {
-        self.close_for(circuit, CloseCause::Local);
+        self.close_with(circuit, CloseCause::Local);
     }
 
     /// Returns the next event.
@@ -183,7 +188,7 @@ impl Engine {
                     stream.has_timer = false;
                     wake_writer(key, stream, &mut self.events);
                 }
-                Some((_, Timer::Turn(key))) => {
+                Some((_, Timer::Writers(key))) => {
                     let Some(client) = client(&mut self.circuits, key) else { continue };
                     client.has_timer = false;
                     self.wake_writers(key, now);
@@ -230,13 +235,13 @@ impl Engine {
     }
 
     /// Close a circuit. If the remote side has ended it, its streams can still be read.
-    fn close_for(&mut self, key: CircuitKey, cause: CloseCause) {
+    fn close_with(&mut self, key: CircuitKey, cause: CloseCause) {
         let Some(circuit) = self.circuits.remove(key.0) else { return };
         if let Some(link) = self.links.get_mut(circuit.link.0) {
             link.circuits.remove(&circuit.id);
             if !cause.is_remote() {
                 link.control.push_back(cell::empty(circuit.id, cell::command::DESTROY));
-                link.list(circuit.link, &mut self.sendable);
+                link.mark_sendable(circuit.link, &mut self.sendable);
             }
         }
         let streams = circuit.client.map(|client| client.close(&mut self.memory));
@@ -258,30 +263,30 @@ impl Engine {
         }
     }
 
-    /// Above the limit, close the circuits that take the most memory. A circuit that has closed
-    /// already loses the unread bytes of its streams.
-    fn bound_memory(&mut self) {
+    /// If memory use is above the limit, close the circuits that use the most. If such a circuit is
+    /// already closed, the unread bytes of its streams are discarded.
+    fn enforce_memory_limit(&mut self) {
         if self.memory.used_bytes <= self.memory_bytes_max {
             return;
         }
-        let mut held = BTreeMap::<CircuitKey, (usize, Vec<StreamKey>)>::new();
+        let mut usage = BTreeMap::<CircuitKey, (usize, Vec<StreamKey>)>::new();
         for (key, circuit) in self.circuits.iter() {
             if let Some(client) = &circuit.client {
-                held.insert(CircuitKey(key), (client.memory_bytes(), Vec::new()));
+                usage.insert(CircuitKey(key), (client.memory_bytes(), Vec::new()));
             }
         }
         let buffering = self.streams.iter().filter(|(_, stream)| stream.unread.capacity() > 0);
         for (key, stream) in buffering {
-            let (bytes, streams) = held.entry(stream.circuit).or_default();
+            let (bytes, streams) = usage.entry(stream.circuit).or_default();
             *bytes += stream.unread.capacity();
             streams.push(StreamKey(key));
         }
-        let mut held: Vec<_> = held.into_iter().collect();
-        held.sort_by_key(|(_, (bytes, _))| *bytes);
+        let mut usage: Vec<_> = usage.into_iter().collect();
+        usage.sort_by_key(|(_, (bytes, _))| *bytes);
         while self.memory.used_bytes > self.memory_bytes_max / 100 * limits::MEMORY_LOW_PERCENT
-            && let Some((circuit, (_, streams))) = held.pop()
+            && let Some((circuit, (_, streams))) = usage.pop()
         {
-            self.close_for(circuit, CloseCause::Memory);
+            self.close_with(circuit, CloseCause::Memory);
             streams.into_iter().for_each(|stream| self.discard_unread(stream, CloseCause::Memory));
         }
     }
@@ -303,7 +308,7 @@ fn wait_for_pacing(
         && let Some(at) = client.window.paced_until(now)
         && !std::mem::replace(&mut client.has_timer, true)
     {
-        timers.insert((at, Timer::Turn(key)));
+        timers.insert((at, Timer::Writers(key)));
     }
 }
 

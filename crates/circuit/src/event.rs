@@ -12,7 +12,8 @@ pub struct Delivery {
 }
 
 impl Delivery {
-    /// Whether all cells that were unacknowledged `earlier` have arrived.
+    /// Whether the client has acknowledged all cells that were unacknowledged in the snapshot
+    /// `earlier`.
     pub fn has_caught_up_with(self, earlier: Delivery) -> bool {
         let acknowledged = self.acknowledged_cells.wrapping_sub(earlier.acknowledged_cells);
         self.unacknowledged_cells == 0 || acknowledged as usize >= earlier.unacknowledged_cells
@@ -115,13 +116,13 @@ pub enum CloseCause {
     /// A SENDME arrived too early, or acknowledges the wrong cell.
     #[error("a wrong SENDME")]
     Sendme,
-    /// An XON or XOFF arrived that the sent data cannot have caused.
+    /// An XON or XOFF arrived although we have not sent enough data to cause it.
     #[error("a wrong XON or XOFF")]
     XonXoff,
     /// More data than the window allows, or than can have been in flight.
     #[error("data beyond the window")]
     Window,
-    /// More answers wait for the link than [`crate::limits::QUEUED_CELLS_MAX`].
+    /// More cells of the circuit wait for the link than [`crate::limits::QUEUED_CELLS_MAX`].
     #[error("too many cells wait for the link")]
     Queue,
     /// The engine was above its memory limit.

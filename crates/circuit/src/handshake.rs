@@ -1,6 +1,7 @@
-//! The client's side of the handshakes that add a relay to a circuit (tor-spec, "CREATE and CREATED
-//! cells"). It builds and parses handshake data; the caller handles the cells that carry it.
-//! [`Introduced`] is the service's side of the handshake with a client.
+//! The initiator's side of the handshakes that add a relay to a circuit (tor-spec, "CREATE and
+//! CREATED cells"). It builds and parses handshake data; the caller handles the cells that carry
+//! it. The specification calls the initiator the client, and so do `ntor` and `ntor_v3`.
+//! [`Introduced`] is the service's side of the handshake with an onion service's client.
 
 mod error;
 mod hs_ntor;
@@ -43,7 +44,8 @@ const RELAY: u8 = 2;
 /// The version of `Relay` that means CGO.
 const RELAY_CRYPT_CGO: u8 = 6;
 
-/// KH: binds a message to the circuit and the hop that it was made for.
+/// KH in tor-spec: a secret output of the handshake with a relay. Authenticating a message with it
+/// binds the message to that circuit and hop.
 pub type Binding = Zeroizing<[u8; 20]>;
 
 /// The type of a handshake, and the extensions that it requests.
@@ -114,6 +116,7 @@ impl Handshake {
         if reply.len() > BODY_BYTES {
             return Err(HandshakeError::Malformed);
         }
+        // A layer's keys take 160 bytes with CGO and 72 with tor1; KH follows them.
         let mut keys = Zeroizing::new([0; 160 + size_of::<Binding>()]);
         let tor1_bytes = 72 + size_of::<Binding>();
         let is_cgo = self.kind == HandshakeKind::NtorV3Cgo;
@@ -147,7 +150,8 @@ impl HandshakeKind {
         }
     }
 
-    /// The relay must answer a request for congestion control, and nothing else.
+    /// Checks the extensions in the relay's reply: it must grant congestion control if we asked for
+    /// it, and contain no other extension.
     fn check_extensions(self, message: &[u8], sendme_inc: u8) -> Result<(), HandshakeError> {
         let is_requested = matches!(self, Self::NtorV3Congestion | Self::NtorV3Cgo);
         match (message, is_requested) {

@@ -2,17 +2,17 @@
 //! cells, events and the next deadline come out.
 //!
 //! ```text
-//!    arti's circuits          one Engine on each core
-//!          | bytes                | batches of cells
-//!    +-----v----------------------v-----+
-//!    | rustbalance_link, by circuit ID  |   one for each link, on the core that owns the link
-//!    +---------------- TLS -------------+
-//!     guard -- vanguards -- middle -- rendezvous point == client (the virtual hop)
+//!   Engine -- link -- guard -- vanguards -- middle -- rendezvous point == client (virtual hop)
 //! ```
 //!
+//! Each core has one engine. Engines and arti's circuits share the TLS links to relays: the crate
+//! `rustbalance_link` routes a link's cells among them by circuit ID, on the core that owns the
+//! link.
+//!
 //! An [`Engine`] builds circuits along the relays that its caller has chosen, joins each with a
-//! client, and carries the client's streams. A client or relay that breaks the protocol closes its
-//! own circuit, with a [`CloseCause`]. `rustbalance_tor::engine` is the driver.
+//! client, and carries the client's streams. If a client or relay breaks the protocol, the engine
+//! closes only that circuit, with a [`CloseCause`]. `rustbalance_tor::engine` drives the engine and
+//! does its I/O.
 
 mod buffer;
 pub mod cell;

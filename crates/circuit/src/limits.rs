@@ -1,6 +1,7 @@
 //! The bounds of the engine, each with what happens when it is reached.
 
-/// The smallest turn of a circuit in a batch, in cells: with fewer cells the vector code idles.
+/// A circuit may put at least this many cells into a batch in one turn: with fewer, the vector
+/// (SIMD) code is poorly used.
 pub const QUANTUM_CELLS_MIN: usize = 8;
 
 /// Most cells that a circuit queues for the link before writes to its streams block: 64 KiB.
@@ -20,33 +21,35 @@ pub(crate) const PACED_CELLS_MIN: u32 = 32;
 /// Circuits that the widest vector code hashes at once, and links that are encrypted together.
 pub const CIRCUITS_TOGETHER_MAX: usize = 8;
 
-/// A write of fewer cells is copied to its circuit's queue, and does not keep the writer's buffer.
+/// A write of at least this many cells may be *shared*: the circuit's queue keeps a reference to
+/// the writer's buffer. A smaller write is copied.
 pub(crate) const SHARED_CELLS_MIN: usize = 16;
 
-/// The largest buffer that a writer may share. Each write that keeps a buffer is charged this much
-/// memory.
+/// The largest buffer that a writer may share. Each shared write counts as this much of the
+/// engine's memory.
 pub const SHARED_BUFFER_BYTES_MAX: usize = 64 * 1024;
 
-/// A circuit whose queue is charged this much memory copies further writes.
+/// Once a circuit's queue counts this much memory, further writes are copied instead of shared.
 pub(crate) const SHARED_BYTES_MAX: usize = 2 * SHARED_BUFFER_BYTES_MAX;
 
-/// For this long after a batch, slow downloads wait for other circuits, to share a pass of the
-/// vector code and a write with them. C tor's scheduler writes to its links at this interval too
-/// (`KISTSchedRunInterval`).
+/// For this long after a batch, slow downloads (see `SLOW_ROUND_TRIP_MS`) wait for other circuits,
+/// so that they share one pass of the vector code and one write to the link. C tor's scheduler
+/// writes to its links at this interval too (`KISTSchedRunInterval`).
 pub const GATHER_MS: u64 = 2;
 
-/// Slow downloads stop waiting when this many circuits have cells: the number of slots of the
-/// narrower vector code.
+/// Slow downloads stop waiting when this many circuits have cells: as many as the 256-bit vector
+/// code hashes at once.
 pub(crate) const GATHERED_CIRCUITS: usize = 4;
 
 /// A download is slow if its circuit's shortest round trip is at least this long.
 pub(crate) const SLOW_ROUND_TRIP_MS: u64 = 20 * GATHER_MS;
 
 /// A reader takes a stream's buffer without a copy if its length is in this range. Fewer bytes are
-/// cheaper to copy; more would escape the stream's flow control.
-pub(crate) const TAKEN_BYTES: std::ops::RangeInclusive<usize> = 4 * 1024..=128 * 1024;
+/// cheaper to copy. More are not handed over at once, because flow control no longer counts bytes
+/// that the reader has taken.
+pub(crate) const TAKE_UNREAD_BYTES: std::ops::RangeInclusive<usize> = 4 * 1024..=128 * 1024;
 
-/// Cells from links that are decrypted together, so that they stay in the processor's cache.
+/// How many received cells are decrypted together: few enough to stay in the processor's cache.
 pub const RECEIVED_TOGETHER_CELLS: usize = 512;
 
 /// Most queued cells of one circuit, including all answers to its client. If a client causes more

@@ -5,7 +5,7 @@
 //!   CGO, without a stream:      tag: 16 | command | length: 2 | data
 //! ```
 //!
-//! Four zero bytes follow the data, and random bytes fill the cell.
+//! The numbers are sizes in bytes. Four zero bytes follow the data, and random bytes fill the cell.
 
 use rand::Rng;
 
@@ -133,7 +133,8 @@ pub(crate) fn set_length_before(data_at: usize, cell: &mut [u8], length: usize) 
     cell[data_at - 2..data_at].copy_from_slice(&(length as u16).to_be_bytes());
 }
 
-/// Fill the end of a cell, which is zero after its data, with random bytes.
+/// Fill a cell with random bytes, from [`PADDING_GAP_BYTES`] after its data to its end. The bytes
+/// of that gap must be zero already.
 pub(crate) fn pad(data_at: usize, cell: &mut Cell, rng: &mut impl Rng) {
     let random_at = data_at + length_before(data_at, cell) + PADDING_GAP_BYTES;
     if random_at < CELL_BYTES {
@@ -151,7 +152,7 @@ pub(crate) fn begin_port(data: &[u8]) -> Option<u16> {
 
 /// Returns the bytes that a two-byte length prefix covers: the handshake's reply in CREATED2 and
 /// EXTENDED2, the tag in a SENDME.
-pub(crate) fn with_length(data: &[u8]) -> Option<&[u8]> {
+pub(crate) fn length_prefixed(data: &[u8]) -> Option<&[u8]> {
     let (length, rest) = data.split_first_chunk()?;
     rest.get(..u16::from_be_bytes(*length).into())
 }

@@ -5,8 +5,10 @@
 //!   shared:                [ DATA DATA ... ]
 //! ```
 //!
-//! Full DATA cells of a large write stay in the writer's buffer. They are copied only once, from
-//! there directly into the link's batch.
+//! The queue has two parts, which the drawing shows in sending order, from left to right.
+//! Ordinarily a cell is *copied* into the queue. The full DATA cells of a large write are *shared*:
+//! their bytes stay in the writer's buffer. They are copied only once, from there directly into the
+//! link's batch.
 
 use std::collections::VecDeque;
 
@@ -23,6 +25,7 @@ pub(crate) struct CellQueue {
     circuit_id: u32,
     /// Whole cells that were copied into the queue.
     copied: Buffer,
+    /// Cells whose bytes are still in their writers' buffers.
     shared: VecDeque<SharedCells>,
     /// The number of cells in `copied` and `shared` together.
     cells: usize,
@@ -34,7 +37,7 @@ struct SharedCells {
     copied_before: usize,
     stream: u16,
     data: Bytes,
-    /// The memory that is charged until these cells are sent.
+    /// The bytes that count as used memory until these cells are sent.
     memory_bytes: usize,
 }
 
@@ -53,12 +56,12 @@ impl CellQueue {
 
     /// Make room to copy this many cells.
     pub(crate) fn reserve(&mut self, cells: usize, memory: &mut Memory) {
-        self.copied.room(cells * CELL_BYTES, memory);
+        self.copied.reserve(cells * CELL_BYTES, memory);
     }
 
     /// Append a cell with a message, and zeros after its data.
     pub(crate) fn push(&mut self, message: &Message<'_>, memory: &mut Memory) {
-        let copied = self.copied.room(CELL_BYTES, memory);
+        let copied = self.copied.reserve(CELL_BYTES, memory);
         let end = copied.len() + CELL_BYTES;
         copied.extend_from_slice(&message.header(self.circuit_id));
         copied.extend_from_slice(message.data);
@@ -70,7 +73,7 @@ impl CellQueue {
     pub(crate) fn push_shared(&mut self, stream: u16, data: Bytes) {
         debug_assert!(!data.is_empty() && data.len().is_multiple_of(DATA_BYTES_MAX));
         let earlier: usize = self.shared.iter().map(|cells| cells.copied_before).sum();
-        let copied_before = self.copied.waiting().len() / CELL_BYTES - earlier;
+        let copied_before = self.copied.as_slice().len() / CELL_BYTES - earlier;
         self.cells += data.len() / DATA_BYTES_MAX;
         self.shared.push_back(SharedCells { copied_before, stream, data, memory_bytes: 0 });
     }
@@ -85,10 +88,10 @@ impl CellQueue {
 
     /// Returns the last copied cell.
     pub(crate) fn last_copied(&mut self) -> Option<&mut Cell> {
-        self.copied.waiting_mut().last_chunk_mut()
+        self.copied.as_mut_slice().last_chunk_mut()
     }
 
-    /// Move at most `cells_max` cells to a batch, padded.
+    /// Pad at most `cells_max` cells, and move them to a batch.
     pub(crate) fn take(
         &mut self,
         cells_max: usize,
@@ -130,7 +133,7 @@ impl CellQueue {
             count = count.min(next.copied_before);
             next.copied_before -= count;
         }
-        for cell in &mut self.copied.waiting_mut().as_chunks_mut().0[..count] {
+        for cell in &mut self.copied.as_mut_slice().as_chunks_mut().0[..count] {
             message::pad(DATA_AT, cell, rng);
             batch.extend_from_slice(cell);
         }

@@ -1,10 +1,8 @@
 //! Measures how fast an [`Engine`] sends on the calling thread, for `rustbalance speed`. This is
 //! the only part of this crate that reads a clock.
 //!
-//! ```text
-//!   write --> Engine --transmit--> relays and clients in memory: decrypt, compare every byte
-//!               ^------receive---- SENDME
-//! ```
+//! The engine sends to relays and clients that are simulated in memory (`far_side`). They decrypt
+//! each cell, compare every byte with what was written, and answer with SENDMEs.
 //!
 //! Only the time inside the engine counts, and only the bytes that a client has verified.
 
@@ -73,8 +71,9 @@ struct Workload {
     answers: Vec<Cell>,
 }
 
-/// Send through circuits with `relays` relays each until `until`. Data sent before `from` warms the
-/// caches and is not counted; at least one round is always counted.
+/// Send data until the time `until`, through circuits that each have `relays` relays. Data sent
+/// before `from` warms the caches and is not counted. At least one write to each stream is always
+/// counted.
 ///
 /// # Errors
 /// [`SpeedError`].

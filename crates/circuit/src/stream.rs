@@ -35,7 +35,7 @@ pub(crate) struct Stream {
     pub(crate) end: Option<StreamError>,
     /// Whether our CONNECTED is queued. C tor drops a SENDME or XOFF that arrives before CONNECTED.
     pub(crate) is_accepted: bool,
-    /// Whether its circuit counts it among the streams that are [`Stream::is_overfull`].
+    /// Whether the circuit withholds its SENDMEs because this stream [`Stream::is_overfull`].
     pub(crate) holds_sendmes: bool,
     /// Whether a read has had to wait.
     pub(crate) reader_waits: bool,
@@ -54,9 +54,9 @@ pub(crate) struct Stream {
 pub(crate) enum Flow {
     /// Without congestion control.
     Windows {
-        /// Cells that we may send.
+        /// The package window: cells that we may send.
         package: u16,
-        /// Cells that the client may send.
+        /// The deliver window: cells that the client may send.
         deliver: u16,
     },
     /// With congestion control.
@@ -106,7 +106,7 @@ pub(crate) enum Signal {
     Xon(u32),
 }
 
-/// A token bucket that holds a second of its rate.
+/// A token bucket whose capacity is one second's worth of bytes.
 struct Rate {
     /// The refill rate.
     bytes_per_second: u64,
@@ -155,13 +155,13 @@ impl Stream {
     pub(crate) fn is_overfull(&self) -> bool {
         let Flow::XonXoff(flow) = &self.flow else { return false };
         let bytes_max = flow.unread_bytes_max + limits::AFTER_XOFF_BYTES_MAX;
-        self.end.is_none() && self.unread.waiting().len() > bytes_max
+        self.end.is_none() && self.unread.as_slice().len() > bytes_max
     }
 
     /// Returns the command and data of the SENDME, XON or XOFF that is due for the amount of unread
     /// data, and records that message as sent.
     pub(crate) fn next_signal(&mut self) -> Option<(u8, &'static [u8])> {
-        let unread = self.unread.waiting().len();
+        let unread = self.unread.as_slice().len();
         if let Flow::XonXoff(flow) = &mut self.flow {
             flow.wants_xoff = unread > if flow.wants_xoff { 0 } else { flow.unread_bytes_max };
         }
@@ -293,8 +293,7 @@ impl Signal {
         }
     }
 
-    /// Returns the cause for closing the circuit if the data that we sent cannot explain the
-    /// signal.
+    /// Returns the cause with which the circuit is closed when this signal is not allowed.
     fn violation(self) -> CloseCause {
         match self {
             Signal::Sendme => CloseCause::Sendme,
@@ -304,21 +303,22 @@ impl Signal {
 }
 
 impl XonXoff {
-    /// Returns how many further XOFFs the data that we sent can explain. One XOFF is allowed for
-    /// each half of the smallest XOFF threshold that a client may use.
+    /// Returns how many further XOFFs the client may send. It may send one each time that we have
+    /// sent half of the smallest XOFF threshold that a client may use.
     fn xoffs_left(&self, vegas: &VegasParameters) -> u64 {
         let after_bytes = u64::from(vegas.xoff_client.min(vegas.xoff_exit)) * XOFF_UNIT_BYTES / 2;
         (self.sent_bytes / after_bytes.max(1)).saturating_sub(self.xoffs)
     }
 
-    /// Returns how many further XONs without a preceding XOFF the data that we sent can explain.
+    /// Returns how many further XONs without a preceding XOFF the client may send. That number
+    /// grows with the bytes that we have sent.
     fn advisory_xons_left(&self, vegas: &VegasParameters) -> u64 {
         let after_bytes = u64::from(vegas.xon_rate) * DATA_BYTES_MAX as u64 / 2;
         (self.sent_bytes / after_bytes.max(1)).saturating_sub(self.advisory_xons)
     }
 
-    /// Applies an XOFF. Refuses an XOFF that the data sent cannot explain, because it could serve
-    /// as a side channel along the circuit.
+    /// Applies an XOFF. Refuses a repeated or excess XOFF, because it could serve as a side channel
+    /// along the circuit.
     fn stop(&mut self, vegas: &VegasParameters) -> Result<(), CloseCause> {
         if self.is_stopped || self.xoffs_left(vegas) == 0 {
             return Err(CloseCause::XonXoff);
@@ -360,7 +360,7 @@ impl Rate {
     }
 
     /// Allows all `wanted` bytes, or as many whole cells as the tokens cover, or nothing until the
-    /// bucket holds one step.
+    /// bucket holds enough tokens for one step ([`RATE_STEP_BYTES`]).
     fn allowance(&mut self, wanted: usize, now: Instant) -> Allowance {
         self.empty_at = self.empty_at.max(a_second_before(now));
         let filled = now.saturating_duration_since(self.empty_at).as_nanos();

@@ -1,5 +1,5 @@
-//! `rustbalance admin`: prints the tokens of the dashboard. Reads their files; the service need not
-//! run.
+//! `rustbalance admin`: prints the dashboard's access tokens. It reads them from their files, so
+//! the service need not be running.
 
 use std::io::Write as _;
 use std::process::ExitCode;
@@ -43,7 +43,7 @@ fn config(args: &TokenArgs) -> Result<Config, TargetError> {
     match args.state_dir {
         Some(_) => Ok(config),
         None => {
-            locate(config).map_err(|error| error.advising("give its directory with --state-dir"))
+            locate(config).map_err(|error| error.with_advice("give its directory with --state-dir"))
         }
     }
 }

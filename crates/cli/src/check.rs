@@ -71,7 +71,7 @@ fn check(args: &CheckArgs, out: &mut impl Write, err: &mut impl Write) -> std::i
     if args.explain {
         write!(out, "{}", explain::explain(&config))?;
         writeln!(out, "\n# What keeps other users from the keys:")?;
-        // The keys were read before without an error.
+        // `preflight::problems` has already read the keys without an error.
         let keys = existing_keys(&config, &Unlocker::closed()).unwrap_or_default();
         for (service, key) in config.services.iter().zip(keys) {
             let name = &service.settings.name;
@@ -100,7 +100,7 @@ fn print_error(
     err: &mut impl Write,
 ) -> std::io::Result<u8> {
     writeln!(err, "{error}")?;
-    if let Some(file) = file.filter(|file| torrc::is_one(file)) {
+    if let Some(file) = file.filter(|file| torrc::is_torrc(file)) {
         let file = shown_path(file);
         let import = format!("rustbalance import torrc {}", shell_word(&file));
         writeln!(err, "{file}: this looks like a torrc; convert it with `{import}`")?;

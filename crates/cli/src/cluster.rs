@@ -170,7 +170,8 @@ fn status(target: &Target, as_json: bool) -> ExitCode {
     show_and_judge(target, ask, render, is_healthy)
 }
 
-/// Whether there is no publisher because no node that reports its keys has them unlocked.
+/// Whether there is no publisher, and the keys are unlocked on none of the nodes whose key state is
+/// known.
 fn lacks_keys(status: &ClusterStatus) -> bool {
     let mut known = status.members.iter().filter_map(|member| member.keys).peekable();
     status.publisher.is_none()
@@ -220,8 +221,8 @@ fn human(status: &ClusterStatus) -> String {
     let mut rows = vec![heading.map(str::to_owned).to_vec()];
     for peer in members {
         let NodeStatus { node: name, member, points, skew_ms, heard_ms, .. } = peer;
-        let own = Some(*member) == status.member;
-        let for_peers = |value: Option<String>| match own {
+        let is_this_node = Some(*member) == status.member;
+        let for_peers = |value: Option<String>| match is_this_node {
             true => "this node".to_owned(),
             false => value.unwrap_or_else(|| "not yet".to_owned()),
         };

@@ -27,7 +27,7 @@ pub use self::commands::{
 use self::conversion::Released as _;
 pub use self::root::{ReleasedCli, ReleasedCliCommand};
 use crate::args::{RunArgs, print_error};
-use crate::configuration::{from_files, from_run_args, sentences};
+use crate::configuration::{error_lines, from_files, from_run_args};
 use crate::{check, doctor, import, key};
 
 /// Reads the command line `arguments`, the program's name first.
@@ -65,7 +65,7 @@ pub fn run_key(args: &ReleasedKeyArgs) -> ExitCode {
 }
 
 /// Loads the files of `--config` and `--onionbalance` as `run` does; `None` if neither is given. A
-/// key that only a `FullConfig` can carry is an error.
+/// configuration key that the released [`Config`] type has no field for is an error.
 pub fn configuration(
     config: Option<&Path>,
     onionbalance: Option<&Path>,
@@ -77,8 +77,8 @@ impl RunArgs {
     /// Returns the configuration that these arguments make.
     ///
     /// # Errors
-    /// A sentence for each mistake, and for each key that only a `FullConfig` can carry.
+    /// A sentence for each mistake, and for each configuration key that [`Config`] cannot hold.
     pub fn config(&self) -> Result<Config, Vec<String>> {
-        Config::try_from(from_run_args(self)?).map_err(sentences)
+        Config::try_from(from_run_args(self)?).map_err(error_lines)
     }
 }

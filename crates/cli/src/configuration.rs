@@ -15,10 +15,10 @@ use crate::onionbalance;
 pub(crate) fn from_run_args(args: &RunArgs) -> Result<FullConfig, Vec<String>> {
     let config = match (&args.onionbalance, &args.config) {
         (Some(file), _) => onionbalance::config(file.as_deref(), args)?,
-        (None, Some(file)) => FullConfig::load(file).map_err(sentences)?,
+        (None, Some(file)) => FullConfig::load(file).map_err(error_lines)?,
         (None, None) => Config::from_backends(&args.backend, args.hello).into(),
     };
-    config.with_overrides(&args.overrides()).map_err(sentences)
+    config.with_overrides(&args.overrides()).map_err(error_lines)
 }
 
 /// Loads the files of `--config` and `--onionbalance` together; `None` if neither is given.
@@ -36,7 +36,7 @@ pub(crate) fn from_files(
 }
 
 /// Splits an error into a sentence for each mistake.
-pub(crate) fn sentences(error: ConfigError) -> Vec<String> {
+pub(crate) fn error_lines(error: ConfigError) -> Vec<String> {
     error.to_string().lines().map(str::to_owned).collect()
 }
 

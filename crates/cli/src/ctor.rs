@@ -14,7 +14,7 @@ use rustbalance_vault::{MasterKey, ServiceKeys};
 
 use crate::args::{CtorArgs, CtorSubcommand, EXIT_CONFIG, EXIT_FAILED, GenerateArgs};
 use crate::limits::CONFIG_FILE_BYTES_MAX;
-use crate::logging::{say, warn};
+use crate::logging::{print_stderr, warn};
 use crate::passphrase;
 
 /// Runs the command. Exits with 0, with 1 after an error message, or with 78 if the configuration
@@ -24,14 +24,14 @@ pub fn run(args: &CtorArgs) -> ExitCode {
     match execute(args, &mut std::io::stdout().lock()) {
         Ok(()) => ExitCode::SUCCESS,
         Err((code, errors)) => {
-            errors.iter().for_each(|error| say(error));
+            errors.iter().for_each(|error| print_stderr(error));
             ExitCode::from(code)
         }
     }
 }
 
 /// Returns the part of the configuration that the generated programs support, with a warning for
-/// each configuration key that only a `FullConfig` can carry.
+/// each configuration key that is left out because [`Config`] has no field for it.
 fn supported_config(full: FullConfig) -> Config {
     let mut config = full.config.clone();
     for Problem { key, .. } in Config::try_from(full).err().iter().flat_map(ConfigError::problems) {
@@ -41,14 +41,14 @@ fn supported_config(full: FullConfig) -> Config {
 }
 
 fn execute(args: &GenerateArgs, out: &mut impl Write) -> Result<(), (u8, Vec<String>)> {
-    let wrong = |errors: Vec<String>| (EXIT_CONFIG, errors);
+    let config_error = |errors: Vec<String>| (EXIT_CONFIG, errors);
     let failed = |error: String| (EXIT_FAILED, vec![error]);
     let config = match &args.config {
         Some(file) => {
-            supported_config(FullConfig::load(file).map_err(|error| wrong(lines(&error)))?)
+            supported_config(FullConfig::load(file).map_err(|error| config_error(lines(&error)))?)
         }
         None => {
-            // With a state directory that has no key, each service gets a new one.
+            // Look for keys in the output directory. A service without a key there gets a new key.
             let mut config = Config::from_backends(&args.backend, false);
             config.state_dir.clone_from(&args.directory);
             config
@@ -57,7 +57,7 @@ fn execute(args: &GenerateArgs, out: &mut impl Write) -> Result<(), (u8, Vec<Str
     if let Some(private) =
         config.services.iter().find(|service| service.settings.clients_directory.is_some())
     {
-        return Err(wrong(vec![format!(
+        return Err(config_error(vec![format!(
             "service {:?} has authorized clients, and OnionBalance would publish it to everybody; \
              use `rustbalance run`, which can manage C tor daemons",
             private.settings.name
@@ -69,7 +69,7 @@ fn execute(args: &GenerateArgs, out: &mut impl Write) -> Result<(), (u8, Vec<Str
         None => String::new(),
     };
     if let Some(problem) = config.proxy_problem(&extra) {
-        return Err(wrong(vec![format!("--torrc-extra: {problem}")]));
+        return Err(config_error(vec![format!("--torrc-extra: {problem}")]));
     }
     let cpus = match &config.turbo.cores {
         Some(cores) => cores.clone(),
@@ -88,9 +88,11 @@ fn execute(args: &GenerateArgs, out: &mut impl Write) -> Result<(), (u8, Vec<Str
     let keys = existing_keys(&config, &passphrase::prompting_unlocker(&config.vault.unlock))
         .map_err(|problems| problems.into_iter().map(|problem| problem.text).collect())
         .and_then(|keys| master_keys(&config, keys))
-        .map_err(wrong)?;
+        .map_err(config_error)?;
     let report = generate(&config, keys, &request).map_err(|error| match error {
-        GenerateError::Config(errors) => wrong(errors.iter().map(ToString::to_string).collect()),
+        GenerateError::Config(errors) => {
+            config_error(errors.iter().map(ToString::to_string).collect())
+        }
         error => failed(error.to_string()),
     })?;
     for warning in &report.warnings {
@@ -98,9 +100,11 @@ fn execute(args: &GenerateArgs, out: &mut impl Write) -> Result<(), (u8, Vec<Str
     }
     let printed = report.onions.iter().try_for_each(|onion| writeln!(out, "{onion}"));
     printed.map_err(|error| failed(format!("cannot print the onion address: {error}")))?;
-    say(&format_args!("wrote {} daemons; the next steps are in {}", report.daemons, {
+    print_stderr(&format_args!(
+        "wrote {} daemons; the next steps are in {}",
+        report.daemons,
         report.readme.display()
-    }));
+    ));
     Ok(())
 }
 

@@ -81,8 +81,8 @@ fn configuration_findings(loaded: Option<Result<Config, ConfigError>>) -> Vec<Fi
     findings
 }
 
-/// Reports when each service's credentials expire, and each unsealed master key of a cluster node.
-/// [`preflight`] reports the files that cannot be read.
+/// Reports when each service's credentials expire. On a cluster node, also warns of each unsealed
+/// master key. Unreadable files are left to [`preflight`].
 fn credentials(config: &Config) -> Vec<Finding> {
     let keys = preflight::existing_keys(config, &Unlocker::closed()).unwrap_or_default();
     let check_keys = |(service, keys): (&Service, Option<Found>)| {

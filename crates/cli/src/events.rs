@@ -20,7 +20,7 @@ pub fn run(args: &EventsArgs) -> ExitCode {
         Err(error) => return error.report(),
     };
     let mut printed = Printed::default();
-    let mut events = match next(&socket, &mut printed) {
+    let mut events = match fetch_new(&socket, &mut printed) {
         Ok(events) => events,
         Err(error) => {
             eprintln!("rustbalance: {error}");
@@ -38,7 +38,7 @@ pub fn run(args: &EventsArgs) -> ExitCode {
             return ExitCode::SUCCESS;
         }
         std::thread::sleep(Duration::from_millis(limits::WATCH_MS));
-        events = match next(&socket, &mut printed) {
+        events = match fetch_new(&socket, &mut printed) {
             Ok(events) => {
                 is_unreachable = false;
                 events
@@ -55,7 +55,7 @@ pub fn run(args: &EventsArgs) -> ExitCode {
 }
 
 /// Fetches the events that have not been printed yet.
-fn next(socket: &Path, printed: &mut Printed) -> Result<Vec<EventStatus>, AskError> {
+fn fetch_new(socket: &Path, printed: &mut Printed) -> Result<Vec<EventStatus>, AskError> {
     loop {
         match printed.take(client::events(socket, printed.after())?) {
             Some((events, lost)) => {

@@ -169,9 +169,9 @@ fn instance(service: &ServiceStatus, number: u16) -> Option<&InstanceStatus> {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum SwapProgress {
-    /// Clients may still get descriptors that name the instance.
+    /// Clients may still get descriptors with the instance's introduction points.
     Running,
-    /// No descriptor names the instance.
+    /// No descriptor has the instance's introduction points.
     Done,
     /// The instance is published again.
     Undone,

@@ -111,7 +111,7 @@ fn first_rustbalance(path: &Path) -> Imported {
     let mut warnings: Vec<String> =
         found.warnings.iter().map(|warning| format!("{file}: {warning}")).collect();
     warnings.extend(private_service(&found.file, &found.key));
-    let (address, imported) = match MasterKey::load(&found.key) {
+    let (address, converted_key) = match MasterKey::load(&found.key) {
         Ok(key) => (Some(key.onion_address()), None),
         Err(KeyError::Format { source: KeyFormatError::BareSeed, .. }) => {
             match MasterKey::load_seed(&found.key) {
@@ -135,8 +135,9 @@ fn first_rustbalance(path: &Path) -> Imported {
              service will have the key's"
         ));
     }
-    let text = found.to_toml(imported.as_deref());
-    // Where the old target cannot be carried over, a comment asks for the server's address.
+    let text = found.to_toml(converted_key.as_deref());
+    // Tolerate missing backends: if the old target cannot be converted, a comment in the output
+    // asks for the server's address.
     check_result(&text, &found.file, |problem| problem.key.ends_with(".backends"))?;
     Ok((text, warnings))
 }

@@ -110,8 +110,8 @@ fn unlocker(opening: &OpeningArgs) -> anyhow::Result<Unlocker> {
     passphrase::unlocker(&unlock, opening.passphrase_fd)
 }
 
-/// Returns the source key file, if the command copies it or derives from it and leaves its
-/// authorized clients behind.
+/// Returns the key file that the command copies or derives from, if the command does not also copy
+/// the service's authorized clients.
 fn source_file(command: &KeySubcommand) -> Option<&Path> {
     match command {
         // A directory's clients are copied with its key.
@@ -144,7 +144,8 @@ fn new(file: &Path, out: &mut impl Write) -> anyhow::Result<()> {
     print_address(out, &key)
 }
 
-/// Runs `key import`. Returns the source's format, if `rustbalance run` reads that format too.
+/// Runs `key import`. Returns the source's format, or `None` for a bare seed or a key in the
+/// control port's format.
 fn import(
     source: &Path,
     file: &Path,
@@ -181,10 +182,10 @@ fn import(
     Ok(Some(KeyFormat::Tor))
 }
 
-/// Reads a key in any format from a file, or for `-` from standard input.
+/// Reads a key in any format from a file, or from standard input if `source` is `-`.
 pub(crate) fn read_key(source: &Path) -> anyhow::Result<(MasterKey, Option<KeyFormat>)> {
-    let is_input = source == Path::new("-") && source.symlink_metadata().is_err();
-    let (bytes, protection) = match is_input {
+    let is_stdin = source == Path::new("-") && source.symlink_metadata().is_err();
+    let (bytes, protection) = match is_stdin {
         true => {
             // Bypass the buffer of `Stdin`, which would keep a copy of the key.
             let input = std::io::stdin().as_fd().try_clone_to_owned().map(std::fs::File::from);
@@ -208,7 +209,7 @@ pub(crate) fn read_key(source: &Path) -> anyhow::Result<(MasterKey, Option<KeyFo
             let key = control_port::parse(&bytes);
             Ok((key.with_context(|| format!("key {}", source.display()))?, None))
         }
-        Err(KeyError::Format { source: KeyFormatError::BareSeed, .. }) if is_input => {
+        Err(KeyError::Format { source: KeyFormatError::BareSeed, .. }) if is_stdin => {
             anyhow::bail!("standard input has the 32 bytes of a bare seed; give a seed as a file")
         }
         Err(KeyError::Format { source: KeyFormatError::BareSeed, .. }) => {

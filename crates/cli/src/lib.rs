@@ -3,7 +3,7 @@
 //! | modules | job |
 //! |---|---|
 //! | [`args`] | arguments and help texts |
-//! | [`run`], `process`, `signals`, `systemd`, `passed` | the process around `rustbalance_node` |
+//! | [`run`], `process`, `signals`, `systemd`, `passed` | run `rustbalance_node` as a daemon |
 //! | `logging`, `log_*`, `journal`, `event_log` | the log |
 //! | `configuration`, `onionbalance` | load the configuration that the arguments name |
 //! | `target`, `procfs` | find the running process that a command addresses |
@@ -70,7 +70,7 @@ use self::args::CliCommand;
 
 /// Parses the command line and runs its subcommand.
 pub fn main() -> ExitCode {
-    let blocked_signals = signals::hold();
+    let blocked_signals = signals::block();
     let cli = match args::parse(std::env::args_os()) {
         Ok(cli) => cli,
         Err(code) => return ExitCode::from(code),
@@ -80,7 +80,7 @@ pub fn main() -> ExitCode {
         let _ = writeln!(std::io::stderr(), "rustbalance: cannot switch core dumps off: {error}");
         return ExitCode::FAILURE;
     }
-    // Only `run` keeps the signals blocked; they end any other command.
+    // For any command but `run`, this drops the guard and so unblocks the signals.
     let blocked_signals = matches!(cli.command, CliCommand::Run(_)).then_some(blocked_signals);
     match cli.command {
         CliCommand::Run(args) => run::run(&args, blocked_signals),

@@ -10,8 +10,8 @@ pub(crate) use rustbalance_policy::limits::*;
 pub(crate) use rustbalance_types::limits::*;
 pub(crate) use rustbalance_vault::limits::*;
 
-/// How long a core may hang before the binary ends the process, so that its supervisor starts it
-/// again: longer than systemd's watchdog takes with `WatchdogSec=30`.
+/// How long a core may hang before the process exits, so that its supervisor restarts it. With
+/// `WatchdogSec=30`, systemd's watchdog acts first.
 pub const CORE_HUNG_SECONDS_MAX: u64 = 60;
 
 /// The longest log filter, in bytes. It has to fit into the body of one request.
@@ -35,7 +35,7 @@ pub const TOP_EVENTS_WAITING_MAX: usize = 8;
 /// The most lines that `rustbalance top --once` prints.
 pub const TOP_ONCE_LINES_MAX: usize = 1000;
 
-/// How long `hydra swap` waits until HSDirs have the descriptor.
+/// How long `hydra swap` waits for the HSDirs to accept the new descriptors.
 pub const HYDRA_SWAP_SECONDS_WAIT_MAX: u64 = 90;
 
 /// The poll interval of `rustbalance upgrade`.

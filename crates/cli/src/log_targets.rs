@@ -5,7 +5,7 @@
 const PREFIX: &str = "rustbalance_";
 
 /// Maps a target from before release 9a7d4dd, without its crate name, to its targets in 9a7d4dd.
-/// Lists the top-level modules, and the submodules that log and were also renamed.
+/// That release split the code into crates. A submodule is listed only if it logs and was renamed.
 const SPLIT: &[(&str, &[&str])] = &[
     ("admin", &["admin"]),
     ("app", &["control", "node", "policy", "host"]),
@@ -81,7 +81,7 @@ fn split_by_crate(directive: &str) -> Option<String> {
         Some(rest) if !rest.starts_with("::") => (CORE, rest),
         in_core => {
             let path = in_core.or(directive.strip_prefix("rustbalance"))?.strip_prefix("::")?;
-            let rows = SPLIT.iter().filter_map(|(old, new)| Some((*new, after(path, old)?)));
+            let rows = SPLIT.iter().filter_map(|(old, new)| Some((*new, strip_module(path, old)?)));
             rows.min_by_key(|(_, rest)| rest.len())?
         }
     };
@@ -89,22 +89,22 @@ fn split_by_crate(directive: &str) -> Option<String> {
     Some(directives.collect::<Vec<_>>().join(","))
 }
 
-/// Replaces each target of release 9a7d4dd with its current path. Adds a directive for each module
-/// that has moved out of the target that used to select it.
+/// Replaces each target of release 9a7d4dd with its current path. If a submodule has since moved
+/// out of a target, adds a directive that selects the submodule at its new path.
 fn follow_moves(directives: &str) -> String {
     let rename = |directive: &str| match target_and_rest(directive) {
-        Some((target, rest)) => format!("{PREFIX}{}{rest}", path_today(target)),
+        Some((target, rest)) => format!("{PREFIX}{}{rest}", current_path(target)),
         None => directive.to_owned(),
     };
     let mut translated: Vec<String> = directives.split(',').map(rename).collect();
-    let own_targets = || directives.split(',').filter_map(target_and_rest);
+    let given_targets = || directives.split(',').filter_map(target_and_rest);
     for (old, new) in MOVED {
-        let selecting = own_targets().filter(|(target, _)| after(old, target).is_some());
+        let selecting = given_targets().filter(|(target, _)| strip_module(old, target).is_some());
         let Some((target, rest)) = selecting.max_by_key(|(target, _)| target.len()) else {
             continue;
         };
-        let has_left = after(new, &path_today(target)).is_none();
-        if has_left && own_targets().all(|(target, _)| target != *new) {
+        let has_left = strip_module(new, &current_path(target)).is_none();
+        if has_left && given_targets().all(|(target, _)| target != *new) {
             translated.push(format!("{PREFIX}{new}{rest}"));
         }
     }
@@ -119,20 +119,20 @@ fn target_and_rest(directive: &str) -> Option<(&str, &str)> {
 }
 
 /// Returns the current path of a module of release 9a7d4dd.
-fn path_today(path: &str) -> String {
-    let rows = MOVED.iter().filter_map(|(old, new)| Some((*new, after(path, old)?)));
+fn current_path(path: &str) -> String {
+    let rows = MOVED.iter().filter_map(|(old, new)| Some((*new, strip_module(path, old)?)));
     let (module, rest) = rows.min_by_key(|(_, rest)| rest.len()).unwrap_or((path, ""));
     format!("{module}{rest}")
 }
 
 /// Returns the rest of `path` after `module`, if `path` is that module or a submodule of it.
-fn after<'a>(path: &'a str, module: &str) -> Option<&'a str> {
+fn strip_module<'a>(path: &'a str, module: &str) -> Option<&'a str> {
     path.strip_prefix(module).filter(|rest| rest.is_empty() || rest.starts_with([':', '[', '=']))
 }
 
 #[cfg(test)]
 mod tests {
-    use super::{MOVED, SPLIT, path_today, translate};
+    use super::{MOVED, SPLIT, current_path, translate};
 
     #[test]
     fn a_released_target_selects_the_same_area() {
@@ -194,7 +194,7 @@ mod tests {
     fn every_new_target_is_a_module() {
         let split = SPLIT.iter().flat_map(|(_, targets)| *targets);
         for released in split.chain(MOVED.iter().map(|(old, _)| old)) {
-            let target = path_today(released);
+            let target = current_path(released);
             let (name, module) = target.split_once("::").unwrap_or((&target, "lib"));
             let file = format!("crates/{name}/src/{}.rs", module.replace("::", "/"));
             assert!(rustbalance_types::testing::repository().join(&file).exists(), "{file}");

@@ -1,6 +1,6 @@
-//! Writes the log's lines to standard error or the journal, on a thread of its own: the reader may
-//! have stopped (a full pipe, a terminal with Ctrl-S, a journald that hangs), and no core may wait
-//! for it. While the queue is full, lines are dropped; the log later reports their number.
+//! Writes the log's lines to standard error or the journal, on a thread of its own. A write can
+//! block (a full pipe, a terminal with Ctrl-S, a journald that hangs), and no core may wait for it.
+//! While the thread's queue is full, lines are dropped; the log later reports their number.
 //!
 //! `tracing-appender` does not replace this: it counts dropped lines but writes no line about them,
 //! and it flushes only when its guard is dropped, which `process::exit` does not do.
@@ -95,7 +95,7 @@ impl Write for &LogWriter {
 }
 
 /// Queues a message for the operator among the log's lines.
-pub(crate) fn line(text: &dyn std::fmt::Display) {
+pub(crate) fn queue_message(text: &dyn std::fmt::Display) {
     if let Some(mut writer) = WRITER.get() {
         // Writing to a `LogWriter` never fails.
         let _ = writer.write_all(format!("rustbalance: {text}\n").as_bytes());

@@ -172,11 +172,11 @@ pub(crate) fn override_level(directives: &str) -> Result<(), String> {
     // Log the change under whichever of the two filters lets it through.
     let passes_old_filter = tracing::enabled!(target: "rustbalance", tracing::Level::INFO);
     if passes_old_filter {
-        tell(&text);
+        inform(&text);
     }
     handle.reload(filter).map_err(|error| error.to_string())?;
     if !passes_old_filter {
-        tell(&text);
+        inform(&text);
     }
     Ok(())
 }
@@ -206,32 +206,32 @@ fn parse_directives(directives: &str) -> Result<EnvFilter, String> {
 
 /// Prints a message for the operator: as a plain line on standard error if the log is plain text or
 /// has not started, else as an `info` event of the log.
-pub(crate) fn tell(text: &dyn std::fmt::Display) {
+pub(crate) fn inform(text: &dyn std::fmt::Display) {
     match IS_PLAIN_TEXT.get() {
         Some(false) => tracing::info!(target: "rustbalance", "{text}"),
         Some(true) => {
-            log_writer::line(text);
+            log_writer::queue_message(text);
             ENTRIES.add(tracing::Level::INFO, None, &text.to_string());
         }
-        None => say(text),
+        None => print_stderr(text),
     }
 }
 
-/// Prints a warning for the operator, to the same destination as [`tell`].
+/// Prints a warning for the operator, to the same destination as [`inform`].
 pub(crate) fn warn(text: &dyn std::fmt::Display) {
     match IS_PLAIN_TEXT.get() {
         Some(false) => tracing::warn!(target: "rustbalance", "{text}"),
         Some(true) => {
-            log_writer::line(&format_args!("warning: {text}"));
+            log_writer::queue_message(&format_args!("warning: {text}"));
             ENTRIES.add(tracing::Level::WARN, None, &text.to_string());
         }
-        None => say(&format_args!("warning: {text}")),
+        None => print_stderr(&format_args!("warning: {text}")),
     }
 }
 
 /// Writes a message directly to standard error. Unlike `eprintln!`, does not panic if standard
 /// error is closed.
-pub(crate) fn say(text: &dyn std::fmt::Display) {
+pub(crate) fn print_stderr(text: &dyn std::fmt::Display) {
     let text = format!("rustbalance: {text}\n");
     // Redact only for the journal, which is stored and which other users read.
     let text = if is_journal(STDERR) { scrub(&text) } else { text.as_str().into() };

@@ -143,8 +143,8 @@ fn page(command: &Command, parent: Option<&str>) -> io::Result<String> {
     Ok(lines.join("\n") + "\n")
 }
 
-/// Returns the date of the pages: `epoch`, which reproducible builds set in seconds through
-/// `SOURCE_DATE_EPOCH`, or else today.
+/// Returns the date of the pages. `epoch` is the value of `SOURCE_DATE_EPOCH`, which reproducible
+/// builds set; without it the date is today.
 fn date(epoch: Option<&str>) -> String {
     let seconds = epoch.and_then(|seconds| seconds.parse().ok()).map(Duration::from_secs);
     let time = seconds.and_then(|seconds| SystemTime::UNIX_EPOCH.checked_add(seconds));

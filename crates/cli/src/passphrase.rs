@@ -31,19 +31,19 @@ pub(crate) fn prompting_unlocker(unlock: &Unlock) -> Unlocker {
 }
 
 fn ask(path: &Path) -> Result<Passphrase, SealedError> {
-    let typed = typed(&format!("Passphrase of {}: ", path.display()))?;
+    let typed = read_hidden(&format!("Passphrase of {}: ", path.display()))?;
     Passphrase::from_bytes(typed.as_bytes())
 }
 
 pub(crate) fn ask_new() -> anyhow::Result<Passphrase> {
-    let first = typed("New passphrase: ")?;
-    let second = typed("Once more: ")?;
+    let first = read_hidden("New passphrase: ")?;
+    let second = read_hidden("Once more: ")?;
     anyhow::ensure!(*first == *second, "the passphrases differ; nothing was written");
     Ok(Passphrase::from_bytes(first.as_bytes())?)
 }
 
 /// Prompts on the terminal, and reads a line without echo.
-pub(crate) fn typed(prompt: &str) -> Result<Zeroizing<String>, SealedError> {
+pub(crate) fn read_hidden(prompt: &str) -> Result<Zeroizing<String>, SealedError> {
     rpassword::prompt_password(prompt).map(Zeroizing::new).map_err(|_| SealedError::NoTerminal)
 }
 

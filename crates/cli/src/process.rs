@@ -1,6 +1,6 @@
-//! Process-wide changes that the binary makes and a library must not: switches core dumps off,
-//! raises the limit of open files, installs a TLS provider, and starts the new process of an
-//! upgrade.
+//! Process-wide actions, which belong in the binary and not in the library: switching core dumps
+//! off, raising the limit of open files, installing a TLS provider, and starting the new process of
+//! an upgrade.
 
 use std::ffi::OsString;
 use std::process::{Command, ExitStatus};
@@ -77,7 +77,8 @@ pub(crate) fn start_successor(
         .is_ok()
 }
 
-/// Whether `event` is a failure that [`start_successor`] has logged. All releases use these words.
+/// Whether `event` is a failure that [`start_successor`] has logged. Every release logs these
+/// failures with the same text.
 pub(crate) fn is_successor_failure(event: &str) -> bool {
     event.starts_with(SUCCESSOR_ENDED)
         || event.starts_with("cannot start ") && event.ends_with(NOT_STARTED)

@@ -48,7 +48,7 @@ impl ProcessId {
         self.field("Uid")?.split_whitespace().nth(1)?.parse().ok()
     }
 
-    /// Returns the children of all threads.
+    /// Returns the child processes, whichever thread has started them.
     pub(crate) fn children(self) -> impl Iterator<Item = ProcessId> {
         let entries = fs::read_dir("/proc").into_iter().flatten().flatten();
         let pids = entries.filter_map(|entry| entry.file_name().to_str()?.parse().ok());

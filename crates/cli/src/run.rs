@@ -15,11 +15,11 @@ use rustbalance_node::{Changes, Launch, LaunchError, Notice, PassedSockets, Prog
 use rustbalance_types::redact::REDACTED;
 
 use crate::args::{EXIT_CONFIG, EXIT_FAILED, RunArgs};
-use crate::logging::{self, STDOUT, is_journal, tell, warn};
+use crate::logging::{self, STDOUT, inform, is_journal, warn};
 use crate::process::start_successor;
 use crate::procfs::ProcessId;
 use crate::signals::{BlockedSignals, SignalCommand, Signals};
-use crate::systemd::{Notifier, feed_watchdog, hung_bound, is_supervised};
+use crate::systemd::{Notifier, feed_watchdog, hang_timeout, is_supervised};
 use crate::upgrade::ReportSender;
 use crate::{allocator, configuration, log_book, log_writer, passed, passphrase, target};
 
@@ -29,7 +29,7 @@ enum Failure {
     Failed(String),
 }
 
-/// Runs the command. `blocked_signals` is released once the signal handlers are installed.
+/// Runs the command. `blocked_signals` are unblocked once the signal handlers are installed.
 pub fn run(args: &RunArgs, blocked_signals: Option<BlockedSignals>) -> ExitCode {
     // Take the inherited descriptors before any thread starts or any file is opened.
     let passed = passed::take(args.take_over).map_err(Failure::Failed);
@@ -41,7 +41,7 @@ pub fn run(args: &RunArgs, blocked_signals: Option<BlockedSignals>) -> ExitCode 
         Err(Failure::Config(errors)) => (errors, EXIT_CONFIG),
         Err(Failure::Failed(error)) => (vec![error], EXIT_FAILED),
     };
-    errors.iter().for_each(|error| logging::say(error));
+    errors.iter().for_each(|error| logging::print_stderr(error));
     reports.failed(&errors.join("\n"));
     ExitCode::from(code)
 }
@@ -56,10 +56,10 @@ fn serve(
     let passed::Passed { sockets, keys, useless } = passed;
     let failed =
         |error: std::io::Error| Failure::Failed(format!("cannot listen for signals: {error}"));
-    let driver =
+    let runtime =
         tokio::runtime::Builder::new_current_thread().enable_all().build().map_err(failed)?;
     let signals = {
-        let _context = driver.enter();
+        let _context = runtime.enter();
         Signals::new().map_err(failed)?
     };
     drop(blocked_signals);
@@ -87,15 +87,15 @@ fn serve(
         .log_book(Arc::new(log_book::OfProcess))
         .unlocker(unlocker)
         .take_over(args.take_over);
-    let running = launch.start(|notice| report("", notice)).map_err(|error| match error {
+    let running = launch.start(|notice| log_notice("", notice)).map_err(|error| match error {
         LaunchError::Config(errors) => Failure::Config(errors),
         LaunchError::Failed(error) => Failure::Failed(error),
     })?;
-    let following = async {
+    let serving = async {
         let signals = signals.with_interrupt().map_err(failed)?.with_reloads(reload_requests);
-        follow(&running, signals, drain, &sockets, args, reports).await.map_err(Failure::Failed)
+        main_loop(&running, signals, drain, &sockets, args, reports).await.map_err(Failure::Failed)
     };
-    driver.block_on(following)
+    runtime.block_on(serving)
 }
 
 /// Refuses to take over from a process that runs another configuration, unless that process is this
@@ -111,10 +111,10 @@ fn check_predecessor(args: &RunArgs, config: &FullConfig) -> Result<(), String> 
 }
 
 /// Logs a notice from a start or a reload, after `prefix`.
-fn report(prefix: &str, notice: Notice) {
+fn log_notice(prefix: &str, notice: Notice) {
     match notice {
         Notice::Warning(warning) => warn(&format_args!("{prefix}{warning}")),
-        Notice::NewKey(path) => tell(&format_args!("{prefix}made a new key: {}", path.display())),
+        Notice::NewKey(path) => inform(&format_args!("{prefix}made a new key: {}", path.display())),
     }
 }
 
@@ -130,7 +130,7 @@ fn reload(running: &Running, args: &RunArgs) -> bool {
         Ok(config) => config,
         Err(errors) => return refused(errors),
     };
-    let changes = match running.apply_full(&config, |notice| report("SIGHUP: ", notice)) {
+    let changes = match running.apply_full(&config, |notice| log_notice("SIGHUP: ", notice)) {
         Ok(changes) => changes,
         Err(LaunchError::Config(errors)) => return refused(errors),
         Err(LaunchError::Failed(error)) => return refused(vec![error]),
@@ -138,12 +138,12 @@ fn reload(running: &Running, args: &RunArgs) -> bool {
     logging::set_level(&config.log);
     let Changes { added, changed, removed, listeners } = changes;
     for (names, what) in [(added, "comes"), (changed, "changes"), (removed, "goes")] {
-        names.iter().for_each(|name| tell(&format_args!("SIGHUP: service {name:?} {what}")));
+        names.iter().for_each(|name| inform(&format_args!("SIGHUP: service {name:?} {what}")));
     }
     if listeners {
-        tell(&"SIGHUP: listeners come or go");
+        inform(&"SIGHUP: listeners come or go");
     }
-    tell(&"SIGHUP: services, listeners and the log's level are as the configuration says now");
+    inform(&"SIGHUP: services, listeners and the log's level are as the configuration says now");
     true
 }
 
@@ -154,7 +154,7 @@ fn read_again(args: &RunArgs) -> Result<FullConfig, Vec<String>> {
 }
 
 /// Report progress and handle signals until the service ends.
-async fn follow(
+async fn main_loop(
     running: &Running,
     mut signals: Signals,
     drain: Duration,
@@ -167,32 +167,32 @@ async fn follow(
     let mut systemd = Notifier::new(args.take_over);
     let (successor_ended, mut successor_ends) = tokio::sync::mpsc::channel(1);
     let mut watchdog = std::pin::pin!(feed_watchdog(running));
-    let mut hung = std::pin::pin!(running.hung_cores(hung_bound()));
+    let mut hung = std::pin::pin!(running.hung_cores(hang_timeout()));
     let mut stop_signals = 0;
     let mut successors = 0_usize;
     loop {
-        let now = progress.borrow_and_update().clone();
-        printer.print(&now);
-        systemd.notify(&now, running);
-        reports.progress(&now);
-        if let Some(ended) = now.ended {
+        let current = progress.borrow_and_update().clone();
+        printer.print(&current);
+        systemd.notify(&current, running);
+        reports.progress(&current);
+        if let Some(ended) = current.ended {
             return if ended.is_empty() { Ok(()) } else { Err(ended) };
         }
-        let needs_poll = printer.has_unprinted(&now) || systemd.is_starting();
+        let needs_poll = printer.has_unprinted(&current) || systemd.is_starting();
         tokio::select! {
             () = tokio::time::sleep(PROGRESS_INTERVAL), if needs_poll => {}
             changed = progress.changed() => {
                 changed.map_err(|_| "the control core died".to_owned())?;
             }
-            () = &mut watchdog, if !now.handed_over => {}
-            hung = &mut hung => end_hung(&hung),
+            () = &mut watchdog, if !current.handed_over => {}
+            hung = &mut hung => exit_on_hang(&hung),
             Some(status) = successor_ends.recv() => {
                 systemd.forget_status();
                 successors -= 1;
-                // systemd's main process was our child, so systemd notices its exit only when this
-                // process exits. If another child still runs, the child that has exited was a
-                // second successor whose take-over was refused.
-                if successors == 0 && now.handed_over && is_supervised() {
+                // After the hand-over our child is the unit's main process, and systemd notices its
+                // exit only when this process exits too. If another child still runs, the one that
+                // has exited was only a second successor whose take-over was refused.
+                if successors == 0 && current.handed_over && is_supervised() {
                     if ExitStatus::success(&status) { running.drain() } else { running.stop() }
                 }
             }
@@ -208,7 +208,7 @@ async fn follow(
                         continue;
                     }
                     // After the hand-over, only the successor handles upgrades.
-                    SignalCommand::Upgrade if now.handed_over => continue,
+                    SignalCommand::Upgrade if current.handed_over => continue,
                     SignalCommand::Upgrade => {
                         let ended = successor_ended.clone();
                         successors += usize::from(start_successor(running, sockets, ended));
@@ -221,7 +221,7 @@ async fn follow(
                     log_writer::flush();
                     std::process::exit(0);
                 }
-                tell(&"draining; a second signal ends the process at once");
+                inform(&"draining; a second signal ends the process at once");
                 systemd.stopping(drain);
                 running.drain();
             }
@@ -231,9 +231,9 @@ async fn follow(
 
 /// Exits because these cores hang, so that the supervisor restarts the process. A hung thread
 /// cannot be killed on its own.
-fn end_hung(cores: &[String]) -> ! {
+fn exit_on_hang(cores: &[String]) -> ! {
     let cores = cores.join(", ");
-    let seconds = hung_bound().as_secs();
+    let seconds = hang_timeout().as_secs();
     tracing::error!(
         "not alive for {seconds} s: {cores}; the process exits, so that its supervisor restarts it"
     );
@@ -241,7 +241,7 @@ fn end_hung(cores: &[String]) -> ! {
     std::process::exit(EXIT_FAILED.into());
 }
 
-/// Prints each address, `ready` and each new progress text once.
+/// Prints the onion addresses, `ready` and the progress texts, each only once.
 struct ProgressPrinter {
     /// Whether standard output is the journal, which is stored and which other users read.
     in_journal: bool,
@@ -287,12 +287,12 @@ impl ProgressPrinter {
             self.printed_ready = true;
             let _ = writeln!(stdout, "ready");
             let seconds = self.started.elapsed().as_secs_f32();
-            tell(&format_args!("ready after {seconds:.1} s"));
+            inform(&format_args!("ready after {seconds:.1} s"));
         }
         // Standard output may be closed; that is no reason to stop serving.
         let _ = stdout.flush();
         if self.has_unprinted(progress) && self.last.1.elapsed() >= PROGRESS_INTERVAL {
-            tell(&format_args!("{:?}: {}", progress.state, progress.text));
+            inform(&format_args!("{:?}: {}", progress.state, progress.text));
             self.last = (progress.text.clone(), Instant::now());
         }
     }

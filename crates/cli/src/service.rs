@@ -50,7 +50,7 @@ fn add(socket: &Path, args: &AddServiceArgs) -> Result<()> {
     let request = AddRequest { service: settings(args), key, clients: args.client.clone() };
     let added = services::add(socket, request)?;
     if let Err(error) = print(&added, args.json) {
-        // The service's key would have been printed only here.
+        // A new key is printed only here, so the operator could never learn it.
         services::remove(socket, &added.name)?;
         anyhow::bail!("cannot print the address, so the service is removed: {error}");
     }

@@ -16,7 +16,7 @@ pub struct BlockedSignals(SigSet);
 
 /// Blocks SIGHUP, SIGTERM and SIGUSR2. Call this before a second thread exists. A thread that
 /// starts while the signals are blocked inherits the mask, and never receives them.
-pub(crate) fn hold() -> BlockedSignals {
+pub(crate) fn block() -> BlockedSignals {
     let set: SigSet = [Number::SIGHUP, Number::SIGTERM, Number::SIGUSR2].into_iter().collect();
     // If blocking fails, the signals keep their default actions.
     let _ = set.thread_block();

@@ -18,7 +18,7 @@ use crate::args::{EXIT_FAILED, SpeedArgs};
 /// The total duration of the throughput measurements; the introduction measurements take as long.
 const TOTAL_TIME: Duration = Duration::from_secs(4);
 
-/// Relays of a circuit: with full vanguards, and in single onion mode.
+/// The circuit lengths that are measured: with full vanguards, and in single onion mode.
 const RELAYS: [u8; 2] = [5, 1];
 
 /// Costs of a real service that the measurement leaves out.

@@ -1,15 +1,15 @@
 //! Reports the process's state to systemd (`sd_notify(3)`). Does nothing without `NOTIFY_SOCKET`.
 //!
-//! * `STATUS=` the current step or problem, as text.
-//! * `READY=1` once every service's descriptor has been on its HSDirs, or waits only for the
-//!   cluster or for `vault unlock`. After an upgrade it comes with `MAINPID=`, and the old process
+//! * `STATUS=` has the current step or problem, as text.
+//! * `READY=1` is sent once every service has been published, or waits only for the cluster or for
+//!   `vault unlock`. In an upgrade the new process sends `MAINPID=` with it, and the old process
 //!   stops reporting. `MAINPID=` is not sent earlier: if the new process then failed, systemd would
 //!   stop the old process too.
-//! * `RELOADING=1` at SIGHUP, and `READY=1` when the configuration was read again.
-//! * `STOPPING=1` when the main process's drain begins, with the time that it may take.
-//! * `WATCHDOG=1` three times in `WatchdogSec=`, if every core has run a task since the last time.
-//!   A core that hangs stops the message, so systemd restarts the whole process. A core that has
-//!   died does not: the process restarts that core itself.
+//! * `RELOADING=1` is sent at SIGHUP, and `READY=1` when the configuration has been read again.
+//! * `STOPPING=1` is sent when the main process begins to drain, with the time that this may take.
+//! * `WATCHDOG=1` is sent three times per `WatchdogSec=`, provided that every core has run a task
+//!   since the last time. So if a core hangs, systemd restarts the whole process. A core that has
+//!   died does not hold the message back, because the process restarts that core itself.
 
 use std::time::Duration;
 
@@ -110,7 +110,8 @@ impl Notifier {
     }
 }
 
-/// Whether the process serves, or waits only for its cluster, and has replaced any old process.
+/// Whether the start is complete: every service is published or waits only for its cluster, and no
+/// take-over from an old process is still in progress.
 pub(crate) fn has_started(progress: &Progress) -> bool {
     (progress.ready || progress.stands_by) && !progress.takes_over
 }
@@ -147,9 +148,9 @@ pub(crate) async fn feed_watchdog(running: &Running) {
 
 /// Returns how long a core may hang before the process exits. This is longer than the period of
 /// systemd's watchdog, if that is enabled.
-pub(crate) fn hung_bound() -> Duration {
-    let own = Duration::from_secs(limits::CORE_HUNG_SECONDS_MAX);
-    sd_notify::watchdog_enabled().map_or(own, |period| own.max(period * 2))
+pub(crate) fn hang_timeout() -> Duration {
+    let minimum = Duration::from_secs(limits::CORE_HUNG_SECONDS_MAX);
+    sd_notify::watchdog_enabled().map_or(minimum, |period| minimum.max(period * 2))
 }
 
 /// Sends states to systemd. A failure does not stop the service: systemd may be restarting or

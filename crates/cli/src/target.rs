@@ -1,9 +1,12 @@
 //! Finds the running process that a command addresses.
 //!
-//! All configurations without `state_dir` share the default state directory, but only one can run
-//! there: `rustbalance@NAME.service` gives `NAME.toml` another directory with `--state-dir`. So a
-//! command first asks the process which configuration file it runs. A command never searches the
-//! list of processes, where any user could pose as the service and receive a passphrase.
+//! All configurations without `state_dir` have the same default state directory, but only one of
+//! them can run there. `rustbalance@NAME.service` runs `NAME.toml` in another directory, by
+//! `--state-dir`. So the process at the default admin socket may run a different configuration, and
+//! a command first asks it which file it runs.
+//!
+//! A command never searches the list of processes, where any user could pose as the service and
+//! receive a passphrase.
 
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
@@ -29,7 +32,7 @@ impl TargetError {
     }
 
     /// Adds the program's name before the message, and `advice` after it.
-    pub(crate) fn advising(self, advice: &str) -> TargetError {
+    pub(crate) fn with_advice(self, advice: &str) -> TargetError {
         TargetError { text: format!("rustbalance: {self}; {advice}"), ..self }
     }
 
@@ -56,7 +59,8 @@ pub(crate) fn socket(target: &Target) -> Result<PathBuf, TargetError> {
             Some(loaded) => loaded.map_err(TargetError::of_configuration)?.config,
             None => Config::from_backends(&[], true),
         };
-    let located = locate(config).map_err(|error| error.advising("name the process with --socket"));
+    let located =
+        locate(config).map_err(|error| error.with_advice("name the process with --socket"));
     Ok(located?.admin_socket())
 }
 
@@ -67,8 +71,10 @@ pub(crate) fn socket(target: &Target) -> Result<PathBuf, TargetError> {
 /// As [`refuse_other_process`].
 pub(crate) fn locate(config: Config) -> Result<Config, TargetError> {
     let Some(file) = file_with_default_socket(&config) else { return Ok(config) };
-    let is_running =
-        |config: &Config| runs(&config.admin_socket(), file).is_ok_and(|same| same == Some(true));
+    let is_running = |config: &Config| {
+        runs_file(&config.admin_socket(), file).is_ok_and(|same| same == Some(true))
+    };
+    // The state directory of `rustbalance@NAME.service` is the default one with the suffix `-NAME`.
     let mut directory = config.state_dir.clone().into_os_string();
     directory.push("-");
     directory.push(file.file_stem().unwrap_or_default());
@@ -79,14 +85,14 @@ pub(crate) fn locate(config: Config) -> Result<Config, TargetError> {
     }
 }
 
-/// Fails if `config` uses the default admin socket without naming it, and the process on that
-/// socket runs another configuration.
+/// Fails if `config` only falls back to the default admin socket, and the process on that socket
+/// runs another configuration.
 pub(crate) fn refuse_other_process(config: &Config) -> Result<(), TargetError> {
     let file = file_with_default_socket(config).filter(|file| !names_its_socket(config, file));
     let Some(file) = file else { return Ok(()) };
     let socket = config.admin_socket();
     let (path, file_name) = (socket.display(), file.display());
-    match runs(&socket, file) {
+    match runs_file(&socket, file) {
         // The command's own request will fail with the same errors, and report them.
         Ok(Some(true) | None)
         | Err(AskError::NotListening { .. } | AskError::NotAllowed { .. }) => Ok(()),
@@ -114,7 +120,7 @@ fn names_its_socket(config: &Config, file: &Path) -> bool {
 
 /// Whether the process on `socket` runs `file`; `None` for a program that embeds the library and
 /// reports no file.
-fn runs(socket: &Path, file: &Path) -> Result<Option<bool>, AskError> {
+fn runs_file(socket: &Path, file: &Path) -> Result<Option<bool>, AskError> {
     let is_same = |running: &Path| match running.is_absolute() {
         true => running.canonicalize().is_ok_and(|real| file.canonicalize().ok() == Some(real)),
         false => running.file_name() == file.file_name(),

@@ -55,7 +55,7 @@ pub fn run(args: &TopArgs) -> ExitCode {
     let interval = Duration::from_secs(args.every);
     let palette = Palette::of(|name| std::env::var(name).ok());
     let done = match args.once {
-        true => once(&socket, interval, palette).map_err(|error| error.to_string()),
+        true => print_once(&socket, interval, palette).map_err(|error| error.to_string()),
         false => watch(&socket, interval, palette),
     };
     match done {
@@ -68,7 +68,7 @@ pub fn run(args: &TopArgs) -> ExitCode {
 }
 
 /// Prints the screen once, with every row.
-fn once(socket: &Path, interval: Duration, palette: Palette) -> Result<(), AskError> {
+fn print_once(socket: &Path, interval: Duration, palette: Palette) -> Result<(), AskError> {
     let mut poller = StatusPoller::new(socket);
     let mut view = View::new();
     view.apply(TopEvent::Polled(Ok(Box::new(poller.poll()?))));
@@ -122,12 +122,12 @@ fn watch(socket: &Path, interval: Duration, palette: Palette) -> Result<(), Stri
     screen::catch_signals(sender.clone()).map_err(failed)?;
     let commands = poller::start(StatusPoller::new(socket), interval, sender).map_err(failed)?;
     let mut screen = Screen::take().map_err(failed)?;
-    let ended = follow(&mut screen, palette, &events, &commands);
+    let ended = event_loop(&mut screen, palette, &events, &commands);
     drop(screen);
     ended.map_err(failed)
 }
 
-fn follow(
+fn event_loop(
     screen: &mut Screen,
     palette: Palette,
     events: &Receiver<TopEvent>,
@@ -145,7 +145,7 @@ fn follow(
             screen.terminal.draw(frame)?;
             drawn = Some(now);
         }
-        let Some(next) = next(events, &mut has_changed)? else { continue };
+        let Some(next) = next_event(events, &mut has_changed)? else { continue };
         match view.apply(next) {
             Task::Nothing => {}
             Task::Redraw => screen.terminal.clear()?,
@@ -161,7 +161,7 @@ fn follow(
 }
 
 /// Returns the next event, waiting at most [`TICK`]. Sets `has_changed` if a redraw is needed.
-fn next(events: &Receiver<TopEvent>, has_changed: &mut bool) -> io::Result<Option<TopEvent>> {
+fn next_event(events: &Receiver<TopEvent>, has_changed: &mut bool) -> io::Result<Option<TopEvent>> {
     *has_changed = true;
     match events.try_recv() {
         Ok(event) => return Ok(Some(event)),

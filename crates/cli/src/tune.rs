@@ -99,8 +99,8 @@ fn lines(
     }
 }
 
-/// Reads the saved values from before the first `apply`, without locking them. Returns `None` if
-/// they are unreadable, for example for this user; fails only if a later version has written them.
+/// Reads the kernel's original values, which the first `apply` has saved, without taking the lock.
+/// Returns `None` if the file is unreadable, and fails only if a later version has written it.
 fn read_originals(machine: &Machine, root: &Path) -> Result<Option<Originals>, OriginalsError> {
     match Originals::inspect(machine, root) {
         Err(error @ OriginalsError::Later { .. }) => Err(error),

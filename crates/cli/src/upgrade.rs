@@ -56,7 +56,7 @@ pub(crate) fn run(args: &UpgradeArgs) -> ExitCode {
     match upgrade.and_then(|upgrade| upgrade.follow(args.timeout)) {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
-            logging::say(&format_args!("{error:#}"));
+            logging::print_stderr(&format_args!("{error:#}"));
             ExitCode::from(EXIT_FAILED)
         }
     }
@@ -118,9 +118,10 @@ impl Upgrade {
         }
     }
 
-    /// Returns the new process once it has taken over; the error is the reason of its failure.
+    /// Returns the new process once it has taken over. An error says why the upgrade has failed.
     fn poll(&mut self) -> anyhow::Result<Option<ProcessId>> {
-        // Checked before the reports are read: a process sends its reason before it ends.
+        // Check this before reading the reports, so that the last report of a process that has
+        // ended is not missed.
         let has_ended = match self.new {
             Some(new) => !new.is_alive(),
             None => self.logged_failure().is_some(),
@@ -138,14 +139,14 @@ impl Upgrade {
             let reason = reason.as_deref().unwrap_or("the new process has ended");
             bail!("{reason}; see the service's log");
         }
-        let may_start = self.old.is_alive()
+        let may_appear = self.old.is_alive()
             && self.started.elapsed().as_secs() < limits::UPGRADE_START_SECONDS_MAX;
-        ensure!(self.new.is_some() || may_start, "no new process runs; see the service's log");
-        Ok(self.new.filter(|new| !self.reports.is_connected() && self.serves(*new)))
+        ensure!(self.new.is_some() || may_appear, "no new process runs; see the service's log");
+        Ok(self.new.filter(|new| !self.reports.is_connected() && self.has_taken_over(*new)))
     }
 
     /// Whether a new process that sends no reports has taken over.
-    fn serves(&self, new: ProcessId) -> bool {
+    fn has_taken_over(&self, new: ProcessId) -> bool {
         let Some(socket) = &self.socket else { return !self.old.is_alive() && new.is_alive() };
         let is_published =
             |service: &Value| service["state"] == "ready" || service["added"] == true;
@@ -171,7 +172,7 @@ impl Upgrade {
     }
 }
 
-/// Returns the admin socket of a process, by its command line.
+/// Finds the admin socket of a process from its command line.
 fn socket_of(process: ProcessId) -> Option<PathBuf> {
     let socket = configuration::from_run_args(&process.run_args()?).ok()?.admin_socket();
     (ProcessId::listening_on(&socket).ok()? == process).then_some(socket)

@@ -83,7 +83,7 @@ fn unlock(target: &Target, fd: Option<RawFd>) -> ExitCode {
         if !answer.wants_passphrase {
             return Ok(answer);
         }
-        match passphrase::typed("Passphrase: ") {
+        match passphrase::read_hidden("Passphrase: ") {
             Ok(typed) => {
                 let passphrase = Some(SecretText::new(typed.as_str().to_owned()));
                 client::order_vault(socket, &VaultCommand::Unlock { passphrase })

@@ -1,13 +1,13 @@
 //! Access control for requests between nodes. Every request passes [`access`] before it is handled,
-//! on a member and on a machine in rediscovery. `docs/cluster.md` has the same table, arranged by
-//! the requests' effects, and the tests check that table row by row.
+//! whether the receiver is a member or in rediscovery. `docs/cluster.md` has the same rules as a
+//! table, and the tests check that table row by row.
 //!
 //! A link proves only a machine's key, and a copy of the machine's state directory has that key
 //! too. So a request changes something only if it is tied to the machine's address:
 //!
 //! * A member's process identifies itself on each link by a random token. The receiver confirms
 //!   the token by asking for it at the member's address.
-//! * A vault's report counts only as the answer to a call to the machine's stored address.
+//! * A vault's report is trusted only if it answers a call to the machine's stored address.
 
 use crate::protocol::Request;
 use crate::protocol::vault::VaultCall;
@@ -49,7 +49,7 @@ pub(crate) fn access(request: &Request, caller: Caller) -> Access {
         Request::Moved(_) => [Refused, Answered, Answered],
         // The receiver calls the stored address back.
         Request::Vault(VaultCall::Report(_)) => [Refused, Answered, Answered],
-        // Keys are taken only with a new signature of the master key.
+        // The receiver accepts keys only with a new grant that the master key has signed.
         Request::Vault(VaultCall::Keys(_)) => [Refused, Granted, Granted],
         Request::Lives | Request::Token => [Refused, Refused, Answered],
         Request::Raft(_)

@@ -19,7 +19,7 @@ use crate::keys::NotGiven;
 use crate::keys::join::Sealed;
 use crate::limits::{CLUSTER_MEMBERS_MAX, CLUSTER_TICKET_BYTES_MAX};
 use crate::link::{Identity, LinkError, Route, frame, pkcs8, read_frame};
-use crate::member::STRANGERS_BYTES_MAX;
+use crate::member::NON_MEMBER_BYTES_MAX;
 use crate::protocol::vault::VaultReport;
 use crate::protocol::{Answer, Committed, Met, Request, Standing};
 use crate::raft::{
@@ -41,7 +41,7 @@ const NOW_SECONDS: u64 = 1_800_000_000;
 static FOUNDER: LazyLock<Identity> =
     LazyLock::new(|| Identity::from_pkcs8(&pkcs8(&[1; 32])).expect("any seed is a key"));
 
-/// A cluster of the founder, from which [`EVICTED`] was evicted.
+/// The state of a cluster whose only member is the founder, after [`EVICTED`] was evicted.
 static STATE: LazyLock<State> = LazyLock::new(|| {
     let found = Command::Found {
         machine: FOUNDER.public(),
@@ -89,13 +89,13 @@ impl AsyncRead for PieceStream<'_> {
 /// Fuzzes the input in three ways: as an unknown peer's bytes on a link, as the body of each type
 /// of request and answer, and as Raft log commands, one per line.
 pub fn cluster_frame(data: &[u8]) -> bool {
-    let [whole, cut] = [usize::MAX, 1 + data.len() % 7].map(|piece_bytes| {
+    let [whole, split] = [usize::MAX, 1 + data.len() % 7].map(|piece_bytes| {
         let mut stream = PieceStream { rest: data, piece_bytes };
-        let read = read::<Request>(&mut stream, STRANGERS_BYTES_MAX);
+        let read = read::<Request>(&mut stream, NON_MEMBER_BYTES_MAX);
         let again = read.and_then(|(route, request)| frame(route, &request));
         (again.map_err(|error| error.to_string()), stream.rest.len())
     });
-    assert_eq!(whole, cut, "the answer depends on how the bytes are split");
+    assert_eq!(whole, split, "the answer depends on how the bytes are split");
 
     // Wrap the input in a frame: the header ends with the length, and the body follows.
     let empty = frame(ROUTE, &0).expect("the frame is short");

@@ -1,9 +1,8 @@
 //! Transfers services' keys between nodes, and decides which nodes may have them.
 //!
-//! | when a node | it gets its keys from |
-//! |---|---|
-//! | joins | the node that has made its ticket: [`join`] |
-//! | restarts | any node whose keys are open: [`vault`], which also locks and wipes all nodes |
+//! * [`join`]: a joining node gets its keys from the node that has made its ticket.
+//! * [`vault`]: a restarted node gets its keys from any node whose keys are unlocked. That module
+//!   also locks and wipes the keys of all nodes.
 //!
 //! This file has the types that both modules use.
 
@@ -14,9 +13,10 @@ use rustbalance_vault::KeysKind;
 use serde::{Deserialize, Serialize};
 use zeroize::Zeroizing;
 
-/// The keys of one service: the contents of a key file, or of a file of credentials.
+/// The keys of one service as one node hands them to another: the contents of a key file, or of a
+/// file of credentials.
 pub struct Handed {
-    /// The service's name, as in both configurations.
+    /// The service's name, which is the same in the sender's and the receiver's configuration.
     pub service: String,
     /// Whether they are the master key or credentials.
     pub kind: KeysKind,

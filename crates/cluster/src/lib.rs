@@ -1,16 +1,15 @@
 //! Lets several machines serve one onion address. One member publishes the descriptors; another
 //! member takes over every few minutes, and when the publisher fails.
 //!
-//! ```text
-//!   leader: rotation, draw ---Assign--> log (raft) --> state, the same on every member
-//!           policy::roulette --Name--'                  '--> publisher: Publish, then upload
-//! ```
+//! The members replicate one state through a Raft log. The leader draws the next publisher
+//! (`Command::Assign`), and the nodes whose introduction points are published (`Command::Name`).
+//! The publisher commits each round of descriptors (`Command::Publish`) before it uploads them.
 //!
 //! | question | module |
 //! |---|---|
 //! | What is replicated, and how? | [`state`], [`command`], [`ledger`]; [`raft`] |
-//! | Which member uploads descriptors? | [`draw`] draws the *publisher*, when [`rotation`] asks |
-//! | Whose points are published? | [`rustbalance_policy::roulette`] draws; [`node`] commits |
+//! | Which member uploads descriptors (the *publisher*), and until when? | [`draw`]; [`rotation`] |
+//! | Whose points are published? | [`rustbalance_policy::roulette`], called by [`node`] |
 //! | How do machines talk? | [`link`], [`protocol`], [`member`] |
 //! | Who may send which message? | `access` |
 //! | What if nodes differ in proof of work, authorization or mode? | [`protections`] |
@@ -19,8 +18,9 @@
 //! | Where is a key handed to a joining node? | `hand_out` in [`keys::join`] |
 //! | Where is a key handed to a restarted node? | `give` in `keys/vault/exchange.rs` |
 //!
-//! A *machine* has an identity key. A *member* is one process of a machine in one cluster, and a
-//! [`node::Node`] runs it. `components::cluster` connects this crate to services and publishers.
+//! A *machine* has an identity key. A *member* is one process of a machine in one cluster;
+//! [`node::Node`] runs a member's tasks. `components::cluster` connects this crate to the services
+//! and their publishers.
 
 mod access;
 pub mod clock;

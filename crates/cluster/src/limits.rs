@@ -18,8 +18,8 @@ pub const CLUSTER_TICKET_SECONDS_DEFAULT: u64 = 600;
 /// Blinded keys whose last revision counter is stored: for all live periods, and for as many
 /// earlier periods. The key that was published first is dropped first.
 pub const CLUSTER_KEYS_MAX: usize = 2 * SERVICES_MAX * PERIODS_LIVE_MAX;
-/// How far above the last revision counter a member may claim to have published. C tor's counters
-/// have 33 bits at most, and using up 64 bits in such steps takes hours.
+/// The most by which one command of a member may raise a revision counter. C tor's counters have 33
+/// bits at most, and exhausting 64 bits in steps of this size takes hours.
 pub const CLUSTER_COUNTER_LEAP_MAX: u64 = 1 << 40;
 /// Descriptors that one command announces: one round of uploads.
 pub const CLUSTER_DOCUMENTS_MAX: usize = DOCUMENTS_PER_PERIOD_MAX;
@@ -34,7 +34,7 @@ pub const CLUSTER_ROUNDS_KEPT_MAX: usize = 1024;
 
 /// Members that vote. The other members replicate the log, and become voters when a seat is free.
 pub const CLUSTER_VOTERS_MAX: usize = 5;
-/// Silence after which a voter loses its vote, once another member can take it.
+/// A voter that is silent for this long loses its vote, if another member can take its place.
 pub const CLUSTER_VOTER_SILENCE_SECONDS: u64 = 10;
 /// The longest command that a member may ask the leader to write into the log.
 pub const CLUSTER_COMMAND_BYTES_MAX: usize = 64 << 10;
@@ -42,7 +42,8 @@ pub const CLUSTER_COMMAND_BYTES_MAX: usize = 64 << 10;
 pub const CLUSTER_ENTRIES_MAX: u64 = 64;
 /// The interval of the leader's heartbeats. `openraft` wakes five times as often.
 pub const CLUSTER_HEARTBEAT_MS: u64 = 300;
-/// The shortest election timeout. It starts after `CLUSTER_ELECTION_MS_MAX` without a heartbeat.
+/// The shortest election timeout. The timeout starts to run only when no heartbeat has arrived for
+/// `CLUSTER_ELECTION_MS_MAX`.
 pub const CLUSTER_ELECTION_MS_MIN: u64 = 450;
 /// The longest election timeout.
 pub const CLUSTER_ELECTION_MS_MAX: u64 = 900;
@@ -71,8 +72,8 @@ pub const CLUSTER_REPORT_MS: u64 = 500;
 /// The size of a member's announcement of its onion addresses and introduction points.
 pub const CLUSTER_SERVES_BYTES_MAX: usize = 1 << 20;
 
-/// Names of HSDir-accepted introduction points that a member reports for a service: more than the
-/// descriptors of all live periods hold. A longer list is ignored.
+/// Introduction points of one service that a member may report as accepted by the HSDirs. This is
+/// more than the descriptors of all live periods hold. A longer list is ignored.
 pub(crate) const CLUSTER_ACCEPTED_POINTS_MAX: usize = 1024;
 /// A member that was silent for this long is left out of draws.
 pub const CLUSTER_SILENCE_MS: u64 = 1500;
@@ -86,7 +87,7 @@ pub const CLUSTER_LEASE_MS: u64 = 2000;
 
 // Leaving and rediscovery.
 
-/// How long a member that leaves waits for another one to publish.
+/// How long a leaving member waits for another member to become the publisher.
 pub const CLUSTER_LEAVE_SECONDS_MAX: u64 = 5;
 /// A larger jump of the wall clock makes a machine rejoin, because it may have been resumed from a
 /// snapshot.

@@ -1,15 +1,19 @@
 //! Links between machines: TCP and TLS 1.3. Each side knows the other by its Ed25519 key alone
 //! (raw public keys, RFC 7250): there are no certificates, no names and no dates.
 //!
+//! Each message is one frame, with big-endian numbers:
+//!
 //! ```text
-//!   frame: version 1 | cluster 16 | from 8 | to 8 | length 4 | JSON       (numbers big-endian)
+//!   field:  version | cluster | from | to | length | body in JSON
+//!   bytes:     1    |   16    |  8   | 8  |   4    | length
 //! ```
 //!
 //! Any key may connect: the caller authorizes requests by [`Link::peer`]. A frame of another
 //! version or cluster, for another member, or above the size limit ends the link.
 //!
-//! On a link between members, TLS's server name carries the token of the calling process. Earlier
-//! releases ignore that name, and a frame has no room for the token.
+//! Each process has a random *token*, which distinguishes it from other processes with the same
+//! key. On a link between members, the caller sends its token as the TLS server name, because a
+//! frame has no field for it and earlier releases ignore that name.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -61,7 +65,7 @@ pub enum LinkError {
     /// A socket or TLS error.
     #[error("{0}")]
     Io(#[from] io::Error),
-    /// The other side took too long.
+    /// The other side has not answered in time.
     #[error("the other side does not answer within {CLUSTER_HANDSHAKE_SECONDS_MAX} s")]
     Silent,
     /// The peer's key is not the expected key.
@@ -300,11 +304,11 @@ impl Link {
         identity: &Identity,
         machine: Name32,
     ) -> Result<Link, LinkError> {
-        Link::connect_showing(address, identity, machine, None).await
+        Link::connect_with_token(address, identity, machine, None).await
     }
 
     /// Like [`Link::connect`], but also presents this process's `token` to the peer.
-    pub(crate) async fn connect_showing(
+    pub(crate) async fn connect_with_token(
         address: &str,
         identity: &Identity,
         machine: Name32,

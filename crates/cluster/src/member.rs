@@ -1,11 +1,9 @@
 //! A member of a cluster: founds or joins the cluster, answers the other members, and proposes
 //! commands for the Raft log.
 //!
-//! ```text
-//!   joiner --Join{ticket}--> any member --Admit--> leader: member 17
-//!          <--- 17, the cluster's members --'
-//!          --Ready--> leader: replicates the log to the joiner, and makes it a voter if it can
-//! ```
+//! To join, a machine sends `Request::Join` with its ticket to any member. That member commits
+//! `Command::Admit`, and answers with the new member's ID and the list of members. The joiner then
+//! sends `Request::Ready`; the leader replicates the log to it, and makes it a voter if it can.
 
 pub(crate) mod answers;
 pub mod granted_keys;
@@ -44,13 +42,13 @@ use crate::state::{MemberRecord, State};
 use crate::ticket::{PeerEndpoint, TicketError};
 
 /// The timeout of a request between members.
-const PATIENCE: Duration = Duration::from_secs(5);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The pause before a failed request is repeated.
-pub(crate) const RETRY: Duration = Duration::from_millis(100);
+pub(crate) const RETRY_PAUSE: Duration = Duration::from_millis(100);
 
 /// The longest frame from a non-member: a ticket, the machine's details and its services.
-pub(crate) const STRANGERS_BYTES_MAX: u32 = 3 * CLUSTER_TICKET_BYTES_MAX as u32;
+pub(crate) const NON_MEMBER_BYTES_MAX: u32 = 3 * CLUSTER_TICKET_BYTES_MAX as u32;
 
 /// Why a member cannot do something.
 #[derive(Debug, thiserror::Error)]
@@ -71,7 +69,7 @@ pub enum MemberError {
          it in with a ticket"
     )]
     Cloned(String),
-    /// The machine's services differ from the cluster's, and it could be drawn to publish them.
+    /// The machine's services differ from the cluster's, so it could not act as the publisher.
     #[error("{0}: all nodes have to have the same services")]
     OtherServices(String),
     /// The cluster does not admit the machine.
@@ -142,8 +140,8 @@ impl Host {
         MemberClient::new(Arc::new(asker), 0, peer(endpoint.machine, &endpoint.addresses))
     }
 
-    /// Tell a peer this machine's current addresses.
-    pub(crate) async fn tell_address(&self, endpoint: &PeerEndpoint) {
+    /// Sends this machine's current addresses to a peer.
+    pub(crate) async fn send_addresses(&self, endpoint: &PeerEndpoint) {
         let moved = Request::Moved(self.arrival.addresses.clone());
         // The next poll repeats the request.
         let _ = self.client_for(endpoint).ask::<()>(&moved, self.pace.ms(CLUSTER_GATHER_MS)).await;
@@ -167,7 +165,7 @@ impl Host {
             };
             let mut client =
                 MemberClient::new(Arc::clone(&asker), *id, peer(*machine, &endpoint.addresses));
-            if let Ok(Some(_)) = client.ask::<Option<Committed>>(&request, PATIENCE).await {
+            if let Ok(Some(_)) = client.ask::<Option<Committed>>(&request, REQUEST_TIMEOUT).await {
                 return;
             }
         }
@@ -180,7 +178,8 @@ impl Host {
     }
 }
 
-/// The terms of a refounding, after more than half of the members were lost at once.
+/// The terms on which a cluster is founded. They are empty unless it replaces a cluster that has
+/// lost more than half of its members at once.
 #[derive(Clone, Debug, Default)]
 pub struct Founding {
     /// Machines of the previous cluster, which may join without a ticket.
@@ -198,14 +197,15 @@ pub struct Member {
     asker: Arc<Asker>,
     pace: Pace,
     keeper: Arc<dyn Keeper>,
-    /// The member list to use while the log is behind, and the member that sent it.
+    /// Another member's list of members, used while the local log is behind, and that member's ID.
     peer_list: Arc<Mutex<(MemberList, Option<MemberId>)>>,
     /// Each other member's last report.
     heard: Arc<Mutex<BTreeMap<MemberId, ReceivedReport>>>,
     /// Members at whose address no process listens any more.
     gone: Arc<Mutex<BTreeSet<MemberId>>>,
     /// When each other member has answered last.
-    reached: Arc<Mutex<BTreeMap<MemberId, Duration>>>,
+    answered_at: Arc<Mutex<BTreeMap<MemberId, Duration>>>,
+    /// The onion addresses and introduction points of each other member.
     served: Arc<watch::Sender<BTreeMap<MemberId, Serves>>>,
     /// The protections of each member, this one too. Written before the points in `served`.
     protections: Arc<Mutex<BTreeMap<MemberId, Arc<ServiceProtections>>>>,
@@ -213,7 +213,7 @@ pub struct Member {
     accepted_points: Arc<Mutex<BTreeMap<MemberId, Arc<AcceptedPointNames>>>>,
     tokens: Arc<Mutex<BTreeMap<MemberId, MemberToken>>>,
     /// Aborts the task that answers other machines.
-    endpoint: Arc<Mutex<Option<AbortHandle>>>,
+    listener_task: Arc<Mutex<Option<AbortHandle>>>,
     /// The number of clients that this member serves.
     clients: Arc<AtomicU64>,
     /// Bytes per second from and to this member's clients.
@@ -241,12 +241,12 @@ impl Member {
             peer_list,
             heard: Arc::default(),
             gone: Arc::default(),
-            reached: Arc::default(),
+            answered_at: Arc::default(),
             served,
             protections: Arc::default(),
             accepted_points: Arc::default(),
             tokens: Arc::default(),
-            endpoint: Arc::default(),
+            listener_task: Arc::default(),
             clients: Arc::default(),
             traffic: Arc::default(),
             to_leader: Arc::default(),
@@ -273,24 +273,24 @@ impl Member {
         let Founding { known, members_min, lost } = founding;
         let found = Command::Found { machine, name, addresses, weight, known, members_min, lost };
         member.propose(&found).await?;
-        member.open(listener);
+        member.start_listening(listener);
         Ok(member)
     }
 
-    fn open(&self, listener: TcpListener) {
-        let endpoint = tokio::spawn(self.clone().serve(listener)).abort_handle();
-        *lock(&self.endpoint) = Some(endpoint);
+    fn start_listening(&self, listener: TcpListener) {
+        let task = tokio::spawn(self.clone().serve(listener)).abort_handle();
+        *lock(&self.listener_task) = Some(task);
     }
 
-    /// Stop answering and free the address.
+    /// Stops answering, frees the listening address, and ends the Raft log.
     pub async fn end(&self) {
         self.close();
         self.log.end().await;
     }
 
     pub(crate) fn close(&self) {
-        if let Some(endpoint) = lock(&self.endpoint).take() {
-            endpoint.abort();
+        if let Some(task) = lock(&self.listener_task).take() {
+            task.abort();
         }
     }
 
@@ -303,12 +303,12 @@ impl Member {
         endpoints: &[PeerEndpoint],
         listener: TcpListener,
     ) -> Result<Member, MemberError> {
-        let mut last =
+        let mut last_error =
             MemberError::NotLetIn("no other node is known that could admit this node".to_owned());
         let others = endpoints.iter().filter(|endpoint| endpoint.machine != host.identity.public());
         for endpoint in others {
             let request = Request::Join(host.arrival.clone());
-            match host.client_for(endpoint).ask(&request, PATIENCE * 2).await {
+            match host.client_for(endpoint).ask(&request, REQUEST_TIMEOUT * 2).await {
                 Ok(Answer::Welcome(welcome)) => {
                     let entered =
                         Member::enter(host.clone(), endpoint, welcome.clone(), listener).await;
@@ -319,11 +319,11 @@ impl Member {
                 }
                 Ok(Answer::Refused(why)) => return Err(MemberError::NotLetIn(why)),
                 Ok(Answer::Stranger) => return Err(Rejection::Stranger.into()),
-                Ok(Answer::Later(why)) => last = MemberError::Later(why),
-                Err(error) => last = error.into(),
+                Ok(Answer::Later(why)) => last_error = MemberError::Later(why),
+                Err(error) => last_error = error.into(),
             }
         }
-        Err(last)
+        Err(last_error)
     }
 
     /// Start the member that `endpoint` has admitted.
@@ -339,10 +339,10 @@ impl Member {
         let own_peer = host.peer();
         let asker = Asker { identity: host.identity.clone(), cluster, id };
         let member = Member::start(asker, &host, list).await?;
-        member.open(listener);
+        member.start_listening(listener);
         // If the caller drops this future, the member must stop answering.
         let guard = JoinGuard(Some(member.clone()));
-        let client = member.line(admitter_id, peer(endpoint.machine, &endpoint.addresses));
+        let client = member.client_for(admitter_id, peer(endpoint.machine, &endpoint.addresses));
         match member.announce_ready(client, own_peer).await {
             Ok(()) => {
                 guard.finish();
@@ -366,10 +366,10 @@ impl Member {
         // The log may be long, and the leader far away.
         let timeout = self.pace.ms(CLUSTER_SNAPSHOT_MS_MAX) * 3;
         while clock::now().saturating_sub(begun) < timeout {
-            if client.ask(&ready, PATIENCE * 2).await? {
+            if client.ask(&ready, REQUEST_TIMEOUT * 2).await? {
                 return Ok(());
             }
-            tokio::time::sleep(RETRY * 2).await;
+            tokio::time::sleep(RETRY_PAUSE * 2).await;
         }
         let why =
             "the cluster's state has not arrived: can the other nodes reach this node's address?";
@@ -407,7 +407,7 @@ impl Member {
         &self.log
     }
 
-    /// Returns the other members' reports that are younger than `max_age`.
+    /// Returns the other members' reports that have arrived within the last `max_age`.
     pub fn heard(&self, max_age: Duration) -> BTreeMap<MemberId, Report> {
         let (mut heard, now) = (lock(&self.heard), clock::now());
         let state = self.log.current();
@@ -431,12 +431,12 @@ impl Member {
     /// Whether another member has answered lately.
     pub(crate) fn reaches(&self, id: MemberId) -> bool {
         let silence = self.pace.ms(CLUSTER_SILENCE_MS);
-        let last = lock(&self.reached).get(&id).copied();
+        let last = lock(&self.answered_at).get(&id).copied();
         last.is_some_and(|at| clock::now().saturating_sub(at) < silence)
     }
 
-    /// Whether a majority of voters has reported recently and, if this member leads, acknowledges
-    /// it.
+    /// Whether a majority of the voters has reported recently. A leader also needs a recent Raft
+    /// acknowledgement from a majority.
     pub fn has_quorum(&self) -> bool {
         let voters = self.log.voters();
         let max_age = self.pace.ms(CLUSTER_POINTS_SILENCE_MS);
@@ -462,8 +462,8 @@ impl Member {
         self.note_of_member(&self.protections, id, protections)
     }
 
-    /// Returns the accepted points that member `id`, which may be this member, has reported last.
-    /// The result is empty for a member of an earlier release.
+    /// Returns the introduction points that HSDirs have accepted from member `id`, which may be
+    /// this member. The result is empty for a member of an earlier release.
     #[doc(hidden)]
     pub fn accepted_points(&self, id: MemberId) -> Arc<AcceptedPointNames> {
         lock(&self.accepted_points).get(&id).cloned().unwrap_or_default()
@@ -490,11 +490,11 @@ impl Member {
     }
 
     /// Returns a client for requests to member `id`.
-    pub(crate) fn line(&self, id: MemberId, peer: Peer) -> MemberClient {
+    pub(crate) fn client_for(&self, id: MemberId, peer: Peer) -> MemberClient {
         MemberClient::new(Arc::clone(&self.asker), id, peer)
     }
 
-    /// Returns the endpoints of all members, for a ticket.
+    /// Returns each member's endpoint: its machine's key and its addresses.
     pub fn doors(&self) -> Vec<PeerEndpoint> {
         let state = self.log.current();
         let endpoint = |member: &MemberRecord| PeerEndpoint {
@@ -526,9 +526,10 @@ impl Member {
             Wrote::Elsewhere(Some((leader, peer))) => {
                 // A concurrent command may hold the connection: then this command opens another.
                 let cached = lock(&self.to_leader).take().filter(|(id, _)| *id == leader);
-                let (_, mut client) = cached.unwrap_or_else(|| (leader, self.line(leader, peer)));
+                let (_, mut client) =
+                    cached.unwrap_or_else(|| (leader, self.client_for(leader, peer)));
                 let request = Request::Propose(written);
-                let committed = client.ask::<Option<Committed>>(&request, PATIENCE).await?;
+                let committed = client.ask::<Option<Committed>>(&request, REQUEST_TIMEOUT).await?;
                 *lock(&self.to_leader) = Some((leader, client));
                 committed
             }
@@ -543,12 +544,12 @@ impl Member {
     /// Commits a command if this member leads. Has a timeout, because a leader without a majority
     /// would wait for ever.
     async fn write(&self, command: Written) -> Result<Wrote, MemberError> {
-        let wrote = tokio::time::timeout(PATIENCE, self.log.write(command)).await;
+        let wrote = tokio::time::timeout(REQUEST_TIMEOUT, self.log.write(command)).await;
         Ok(wrote.map_err(|_| MemberError::NoLeader)??)
     }
 }
 
-/// Closes a member that is dropped before it has fully joined. Its log ends with its last handle.
+/// Stops a member's listener if the join is cancelled. The Raft log ends with its last handle.
 struct JoinGuard(Option<Member>);
 
 impl JoinGuard {

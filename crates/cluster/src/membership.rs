@@ -1,11 +1,12 @@
 //! A machine's membership over time. The machine becomes a new member after each restart, and each
 //! time it has lost contact with the other nodes.
 //!
-//! ```text
-//!   outside --init, join--> member --the others are lost--> rediscovery --found--> member
-//!      ^                      |                                 |
-//!      '---- left, evicted ---'------------- evicted -----------'
-//! ```
+//! | from | event | to |
+//! |---|---|---|
+//! | outside | `cluster init` or `cluster join` | member |
+//! | member | the machine restarts, or loses contact with the other nodes | rediscovery |
+//! | rediscovery | the machine rejoins or refounds the cluster | member |
+//! | member, rediscovery | the machine leaves, or is evicted | outside |
 
 mod eviction;
 mod storage;
@@ -18,15 +19,17 @@ use std::time::{Duration, SystemTime};
 use rustbalance_policy::roulette::Level;
 use tokio::sync::{mpsc, oneshot, watch};
 
-use self::storage::{Closed, KeptNames, keep, keep_last, keep_rounds, keep_up};
+use self::storage::{
+    NameCache, StoringEnded, store_at_end, store_membership, store_on_change, sync_rounds,
+};
 use crate::command::{DocumentName, Name32, Rejection};
 use crate::files::{FileError, StoredMembership};
 use crate::keys::{Handed, NotGiven};
 use crate::ledger::Rounds;
 use crate::limits::CLUSTER_SILENCE_MS;
-use crate::member::{Founding, Host, Member, MemberError, RETRY};
+use crate::member::{Founding, Host, Member, MemberError, RETRY_PAUSE};
 use crate::node::{End, Node, Waits};
-use crate::rediscovery::{find_better, gather, share, without_the_others};
+use crate::rediscovery::{find_better, founding_without_absent, gather, share};
 use crate::state::State;
 use crate::ticket::{Grant, PeerEndpoint, Ticket, TicketError};
 
@@ -36,7 +39,7 @@ pub enum MembershipStage {
     /// The machine is in no cluster, and waits for the operator's `init` or `join`.
     #[default]
     Outside,
-    /// The machine searches for the other nodes.
+    /// The machine is in rediscovery: it searches for the other nodes.
     Gathering,
     /// The machine is a member.
     Member(Arc<Node>),
@@ -129,7 +132,7 @@ pub struct Membership {
     /// [`Membership::run`].
     rounds: watch::Sender<Rounds>,
     /// The names of machines that are away.
-    names: KeptNames,
+    names: NameCache,
 }
 
 impl Membership {
@@ -141,7 +144,7 @@ impl Membership {
         let receiver = tokio::sync::Mutex::new(receiver);
         let is_leaving = AtomicBool::new(false);
         let rounds = watch::Sender::default();
-        let names = KeptNames::default();
+        let names = NameCache::default();
         Membership {
             host,
             waits,
@@ -187,7 +190,7 @@ impl Membership {
     /// # Errors
     /// [`CommandError`] if the machine cannot continue.
     pub async fn run(&self, listener: &std::net::TcpListener) -> Result<(), CommandError> {
-        // Another process of this machine may have been a member until now.
+        // Load the rounds only now: the previous process may still have been writing them.
         let stored = Rounds::load(&self.state_dir);
         self.rounds.send_modify(|rounds| rounds.join(stored));
         tokio::select! {
@@ -217,9 +220,11 @@ impl Membership {
                 }
                 Some(membership) => {
                     self.stage.send_replace(MembershipStage::Gathering);
-                    let place = (listener, self.waits.refound);
+                    let search = (listener, self.waits.refound);
                     tokio::select! {
-                        found = gather(&self.host, &membership, place) => self.found(found)?,
+                        found = gather(&self.host, &membership, search) => {
+                            self.rediscovered(found)?
+                        }
                         Some(command) = receiver.recv() => {
                             self.run_command(command, listener).await
                         }
@@ -233,7 +238,10 @@ impl Membership {
     }
 
     /// Handle the result of a rediscovery.
-    fn found(&self, found: Result<Member, MemberError>) -> Result<Option<Member>, CommandError> {
+    fn rediscovered(
+        &self,
+        found: Result<Member, MemberError>,
+    ) -> Result<Option<Member>, CommandError> {
         match found {
             Ok(member) => Ok(Some(member)),
             Err(error @ MemberError::Refused(Rejection::Stranger)) => {
@@ -286,7 +294,7 @@ impl Membership {
                 let before =
                     StoredMembership::load(&self.state_dir)?.ok_or(CommandError::Outside)?;
                 let me = self.identity();
-                let founding = without_the_others(&before, |away| away.machine == me);
+                let founding = founding_without_absent(&before, |entry| entry.machine == me);
                 Member::found(self.host.clone(), founding, share(listener)?).await?
             }
             MembershipCommand::Join(ticket) => self.join(ticket, listener).await?,
@@ -295,7 +303,7 @@ impl Membership {
                 return Ok(None);
             }
         };
-        match keep(&member, &self.state_dir) {
+        match store_membership(&member, &self.state_dir) {
             Ok(()) => Ok(Some(member)),
             Err(error) => {
                 member.end().await;
@@ -325,23 +333,23 @@ impl Membership {
         let node = Arc::new(Node::new(member, self.waits));
         tracing::info!("this node is member {} of its cluster", node.member().id());
         self.stage.send_replace(MembershipStage::Member(Arc::clone(&node)));
-        let refuse = async {
+        let refuse_commands = async {
             while let Some((_, reply)) = receiver.recv().await {
                 let _ = reply.send(Err(CommandError::Inside));
             }
             std::future::pending().await
         };
-        let closed = Closed::default();
+        let closed = StoringEnded::default();
         let end = tokio::select! {
             end = node.run() => end,
-            () = keep_up(&node, &self.state_dir, &closed) => End::Failed,
-            () = keep_rounds(&node, &self.rounds) => End::Failed,
-            () = refuse => End::Failed,
+            () = store_on_change(&node, &self.state_dir, &closed) => End::Failed,
+            () = sync_rounds(&node, &self.rounds) => End::Failed,
+            () = refuse_commands => End::Failed,
             () = find_better(&self.host, node.member(), || self.endpoints()) => End::Merges,
         };
         self.stage.send_replace(MembershipStage::Gathering);
         *closed.lock().unwrap_or_else(PoisonError::into_inner) = true;
-        keep_last(&node, &self.state_dir);
+        store_at_end(&node, &self.state_dir);
         node.member().end().await;
         if self.is_leaving.swap(false, Ordering::Relaxed) && end == End::Removed {
             StoredMembership::forget(&self.state_dir)?;
@@ -375,13 +383,14 @@ impl Membership {
             .unwrap_or_default()
     }
 
-    /// Record documents that this machine publishes without a cluster, for its next cluster.
+    /// Records descriptors that this machine publishes outside a cluster, so that its next cluster
+    /// learns of them. `key` is their blinded key, and `counter` their revision counter.
     pub fn publishes_alone(&self, key: Name32, counter: u64, documents: Vec<DocumentName>) {
         self.rounds.send_modify(|rounds| rounds.note(key, counter, documents));
     }
 
-    /// Returns the machine's position, from 0 and in the order of keys, among the last stored
-    /// voters, or among all machines if it was not a voter.
+    /// Returns this machine's index among the last stored voters, sorted by identity key. If it was
+    /// not a voter, returns its index among all machines.
     pub fn rank(&self) -> u64 {
         let Ok(Some(stored)) = StoredMembership::load(&self.state_dir) else { return 0 };
         let me = self.identity();
@@ -424,8 +433,7 @@ impl Membership {
         self.command(MembershipCommand::Join(Ticket::unwrapped(ticket))).await
     }
 
-    /// Check a ticket for this node, which is a member already; returns whether the ticket was
-    /// used.
+    /// Checks a ticket on a node that is a member already. Returns whether the ticket was used.
     ///
     /// # Errors
     /// [`CommandError`].
@@ -454,7 +462,7 @@ impl Membership {
     pub async fn new_node(&self) -> Result<Arc<Node>, CommandError> {
         let mut stage = self.stage.subscribe();
         let member = stage.wait_for(|stage| matches!(stage, MembershipStage::Member(_)));
-        drop(tokio::time::timeout(RETRY * 10, member).await);
+        drop(tokio::time::timeout(RETRY_PAUSE * 10, member).await);
         self.node()
     }
 
@@ -482,9 +490,11 @@ impl Membership {
     ) -> Result<String, CommandError> {
         let node = self.node()?;
         let member = node.member();
-        let place = (member.doors(), member.current().last());
+        let endpoints = member.doors();
+        let log_index = member.current().last();
         let now = SystemTime::now();
-        let ticket = Ticket::new(member.whose(), lifetime, (grant, holder), place, now)?;
+        let issuer = member.whose();
+        let ticket = Ticket::new(issuer, lifetime, (grant, holder), (endpoints, log_index), now)?;
         let signed = ticket.sign(&self.host.identity);
         signed.map_err(|error| CommandError::Member(MemberError::Link(error.into())))
     }
@@ -508,23 +518,23 @@ impl Membership {
         Ok(left?)
     }
 
-    /// Leaves so that the machine's next process can rejoin without a ticket. Another machine
-    /// publishes meanwhile, if possible. If the other nodes would lack a majority, this member just
-    /// ends, as in a crash: they then refound the cluster together with the next process, whose
-    /// vote they need.
+    /// Leaves the cluster temporarily, so that the machine's next process can rejoin without a
+    /// ticket. Another machine publishes meanwhile, if possible. Does nothing if the other nodes
+    /// would lack a majority: this member then ends as in a crash, and they refound the cluster
+    /// together with the next process.
     pub async fn make_room(&self) {
         let Ok(node) = self.node() else { return };
         if node.member().current().members().len() < 2 {
             return;
         }
-        let is_spared = async {
+        let dispensable = async {
             while !node.can_be_spared() {
-                tokio::time::sleep(RETRY).await;
+                tokio::time::sleep(RETRY_PAUSE).await;
             }
         };
         // Another member may have just left, which the log will show soon.
-        let soon = node.member().pace().ms(CLUSTER_SILENCE_MS);
-        if tokio::time::timeout(soon, is_spared).await.is_ok() {
+        let timeout = node.member().pace().ms(CLUSTER_SILENCE_MS);
+        if tokio::time::timeout(timeout, dispensable).await.is_ok() {
             match node.leave(true).await {
                 // An absent voter would still count towards the size of the majority.
                 Ok(()) => node.be_voted_out().await,

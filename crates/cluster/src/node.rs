@@ -1,12 +1,12 @@
 //! A running member. It reports its status to the other members, assigns the publish permit while
 //! it leads, and renews the permit while it holds it.
 //!
-//! ```text
-//!   every member --Report--> every other member
-//!   the leader:    live members that can publish --> Rotation --Assign--> log
-//!   the publisher: Renew --> log --> Tenure: the permit, until the lease ends by its own clock
-//!                                       '--> Publish{counter, digests} --> log --> upload
-//! ```
+//! | member | task |
+//! |---|---|
+//! | each | sends its [`Report`] to every other member |
+//! | the leader | draws a live member that can publish, and commits [`Command::Assign`] |
+//! | the publisher | commits [`Command::Renew`]; its lease ([`Tenure`]) expires by its own clock |
+//! | the publisher | commits [`Command::Publish`], with counter and digests, before each upload |
 
 mod protections;
 mod selection;
@@ -28,7 +28,7 @@ use crate::limits::{
     CLUSTER_POINTS_SILENCE_MS, CLUSTER_POLL_MS, CLUSTER_REFOUND_SECONDS_DEFAULT,
     CLUSTER_ROTATION_SECONDS_DEFAULT, CLUSTER_SILENCE_MS, CLUSTER_VOTER_SILENCE_SECONDS,
 };
-use crate::member::{Member, MemberError, RETRY, Serves};
+use crate::member::{Member, MemberError, RETRY_PAUSE, Serves};
 use crate::protocol::{Report, Served, Unable};
 use crate::rotation::{Rotation, Tenure, Times};
 use crate::state::State;
@@ -41,13 +41,13 @@ const LEAVE: Duration = Duration::from_secs(CLUSTER_LEAVE_SECONDS_MAX);
 /// The configured timeouts and selection rules.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Waits {
-    /// How long one member publishes.
+    /// How long one member publishes before the leader draws a publisher again.
     pub rotation: Duration,
-    /// Time without a majority of voters, after which a member starts rediscovery.
+    /// How long a member waits without a majority of voters before it starts rediscovery.
     pub island: Duration,
-    /// Time of silence after which a member is removed.
+    /// How long a member may be silent before the leader removes it.
     pub evict: Duration,
-    /// Time of rediscovery without a majority, after which machines refound the cluster.
+    /// How long rediscovery waits for a majority before it refounds the cluster without one.
     pub refound: Duration,
     /// The rules for selecting the published nodes.
     pub naming: Rules,
@@ -72,9 +72,9 @@ pub enum End {
     Removed,
     /// The member no longer hears a majority of the voters.
     Alone,
-    /// Another cluster of the same machines has more members.
+    /// Some of the same machines have formed a larger cluster, which this machine will join.
     Merges,
-    /// The machine was resumed, and its memory may be older than the cluster's.
+    /// The machine was resumed after a pause, so the member's state may be out of date.
     Resumed,
     /// The member's Raft log has failed.
     Failed,
@@ -96,10 +96,11 @@ pub struct Node {
     waits: Waits,
     times: Times,
     report: watch::Sender<Report>,
+    /// The services that this member serves.
     serves: watch::Sender<Serves>,
     /// This member's lease on the publish permit.
-    tenure: watch::Sender<Tenure>,
-    seen: Mutex<Option<SeenPublisher>>,
+    lease: watch::Sender<Tenure>,
+    seen_publisher: Mutex<Option<SeenPublisher>>,
     seen_selection: Mutex<SeenSelection>,
     /// Changes the selection while this member leads.
     scheduler: Mutex<Scheduler>,
@@ -115,8 +116,8 @@ impl Node {
             times,
             report: watch::Sender::new(Report { hands_in: true, ..Report::default() }),
             serves: watch::Sender::default(),
-            tenure: watch::Sender::default(),
-            seen: Mutex::default(),
+            lease: watch::Sender::default(),
+            seen_publisher: Mutex::default(),
             seen_selection: Mutex::default(),
             scheduler: Mutex::new(Scheduler::new(waits.naming)),
         }
@@ -189,7 +190,7 @@ impl Node {
         self.member.log().votes(self.member.id())
     }
 
-    /// The services that each live peer serves.
+    /// The live peers of this member, each with the services that it serves.
     pub fn sisters(&self) -> BTreeMap<MemberId, Serves> {
         let silence_max = self.member.pace().ms(CLUSTER_POINTS_SILENCE_MS);
         let heard = self.member.heard(silence_max);
@@ -204,8 +205,8 @@ impl Node {
         self.note(|report| &mut report.hands_in, false);
     }
 
-    /// Whether every member is heard and has reported its earlier rounds, and no machine is lost.
-    /// Then a descriptor that no member knows was made with a stolen key.
+    /// Whether all members answer and have reported their earlier rounds, and no machine is lost.
+    /// If so, a descriptor that is not in the log must have been made with a stolen key.
     pub fn hears_all(&self) -> bool {
         let silence_max = self.member.pace().ms(CLUSTER_POINTS_SILENCE_MS);
         let heard = self.member.heard(silence_max);
@@ -220,7 +221,7 @@ impl Node {
 
     /// When the publisher's turn ends, and how often a publisher was replaced early.
     pub fn turns(&self) -> (Option<SystemTime>, u64) {
-        let seen = *self.seen.lock().unwrap_or_else(PoisonError::into_inner);
+        let seen = *self.seen_publisher.lock().unwrap_or_else(PoisonError::into_inner);
         let next = seen.map(|seen| seen.wall + self.waits.rotation);
         (next, seen.map_or(0, |seen| seen.takeovers))
     }
@@ -230,7 +231,7 @@ impl Node {
         self.member.has_quorum()
     }
 
-    /// Whether a majority of the other voters is heard.
+    /// Whether the cluster keeps a quorum without this member: most other voters are heard.
     pub fn can_be_spared(&self) -> bool {
         let mut voters = self.member.log().voters();
         let state = self.member.current();
@@ -243,33 +244,34 @@ impl Node {
 
     /// Wait until this member is no longer a voter, within a time limit.
     pub async fn be_voted_out(&self) {
-        let votes = async {
+        let voted_out = async {
             while self.member.log().votes(self.member.id()) {
-                tokio::time::sleep(RETRY).await;
+                tokio::time::sleep(RETRY_PAUSE).await;
             }
         };
-        let _ = tokio::time::timeout(LEAVE, votes).await;
+        let _ = tokio::time::timeout(LEAVE, voted_out).await;
     }
 
     /// Whether this member may publish now, by its local state. Only [`Node::announce`] is
     /// authoritative.
     pub fn is_publisher(&self) -> bool {
-        self.tenure.borrow().token(clock::now()).is_some()
+        self.lease.borrow().token(clock::now()).is_some()
     }
 
-    /// Notifies when [`Node::is_publisher`] may have changed, except when the permit expires.
+    /// Watch this member's lease on the publish permit. The receiver is notified when
+    /// [`Node::is_publisher`] may have changed, but not when the lease expires.
     pub fn tenure(&self) -> watch::Receiver<Tenure> {
-        self.tenure.subscribe()
+        self.lease.subscribe()
     }
 
-    /// Whether the cluster has lost machines, which may have formed their own cluster and may be
-    /// publishing.
+    /// Whether any machine is lost: it was absent when the cluster was refounded, so it may be in
+    /// another cluster, and may be publishing.
     pub fn has_lost_some(&self) -> bool {
         !self.member.current().lost().is_empty()
     }
 
-    /// Announce documents before they are uploaded. Their counter has to be above all that were
-    /// announced for this blinded key; a repeated call for the same documents is a success.
+    /// Record descriptors in the log before they are uploaded. The revision `counter` must exceed
+    /// every counter announced for the blinded `key`; a repeated call for the same ones succeeds.
     ///
     /// # Errors
     /// [`MemberError`]; the caller must not upload the documents then.
@@ -279,7 +281,7 @@ impl Node {
         counter: u64,
         documents: Vec<DocumentName>,
     ) -> Result<(), MemberError> {
-        let token = self.tenure.borrow().token(clock::now()).ok_or(Rejection::OldToken)?;
+        let token = self.lease.borrow().token(clock::now()).ok_or(Rejection::OldToken)?;
         let first = documents.first().copied();
         match self.member.propose(&Command::Publish { token, key, counter, documents }).await {
             Err(MemberError::Refused(Rejection::OldCounter))
@@ -310,7 +312,7 @@ impl Node {
             () = self.wait_for_isolation() => End::Alone,
             () = clock::jumped() => End::Resumed,
         };
-        self.tenure.send_modify(Tenure::lost);
+        self.lease.send_modify(Tenure::lost);
         if end == End::Removed {
             self.be_voted_out().await;
         }
@@ -346,7 +348,7 @@ impl Node {
                 return End::Removed;
             }
             for id in current.members().keys().filter(|id| reported_to.insert(**id)) {
-                reporters.spawn(self.member.clone().tell(
+                reporters.spawn(self.member.clone().send_reports(
                     *id,
                     self.report.subscribe(),
                     self.serves.subscribe(),
@@ -361,8 +363,8 @@ impl Node {
         }
     }
 
-    /// As the leader, keep the publish permit with a member that can publish, and the votes with
-    /// live members.
+    /// While this member leads, make sure that the publish permit is held by a member that can
+    /// publish, and that the voters are live members.
     async fn lead(&self) {
         let mut rotation = Rotation::new(self.times);
         let me = self.member.id();
@@ -436,7 +438,7 @@ impl Node {
         }
         let now = clock::now();
         let me = self.member.id();
-        let (mut able, mut given_up): (BTreeSet<MemberId>, BTreeSet<MemberId>) =
+        let (mut able, mut unable): (BTreeSet<MemberId>, BTreeSet<MemberId>) =
             heard.keys().partition(|id| heard[id].cannot_publish.is_none());
         // An unreachable member would not learn that it was drawn.
         let is_reachable = |id: &MemberId| *id == me || self.member.reaches(*id);
@@ -444,11 +446,11 @@ impl Node {
         if able.is_empty() {
             // A slow clock disqualifies a member only if another member can publish.
             let is_behind = |id: &MemberId| heard[id].cannot_publish == Some(Unable::Behind);
-            able = given_up.extract_if(.., |id| is_reachable(id) && is_behind(id)).collect();
+            able = unable.extract_if(.., |id| is_reachable(id) && is_behind(id)).collect();
         }
         if able.is_empty() {
-            // The remaining keys still sign some descriptors, and only a publisher finds out
-            // whether its disk has room again.
+            // Fall back to the members that can sign for the most services. A member that lacks
+            // some keys signs with the rest, and a full disk is retried only by publishing.
             let may_try = |id: &MemberId| {
                 use Unable::{Disk, NoCredentials, NoKeys};
                 is_reachable(id)
@@ -456,13 +458,13 @@ impl Node {
                     && matches!(heard[id].cannot_publish, Some(NoCredentials | Disk | NoKeys))
             };
             let signs = |id: &MemberId| heard[id].signs;
-            let most = given_up.iter().filter(|id| may_try(id)).map(signs).max();
+            let most = unable.iter().filter(|id| may_try(id)).map(signs).max();
             let is_best = |id: &MemberId| may_try(id) && Some(signs(id)) == most;
-            able = given_up.extract_if(.., |id| is_best(id)).collect();
+            able = unable.extract_if(.., |id| is_best(id)).collect();
         }
-        given_up.extend(self.take_lacking_protections(&mut able, state));
-        given_up.extend(self.member.gone());
-        rotation.decide(now, state, (&able, &given_up), me, &mut rand::rng())
+        unable.extend(self.take_lacking_protections(&mut able, state));
+        unable.extend(self.member.gone());
+        rotation.decide(now, state, (&able, &unable), me, &mut rand::rng())
     }
 
     /// Renew the publish permit three times per lease, while this member holds it.
@@ -476,10 +478,9 @@ impl Node {
             }
             let pause = match seen.filter(|(_, holder)| *holder == self.member.id()) {
                 Some((token, _)) if self.renew(token).await => self.times.lease / 3,
-                Some(_) => RETRY,
+                Some(_) => RETRY_PAUSE,
                 None => {
-                    self.tenure
-                        .send_if_modified(|tenure| std::mem::take(tenure) != Tenure::default());
+                    self.lease.send_if_modified(|lease| std::mem::take(lease) != Tenure::default());
                     self.times.lease
                 }
             };
@@ -493,7 +494,7 @@ impl Node {
 
     /// Record the publish permit that is in the log, and count an early change of publisher.
     fn note_publisher(&self, token: FencingToken) {
-        let mut seen = self.seen.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut seen = self.seen_publisher.lock().unwrap_or_else(PoisonError::into_inner);
         if seen.is_some_and(|seen| seen.token == token) {
             return;
         }
@@ -514,12 +515,12 @@ impl Node {
         // If another member has the permit, the replicated state will show that.
         let done = tokio::time::timeout(self.times.lease / 3, renewed).await;
         let is_done = done.is_ok_and(|done| done.is_ok());
-        let is_new = self.tenure.send_if_modified(|tenure| {
-            let had = tenure.token(asked) == Some(token);
+        let is_new = self.lease.send_if_modified(|lease| {
+            let was_held = lease.token(asked) == Some(token);
             if is_done {
-                tenure.renewed(token, asked, self.times.lease);
+                lease.renewed(token, asked, self.times.lease);
             }
-            is_done && !had
+            is_done && !was_held
         });
         if is_new {
             tracing::info!("this node publishes from now on");
@@ -527,8 +528,8 @@ impl Node {
         is_done
     }
 
-    /// Refer clients of an onion address, whose introductions this member has received, to other
-    /// members. Returns the clients that no member has accepted.
+    /// Ask other members to serve `clients`, whose introductions for `onion` this member has
+    /// received. Returns the clients that no member has accepted.
     pub async fn refer(&self, onion: &str, clients: Vec<String>) -> Vec<String> {
         let can_serve = |served: &Served| {
             served.onion == onion && served.percent > 0 && !served.points.is_empty()
@@ -538,24 +539,24 @@ impl Node {
         self.member.refer(&able.collect(), onion, clients).await
     }
 
-    /// Leave the cluster, after handing over publishing and leadership if possible. Unless the
-    /// machine `returns`, it needs a new ticket to rejoin.
+    /// Leave the cluster, after handing over publishing and leadership if possible. The machine
+    /// can rejoin without a new ticket only if `may_rejoin` is set.
     ///
     /// # Errors
     /// [`MemberError`]; this node is still a member then.
-    pub async fn leave(&self, returns: bool) -> Result<(), MemberError> {
+    pub async fn leave(&self, may_rejoin: bool) -> Result<(), MemberError> {
         self.note_unable(Some(Unable::Leaves));
-        let left = self.commit_removal(returns).await;
+        let left = self.commit_removal(may_rejoin).await;
         if left.is_err() {
             self.report.send_modify(|report| report.cannot_publish = None);
         }
         left
     }
 
-    async fn commit_removal(&self, returns: bool) -> Result<(), MemberError> {
+    async fn commit_removal(&self, may_rejoin: bool) -> Result<(), MemberError> {
         let me = self.member.id();
         let log = self.member.log();
-        let command = match returns {
+        let command = match may_rejoin {
             true => Command::Remove { member: me },
             false => Command::Evict { member: me },
         };
@@ -579,7 +580,7 @@ impl Node {
                 Ok(_) | Err(MemberError::Refused(Rejection::NoMember)) => return Ok(()),
                 Err(error) if clock::now().saturating_sub(begun) > LEAVE => return Err(error),
                 // The next leader is not known yet.
-                Err(_) => tokio::time::sleep(RETRY).await,
+                Err(_) => tokio::time::sleep(RETRY_PAUSE).await,
             }
         }
     }

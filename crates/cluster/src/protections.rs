@@ -1,9 +1,9 @@
 //! The protections that each node has for an onion address, and the rules for nodes that differ.
 //!
-//! Descriptors have every protection that any node has, even a node that is away. They list the
-//! points of the best protected nodes that have points: anonymity counts first, then authorization,
-//! then proof of work. A node of an earlier release does not report its protections, and its points
-//! are always listed.
+//! Descriptors have every protection that any node has, even a node that is away. Of the nodes that
+//! have introduction points, descriptors list only the best protected: anonymity ranks first, then
+//! client authorization, then proof of work. A node of an earlier release does not report its
+//! protections, and its points are always listed.
 
 use std::collections::BTreeMap;
 
@@ -22,11 +22,12 @@ pub struct Protections {
     pub authorization: bool,
     /// Whether the service has `[service.pow]`.
     pub pow: bool,
-    /// Whether the node's program can write a puzzle into a descriptor, with or without that table.
+    /// Whether the node's program can write proof-of-work parameters into a descriptor, even
+    /// without `[service.pow]`.
     pub writes_puzzles: bool,
 }
 
-/// The introduction points that a node offers, the least useful first.
+/// Whether a node offers introduction points. The variants are ordered from least to most useful.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum PointSupply {
     /// The node has no points, or does not answer.
@@ -42,13 +43,13 @@ pub enum PointSupply {
 pub struct ComparedNode {
     /// The operator's name for the node.
     pub name: String,
-    /// The node's last report, if it has made one.
+    /// The protections that the node reported last; `None` if it has reported none.
     pub protections: Option<Protections>,
-    /// The node's points.
+    /// Whether the node offers introduction points.
     pub supply: PointSupply,
 }
 
-/// All nodes of a cluster, for one onion address.
+/// The protections of all nodes of a cluster, for one onion address.
 #[derive(Clone, Debug)]
 pub struct Comparison(pub Vec<ComparedNode>);
 
@@ -77,7 +78,8 @@ impl Comparison {
         self.reported().any(|(_, protections)| protections.pow)
     }
 
-    /// Whether any node has authorization; `None` if only a node without a report could have it.
+    /// Whether any node has client authorization. `None` if that is unknown: no reporting node has
+    /// it, but some node has not reported.
     pub fn requires_authorization(&self) -> Option<bool> {
         let is_required = self.reported().any(|(_, protections)| protections.authorization);
         (is_required || self.reported().count() == self.0.len()).then_some(is_required)
@@ -93,13 +95,13 @@ impl Comparison {
     /// Whether the points of a node with these protections are left out of the descriptors.
     pub fn is_left_out(&self, protections: Option<Protections>) -> bool {
         protections.zip(self.published()).is_some_and(|(own, published)| {
-            // A descriptor states one mode for all its points.
+            // A descriptor states single onion mode for all its points, or for none.
             own.rank() < published.rank() || own.anonymity != published.anonymity
         })
     }
 
-    /// Returns a clause on which protections a node lacks compared with other nodes, and on whether
-    /// its points are published. Returns `None` if it lacks none.
+    /// Describes, as a sentence without its subject, which protections of other nodes a node lacks,
+    /// and whether its points are published. Returns `None` if it lacks none.
     pub fn shortfall(&self, protections: Protections) -> Option<String> {
         let wordings = [
             ("is in single onion mode", "is not"),

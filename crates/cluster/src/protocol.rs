@@ -35,7 +35,7 @@ pub struct Report {
     /// From the leader: why a flooded member that should be replaced is still published.
     #[serde(default)]
     pub kept: Option<Kept>,
-    /// From the leader: whether the next epoch waits for members that can be drawn.
+    /// From the leader: whether the next epoch is postponed until enough members can be drawn.
     #[serde(default)]
     pub puts_off: bool,
 }
@@ -46,9 +46,9 @@ pub struct Report {
 pub enum Unable {
     /// The member is about to leave.
     Leaves,
-    /// The member's clock is proven to be fast by more than the limit for a publisher.
+    /// The member's clock is proven to be too far ahead for a publisher.
     Clock,
-    /// The member's clock is slow by more than the limit for a publisher.
+    /// The member's clock is too far behind for a publisher.
     Behind,
     /// The member has no timely Tor directory.
     Offline,
@@ -70,17 +70,17 @@ pub struct Served {
     pub onion: String,
     /// The number of serving instances.
     pub instances: u16,
-    /// The percentage of their share of the points that the instances get. It is lower while
-    /// backends are down.
+    /// How much of their normal share of the published points the instances get, in percent. It is
+    /// lower while backends are down.
     pub percent: u8,
     /// Whether all instances support congestion control.
     pub congestion_control: bool,
-    /// The baseline of one instance in introductions a second, rounded down to a power of two; 0 if
-    /// it is below 1.
+    /// Hydra's baseline: the usual introductions a second of one instance, rounded down to a power
+    /// of two; 0 if it is below 1.
     #[serde(default)]
     pub usual_introductions: u32,
-    /// From the last publisher: the log index of the selection whose descriptors were accepted by
-    /// half of the HSDirs that clients ask.
+    /// Set by the member that published last, once half of the HSDirs that clients ask have its
+    /// descriptors: the log index of the selection of nodes from which they were built.
     #[serde(default)]
     pub accepted: Option<u64>,
     /// Whether too many of the introduction points are still being set up.
@@ -103,14 +103,15 @@ impl Served {
 #[doc(hidden)]
 pub type AcceptedPointNames = std::collections::BTreeMap<String, Vec<u32>>;
 
-/// [`Served`] as it is sent. Earlier releases neither send nor read the other fields.
+/// [`Served`] as it is sent, with further fields that earlier releases neither send nor read.
 #[derive(Serialize, Deserialize)]
 pub(crate) struct ServedWith {
     #[serde(flatten)]
     pub(crate) served: Served,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) protections: Option<Protections>,
-    /// Empty unless the sender publishes.
+    /// Short names of the points in the sender's descriptors at the HSDirs. Empty unless the sender
+    /// publishes.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) accepted_points: Option<Vec<u32>>,
 }
@@ -135,6 +136,7 @@ pub(crate) enum Request {
         last: u64,
         /// The sender's clock, in milliseconds since the Unix epoch.
         clock_ms: u64,
+        /// The number of open circuits of the sender's clients.
         #[serde(default)]
         clients: u64,
         /// Bytes a second from and to the sender's clients.
@@ -143,11 +145,12 @@ pub(crate) enum Request {
     },
     /// Is this member still running? Answered with `()`.
     Lives,
-    /// Which token does this member's process show on its links? Answered with the token.
+    /// Asks for the token by which this member's process identifies itself when it connects.
+    /// Answered with the token.
     Token,
     /// The services that the sender serves; answered with `()`.
     Serves(Vec<ServedWith>),
-    /// Which machine is at this address? The answer is a [`Met`].
+    /// Is the receiver a member of a cluster, or in rediscovery? Answered with a [`Met`].
     Meet,
     /// Admit the sender; answered with an [`Answer`].
     Join(Arrival),
@@ -256,7 +259,7 @@ pub(crate) enum Met {
         /// The log index of the last change of members that it knows.
         changed: u64,
     },
-    /// A member of this cluster, which admits the sender only with a ticket.
+    /// A member of the given cluster, which the sender can join only with a ticket.
     Stranger(ClusterId),
     /// A member that has no leader now.
     Nothing,

@@ -1,18 +1,18 @@
 //! Former members of a cluster find each other again.
 //!
-//! ```text
-//!   a member that has a leader answers -------------------> join its cluster, without a ticket
-//!   no such member answers, and a majority of the former
-//!   voters is in rediscovery: the machine with the newest
-//!   state refounds the cluster ---------------------------> the other machines join it
-//!   fewer voters are in rediscovery ----------------------> keep polling, until a timeout
-//! ```
+//! Each machine polls the others, and acts on their answers:
+//!
+//! | answers | step |
+//! |---|---|
+//! | a member's cluster has a leader | join that cluster, without a ticket |
+//! | otherwise, most former voters are waiting | the machine with the newest state refounds |
+//! | otherwise | keep polling, until a timeout |
 //!
 //! After the timeout the waiting machines refound the cluster anyway ([`Founding::lost`]). The
 //! absent machines may be gone for good or may still be a cluster, so the new cluster publishes
 //! only if the HSDirs have no usable descriptor.
 //!
-//! A waiting machine is no member, and later joins at most one cluster. A refounded cluster
+//! A waiting machine is in no cluster, and later joins at most one. A refounded cluster
 //! publishes nothing until a majority of the former voters has joined ([`Founding::members_min`]).
 //! Machines that remember different voters may found two clusters: members search for another
 //! cluster (`find_better`), and the smaller one joins the larger.
@@ -73,8 +73,8 @@ enum Step {
 }
 
 /// Rejoin the cluster of `membership` or its successor; tries until the future is dropped.
-/// `listener` is bound to the host's address. After `refound`, the waiting machines refound the
-/// cluster without the absent machines.
+/// `listener` is bound to the host's address. Once `timeout` has passed, the waiting machines
+/// refound the cluster without the absent machines.
 ///
 /// # Errors
 /// [`Rejection::Stranger`] if this machine was evicted and needs a ticket. An I/O error if the
@@ -82,12 +82,13 @@ enum Step {
 pub async fn gather(
     host: &Host,
     membership: &StoredMembership,
-    (listener, refound): (&std::net::TcpListener, Duration),
+    (listener, timeout): (&std::net::TcpListener, Duration),
 ) -> Result<Member, MemberError> {
-    let refound_at = clock::now() + refound;
+    let refound_at = clock::now() + timeout;
     let mut logged = None;
     let moves = Moves::default();
     let me = host.identity.public();
+    // `doors` has the endpoints of all stored machines, including this one.
     let peers: Vec<&PeerEndpoint> =
         membership.doors.iter().filter(|endpoint| endpoint.machine != me).collect();
     loop {
@@ -131,7 +132,7 @@ async fn poll(
     let meet = |endpoints: Vec<PeerEndpoint>| async move {
         for endpoint in endpoints {
             if has_moved {
-                host.tell_address(&endpoint).await;
+                host.send_addresses(&endpoint).await;
             }
             if let Ok(met) = host.meet(&endpoint).await {
                 return Some((endpoint, met));
@@ -166,8 +167,8 @@ fn decide(
     if let Some((_, _, endpoint)) = found.max_by_key(|(members, cluster, _)| (*members, *cluster)) {
         return Some(Step::Join(endpoint.clone()));
     }
-    // A refusal by a different cluster does not prove an eviction from this machine's own cluster,
-    // unless most of the former voters have joined that different cluster.
+    // `Met::Stranger` demands a ticket. From this machine's own cluster, that proves an eviction.
+    // From a different cluster it does so only if most of the former voters answer that way.
     let refuses = |(endpoint, met): &&(&PeerEndpoint, Met)| {
         matches!(met, Met::Stranger(_)) && membership.voters.contains(&endpoint.machine)
     };
@@ -189,27 +190,27 @@ fn decide(
         return None;
     }
     let is_waiting = |voter: &&Name32| waiting.iter().any(|(_, machine)| machine.0 == **voter);
-    let voted = membership.voters.iter().filter(is_waiting).count();
+    let waiting_voters = membership.voters.iter().filter(is_waiting).count();
     let majority = membership.voters.len() / 2 + 1;
-    if voted >= majority {
+    if waiting_voters >= majority {
         let known = membership.known().into_iter().collect();
         let members_min = u16::try_from(majority).unwrap_or(u16::MAX);
         return Some(Step::Found(Founding { known, members_min, lost: membership.lost.clone() }));
     }
-    let is_waiting = |away: &Away| waiting.iter().any(|(_, machine)| machine.0 == away.machine);
-    is_timed_out.then(|| Step::Found(without_the_others(membership, is_waiting)))
+    let is_waiting = |entry: &Away| waiting.iter().any(|(_, machine)| machine.0 == entry.machine);
+    is_timed_out.then(|| Step::Found(founding_without_absent(membership, is_waiting)))
 }
 
 /// Returns the founding of a new cluster in which every machine that is not `is_waiting` counts as
 /// lost.
-pub(crate) fn without_the_others(
+pub(crate) fn founding_without_absent(
     membership: &StoredMembership,
     is_waiting: impl Fn(&Away) -> bool,
 ) -> Founding {
     Founding {
         known: membership.known().into_iter().collect(),
         members_min: 0,
-        lost: known_and_lost(membership).filter(|away| !is_waiting(away)).collect(),
+        lost: known_and_lost(membership).filter(|entry| !is_waiting(entry)).collect(),
     }
 }
 
@@ -219,9 +220,9 @@ fn known_and_lost(membership: &StoredMembership) -> impl Iterator<Item = Away> {
     let StoredMembership { names, lost, .. } = membership;
     let machines = membership.known();
     let lost_earlier =
-        lost.iter().filter(|away| !machines.contains(&away.machine)).cloned().collect::<Vec<_>>();
+        lost.iter().filter(|entry| !machines.contains(&entry.machine)).cloned().collect::<Vec<_>>();
     let known = machines.into_iter().map(|machine| {
-        let stored = names.iter().find(|away| away.machine == machine);
+        let stored = names.iter().find(|entry| entry.machine == machine);
         // Earlier versions stored no names.
         stored.cloned().unwrap_or_else(|| Away { machine, name: String::from(machine) })
     });
@@ -239,14 +240,15 @@ pub(crate) async fn find_better(
         tokio::time::sleep(Duration::from_secs(CLUSTER_OTHERS_SECONDS)).await;
         let machines: BTreeSet<Name32> =
             member.current().members().values().map(|record| record.machine).collect();
-        let ours = (member.whose().0, machines.len() as u64);
-        let away: Vec<PeerEndpoint> = endpoints()
+        let (cluster, _) = member.whose();
+        let ours = (cluster, machines.len() as u64);
+        let absent: Vec<PeerEndpoint> = endpoints()
             .into_iter()
             .filter(|endpoint| !machines.contains(&endpoint.machine))
             .collect();
         let is_better =
             |met: &Result<Met, LinkError>| met.as_ref().is_ok_and(|met| is_better(met, ours));
-        if join_all(away.iter().map(|endpoint| host.meet(endpoint))).await.iter().any(is_better) {
+        if join_all(absent.iter().map(|endpoint| host.meet(endpoint))).await.iter().any(is_better) {
             return;
         }
     }
@@ -262,7 +264,7 @@ fn is_better(met: &Met, (cluster, members): (ClusterId, u64)) -> bool {
     }
 }
 
-/// A duplicate of the listener, which members and rediscovery use in turn.
+/// Duplicate the listener's socket. The member and rediscovery accept on it in turn.
 ///
 /// # Errors
 /// The I/O error of duplicating or registering the socket.
@@ -271,8 +273,7 @@ pub(crate) fn share(listener: &std::net::TcpListener) -> Result<TcpListener, Mem
     shared.map_err(|error| MemberError::Link(LinkError::Io(error)))
 }
 
-/// Answer the other machines that this machine is in rediscovery, for as long as the future is
-/// polled.
+/// Answer the other machines' polls with [`Met::Waits`], for as long as the future is polled.
 async fn answer_peers(
     host: &Host,
     membership: &StoredMembership,
@@ -283,14 +284,14 @@ async fn answer_peers(
         membership.doors.iter().map(|endpoint| endpoint.machine).collect();
     let known = Arc::new(known);
     let waits = Met::Waits { cluster: membership.cluster, changed: membership.changed };
-    let attend = |stream, slot| {
+    let serve = |stream, slot| {
         let (host, known, moves) = (host.clone(), Arc::clone(&known), moves.clone());
         async move {
             let _held: LinkSlot = slot;
             answer_link(stream, &host, &known, &moves, waits).await
         }
     };
-    answer_each(listener, |_| false, attend).await
+    answer_each(listener, |_| false, serve).await
 }
 
 /// Answer one request on a link, or a series of vault calls.

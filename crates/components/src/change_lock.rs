@@ -1,5 +1,5 @@
-//! Serializes changes of the process's services. Refuses a change while the process is ending, and
-//! while a new process, which has its own configuration, takes over.
+//! Serializes changes to the process's services. Refuses a change while the process is ending. Also
+//! refuses one while a new process takes over, because that process has its own configuration.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -36,7 +36,7 @@ pub struct ChangeLock {
     pub handing_over: AtomicBool,
     /// Whether the old process of an upgrade still runs. Set before the control core starts, and
     /// cleared by the control core.
-    pub beside_predecessor: AtomicBool,
+    pub predecessor_runs: AtomicBool,
     /// The command to the whole process.
     command: watch::Receiver<RunCommand>,
 }
@@ -47,14 +47,14 @@ impl ChangeLock {
         ChangeLock {
             one_at_a_time: Mutex::default(),
             handing_over: AtomicBool::new(false),
-            beside_predecessor: AtomicBool::new(false),
+            predecessor_runs: AtomicBool::new(false),
             command,
         }
     }
 
     /// Whether another process runs beside this one, on either side of an upgrade.
     pub(crate) fn is_upgrading(&self) -> bool {
-        self.is_handing_over() || self.beside_predecessor.load(Ordering::Relaxed)
+        self.is_handing_over() || self.predecessor_runs.load(Ordering::Relaxed)
     }
 
     /// Whether a new process takes over, or has done so.
@@ -90,7 +90,7 @@ impl ChangeLock {
         self.begin_up_to(RunCommand::Stopping)
     }
 
-    /// Take the lock. Fails during a hand-over, or if the process's command is past `last`.
+    /// Take the lock. Fails during a hand-over, or if shutdown has gone beyond the stage `last`.
     fn begin_up_to(&self, last: RunCommand) -> Result<MutexGuard<'_, ()>, ChangeError> {
         let guard = self.lock();
         if *self.command.borrow() > last {

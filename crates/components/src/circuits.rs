@@ -31,9 +31,10 @@ pub fn close(
     }
 }
 
-/// Set a verdict on a client's circuit for `lifetime`; returns at how many services it was set. A
-/// listener's circuit may belong to any service, and its end is not reported. A ban also closes the
-/// circuit where the service is configured so.
+/// Set a verdict on a client's circuit for `lifetime`; returns the number of services that now have
+/// it. The verdict on a listener's circuit is set in every service, because such a circuit may
+/// belong to any of them, and its end is not reported. A ban also closes the circuit, if the
+/// service is configured to do so.
 pub fn set_verdict(
     registry: &ServiceRegistry,
     listeners: &Listeners,
@@ -64,7 +65,7 @@ pub fn set_verdict(
     }
     let closes = |listener: &&Arc<ClientListener>| {
         let has_same_name = |form: &&Arc<ServiceShared>| form.name() == listener.config().service;
-        // The setting of a draining service applies only if no served service has its name.
+        // Use the running service of that name; if there is none, use the draining ones.
         match served.iter().find(has_same_name) {
             Some(form) => form.plane.closes_circuits(),
             None => forms.iter().filter(has_same_name).any(|form| form.plane.closes_circuits()),

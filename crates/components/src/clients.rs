@@ -28,13 +28,14 @@ pub fn problems(config: &Config, service: &Service) -> Vec<String> {
     problems
 }
 
-/// Why a service's client directory cannot be read: the only check of a service added at run time.
+/// Why a service's client directory cannot be read, if it cannot. Of the checks in [`problems`], a
+/// service added at run time gets only this one.
 pub fn directory_problem(service: &Service) -> Option<String> {
     let directory = service.settings.clients_directory.as_ref()?;
     read_directory(directory).err().map(|error| error.to_string())
 }
 
-/// Read the clients of all services again. Blocks.
+/// Read the authorized clients of all services again. Blocks.
 pub fn read_all(registry: &ServiceRegistry) {
     for form in registry.served() {
         if let Err(error) = form.service.read_clients(&form.directory) {

@@ -1,16 +1,14 @@
 //! This process as a node: connects the crate `cluster` to the publishers and services. Compiled
 //! with the feature `cluster`; otherwise `no_cluster.rs` replaces it.
 //!
-//! ```text
-//!   thread `cluster`                       control core
-//!   ----------------                       ------------
-//!   Membership  <--- commands -----------  admin handler, `Running::cluster`
-//!     | publish permit  ---------------->  `PublishPermit` of each service
-//!     | announce, before an upload  <----  publisher (`onion::publish::fence`)
-//!     | points of the other nodes  ----->  external instances of each service
-//!     | clients for other nodes  <-------  introductions (`onion::rendezvous::referral`)
-//!     '- what this node serves  <--------  points of each service
-//! ```
+//! The control core passes to the thread `cluster`:
+//!
+//! * commands, from the admin handler and `Running::cluster`;
+//! * descriptors to announce before their upload (`onion::publish::fence`);
+//! * clients that another node should serve (`onion::rendezvous::referral`);
+//! * this node's services, with their introduction points.
+//!
+//! In return, each service gets its `PublishPermit`, and the other nodes as external instances.
 //!
 //! Nodes must answer each other within a few hundred milliseconds under any load, so the cluster
 //! has its own thread.
@@ -51,7 +49,7 @@ use crate::keys::transfer::Keys;
 use crate::keys::vault::Vault;
 use crate::limits;
 use crate::listeners::Listeners;
-use crate::registry::{ServiceRegistry, ServiceShared, is_shared};
+use crate::registry::{ServiceRegistry, ServiceShared, is_cluster_wide};
 
 mod commands;
 mod fence;
@@ -162,9 +160,9 @@ impl Cluster {
     }
 
     /// After a reload, replace the list of services whose keys come from another node.
-    pub fn follow(&self, from_cluster: Vec<FromCluster>) {
+    pub fn reconfigure(&self, from_cluster: Vec<FromCluster>) {
         if let Some(local_node) = &self.0 {
-            local_node.keys.follow(from_cluster);
+            local_node.keys.set_wanted(from_cluster);
         }
     }
 
@@ -178,17 +176,18 @@ impl Cluster {
         let _ = local_node.thread.set(runtime.handle().clone());
         let wanted = local_node.wanted.subscribe();
         let local_node = Arc::downgrade(local_node);
-        let work = move || runtime.block_on(keep_member(&local_node, wanted));
+        let work = move || runtime.block_on(run_membership(&local_node, wanted));
         std::thread::Builder::new().name("cluster".to_owned()).spawn(work)?;
         Ok(())
     }
 
     /// Become a member again, after an upgrade has failed.
-    pub fn go_on(&self) {
+    pub fn resume(&self) {
         self.begin(true);
     }
 
-    /// Become a member as soon as possible. In an upgrade, `takes_over` is set.
+    /// Become a member as soon as possible. `takes_over`: whether this is the new process of an
+    /// upgrade.
     pub fn begin(&self, takes_over: bool) {
         if let Some(local_node) = &self.0 {
             local_node.takes_over.store(takes_over, Ordering::Relaxed);
@@ -198,7 +197,7 @@ impl Cluster {
 
     /// Stop being a member, so that a new process on this machine can become one. Another node
     /// takes over publishing, and the listen address is freed soon.
-    pub fn make_room(&self) {
+    pub fn stop_membership(&self) {
         if let Some(local_node) = &self.0 {
             local_node.wanted.send_replace(false);
         }
@@ -207,7 +206,7 @@ impl Cluster {
     /// Hand this node's duties to the other nodes before the process ends, within a time limit.
     pub async fn end(&self) {
         let Some(local_node) = &self.0 else { return };
-        self.make_room();
+        self.stop_membership();
         let timeout = Duration::from_secs(2 * limits::CLUSTER_LEAVE_SECONDS_MAX);
         let mut is_stopped = local_node.is_stopped.subscribe();
         let _ = tokio::time::timeout(timeout, is_stopped.wait_for(|is_stopped| *is_stopped)).await;
@@ -229,7 +228,7 @@ impl Cluster {
                     last_sample = (Instant::now(), now);
                 }
                 let services: Vec<_> =
-                    registry.served().into_iter().filter(|service| is_shared(service)).collect();
+                    registry.served().into_iter().filter(|form| is_cluster_wide(form)).collect();
                 let bytes_max = limits::CLUSTER_SERVES_BYTES_MAX / services.len().max(1);
                 let own = |service: &Arc<ServiceShared>| {
                     (service.onion.clone(), protections::own(&service.service))
@@ -247,7 +246,7 @@ impl Cluster {
                 node.member().note_clients(clients.sum());
                 let lacks_keys = (!local_node.keys.missing().is_empty()).then_some(Unable::NoKeys);
                 let unable = || services.iter().find_map(|service| unable(service));
-                let is_behind = || is_behind(&node, &services).then_some(Unable::Behind);
+                let is_behind = || is_clock_behind(&node, &services).then_some(Unable::Behind);
                 node.note_unable(lacks_keys.or_else(unable).or_else(is_behind));
                 let signs = services.iter().filter(|service| can_sign(service)).count();
                 node.note_signs(u16::try_from(signs).unwrap_or(u16::MAX));
@@ -257,23 +256,23 @@ impl Cluster {
         }
     }
 
-    /// The fence that a service's publisher passes before each upload. Nothing is published until
-    /// this node is drawn.
+    /// Returns the check that a service's publisher must pass before each upload. Also withholds
+    /// the service's publish permit, until this node is drawn as the publisher.
     pub fn fence(&self, service: &ServiceShared) -> Option<Arc<dyn Fence>> {
-        let local_node = self.0.as_ref().filter(|_| is_shared(service))?;
+        let local_node = self.0.as_ref().filter(|_| is_cluster_wide(service))?;
         local_node.set_permit(service);
         let service = Arc::clone(&service.service);
         Some(Arc::new(NodeFence { local_node: Arc::clone(local_node), service }))
     }
 
-    /// For one service: follow the publish permit and the other nodes' points, and refer clients
-    /// that this node cannot serve. Runs for as long as the future is polled.
-    pub async fn attend(&self, service: &ServiceShared) {
-        let Some(local_node) = self.0.as_ref().filter(|_| is_shared(service)) else {
+    /// Keep one service's publish permit and the other nodes' points up to date, and refer the
+    /// clients that this node cannot serve. Runs for as long as the future is polled.
+    pub async fn run_service(&self, service: &ServiceShared) {
+        let Some(local_node) = self.0.as_ref().filter(|_| is_cluster_wide(service)) else {
             return std::future::pending().await;
         };
         tokio::select! {
-            () = local_node.attend(service) => {}
+            () = local_node.run_service(service) => {}
             () = local_node.refer(service) => {}
         }
     }
@@ -285,16 +284,17 @@ impl Cluster {
     }
 
     /// Why this node lacks keys of a service, and the remedy.
-    pub fn advice(&self, service: &ServiceShared) -> Option<String> {
+    pub fn key_advice(&self, service: &ServiceShared) -> Option<String> {
         self.0.as_ref()?.vault.advice(&service.onion)
     }
 
     /// How the nodes differ in the protections of a service, if they do.
-    pub fn difference(&self, service: &ServiceShared) -> Option<String> {
-        self.0.as_ref().filter(|_| is_shared(service))?.difference(service)
+    pub fn protection_difference(&self, service: &ServiceShared) -> Option<String> {
+        self.0.as_ref().filter(|_| is_cluster_wide(service))?.difference(service)
     }
 
-    /// How many instances of a service are on selected nodes that do not answer.
+    /// How many instances of a service run on nodes that are selected for the descriptors, but do
+    /// not answer.
     pub fn silent_instances(&self, service: &ServiceShared) -> usize {
         let node = self.0.as_ref().and_then(|local_node| local_node.membership.node().ok());
         node.map_or(0, |node| status::silent_instances(&node, service))
@@ -312,12 +312,16 @@ impl Cluster {
 }
 
 /// Run the membership whenever `wanted` is true. Returns when the [`LocalNode`] is dropped.
-async fn keep_member(local_node: &std::sync::Weak<LocalNode>, mut wanted: watch::Receiver<bool>) {
+async fn run_membership(
+    local_node: &std::sync::Weak<LocalNode>,
+    mut wanted: watch::Receiver<bool>,
+) {
     while wanted.wait_for(|wanted| *wanted).await.is_ok() {
         let Some(local_node) = local_node.upgrade() else { return };
         local_node.is_stopped.send_replace(false);
         let stop = async {
             let _ = wanted.wait_for(|wanted| !*wanted).await;
+            // Hand this node's duties to the other nodes.
             local_node.membership.make_room().await;
         };
         let member = async {
@@ -394,7 +398,7 @@ fn served(service: &Arc<ServiceShared>, hydra: &Hydra, bytes_max: usize) -> Serv
         // Without a share, a node is neither selected nor sent clients, even by earlier releases.
         percent: if service.service.cluster_terms().is_left_out { 0 } else { own.percent },
         congestion_control: own.congestion_control,
-        usual_introductions: hydra.usual(service),
+        usual_introductions: hydra.rounded_baseline(service),
         accepted: service.peer_state.accepted(),
         lacks_points: own.lacks_points,
         pow_effort: service.service.pow.as_ref().map(|pow| pow.own_effort()).filter(|own| *own > 0),
@@ -406,7 +410,8 @@ fn served(service: &Arc<ServiceShared>, hydra: &Hydra, bytes_max: usize) -> Serv
     }
 }
 
-/// The first points, as many as a period's descriptors hold and as fit into `bytes`.
+/// Returns the first points: no more than one period's descriptors can list, and no more than fit
+/// into `bytes`.
 fn publishable(
     points: impl Iterator<Item = String>,
     per_descriptor_max: u8,
@@ -425,7 +430,7 @@ fn can_sign(service: &ServiceShared) -> bool {
 
 /// Whether both the relays and another node report that this machine's clock is slow. One guard
 /// alone must not be able to silence the node.
-fn is_behind(node: &Node, services: &[Arc<ServiceShared>]) -> bool {
+fn is_clock_behind(node: &Node, services: &[Arc<ServiceShared>]) -> bool {
     let exceeds_limit = |ahead_ms: i64| ahead_ms >= limits::CLOCK_SKEW_PUBLISH_MS_MAX.cast_signed();
     let skews = services.iter().map(|service| service.publisher.borrow().clock_skew_ms);
     node.member().clocks().values().any(|(_, ahead_ms)| exceeds_limit(*ahead_ms))
@@ -433,23 +438,23 @@ fn is_behind(node: &Node, services: &[Arc<ServiceShared>]) -> bool {
 }
 
 impl LocalNode {
-    /// Follow a service's publish permit and the other nodes' points, for as long as the future is
-    /// polled.
-    async fn attend(&self, service: &ServiceShared) {
+    /// Keep a service's publish permit and the other nodes' points up to date, for as long as the
+    /// future is polled.
+    async fn run_service(&self, service: &ServiceShared) {
         let mut stage = self.membership.stage();
         let mut peers = PeerNodes::new();
         let mut grace = self.grace.clone();
         let mut logged = None;
         loop {
-            // Checked in every iteration: a node that starts with locked keys reads its points
-            // later.
+            // Clients may know points of this machine. Check each time, because a node that starts
+            // with locked keys reads its stored points only later.
             if service.service.has_inheritable_points() {
                 grace.note_published();
             }
             let node = self.membership.node().ok();
-            let tenure = node.as_ref().map(|node| node.tenure());
+            let lease = node.as_ref().map(|node| node.tenure());
             self.set_permit(service);
-            // Read first, so that the service follows this state or a later one.
+            // Read before `follow_peers`, so that the service's view is never older than `state`.
             let state = node.as_ref().map(|node| node.member().current());
             let difference = self.follow_peers(service, node.as_deref(), &mut peers);
             if let Some(difference) = difference.as_ref().filter(|_| difference != logged) {
@@ -457,11 +462,13 @@ impl LocalNode {
             }
             logged = difference;
             let cluster = node.as_deref().zip(state.as_deref());
-            service.peer_state.note_turn(selection::turn(cluster, self.hydra_mode), Instant::now());
+            service
+                .peer_state
+                .note_standing(selection::turn(cluster, self.hydra_mode), Instant::now());
             selection::follow_hsdirs(service, cluster, &mut grace);
             let permit_changed = async {
-                match tenure {
-                    Some(mut tenure) => drop(tenure.changed().await),
+                match lease {
+                    Some(mut lease) => drop(lease.changed().await),
                     None => std::future::pending().await,
                 }
             };
@@ -473,12 +480,12 @@ impl LocalNode {
         }
     }
 
-    /// Grant a service's publish permit while this node is drawn; otherwise withhold it with a
-    /// reason.
+    /// Grant a service's publish permit if the cluster lets this node publish. Otherwise withhold
+    /// the permit, and record why.
     fn set_permit(&self, service: &ServiceShared) {
         let reason = match &*self.membership.stage().borrow() {
             MembershipStage::Outside => Some(Reason::NotJoined),
-            // An isolated node publishes if the HSDirs have no usable descriptor.
+            // A node in rediscovery publishes only if the HSDirs have no usable descriptor.
             MembershipStage::Gathering if service.service.publish_right.is_unpublished() => None,
             MembershipStage::Gathering => Some(Reason::Alone),
             MembershipStage::Member(node)
@@ -486,7 +493,7 @@ impl LocalNode {
             {
                 None
             }
-            // The lost nodes may be publishing.
+            // Nodes that were lost at a refounding may be publishing.
             MembershipStage::Member(node) if node.is_publisher() => Some(Reason::Alone),
             MembershipStage::Member(_) => Some(Reason::NotDrawn),
         };

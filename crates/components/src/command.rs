@@ -19,7 +19,7 @@ pub enum RunCommand {
 }
 
 impl RunCommand {
-    /// Whether the process or the service waits for its streams, or has stopped.
+    /// Whether the process or the service is waiting for its streams to end, or has stopped.
     pub fn is_draining(self) -> bool {
         self == RunCommand::Stopping || self >= RunCommand::Drain
     }

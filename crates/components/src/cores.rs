@@ -21,11 +21,11 @@ pub struct Cores {
     pub group: Arc<CoreGroup>,
     /// When the process started the data cores.
     pub begun: SystemTime,
-    /// How many data cores the start waits for.
+    /// How many data cores must be up for the start to complete.
     count: usize,
     /// The planned driver.
     io: Io,
-    /// Whether a core that gets no ring runs on epoll.
+    /// Whether a core falls back to epoll if it cannot create an io_uring.
     falls_back: bool,
     /// How long an idle data core polls before it sleeps.
     spin: Duration,

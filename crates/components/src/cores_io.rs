@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicBool, AtomicU8, Ordering};
 
 use rustbalance_runtime::{Io, ring};
 
-/// Written by each core when it starts, read by status.
+/// The driver of each core. A core writes its entry when it starts; the status reads them.
 #[derive(Debug)]
 pub(crate) struct CoresIo {
     /// For each core: 0 before its start, 1 for io_uring, 2 for epoll.
@@ -29,7 +29,7 @@ impl CoresIo {
         }
     }
 
-    /// Log that a core has no ring: for the first core as a warning, with the cause and the remedy.
+    /// Log that a core has no io_uring. Only the first call warns, with the cause and the remedy.
     pub(crate) fn log_fallback(&self, core: u16, error: &io::Error) {
         if self.warned.swap(true, Ordering::Relaxed) {
             tracing::debug!(core, "no io_uring: {error}; the core runs on epoll");

@@ -1,13 +1,13 @@
 //! Managed C tor daemons: connects their processes (crate `ctor`), their points (`onion`) and their
 //! streams (`proxy`).
 //!
-//! ```text
-//!   registry --> torrc --> tor 1..N --control port--> descriptors --> external instances
-//!                           '--unix socket, PROXY line--> listener --> data cores
-//! ```
+//! * Each daemon's torrc is generated from the service registry.
+//! * A daemon's descriptors are read from its control port. Their introduction points become those
+//!   of an external instance of the service.
+//! * A daemon passes each stream, with a PROXY line, to a unix socket on which data cores accept.
 //!
-//! Runs on the control core, for as long as the process holds its state directory. The points of a
-//! daemon that ended leave the list at once, and the publisher publishes without them.
+//! Runs on the control core, for as long as the process holds its state directory. When a daemon
+//! ends, its points are dropped at once, and the publisher publishes without them.
 
 mod known_daemons;
 
@@ -154,7 +154,7 @@ impl Daemons {
         self.wanted.subscribe()
     }
 
-    /// The numbers of the existing daemons, to change or watch.
+    /// The channel through which the set of existing daemons, by number, is changed or watched.
     pub fn all(&self) -> &watch::Sender<BTreeSet<u16>> {
         &self.registry.common().daemons
     }
@@ -175,7 +175,7 @@ impl Daemons {
         Ctor::daemon_dir(&self.state_dir, number)
     }
 
-    /// The listeners for daemons: one for each pair of daemon and service.
+    /// The configurations of the daemons' listeners: one for each pair of daemon and service.
     pub fn listens(&self) -> Vec<ListenConfig> {
         let mut names: Vec<String> = Vec::new();
         for service in self.registry.all_configured() {
@@ -200,7 +200,7 @@ impl Daemons {
         Some(self.known.closer(self.number_of(address)?))
     }
 
-    /// The listener of the daemon that is this external instance of a service.
+    /// If `external` is a daemon, returns the address of that daemon's listener for `service`.
     pub fn listener_of(
         &self,
         service: &ServiceShared,
@@ -211,7 +211,7 @@ impl Daemons {
         Some(BackendAddress::Unix(Ctor::socket(&self.directory(number), service.name())))
     }
 
-    /// The daemons' links to guards.
+    /// The status of each daemon: its name, and the guards to which it has links.
     pub fn status(&self) -> Vec<DaemonStatus> {
         let daemon = |number| {
             let name = daemon_config(number).label;
@@ -221,23 +221,23 @@ impl Daemons {
         self.numbers().into_iter().map(daemon).collect()
     }
 
-    /// Run the daemons, once `owner` is true, which means that this process holds the state
-    /// directory. Returns after `stop`, when all daemons have ended.
+    /// Run the daemons, as soon as `holds_state_dir` is true. Returns after `stop`, when all
+    /// daemons have ended.
     pub async fn run(
         &self,
         stack: &TorStack,
-        mut owner: watch::Receiver<bool>,
+        mut holds_state_dir: watch::Receiver<bool>,
         command: watch::Receiver<RunCommand>,
         stop: watch::Receiver<bool>,
     ) {
-        if !*owner.borrow() {
+        if !*holds_state_dir.borrow() {
             for number in self.numbers() {
                 self.on_report(number, &DaemonReport::WITH_PREDECESSOR, &mut HashMap::new(), stack);
             }
         }
         let mut stopped = stop.clone();
         tokio::select! {
-            _ = owner.wait_for(|owner| *owner) => {}
+            _ = holds_state_dir.wait_for(|holds| *holds) => {}
             _ = stopped.wait_for(|stop| *stop) => return,
         }
         let mut numbers = self.all().subscribe();
@@ -319,10 +319,10 @@ impl Daemons {
         number
     }
 
-    /// The services that a daemon shall carry now.
+    /// The services that a daemon should serve now.
     fn carried(&self, settings: &DaemonSettings) -> Vec<Carried> {
         let mut services = self.registry.configured();
-        // A removed service is carried until it has left the registry.
+        // The daemon keeps serving a removed service until that service has left the registry.
         for form in self.registry.all_configured() {
             if !services.iter().any(|listed| listed.name() == form.name()) {
                 services.push(form);
@@ -390,7 +390,7 @@ impl Daemons {
     }
 }
 
-/// Convert a service to a daemon's configuration of it.
+/// Build the configuration with which a daemon serves this service.
 fn carried(settings: &DaemonSettings, form: &ServiceShared) -> Carried {
     let name = form.name();
     let service_settings = &form.service.settings;

@@ -14,7 +14,7 @@
 //! | `leak:FILE` | the points of standby instances are written to `FILE` |
 //! | `epoch:SECONDS` | Roulette keeps a selection for `SECONDS` at the level `calm` |
 //! | `unready:FILE` | the new process of an upgrade does not take over while `FILE` exists |
-//! | `no-ring:THREAD` | that thread gets no ring; read by `rustbalance_runtime::driver` |
+//! | `no-ring:THREAD` | that thread gets no io_uring; read by `rustbalance_runtime::driver` |
 
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
@@ -25,7 +25,7 @@ use rustbalance_runtime as runtime;
 use rustbalance_types::role::Role;
 use rustbalance_types::whole_file;
 
-/// Wait forever, unless a fault of this core is planned.
+/// Inject this data core's fault when it is due. Never returns.
 ///
 /// # Panics
 /// When a `core-died` or `core-dying` fault is due.
@@ -51,7 +51,7 @@ pub async fn due(core: u16) {
 ///
 /// # Panics
 /// With the fault `control-died`.
-pub fn of_control_core() {
+pub fn inject_into_control_core() {
     let is_planned = std::env::var("RUSTBALANCE_FAULT").is_ok_and(|fault| fault == "control-died");
     assert!(!is_planned, "a fault that a test has asked for");
 }
@@ -119,7 +119,7 @@ fn planned(core: u16) -> Option<(FaultKind, u64)> {
     (number.parse() == Ok(core)).then_some((kind, seconds))
 }
 
-/// Wait for as long as the new process of an upgrade is to stay unready.
+/// With the fault `unready`, wait until its file no longer exists.
 pub async fn while_unready() {
     let fault = std::env::var("RUSTBALANCE_FAULT").unwrap_or_default();
     while fault.strip_prefix("unready:").is_some_and(|file| std::path::Path::new(file).exists()) {

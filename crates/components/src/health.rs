@@ -1,12 +1,12 @@
-//! How well the instances on this machine can serve. An instance without a backend, or one that is
-//! overloaded, leaves its share of the introduction points to others.
+//! Checks whether the instances on this machine can serve. An instance without a backend, or one
+//! that is overloaded, leaves its share of the introduction points to others.
 //!
-//! | fault, after 10 s | instances that give up their share | recovery time |
+//! | fault that lasts 10 s | instances that give up their share | share returns after |
 //! |---|---|---|
 //! | no backend is up | all on this machine | 10 s |
 //! | memory is short: new clients are refused | all on this machine | 60 s |
-//! | a guard refuses circuits, so they are built singly | in-process, on that Tor stack | 60 s |
-//! | introductions are dropped: a full or slow queue, or all cores full | that instance | 60 s |
+//! | a guard refuses circuits, so they are built one at a time | those on that Tor stack | 60 s |
+//! | introductions are dropped: a queue is full or slow, or cores are full | that instance | 60 s |
 //!
 //! An instance with one of the last three faults is *overloaded*. If all instances that have points
 //! are overloaded, all keep their share: no other instance could take it.
@@ -38,7 +38,7 @@ const DROPPED: &str = "overloaded: introductions were dropped, since a queue was
 struct DebouncedHealth {
     /// The reported state: `true` is healthy.
     reported: bool,
-    /// Since when observations have contradicted it.
+    /// Since when observations have contradicted `reported`.
     opposite_since: Option<Instant>,
     /// How long health has to last before it is reported again.
     recovery: Duration,
@@ -93,7 +93,7 @@ impl WatchedInstance {
             self.dropped_total = dropped_total;
             self.dropped_at = Some(now);
         }
-        // An overflowing queue drops repeatedly, but not between every two checks.
+        // Even an overflowing queue may drop nothing between two checks, so count recent drops.
         let recent = Duration::from_millis(limits::OVERLOAD_DROPPED_MS);
         let dropping = self.dropped_at.is_some_and(|at| now.saturating_duration_since(at) < recent);
         match (refused, dropping) {
@@ -158,7 +158,7 @@ pub async fn watch(service: &ServiceShared, stacks: &Stacks, overload: &Overload
             service.service.set_local_percent(100);
             service.service.referrals.prefer(false);
         }
-        follow(&mut watched, &locals, WatchedInstance::new);
+        sync_instances(&mut watched, &locals, WatchedInstance::new);
         check_instances(&mut watched, service, stacks, now);
         runtime::sleep(Duration::from_millis(limits::HEALTH_POLL_MS)).await;
     }
@@ -208,7 +208,7 @@ impl MachineHealth {
 
 /// Make `watched` hold exactly these local instances. Known instances keep their state; new
 /// instances get `new()`.
-pub(crate) fn follow<T>(
+pub(crate) fn sync_instances<T>(
     watched: &mut Vec<(Arc<LocalInstance>, T)>,
     locals: &[Arc<LocalInstance>],
     new: impl Fn() -> T,
@@ -240,7 +240,7 @@ fn check_instances(
         !local.is_draining() && local.role() == Role::Named && !local.points().is_empty()
     };
     let serves: Vec<bool> = watched.iter().map(serves).collect();
-    // A daemon has guards and queues of its own.
+    // A C tor daemon has its own guards and queues, so only faults of the whole machine affect it.
     let has_share = |external: &Arc<ExternalInstance>| {
         let is_local = external.config.engine == Engine::Ctor;
         let can_serve = !is_local || service.service.local_percent() > 0;
@@ -272,7 +272,7 @@ fn check_instances(
 mod tests {
     use std::time::{Duration, Instant};
 
-    use super::{DROPPED, DebouncedHealth, REFUSED, WatchedInstance, follow, given_up};
+    use super::{DROPPED, DebouncedHealth, REFUSED, WatchedInstance, given_up, sync_instances};
     use crate::limits;
     use crate::registry::testing::{registry, service};
 
@@ -346,7 +346,7 @@ mod tests {
         let (instances, service) = (&registry.common().instances, service(&registry, "a", "a"));
         let mut watched = Vec::new();
         let follows = |watched: &mut Vec<_>| {
-            follow(watched, &service.service.local_instances(), WatchedInstance::new);
+            sync_instances(watched, &service.service.local_instances(), WatchedInstance::new);
             watched.iter().map(|(local, known)| (local.number(), known.dropped_total)).collect()
         };
         let more = usize::from(instances.add(0).expect("there may be more"));

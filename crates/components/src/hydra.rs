@@ -12,8 +12,8 @@ use rustbalance_onion::Instances;
 use rustbalance_onion::service::LocalInstance;
 use rustbalance_onion::status::DescriptorStatus;
 use rustbalance_policy::hydra::detector::{Counts, Detector};
-use rustbalance_policy::hydra::peers::NodeTurn;
-use rustbalance_policy::hydra::swaps::{Left, Refused, SeenLocalInstance, Swaps};
+use rustbalance_policy::hydra::peers::NodeStanding;
+use rustbalance_policy::hydra::swaps::{Refused, SeenLocalInstance, Swaps, UpdatedHsDirs};
 use rustbalance_runtime::{self as runtime, CoreId};
 use rustbalance_types::clock::rfc3339;
 use rustbalance_types::repeats::Repeats;
@@ -23,7 +23,7 @@ use tokio::sync::watch;
 
 use crate::change_lock::ChangeLock;
 use crate::cores::Cores;
-use crate::health::follow;
+use crate::health::sync_instances;
 use crate::limits;
 use crate::registry::{ServiceRegistry, ServiceShared};
 
@@ -33,7 +33,7 @@ pub struct Hydra {
     rules: watch::Sender<Rules>,
     /// The in-process instances. Hydra sets whether new instances begin as standbys.
     instances: Arc<Instances>,
-    /// For the cores' CPU time.
+    /// The data cores, whose CPU time the detectors read.
     cores: Arc<Cores>,
     change_lock: Arc<ChangeLock>,
     services: Mutex<ServiceWatches>,
@@ -46,12 +46,13 @@ type ServiceWatches = HashMap<usize, (Weak<ServiceShared>, ServiceWatch)>;
 /// Hydra's state for one service.
 #[derive(Default)]
 struct ServiceWatch {
+    /// The flood detector of each instance that keeps introduction points.
     detectors: Vec<(Arc<LocalInstance>, Detector)>,
     /// Which standby replaces which instance.
     swaps: Swaps,
-    /// Whether this process is a selected node of a cluster.
-    is_found: bool,
-    /// Whether proof of work was replacing all points at the last poll.
+    /// Whether this process was a selected node of a cluster at the last poll.
+    is_selected: bool,
+    /// Whether the proof-of-work defence was replacing all introduction points at the last poll.
     is_renewing: bool,
     state: HydraState,
     /// When an instance was last replaced.
@@ -181,11 +182,11 @@ impl Hydra {
     /// The highest baseline of a service's instances, in introductions a second. Rounded down to a
     /// power of two, so that other nodes get an update only when it doubles or halves.
     #[cfg_attr(not(feature = "cluster"), expect(dead_code, reason = "only nodes ask"))]
-    pub(crate) fn usual(&self, service: &Arc<ServiceShared>) -> u32 {
-        let usual = self.with(service, |watch| {
+    pub(crate) fn rounded_baseline(&self, service: &Arc<ServiceShared>) -> u32 {
+        let highest = self.with(service, |watch| {
             watch.detectors.iter().map(|(_, detector)| detector.baseline()).fold(0.0, f64::max)
         });
-        (usual as u32).checked_ilog2().map_or(0, |power| 1 << power)
+        (highest as u32).checked_ilog2().map_or(0, |power| 1 << power)
     }
 
     /// Hydra's status of a service.
@@ -212,7 +213,7 @@ impl Hydra {
         })
     }
 
-    /// An instance's baseline, in introductions a second.
+    /// An instance's baseline: its usual number of introductions a second.
     pub fn baseline(
         &self,
         service: &Arc<ServiceShared>,
@@ -225,7 +226,7 @@ impl Hydra {
     }
 }
 
-/// Whether `instance` is one of several that keep a service's points.
+/// Whether `instance` keeps introduction points for a service, and is not the only one that does.
 fn can_swap(service: &ServiceShared, instance: u16) -> bool {
     let holders = service.service.point_holders();
     holders.len() > 1 && holders.iter().any(|local| local.entry.number == instance)
@@ -234,31 +235,37 @@ fn can_swap(service: &ServiceShared, instance: u16) -> bool {
 impl ServiceWatch {
     /// Check every instance of a service, and apply the resulting changes of roles.
     fn poll(&mut self, service: &ServiceShared, cores: &Cores, rules: &Rules, now: Instant) {
-        let usual: f64 = self.detectors.iter().map(|(_, detector)| detector.baseline()).sum();
+        let total: f64 = self.detectors.iter().map(|(_, detector)| detector.baseline()).sum();
         // A newly selected node has seen no clients yet, and takes its peers' baseline.
-        let peer_baseline = service.peer_state.usual();
-        let is_found = peer_baseline.is_some() && service.service.is_named_here();
-        let is_new = !std::mem::replace(&mut self.is_found, is_found) && is_found;
+        let peer_baseline = service.peer_state.baseline();
+        let is_selected = peer_baseline.is_some() && service.service.is_named_here();
+        let is_new = !std::mem::replace(&mut self.is_selected, is_selected) && is_selected;
         // A new instance begins with the mean baseline of the others.
-        let usual = usual / self.detectors.len().max(1) as f64;
-        follow(&mut self.detectors, &service.service.point_holders(), || Detector::new(usual));
-        if let Some(usual) = peer_baseline.filter(|_| is_new) {
-            self.detectors.iter_mut().for_each(|(_, detector)| detector.expect(usual.into()));
+        let mean = total / self.detectors.len().max(1) as f64;
+        let holders = service.service.point_holders();
+        sync_instances(&mut self.detectors, &holders, || Detector::new(mean));
+        if let Some(baseline) = peer_baseline.filter(|_| is_new) {
+            self.detectors
+                .iter_mut()
+                .for_each(|(_, detector)| detector.raise_baseline(baseline.into()));
         }
         let rules = &self.follow_renewal(service, rules, now);
         match rules.mode {
             HydraMode::Off => {
-                self.detectors.iter_mut().for_each(|(_, detector)| detector.forget());
+                self.detectors.iter_mut().for_each(|(_, detector)| detector.reset());
             }
             _ => self.detect(service, cores, rules, now),
         }
         self.watch_unpublished(service);
         let seen = self.instance_views(service);
-        let turn = match service.peer_state.turn() {
-            turn if !turn.is_found() && service.service.is_found_here() => NodeTurn::Found,
+        // Clients also find a node that is not selected, if no selected node has points.
+        let turn = match service.peer_state.standing() {
+            turn if !turn.may_be_published() && service.service.is_found_here() => {
+                NodeStanding::Independent
+            }
             turn => turn,
         };
-        let (changes, state) = self.swaps.look((&seen, turn), rules, now);
+        let (changes, state) = self.swaps.poll((&seen, turn), rules, now);
         let begun = changes.iter().find(|(_, role)| *role == Role::Replaced).copied();
         if state == HydraState::Swapping
             && let Some((replaced, _)) = begun
@@ -275,7 +282,7 @@ impl ServiceWatch {
         let is_renewing =
             service.service.pow.as_ref().is_some_and(|pow| pow.is_renewing_points(now));
         if std::mem::replace(&mut self.is_renewing, is_renewing) && !is_renewing {
-            self.detectors.iter_mut().for_each(|(_, detector)| detector.forget());
+            self.detectors.iter_mut().for_each(|(_, detector)| detector.reset());
         }
         match rules.mode {
             HydraMode::Auto if is_renewing => Rules { mode: HydraMode::Manual, ..*rules },
@@ -289,6 +296,7 @@ impl ServiceWatch {
             |counter: fn(&LocalInstance) -> u64| locals.iter().map(|local| counter(local)).sum();
         // Any core may serve the clients of an instance's points, so sum over all instances.
         let rendezvous = sum(|local| local.counters.rendezvous_total());
+        // Do not count the attempts that this process itself throttled (`braked`) or gave up.
         let failed = sum(|local| {
             let counters = &local.counters;
             let own_failures =
@@ -313,7 +321,7 @@ impl ServiceWatch {
                 busy: handle.and_then(|handle| handle.cpu_time()).unwrap_or_default(),
             };
             let before = detector.is_flooded();
-            detector.look(counts, now, rules);
+            detector.poll(counts, now, rules);
             let name = service.name();
             let number = local.number();
             match (before, detector.is_flooded()) {
@@ -366,14 +374,14 @@ impl ServiceWatch {
             flooded: detector.is_flooded(),
             is_published_by_another: publisher.by_another,
             announced_at: service.peer_state.announced_at(),
-            left: match publisher.by_another {
-                true if service.peer_state.has_left() => Left::Half,
-                true if service.service.have_hsdirs_dropped(local) => Left::Half,
-                true if service.peer_state.has_receipts() => Left::Not,
-                // The publisher runs an earlier release. It learns of changes at once, but this
-                // node does not know its descriptors.
-                true => Left::Unknown,
-                false => left(&publisher.descriptors, local.number()),
+            updated_hsdirs: match publisher.by_another {
+                true if service.peer_state.has_left() => UpdatedHsDirs::Half,
+                true if service.service.have_hsdirs_dropped(local) => UpdatedHsDirs::Half,
+                true if service.peer_state.all_report_points() => UpdatedHsDirs::Zero,
+                // The publisher runs an earlier release. It learns of changed points at once, but
+                // does not report which descriptors the HSDirs have accepted.
+                true => UpdatedHsDirs::Unknown,
+                false => hsdirs_without(&publisher.descriptors, local.number()),
             },
         };
         self.detectors.iter().filter(stays).map(seen).collect()
@@ -400,11 +408,11 @@ impl ServiceWatch {
         let Some((successor, _)) = changes.iter().find(|(_, role)| *role == Role::Named) else {
             return;
         };
-        let usual = self.detectors.iter().find(|(local, _)| local.number() == replaced);
-        let usual = usual.map_or(0.0, |(_, detector)| detector.baseline());
+        let old = self.detectors.iter().find(|(local, _)| local.number() == replaced);
+        let baseline = old.map_or(0.0, |(_, detector)| detector.baseline());
         let entry = self.detectors.iter_mut().find(|(local, _)| local.number() == *successor);
         if let Some((_, detector)) = entry {
-            detector.expect(usual);
+            detector.raise_baseline(baseline);
         }
         self.last_swap_at = Some(SystemTime::now());
         tracing::warn!(
@@ -435,7 +443,7 @@ impl ServiceWatch {
         }
         let why = match state {
             HydraState::NoStandby => Refused::NoStandby,
-            HydraState::All => Refused::All,
+            HydraState::All => Refused::AllFlooded,
             HydraState::Exhausted => Refused::Exhausted,
             _ => return,
         };
@@ -456,15 +464,15 @@ pub(crate) fn mode(configured: HydraMode) -> Mode {
     }
 }
 
-/// Returns how many HSDirs have descriptors that no longer list this instance, for the descriptor
-/// that is furthest behind.
-fn left(descriptors: &[DescriptorStatus], instance: usize) -> Left {
+/// Returns how many HSDirs have a descriptor that no longer lists this instance. Of several
+/// descriptors, the one that has reached the fewest HSDirs counts.
+fn hsdirs_without(descriptors: &[DescriptorStatus], instance: usize) -> UpdatedHsDirs {
     let left = |descriptor: &DescriptorStatus| match descriptor.reach() {
-        _ if descriptor.names(instance) => Left::Not,
-        _ if descriptor.is_with_clients() => Left::All,
-        _ if descriptor.is_accepted() => Left::Half,
-        (0, _) => Left::Not,
-        _ => Left::Some,
+        _ if descriptor.names(instance) => UpdatedHsDirs::Zero,
+        _ if descriptor.is_with_clients() => UpdatedHsDirs::All,
+        _ if descriptor.is_accepted() => UpdatedHsDirs::Half,
+        (0, _) => UpdatedHsDirs::Zero,
+        _ => UpdatedHsDirs::Some,
     };
-    descriptors.iter().map(left).min().unwrap_or(Left::Not)
+    descriptors.iter().map(left).min().unwrap_or(UpdatedHsDirs::Zero)
 }

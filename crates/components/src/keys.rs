@@ -3,9 +3,9 @@
 //! | module | job |
 //! |---|---|
 //! | [`vault`] | locks, opens and wipes sealed keys |
-//! | [`stored_credentials`] | files with which a process publishes while its keys are locked |
-//! | [`from_cluster`] | a configured service that waits for its keys |
-//! | `transfer` | gives keys to other nodes, and serves with those that arrive |
+//! | [`stored_credentials`] | stores credentials, to publish with while the keys are locked |
+//! | [`from_cluster`] | describes a configured service that waits for keys from another node |
+//! | `transfer` | gives keys to other nodes, and starts services whose keys arrive |
 
 pub mod from_cluster;
 pub mod stored_credentials;

@@ -7,9 +7,9 @@
 //! | [`stacks`], [`cores`] | the Tor stacks; the data cores' I/O drivers |
 //! | [`keys`], [`clients`] | the services' keys, and their authorized clients |
 //! | [`hydra`], [`turbo`] | the loops that carry out the decisions of the crate `policy` |
-//! | [`health`], [`memory`] | which instances can serve; the memory budget |
-//! | [`cluster`] | this process as a node |
-//! | [`command`], [`change_lock`] | serve, drain or stop; the lock on changes of services |
+//! | [`health`], [`memory`] | the checks of whether instances can serve; the memory budget |
+//! | [`cluster`] | this process's part in a cluster |
+//! | [`command`], [`change_lock`] | the stage of shutdown; the lock on changes of services |
 //!
 //! The crate `node` makes the components, and runs their loops on the control core.
 

@@ -18,8 +18,8 @@ pub(crate) use rustbalance_vault::limits::*;
 /// How often this machine's ability to serve is checked.
 pub const HEALTH_POLL_MS: u64 = 1_000;
 
-/// For this long after an introduction was dropped its instance counts as overloaded: less than
-/// `HEALTH_MS`, so that one burst alone is no reason to publish.
+/// How long an instance counts as overloaded after it dropped an introduction. Shorter than
+/// `HEALTH_MS`, so that one burst alone causes no new descriptor.
 pub const OVERLOAD_DROPPED_MS: u64 = 5_000;
 
 /// An instance has to be without overload for this long before it gets its share back: clients
@@ -44,7 +44,7 @@ pub const MEMORY_TRIM_SECONDS: u64 = 5;
 /// memory.
 pub const MEMORY_TRIM_SECONDS_MAX: u64 = 320;
 
-/// A trim has returned enough memory if it returns at least the budget divided by this number.
+/// A trim counts as useful if it returns at least 1/N of the budget, where N is this number.
 pub const MEMORY_TRIM_WORTH_ONE_OF: u64 = 50;
 
 /// Below this percentage of the budget, a process that refuses new clients accepts them again.
@@ -67,12 +67,12 @@ pub const TURBO_POLL_MS: u64 = 200;
 /// Pause after an instance could not be added.
 pub const TURBO_RETRY_SECONDS: u64 = 5;
 
-/// How long a draining instance waits until all HSDirs that clients ask have descriptors without
-/// it. After that, half of each period's HSDirs are enough, as for `ready`.
+/// How long a draining instance waits to be gone from the descriptors at all HSDirs that clients
+/// ask. After that, half of each period's HSDirs are enough, as for the state `ready`.
 pub const TURBO_UPLOADS_SECONDS_MAX: u64 = 10;
 
-/// The longest time that an instance drains before it closes its points. After many rounds the
-/// publisher starts only one a minute, and the uploads take further time.
+/// The longest time that an instance drains before it closes its points. After many rounds of
+/// uploads, the publisher starts only one round a minute, and that round takes time too.
 pub const TURBO_LEAVE_SECONDS_MAX: u64 = 180;
 
 /// How often Hydra checks the instances.

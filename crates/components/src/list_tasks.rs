@@ -22,6 +22,7 @@ pub async fn for_each<T, F: Future<Output = ()>>(
         let new = current.iter().filter(|member| !before.contains(&Arc::as_ptr(member).addr()));
         new.for_each(|member| running.push(make(Arc::clone(member))));
         known = current;
+        // Drive the running futures until the list changes.
         while tokio::select! {
             // The caller has the sender, so this never fails.
             _ = list.changed() => false,

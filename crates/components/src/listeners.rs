@@ -19,7 +19,7 @@ pub struct Listeners {
     current: watch::Sender<Vec<Arc<ClientListener>>>,
     /// Decides which core serves a connection.
     pub handoff: Arc<Handoff>,
-    /// Bound sockets that the caller has passed.
+    /// Already bound sockets that were passed in at the start.
     sockets: PassedSockets,
     registry: Arc<ServiceRegistry>,
     /// Each daemon has listeners of its own.
@@ -55,7 +55,7 @@ impl Listeners {
         }
     }
 
-    /// The bound sockets that the caller has passed.
+    /// The already bound sockets that were passed in at the start.
     pub fn sockets(&self) -> &PassedSockets {
         &self.sockets
     }
@@ -119,7 +119,7 @@ impl Listeners {
             if overload.refuses() {
                 return None;
             }
-            // A renamed or draining service is not in `served`.
+            // Fall back to all forms, because a renamed or draining service is not in `served`.
             let served = registry.configured();
             let forms = registry.all_configured();
             let mut candidates = served.iter().chain(forms.iter().rev());
@@ -127,7 +127,7 @@ impl Listeners {
         });
         let mut wanted = wanted.to_vec();
         for own in self.daemons.listens() {
-            // The daemons' listeners are in `wanted` after a hand-over that failed.
+            // After a failed hand-over, `wanted` already has the daemons' listeners.
             if !wanted.iter().any(|config| config.address == own.address) {
                 wanted.push(own);
             }
@@ -142,8 +142,8 @@ impl Listeners {
             if let Some(listener) = kept.filter(|_| occupied == Occupied::Refuse) {
                 return Ok(PlannedListener::Kept(Arc::clone(listener)));
             }
-            // Replace this process's own listener at that address, or at any address with that
-            // port.
+            // If this process already listens at this address, or on the same TCP port, the new
+            // listener replaces the old one.
             let port = |address: &BackendAddress| match address {
                 BackendAddress::Tcp(address) => Some(address.port()),
                 _ => None,
@@ -175,7 +175,7 @@ impl Listeners {
         failed.into_iter().next().map_or(Ok(changed), Err)
     }
 
-    /// As [`Listeners::apply`], with every error.
+    /// As [`Listeners::apply`], but returns all errors.
     fn apply_each(&self, planned: Planned) -> (bool, Vec<ListenerError>) {
         let before = self.all();
         let mut current = Vec::new();

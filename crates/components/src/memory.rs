@@ -1,13 +1,16 @@
 //! The memory budget: the steps that the process takes as it nears `memory_max`.
 //!
-//! At 75 % the process closes idle circuits, which have no stream, the least used first
-//! ([`eviction`]). At 80 %, and each time after circuits were closed, the cores trim one after
-//! another: each returns its own and its allocator's cached memory. At 90 % new clients are refused
-//! if no idle circuit is left, stalled circuits are closed, and sockets read ahead less. At 100 %
-//! new clients are always refused, and the circuits that hold the most memory are closed each time
-//! that a trim was not enough. arti's quota for queued data is the last resort. The percentages
-//! refer to the kernel's count of the process's memory, which includes the sockets' unread data and
-//! the memory of an embedding program.
+//! * At 75 %, idle circuits (those without a stream) are closed, the least used first
+//!   ([`eviction`]).
+//! * At 80 %, and each time after circuits were closed, the cores *trim* one after another: each
+//!   returns its own and its allocator's cached memory.
+//! * At 90 %, stalled circuits are closed, and sockets read ahead less. If no idle circuit is left,
+//!   new clients are refused.
+//! * At 100 %, new clients are always refused. Whenever a trim was not enough, the circuits that
+//!   hold the most memory are closed.
+//!
+//! arti's quota for queued data is the last resort. The percentages refer to the kernel's count of
+//! the process's memory, which includes unread data in sockets and an embedding program's memory.
 //!
 //! The same loop closes idle or stalled circuits on a core that nears its limit of circuits.
 
@@ -32,7 +35,7 @@ use crate::registry::ServiceRegistry;
 pub struct MemoryBudget {
     /// In bytes; `None` for no limit.
     pub max: Option<u64>,
-    /// Returns the allocator's cached memory of the calling thread; see `Launch::trim`.
+    /// A function that releases the calling thread's allocator cache; see `Launch::trim`.
     pub trim: Option<fn()>,
 }
 
@@ -57,12 +60,12 @@ struct MemoryWatch {
     /// The time of the last trim.
     trimmed: Option<Instant>,
     /// The bytes held before the trim, if the last check trimmed.
-    before: Option<u64>,
+    held_before_trim: Option<u64>,
     /// The pause before the next trim.
     pause: Duration,
-    /// The last check closed circuits. The kernel gets their memory back only later.
+    /// Whether the last check closed circuits. The kernel gets their memory back only later.
     evicted: bool,
-    /// The last search for idle circuits found some.
+    /// Whether the last search for idle circuits found some.
     idle_left: bool,
 }
 
@@ -72,9 +75,9 @@ impl MemoryWatch {
 
     fn new(max: u64) -> MemoryWatch {
         let trimmed = None;
-        let before = None;
+        let held_before_trim = None;
         let pause = MemoryWatch::PAUSE_MIN;
-        MemoryWatch { max, trimmed, before, pause, evicted: false, idle_left: false }
+        MemoryWatch { max, trimmed, held_before_trim, pause, evicted: false, idle_left: false }
     }
 
     /// Decide what to do with `held` bytes. `refusing`: whether new clients are refused now.
@@ -86,7 +89,7 @@ impl MemoryWatch {
         let shortage = Shortage::of(held, self.max, scarce_percent);
         let full = shortage == Some(Shortage::Full);
         let evicted = std::mem::take(&mut self.evicted);
-        let before = self.before.take();
+        let before = self.held_before_trim.take();
         if let Some(before) = before {
             let helped = before.saturating_sub(held) >= self.max / limits::MEMORY_TRIM_WORTH_ONE_OF;
             self.pause = match helped || evicted {
@@ -101,7 +104,7 @@ impl MemoryWatch {
         let due = self.trimmed.is_none_or(|at| now >= at + pause);
         let trim = evicted || is_high && (full || due);
         if trim {
-            (self.trimmed, self.before) = (Some(now), Some(held));
+            (self.trimmed, self.held_before_trim) = (Some(now), Some(held));
         }
         // Unless memory is full, wait one check for the last eviction and trim to take effect.
         let evict = shortage.is_some() && (full || !evicted);
@@ -117,10 +120,10 @@ impl MemoryWatch {
 
     /// Whether new clients are refused now. Without connected clients, no client is refused:
     /// waiting would free no memory.
-    fn refuses(&self, shortage: Option<Shortage>, clients: bool) -> bool {
+    fn refuses(&self, shortage: Option<Shortage>, has_clients: bool) -> bool {
         match shortage {
-            Some(Shortage::Full) => clients,
-            Some(Shortage::Scarce) => clients && !self.idle_left,
+            Some(Shortage::Full) => has_clients,
+            Some(Shortage::Scarce) => has_clients && !self.idle_left,
             Some(Shortage::Short) | None => false,
         }
     }
@@ -192,20 +195,20 @@ impl Memory {
             {
                 let is_overrun = watch.above(held, limits::MEMORY_OVERRUN_PERCENT) > 0;
                 queues.follow(eviction::circuits_and_streams(&services), is_overrun);
-                let clients = listeners.handoff.is_busy()
+                let has_clients = listeners.handoff.is_busy()
                     || services.iter().any(|service| service.open_circuits() > 0);
-                self.bound(held, watch, &services, clients, cores);
+                self.enforce_budget(held, watch, &services, has_clients, cores);
             }
         }
     }
 
-    /// Decide and act on `held` bytes. `clients`: whether any client is connected.
-    fn bound(
+    /// Decide and act on `held` bytes. `has_clients`: whether any client is connected.
+    fn enforce_budget(
         &self,
         held: u64,
         watch: &mut MemoryWatch,
         services: &[Arc<Service>],
-        clients: bool,
+        has_clients: bool,
         cores: &Cores,
     ) {
         let overload = &self.overload;
@@ -237,6 +240,8 @@ impl Memory {
             }
         }
         if let Some(shortage) = action.shortage.filter(|_| action.close && evicted == 0) {
+            // Close stalled circuits until clients can be accepted again, but active circuits only
+            // until the process is within its budget.
             let above = |percent| watch.above(held, percent);
             let bytes = (above(limits::MEMORY_ACCEPT_AGAIN_PERCENT), above(100));
             let closed = eviction::evict_holding(services, shortage, bytes);
@@ -249,7 +254,7 @@ impl Memory {
                 );
             }
         }
-        let refuse = watch.refuses(action.shortage, clients);
+        let refuse = watch.refuses(action.shortage, has_clients);
         overload.set_short(refuse);
         match (refusing, refuse) {
             (false, true) => {

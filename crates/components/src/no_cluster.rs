@@ -46,7 +46,7 @@ impl Cluster {
     }
 
     /// Does nothing: no keys come from other nodes.
-    pub fn follow(&self, _: Vec<FromCluster>) {}
+    pub fn reconfigure(&self, _: Vec<FromCluster>) {}
 
     /// Does nothing: there is no cluster thread to start.
     pub fn start(&self) -> std::io::Result<()> {
@@ -54,19 +54,19 @@ impl Cluster {
     }
 
     /// Does nothing: there is no membership to resume.
-    pub fn go_on(&self) {}
+    pub fn resume(&self) {}
 
     /// Does nothing: there is no membership to begin.
     pub fn begin(&self, _: bool) {
-        self.go_on();
+        self.resume();
     }
 
     /// Does nothing: there is no membership to stop.
-    pub fn make_room(&self) {}
+    pub fn stop_membership(&self) {}
 
     /// Returns at once: there are no duties to hand over.
     pub async fn end(&self) {
-        self.make_room();
+        self.stop_membership();
     }
 
     /// Never returns.
@@ -80,7 +80,7 @@ impl Cluster {
     }
 
     /// Never returns.
-    pub async fn attend(&self, _: &ServiceShared) {
+    pub async fn run_service(&self, _: &ServiceShared) {
         std::future::pending().await
     }
 
@@ -105,12 +105,12 @@ impl Cluster {
     }
 
     /// Returns `None`: no keys are expected from other nodes.
-    pub fn advice(&self, _: &ServiceShared) -> Option<String> {
+    pub fn key_advice(&self, _: &ServiceShared) -> Option<String> {
         None
     }
 
     /// Returns `None`: there are no other nodes to compare with.
-    pub fn difference(&self, _: &ServiceShared) -> Option<String> {
+    pub fn protection_difference(&self, _: &ServiceShared) -> Option<String> {
         None
     }
 

@@ -1,4 +1,4 @@
-//! Other onion services as backends: the proxy connects through the calling core's Tor client.
+//! Connects to backends that are other onion services, through the calling core's Tor client.
 
 use std::collections::HashMap;
 use std::io;
@@ -42,9 +42,9 @@ impl OnionClients {
 
 #[async_trait]
 impl OpenOnion for OnionClients {
-    async fn open_onion(&self, host: &str, port: u16, apart: Apart) -> io::Result<OnionStream> {
+    async fn open_onion(&self, host: &str, port: u16, isolation: Apart) -> io::Result<OnionStream> {
         match self.current_client() {
-            Some(client) => client.open(host, port, apart).await,
+            Some(client) => client.open(host, port, isolation).await,
             None => Err(io::Error::new(io::ErrorKind::NotConnected, "not connected to Tor yet")),
         }
     }

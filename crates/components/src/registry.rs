@@ -1,8 +1,8 @@
 //! The service registry: the running services, as all threads see them.
 //!
-//! Each service follows a [`RunCommand`], as the whole process does: it serves; once its
-//! replacement has published, it serves late clients; it drains; it stops and leaves the registry.
-//! While a service changes, its address has two *forms*, the old and the new.
+//! Each service follows a [`RunCommand`], as the whole process does. While a service is being
+//! reconfigured, its address has two *forms*, the old and the new. Once the new form has published,
+//! the old one serves the clients that still arrive, then drains, stops and leaves the registry.
 
 #[cfg(any(test, feature = "fault-injection"))]
 pub mod testing;
@@ -68,7 +68,7 @@ pub struct Common {
 }
 
 impl Common {
-    /// The backends that are not sockets, for the service with this name.
+    /// The named service's access to backends that are not sockets: handlers and onion services.
     fn reach(&self, service: &str) -> Reach {
         let onions: Arc<dyn OpenOnion> = Arc::clone(&self.onion_clients) as _;
         Reach { handlers: self.handlers.for_service(service), onions: Some(onions) }
@@ -77,14 +77,14 @@ impl Common {
 
 /// Where a service comes from.
 enum ServiceSource {
-    /// The configuration; with the earlier forms that the service replaces.
+    /// The configuration. Holds the earlier forms that the service replaces.
     Configured(Vec<Arc<ServiceShared>>),
-    /// A request at run time; with the directory of the service's files.
+    /// A request at run time. Holds the directory of the service's files.
     Added(PathBuf),
 }
 
 /// The part of a service that only the control core uses.
-pub struct Own {
+pub struct ControlPart {
     /// The service's revision counters.
     pub revisions: Revisions,
     /// The earlier forms that the service replaces.
@@ -93,9 +93,9 @@ pub struct Own {
 
 /// One service, as all threads see it.
 pub struct ServiceShared {
-    /// Points, queues, counters.
+    /// The onion side of the service: its introduction points, queues and counters.
     pub service: Arc<Service>,
-    /// Ports and backends, the same for all forms of one address.
+    /// The proxy, with the ports and backends. All forms of one address share it.
     pub plane: Arc<Plane>,
     /// The address, `<56 characters>.onion`.
     pub onion: String,
@@ -105,7 +105,7 @@ pub struct ServiceShared {
     /// The directory of the service's files: the state directory, unless the service was added at
     /// run time.
     pub directory: PathBuf,
-    /// The most instances that keep the service's points; `None` for all.
+    /// At most this many instances keep introduction points for the service; `None` for no limit.
     pub intro_instances: Option<u16>,
     /// A lasting warning about the address, for the status.
     pub warning: Option<&'static str>,
@@ -116,8 +116,8 @@ pub struct ServiceShared {
     /// The state that the cluster's other nodes report for this service.
     pub(crate) peer_state: PeerState,
     command: watch::Sender<RunCommand>,
-    /// The control core's part, until [`Self::take_own`] takes it.
-    own: Mutex<Option<Own>>,
+    /// The control core's part, until [`Self::take_control_part`] takes it.
+    control_part: Mutex<Option<ControlPart>>,
 }
 
 impl ServiceShared {
@@ -177,7 +177,7 @@ impl ServiceShared {
             publisher: watch::channel(PublisherStatus::default()).0,
             peer_state: PeerState::default(),
             command: watch::channel(RunCommand::Serve).0,
-            own: Mutex::new(Some(Own { revisions, replaces })),
+            control_part: Mutex::new(Some(ControlPart { revisions, replaces })),
         }))
     }
 
@@ -192,8 +192,8 @@ impl ServiceShared {
     }
 
     /// Take the control core's part of the service. Later calls return `None`.
-    pub fn take_own(&self) -> Option<Own> {
-        self.own.lock().unwrap_or_else(PoisonError::into_inner).take()
+    pub fn take_control_part(&self) -> Option<ControlPart> {
+        self.control_part.lock().unwrap_or_else(PoisonError::into_inner).take()
     }
 
     /// The service's name in configuration, log and status.
@@ -207,8 +207,8 @@ impl ServiceShared {
         self.service.external_instances().iter().find(|external| external.config == config).cloned()
     }
 
-    /// Give the service a command. The command in force stays if it is a later stage of shutdown.
-    pub fn tell(&self, command: RunCommand) {
+    /// Give the service a command, unless it is already at a later stage of shutdown.
+    pub fn advance_to(&self, command: RunCommand) {
         self.command.send_if_modified(|current| {
             let before = *current;
             *current = before.max(command);
@@ -232,7 +232,7 @@ impl ServiceShared {
     }
 
     /// Wait until the command in force is `at_least` or a later stage of shutdown.
-    pub async fn told(&self, at_least: RunCommand) {
+    pub async fn wait_until(&self, at_least: RunCommand) {
         // Cannot fail: `self` holds the sender.
         let _ = self.command.subscribe().wait_for(|command| *command >= at_least).await;
     }
@@ -260,7 +260,7 @@ pub(crate) fn daemon_config(number: u16) -> ExternalConfig {
 pub struct ServiceRegistry {
     current: watch::Sender<Vec<Arc<ServiceShared>>>,
     common: Common,
-    /// Whether no old process of an upgrade needs the stored points any more.
+    /// Whether this process may erase stored introduction points; see [`Self::owns_points`].
     owns_points: AtomicBool,
 }
 
@@ -343,8 +343,12 @@ impl ServiceRegistry {
         self.current.borrow().iter().filter(|form| !form.is_added).cloned().collect()
     }
 
-    /// The services for which `filter` holds, one for each [`Plane`].
-    pub fn with_planes(&self, filter: impl Fn(&ServiceShared) -> bool) -> Vec<Arc<ServiceShared>> {
+    /// The services for which `filter` holds. Of the forms that share a proxy ([`Plane`]), only the
+    /// oldest such form is returned.
+    pub fn one_per_plane(
+        &self,
+        filter: impl Fn(&ServiceShared) -> bool,
+    ) -> Vec<Arc<ServiceShared>> {
         let mut found: Vec<Arc<ServiceShared>> = Vec::new();
         for form in self.all().into_iter().filter(|form| filter(form)) {
             if !found.iter().any(|listed| Arc::ptr_eq(&listed.plane, &form.plane)) {
@@ -373,7 +377,7 @@ impl ServiceRegistry {
         }
     }
 
-    /// The newest form in the registry that has the address and the files of `service`.
+    /// The newest form in the registry with the same address and directory as `service`.
     fn newest_form_of(&self, service: &ServiceShared) -> Option<Arc<ServiceShared>> {
         self.forms(&service.onion).into_iter().rfind(|form| form.directory == service.directory)
     }
@@ -382,11 +386,11 @@ impl ServiceRegistry {
     pub async fn address_removed(&self, onion: &str) {
         let serves = |form: &Arc<ServiceShared>| form.command() < RunCommand::Drain;
         while let Some(form) = self.forms(onion).into_iter().find(serves) {
-            form.told(RunCommand::Drain).await;
+            form.wait_until(RunCommand::Drain).await;
         }
     }
 
-    /// Begin to serve these services. Blocks while it reads their clients and points.
+    /// Begin to serve these services. Blocks to read their authorized clients and stored points.
     pub fn add(&self, services: Vec<Arc<ServiceShared>>) {
         for form in &services {
             self.configure_clients(form);
@@ -399,8 +403,8 @@ impl ServiceRegistry {
         }
     }
 
-    /// End the points of removed services, and erase the stored points of every address that is not
-    /// served. The process must hold the state directory. Blocks.
+    /// Close the introduction points of removed services, and erase the stored points of addresses
+    /// not served. The process must hold the state directory. Blocks.
     pub fn erase_unused_points(&self) {
         self.owns_points.store(true, Ordering::Relaxed);
         let served: Vec<String> = self.configured().iter().map(|form| form.onion.clone()).collect();
@@ -422,8 +426,8 @@ impl ServiceRegistry {
         }
     }
 
-    /// Whether this process owns the stored points: no old process of an upgrade can take the
-    /// services back.
+    /// Whether this process owns the stored introduction points. In an upgrade, it does so only
+    /// once the old process can no longer take the services back.
     pub fn owns_points(&self) -> bool {
         self.owns_points.load(Ordering::Relaxed)
     }
@@ -444,7 +448,7 @@ impl ServiceRegistry {
 
 /// Whether all nodes serve this service. The dashboard's service has its own key on each node.
 #[cfg(feature = "cluster")]
-pub(crate) fn is_shared(service: &ServiceShared) -> bool {
+pub(crate) fn is_cluster_wide(service: &ServiceShared) -> bool {
     service.name() != rustbalance_config::DASHBOARD_SERVICE
 }
 
@@ -475,7 +479,7 @@ mod tests {
         assert_eq!(served(&registry), ["old", "other"]);
         old.service.publish_right.withhold(Reason::Replaced);
         assert_eq!(served(&registry), ["new", "other"]);
-        old.tell(RunCommand::HandedOver);
+        old.advance_to(RunCommand::HandedOver);
         assert_eq!((served(&registry).len(), registry.all().len()), (2, 3));
         registry.remove(&old);
         assert_eq!(registry.all().len(), 2);
@@ -487,10 +491,10 @@ mod tests {
         let registry = registry(directory.path());
         let [old, new] = ["old", "new"].map(|name| service(&registry, "a", name));
         registry.add(vec![Arc::clone(&old), Arc::clone(&new), service(&registry, "b", "other")]);
-        old.tell(RunCommand::Drain);
+        old.advance_to(RunCommand::Drain);
         let mut removed = Box::pin(registry.address_removed(&old.onion));
         assert!((&mut removed).now_or_never().is_none());
-        new.tell(RunCommand::Drain);
+        new.advance_to(RunCommand::Drain);
         assert!(removed.now_or_never().is_some());
     }
 
@@ -498,12 +502,12 @@ mod tests {
     fn what_a_service_was_told_is_not_taken_back() {
         let directory = tempfile::tempdir().expect("a temporary directory");
         let form = service(&registry(directory.path()), "a", "one");
-        assert!(form.told(RunCommand::Drain).now_or_never().is_none());
-        form.tell(RunCommand::Drain);
-        form.tell(RunCommand::HandedOver);
+        assert!(form.wait_until(RunCommand::Drain).now_or_never().is_none());
+        form.advance_to(RunCommand::Drain);
+        form.advance_to(RunCommand::HandedOver);
         assert_eq!(form.command(), RunCommand::Drain);
-        assert!(form.told(RunCommand::HandedOver).now_or_never().is_some());
-        assert!(form.take_own().is_some() && form.take_own().is_none());
+        assert!(form.wait_until(RunCommand::HandedOver).now_or_never().is_some());
+        assert!(form.take_control_part().is_some() && form.take_control_part().is_none());
     }
 
     #[test]
@@ -517,7 +521,7 @@ mod tests {
             begun.lock().expect("no panic").push(form.name().to_owned());
             async {
                 let form = form;
-                form.told(RunCommand::Stop).await;
+                form.wait_until(RunCommand::Stop).await;
                 ended.fetch_add(1, Atomic::Relaxed);
             }
         }));
@@ -529,7 +533,7 @@ mod tests {
         turn(&["a"], 0);
         registry.add(vec![second]);
         turn(&["a", "b"], 0);
-        first.tell(RunCommand::Stop);
+        first.advance_to(RunCommand::Stop);
         turn(&["a", "b"], 1);
         registry.remove(&first);
         turn(&["a", "b"], 1);

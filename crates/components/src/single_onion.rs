@@ -1,6 +1,6 @@
 //! Refuses single onion mode for an address that was served anonymously: one start in that mode
-//! would reveal the service's location permanently. For the same reason, warns of an address that
-//! is served anonymously after it was served in that mode.
+//! would reveal the service's location permanently. For the same reason, warns when an address
+//! that was once served in single onion mode is served anonymously.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -28,7 +28,7 @@ enum ServedMode {
 /// The content of `served.json`.
 #[derive(Debug, Default, Serialize, Deserialize)]
 struct ServedAddresses {
-    /// Whether the directory was used before this record began, so that `addresses` may be
+    /// Whether the state directory is older than this record, so that `addresses` may be
     /// incomplete.
     has_unknown: bool,
     /// How each address was served last.
@@ -84,7 +84,7 @@ pub fn refusal(state_dir: &Path, settings: &ServiceSettings, onion: &str) -> Opt
     ))
 }
 
-/// Like [`begin`], returns the warning for an address if it needs one, but records nothing.
+/// Returns the warning that [`begin`] would return, but records nothing.
 pub(crate) fn warning(
     state_dir: &Path,
     settings: &ServiceSettings,
@@ -96,8 +96,8 @@ pub(crate) fn warning(
     (is_revealed && settings.single_onion.is_none()).then_some(REVEALED)
 }
 
-/// Record the mode in which an address is about to be served. Returns a warning that lasts as long
-/// as the service.
+/// Record the mode in which an address is about to be served. If an earlier start may have revealed
+/// its location, returns a warning for the service's status.
 ///
 /// # Errors
 /// The address's [`refusal`]. It is checked here too, because an embedding program may add a

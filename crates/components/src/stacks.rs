@@ -1,4 +1,4 @@
-//! The Tor stacks of the process, and their share of the circuits that guards allow.
+//! The Tor stacks of the process, and the process's share of the circuits that guards allow.
 //!
 //! The control core creates stack 0, and data core N creates stack N. A data core that uses another
 //! core's stack waits for it here, and is notified here when that stack is replaced.
@@ -14,7 +14,7 @@ pub struct Stacks {
     plan: GuardPlan,
     /// The stacks by number; `None` while a stack is not up.
     slots: Vec<watch::Sender<Option<Arc<TorStack>>>>,
-    /// This process's share of the guards' allowance, during an upgrade.
+    /// The value of [`Self::share`].
     share: Mutex<Option<GuardShare>>,
     /// The engine that carries clients' circuits.
     pub circuits: CircuitEngine,
@@ -29,7 +29,7 @@ impl Stacks {
         Stacks { plan, slots, share: Mutex::default(), circuits }
     }
 
-    /// Which stack has which guards.
+    /// The plan that assigns guards to stacks.
     pub fn plan(&self) -> GuardPlan {
         self.plan
     }
@@ -78,8 +78,8 @@ impl Stacks {
     pub fn enter(&self, number: u16, stack: &Arc<TorStack>) {
         let Some(slot) = self.slots.get(usize::from(number)) else { return };
         slot.send_replace(Some(Arc::clone(stack)));
-        // The share may have changed meanwhile; the lock is held so that it does not change again.
-        let share = self.share_in_force();
+        // The share may have changed while the stack started. Hold the lock while applying it.
+        let share = self.lock_share();
         stack.share_guards(*share);
     }
 
@@ -90,14 +90,15 @@ impl Stacks {
         }
     }
 
-    /// This process's share of the guards' allowance, during an upgrade.
+    /// This process's share of the new circuits that guards allow. It is set during an upgrade,
+    /// when two processes use the same guards.
     pub fn share(&self) -> Option<GuardShare> {
-        *self.share_in_force()
+        *self.lock_share()
     }
 
     /// Lock the value of [`Self::share`]. A caller that changes it holds the lock until it has
     /// updated every stack, so a stack that starts meanwhile gets the newest value.
-    pub fn share_in_force(&self) -> MutexGuard<'_, Option<GuardShare>> {
+    pub fn lock_share(&self) -> MutexGuard<'_, Option<GuardShare>> {
         self.share.lock().unwrap_or_else(PoisonError::into_inner)
     }
 

@@ -1,15 +1,12 @@
 //! Turbo at run time: holds the wanted number of in-process instances, which the configuration or
 //! the operator chooses, and adds or removes instances to reach it.
 //!
-//! ```text
-//!   turbo on|off|set N --> choice (on disk) --> wanted
-//!                                                 |        too few: add, with a thread
-//!   instances, descriptors, clients --> poll -----+------> too many: drain -> leave -> remove
-//! ```
+//! `turbo on|off|set N` stores the operator's choice on disk, and sets the target. With too few
+//! instances, one is added, with a thread. With too many, one drains, leaves, and is removed.
 //!
 //! The control core polls, and takes the steps that `rustbalance_policy::turbo` allows now. A new
-//! instance is published once it has introduction points. A leaving instance first leaves the
-//! descriptors; its points close when clients get descriptors without it, and it is removed after
+//! instance is published once it has introduction points. A surplus instance is first dropped from
+//! the descriptors. Its points close once clients get the new descriptors, and it is removed after
 //! its last client. A later command replaces the target at once.
 
 mod daemons;
@@ -71,7 +68,7 @@ pub struct Turbo {
     instances: Arc<Instances>,
     daemons: Arc<Daemons>,
     data_cores: Arc<dyn InstanceThreads>,
-    /// For the links that each core drives.
+    /// Shows which cores own a link to a relay.
     cores: Arc<Cores>,
     registry: Arc<ServiceRegistry>,
     change_lock: Arc<ChangeLock>,
@@ -134,7 +131,7 @@ impl Turbo {
         let path = choice::path(&self.state_dir);
         choice::save(&path, chosen, before.configured.0)
             .map_err(|source| TurboRefused::Unsaved { path, source })?;
-        self.want(TurboOptions { chosen, ..before });
+        self.set_target(TurboOptions { chosen, ..before });
         Ok(self.status())
     }
 
@@ -146,11 +143,11 @@ impl Turbo {
             return;
         }
         choice::forget(&self.state_dir);
-        self.want(TurboOptions { chosen: None, ..options });
+        self.set_target(TurboOptions { chosen: None, ..options });
     }
 
     /// Set the target.
-    fn want(&self, wanted: TurboOptions) {
+    fn set_target(&self, wanted: TurboOptions) {
         let Some(sender) = &self.wanted else { return };
         let before = sender.send_replace(wanted).setting().count();
         let after = wanted.setting().count();
@@ -174,19 +171,19 @@ impl Turbo {
                 let has_points = !local.points().is_empty();
                 match local.role() {
                     Role::Named if form.service.is_named_here() => {
-                        has_points && is_found(form, number)
+                        has_points && is_published(form, number)
                     }
                     Role::Named | Role::Standby => has_points,
-                    // The instance was flooded or is not a point holder, so it needs no points.
+                    // The instance was flooded, or keeps no points for this service: it needs none.
                     Role::Replaced | Role::Closed => true,
                 }
             };
             entry.stage() == Stage::Serves && served.iter().all(serves_form)
         };
         let serving = entries.iter().filter(serves).count() as u16;
-        let at = |stage| entries.iter().filter(|entry| entry.stage() == stage).count() as u16;
+        let count_at = |stage| entries.iter().filter(|entry| entry.stage() == stage).count() as u16;
         let Some(wanted) = self.wanted.as_ref().map(|wanted| *wanted.borrow()) else {
-            let instances = at(Stage::Serves);
+            let instances = count_at(Stage::Serves);
             let settled = serving == instances;
             return TurboStatus { instances, cores, serving, settled, ..TurboStatus::default() };
         };
@@ -194,8 +191,9 @@ impl Turbo {
         let (serving, leaving, is_on_target) = match wanted.engine {
             Engine::Ctor => self.daemons_status(&served, setting.count()),
             _ => {
-                let is_on_target = at(Stage::Serves) == setting.count() && at(Stage::Drains) == 0;
-                (serving, at(Stage::Drains) + at(Stage::Leaves), is_on_target)
+                let is_on_target =
+                    count_at(Stage::Serves) == setting.count() && count_at(Stage::Drains) == 0;
+                (serving, count_at(Stage::Drains) + count_at(Stage::Leaves), is_on_target)
             }
         };
         TurboStatus {
@@ -210,7 +208,7 @@ impl Turbo {
         }
     }
 
-    /// How many daemons serve, how many leave, and whether exactly `count` stay.
+    /// Returns how many daemons serve, how many are leaving, and whether exactly `count` will stay.
     fn daemons_status(&self, served: &[Arc<ServiceShared>], count: u16) -> (u16, u16, bool) {
         let numbers = self.daemons.numbers();
         let externals_of = |number: &u16| {
@@ -222,10 +220,10 @@ impl Turbo {
         let leaves =
             |number: &&u16| externals_of(number).iter().any(|(_, external)| external.leaves());
         let serves = |number: &&u16| {
-            let is_found = |(form, external): &(Arc<ServiceShared>, Arc<ExternalInstance>)| {
-                !external.points().is_empty() && is_found(form, external.number)
+            let is_listed = |(form, external): &(Arc<ServiceShared>, Arc<ExternalInstance>)| {
+                !external.points().is_empty() && is_published(form, external.number)
             };
-            !leaves(number) && externals_of(number).iter().all(is_found)
+            !leaves(number) && externals_of(number).iter().all(is_listed)
         };
         let leaving = numbers.iter().filter(leaves).count();
         let serving = numbers.iter().filter(serves).count();
@@ -237,7 +235,7 @@ impl Turbo {
     pub async fn run(&self) {
         let Some(sender) = &self.wanted else { return std::future::pending().await };
         let mut wanted = sender.subscribe();
-        let failed = Repeats::new();
+        let error_log = Repeats::new();
         let mut draining = Draining::new();
         let mut add_after = None::<Instant>;
         // The old process of an upgrade may have accepted a command after this process read the
@@ -245,7 +243,7 @@ impl Turbo {
         let before = *sender.borrow();
         let chosen = choice::load(&self.state_dir, before.configured.0);
         if chosen != before.chosen {
-            self.want(TurboOptions { chosen, ..before });
+            self.set_target(TurboOptions { chosen, ..before });
         }
         if before.engine == Engine::Ctor {
             // The daemons' own loop makes the changes.
@@ -271,7 +269,7 @@ impl Turbo {
                     let Err(error) = self.apply_step(step) else { continue };
                     add_after =
                         Some(Instant::now() + Duration::from_secs(limits::TURBO_RETRY_SECONDS));
-                    if let Some(more) = failed.say() {
+                    if let Some(more) = error_log.say() {
                         tracing::error!("the number of instances cannot change: {error}{more}");
                     }
                     break;
@@ -334,18 +332,18 @@ impl Turbo {
     }
 }
 
-/// Whether clients of a service find an instance's points. If the descriptors are full, an unlisted
-/// instance counts too: it gets clients through the other instances' points. If another node
-/// publishes, the instance always counts: that node learns of points at once, and this node does
-/// not know its descriptors.
-fn is_found(service: &ServiceShared, instance: usize) -> bool {
+/// Whether a service's descriptors list an instance's points. Also true in two other cases:
+///
+/// * The descriptors are full. The instance then gets clients through other instances' points.
+/// * Another node publishes. It learns of new points at once, and its descriptors are unknown here.
+fn is_published(service: &ServiceShared, instance: usize) -> bool {
     let points_max = usize::from(service.service.settings.intro_points_max);
-    let is_found = |descriptor: &DescriptorStatus| {
+    let lists_or_is_full = |descriptor: &DescriptorStatus| {
         descriptor.names(instance) || descriptor.is_full(points_max)
     };
     let publisher = service.publisher.borrow();
     let descriptors = &publisher.descriptors;
-    publisher.by_another || !descriptors.is_empty() && descriptors.iter().all(is_found)
+    publisher.by_another || !descriptors.is_empty() && descriptors.iter().all(lists_or_is_full)
 }
 
 /// Whether the HSDirs that clients ask have descriptors without this instance, or the wait has

@@ -21,8 +21,8 @@ const LOCALHOST: &str = "localhost";
 const EXAMPLE_PORT: &str = "8080";
 
 /// Read `IP:port`, `[v6]:port`, `localhost:port`, `unix:/path`, `unix:"/path"` as in a torrc,
-/// `unix:@abstract` or `<56 characters>.onion:port`. A relative path is below `base`. `allowed` are
-/// host names, in lower case, that may be looked up.
+/// `unix:@abstract` or `<56 characters>.onion:port`. A relative path starts at `base`. `allowed`
+/// lists, in lower case, the host names that may be looked up.
 ///
 /// # Errors
 /// [`AddressError`]; other host names are refused.
@@ -113,7 +113,7 @@ pub(crate) fn is_onion(host: &str) -> bool {
     host.to_ascii_lowercase().ends_with(".onion")
 }
 
-/// Whether an address means something only together with an interface (RFC 4291, section 2.5.6).
+/// Whether an address is link-local, and so needs an interface (RFC 4291, section 2.5.6).
 fn needs_zone(address: Ipv6Addr) -> bool {
     address.segments()[0] & 0xffc0 == 0xfe80
 }
@@ -141,7 +141,8 @@ fn unix(text: &str, base: &Path) -> Result<BackendAddress, AddressError> {
     Ok(BackendAddress::Unix(path))
 }
 
-/// Refuse a path that does not fit a socket address, or a line of a generated file.
+/// Refuse a path that is too long for a socket address, or that has a control character, which
+/// would break a line of a generated file.
 pub(crate) fn check_unix_path(path: &Path) -> Result<(), AddressError> {
     let bytes = path.as_os_str().len();
     if bytes > UNIX_SOCKET_PATH_BYTES_MAX {
@@ -218,14 +219,14 @@ fn explain(text: &str) -> AddressError {
     }
 }
 
-/// Why `[host]after` is not an address.
+/// Why a bracketed `host`, followed by the text `after`, is not an address.
 fn explain_brackets(host: &str, after: &str) -> AddressError {
     let port = after.strip_prefix(':').unwrap_or(after);
     let port_or_example = if port_number(port).is_some() { port } else { EXAMPLE_PORT };
     if let Some((address, zone)) = host.split_once('%')
         && let Ok(address) = address.parse::<Ipv6Addr>()
     {
-        // A port may follow where there are no brackets.
+        // Without brackets, the port is still attached to the zone.
         let (zone, port) = zone.split_once(':').unwrap_or((zone, port_or_example));
         let number = interface_number(zone).unwrap_or_else(|| "2".to_owned());
         return AddressError::Zone { right: format!("[{address}%{number}]:{port}") };

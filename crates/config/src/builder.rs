@@ -43,8 +43,8 @@ pub struct PortBuilder {
 }
 
 impl ConfigBuilder {
-    /// Start a configuration. Keys, sockets and Tor's state go into `state_dir`, which only one
-    /// process can use at a time.
+    /// Start building a configuration. Keys, sockets and Tor's state go into `state_dir`, which
+    /// only one process can use at a time.
     pub fn new(state_dir: impl AsRef<Path>) -> ConfigBuilder {
         let builder = ConfigBuilder { tables: Table::new() };
         builder.set("state_dir", path(state_dir.as_ref()))
@@ -103,9 +103,9 @@ impl ConfigBuilder {
 }
 
 impl ServiceBuilder {
-    /// Start a service. `name` appears in the log, in the status and in file names. Without
-    /// [`key`](Self::key), the key is `<name>.key` in the state directory, created at the first
-    /// start.
+    /// Start building a service. `name` appears in the log, in the status and in file names.
+    /// Without [`key`](Self::key), the key is `<name>.key` in the state directory, created at the
+    /// first start.
     pub fn new(name: &str) -> ServiceBuilder {
         ServiceBuilder { table: Table::new() }.set("name", name)
     }
@@ -138,7 +138,8 @@ impl ServiceBuilder {
 }
 
 impl PortBuilder {
-    /// Start the port that clients ask for. It needs a backend or a handler.
+    /// Start building a virtual port: the port to which clients connect. It needs a backend or a
+    /// handler.
     pub fn new(virtual_port: u16) -> PortBuilder {
         PortBuilder { table: Table::new() }.set("virtual", i64::from(virtual_port))
     }

@@ -1,5 +1,6 @@
-//! Keeps the released API compiling: functions with their released signatures, for `src/compat/`,
-//! and `Deref` for fields that have moved. Rust allows that `Deref` only in the crate of the type.
+//! Keeps programs that use the released API compiling. It has functions with their released
+//! signatures, which `src/compat/` exports, and a `Deref` for the fields that have moved out of
+//! `Service`. The orphan rule requires that `Deref` to be in this crate.
 
 use std::ops::{Deref, DerefMut};
 

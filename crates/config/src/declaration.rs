@@ -5,25 +5,26 @@
 ///
 /// ```text
 /// table! {
-///     /// The table's purpose: stands in the example.
-///     RawTurbo "[turbo]", Open, of FullConfig {
-///         /// The key's purpose: stands in the example and in the reference.
+///     /// The table's purpose, for the example file.
+///     RawPort [place] "[[service.port]]", Uncommented, of FullPort {
+///         /// The key's purpose, for the example file and the reference.
 ///         ///
-///         /// More about it: stands in the reference.
+///         /// Details, for the reference only.
 ///         queue_max: Number = number(1024), "streams", Reload, |port| port.queue_max;
 ///     }
 /// }
 /// ```
 ///
-/// This generates the struct `RawTurbo` with a field for each key, and implements `RawTable`, which
-/// reads the struct from TOML. `Open` is the table's `Form` in the example file, and `FullConfig`
-/// the type that holds its checked values.
+/// This generates the struct `RawPort` with a field for each key, and implements `RawTable`, which
+/// reads the struct from TOML. `Uncommented` says how the example file shows the table (a `Form`).
+/// `FullPort` is the type that holds the table's checked values.
 ///
 /// * A key has the name of its field, unless `as "key"` follows the field.
-/// * After `=` come the default; the unit, if the key's name has none; the `Effect` of a change;
-///   and a closure that returns the checked value for `check --explain`.
-/// * `[place]` after the struct's name adds a field with the table's position in the file.
-/// * A method with the field's name returns the typed value or the default ([`crate::value`]).
+/// * Four parts follow `=`: the default, the unit (optional), the `Effect` of a change, and a
+///   closure that returns the checked value for `check --explain`.
+/// * The optional `[place]` adds a field with the table's position in the file.
+/// * A key with a plain default also gets a method of the field's name. It returns the value in the
+///   file, or else the default ([`crate::value`]).
 macro_rules! table {
     (
         $(#[doc = $about:literal])*
@@ -36,7 +37,7 @@ macro_rules! table {
             )*
         }
     ) => {
-        #[doc = concat!("`", $heading, "`, as it was typed.")]
+        #[doc = concat!("`", $heading, "`, as written in the file.")]
         #[derive(Debug, Default)]
         pub(crate) struct $raw {
             $(

@@ -74,9 +74,9 @@ fn write_service(config: &FullConfig, service: &Service, out: &mut String) -> st
     write_table::<RawClients>(service, out)?;
     write_table::<RawPow>(service, out)?;
     for port in &service.ports {
-        let has_tor_line = port.proxy_protocol == Some(ProxyProtocol::V1)
+        let has_tor_header = port.proxy_protocol == Some(ProxyProtocol::V1)
             && service.extension.tor_line_ports.contains(&port.virtual_first);
-        write_table::<RawPort>(&FullPort { port: port.clone(), has_tor_line }, out)?;
+        write_table::<RawPort>(&FullPort { port: port.clone(), has_tor_header }, out)?;
         match &port.check {
             Some(check) => write_table::<RawCheck>(check, out)?,
             None => writeln!(out, "# no [service.port.check]: streams alone tell who is down")?,

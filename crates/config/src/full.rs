@@ -3,8 +3,9 @@
 //!
 //! Other programs may build a `Config` and its field types with struct literals, so adding a field
 //! or a variant would break them. A new key becomes a field of [`ConfigExtension`] or
-//! [`ServiceExtension`] instead. The functions that return a `Config` refuse a file with such a
-//! key; they find it by comparing values, so no list of new keys has to be maintained.
+//! [`ServiceExtension`] instead, and is called an *extension key*. The functions that return a
+//! `Config` refuse a file that sets one. They detect it by comparing the extension with its
+//! default, so no list of extension keys has to be maintained.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -42,7 +43,8 @@ pub struct ConfigExtension {
     pub drain_serves_new: bool,
     /// `[control]`
     pub control: ControlKeys,
-    /// `None` for the default; see [`ConfigExtension::added_services_max`].
+    /// The key `added_services_max`. `None` means the default; see
+    /// [`ConfigExtension::added_services_max`].
     pub(crate) added_services_max: Option<usize>,
     /// `[defence]`, if no service is configured. Otherwise it is in the settings of each service.
     pub(crate) defence: DefenceSettings,
@@ -63,8 +65,8 @@ pub struct ServiceExtension {
     pub is_queue_rate_auto: bool,
     /// The maximum number of instances that keep introduction points; `None` for all.
     pub intro_instances: Option<u16>,
-    /// The first virtual port of each range with `proxy_protocol = "tor"`. The `PortConfig` of such
-    /// a range has `ProxyProtocol::V1`.
+    /// The port ranges that send C tor's variant of the PROXY line (`proxy_protocol = "tor"`), each
+    /// by its first virtual port. The `PortConfig` of such a range has `ProxyProtocol::V1`.
     pub tor_line_ports: BTreeSet<u16>,
 }
 
@@ -99,7 +101,7 @@ pub(crate) struct FullService {
 pub(crate) struct FullPort {
     pub port: PortConfig,
     /// Whether `proxy_protocol` is `"tor"`.
-    pub has_tor_line: bool,
+    pub has_tor_header: bool,
 }
 
 impl FullConfig {

@@ -1,7 +1,7 @@
 //! The entry point of the fuzz target for the torrc import.
 //!
-//! Called by `fuzz/` and by the test that replays its corpus. The entry panics when an invariant is
-//! broken, and returns whether the input was accepted. No input reaches a file of this machine:
+//! Called by `fuzz/` and by the test that replays its corpus. The function panics when an invariant
+//! is broken, and returns whether the input was accepted. No input can make it open a real file:
 //! `%include` lines are dropped, and every path is moved below a directory that cannot exist.
 
 use std::path::Path;

@@ -1,11 +1,10 @@
 //! Converts the configurations of other programs into RustBalance's.
 //!
-//! ```text
-//!   config.yaml --yaml--> OnionBalance --to_toml--> text for people, or with
-//!                                                   a base file: Config
-//!   config.toml (the first RustBalance) --> text for people
-//!   torrc --> text for people
-//! ```
+//! | module | input | output |
+//! |---|---|---|
+//! | [`onionbalance`] | OnionBalance's `config.yaml` | commented TOML, or a checked configuration |
+//! | [`first_rustbalance`] | the first RustBalance's `config.toml` | commented TOML |
+//! | [`torrc`] | a C tor's torrc | commented TOML |
 //!
 //! Called by `rustbalance-cli`. Reads the given files and the files that they include, and never a
 //! secret key.
@@ -61,7 +60,7 @@ pub fn check_result(
 
 /// Resolves `path` against the directory of `file`. The result is absolute, unless the working
 /// directory is unknown.
-fn beside(file: &Path, path: &str) -> PathBuf {
+fn resolve_path(file: &Path, path: &str) -> PathBuf {
     let joined = file.parent().unwrap_or(Path::new("")).join(path);
     std::path::absolute(&joined).unwrap_or(joined)
 }

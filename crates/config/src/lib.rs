@@ -1,17 +1,17 @@
 //! Reads, checks and prints the configuration, and converts it from and to the formats of other
 //! programs.
 //!
-//! ```text
-//!                        keys (each declared once: name, type, default, text, effect)
-//!                          |
-//!   file, builder, import --> raw (as typed, with lines) --checked--> Config --> explain
-//!                          |                                 |           '-----> generate
-//!                          '-- ConfigError: file, line, key, reason, fix
-//! ```
+//! 1. `keys` declares each key once: its name, type, default and documentation.
+//! 2. A file, the [`builder`] or an import yields the *raw* configuration: the values as written,
+//!    each with its line number. The code calls such a value `typed`, as in "typed in".
+//! 3. [`checked`] turns it into a [`FullConfig`], or into a [`ConfigError`] that gives the line,
+//!    the key, the reason and a fix for each problem.
+//! 4. [`explain`] prints the checked configuration, and [`generate`] writes other programs' files
+//!    from it.
 //!
 //! A new key is declared in `keys`, checked in [`checked`], stored in [`full`], and used in the
-//! crate that it concerns. The crates that this crate depends on get only their own settings, in
-//! their own types.
+//! crate that it concerns. A crate below this one never sees the whole configuration: it defines a
+//! type for its own settings, and this crate fills it in.
 //!
 //! Only [`generate`] writes files. Nothing here looks up a host name; an error text may look up the
 //! number of a network interface.

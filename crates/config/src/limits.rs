@@ -70,8 +70,8 @@ pub const STREAMS_PER_CIRCUIT_MAX: u32 = 65_535;
 /// The largest configurable rate and burst of a circuit, in streams or bytes.
 pub const CIRCUIT_RATE_MAX: u64 = 1 << 40;
 
-/// The shortest `verify_interval_s`. By default there is no periodic check: no other software asks
-/// all HSDirs of a service, so it would reveal RustBalance.
+/// The shortest `verify_interval_s`. The periodic check is off by default: no other software
+/// queries all HSDirs of a service, so the check reveals that the service runs RustBalance.
 pub const VERIFY_SECONDS_MIN: u64 = 60;
 
 /// The longest `verify_interval_s`.
@@ -86,7 +86,7 @@ pub const THEFT_CHECK_SECONDS_MAX: u64 = 7 * 24 * 3600;
 /// Largest weight of a remote instance.
 pub const REMOTE_WEIGHT_MAX: u16 = 100;
 
-/// The shortest `remote_interval_min_s` without a warning: each poll builds some circuits.
+/// A `remote_interval_min_s` below this causes a warning, because each poll builds some circuits.
 pub const REMOTE_INTERVAL_SECONDS_CALM_MIN: u64 = 15;
 
 /// The longest interval for remote instances: HSDirs forget a descriptor after three hours.
@@ -187,7 +187,7 @@ pub const ROULETTE_DRAW_MAX: u16 = CLUSTER_MEMBERS_MAX as u16 / 2;
 // C tor daemons, managed and generated.
 
 /// The maximum number of daemons that `ctor generate` chooses by default. On a machine with more
-/// CPUs it prints that more daemons are possible.
+/// CPUs, the command notes that more daemons are possible.
 pub const CTOR_DAEMONS_PROPOSED_MAX: u16 = 8;
 
 /// The maximum number of daemons for `ctor generate`. OnionBalance publishes two introduction
@@ -227,7 +227,8 @@ pub(crate) const TORRC_DEPTH_MAX: usize = 31;
 /// The maximum number of files that are read. A file counts each time that it is included.
 pub(crate) const TORRC_FILES_MAX: usize = 1024;
 
-/// The maximum number of options in all files. It exceeds the ports that a configuration can have.
+/// The maximum number of options in all files. It leaves room for a `HiddenServicePort` line for
+/// every port that a configuration can have.
 pub(crate) const TORRC_OPTIONS_MAX: usize = 20_000;
 
 /// The maximum number of directory entries that all `%include` lines together examine.
@@ -256,7 +257,8 @@ const _: () = assert!(HYDRA_HOLD_SECONDS_DEFAULT <= HYDRA_HOLD_SECONDS_MAX);
 const _: () = assert!(
     HYDRA_ALL_UPLOADS_SECONDS_MAX * 1000 > UPLOAD_ATTEMPT_MS_MAX + 2 * UPLOAD_BACKOFF_MS_MIN
 );
-// Each swap removes an instance, so each swap of a burst needs its own round of uploads.
+// Each Hydra swap removes an instance from the descriptor, so each swap of a burst needs its own
+// round of uploads.
 const _: () = assert!(HYDRA_SWAPS_BURST <= LOSS_ROUNDS_BURST);
 // The rate limit on rounds of uploads allows a round for each swap and each Roulette epoch. The
 // list of published descriptors' digests (`PUBLISHED_KEPT_MAX`) then has room for them too.

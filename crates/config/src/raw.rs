@@ -15,7 +15,7 @@ pub(crate) fn read(text: &str) -> (RawConfig, Vec<Problem>) {
     let (parsed, errors) = DeTable::parse_recoverable(text);
     let line_of = |error: &toml::de::Error| error.span().map(|span| document.line(span.start));
     let mut errors: Vec<_> = errors.into_iter().map(|error| (line_of(&error), error)).collect();
-    // One mistake causes several errors in its line.
+    // One mistake can cause several errors in its line, so keep only the first of each line.
     errors.sort_by_key(|(line, _)| *line);
     errors.dedup_by_key(|(line, _)| *line);
     for (line, error) in errors {

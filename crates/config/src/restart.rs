@@ -23,7 +23,8 @@ pub fn differences(before: &FullConfig, now: &FullConfig) -> Vec<String> {
     found.extend(differing::<RawAdmin>(before, now));
     found.extend(differing::<RawLog>(before, now));
     found.extend(differing::<RawVault>(before, now));
-    // These two are printed without their secrets, so the printed text cannot be compared.
+    // `differing` compares printed values. These two tables are printed with their secrets
+    // redacted, so compare them directly.
     if before.extension.control != now.extension.control {
         found.push("[control]".to_owned());
     }

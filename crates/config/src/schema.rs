@@ -23,7 +23,7 @@ pub(crate) struct Table {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Form {
     /// As a normal table.
-    Open,
+    Uncommented,
     /// Commented out, including its heading.
     Commented,
     /// Commented out, as an inline table.
@@ -52,7 +52,7 @@ pub(crate) struct Key {
 #[derive(Debug)]
 #[cfg_attr(not(test), expect(dead_code, reason = "tests make the documents of it"))]
 pub(crate) struct DefaultValue {
-    /// A description of the default; empty if `value` is enough.
+    /// A description of the default in words; empty if `value` needs no explanation.
     pub words: &'static str,
     /// The value in the example file.
     pub value: Toml,
@@ -64,11 +64,11 @@ pub(crate) struct DefaultValue {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum ExampleLine {
     /// `#key = value`: the value is the default, so uncommenting the line changes nothing.
-    Holds,
+    Default,
     /// `# key = value`: the value is only a sample.
     Sample,
     /// `key = value`: the key is required or recommended.
-    Written,
+    Uncommented,
     /// No line: the key names subtables, which are shown with their own headings.
     None,
     /// A table that another crate reads. `value` has its whole text, including the heading.
@@ -99,33 +99,33 @@ pub(crate) enum Effect {
 
 /// Declares an integer default.
 pub(crate) const fn number(number: u64) -> DefaultValue {
-    DefaultValue { words: "", value: Toml::Number(number), line: ExampleLine::Holds }
+    DefaultValue { words: "", value: Toml::Number(number), line: ExampleLine::Default }
 }
 
 /// Declares a string default.
 pub(crate) const fn text(text: &'static str) -> DefaultValue {
-    DefaultValue { words: "", value: Toml::Text(text), line: ExampleLine::Holds }
+    DefaultValue { words: "", value: Toml::Text(text), line: ExampleLine::Default }
 }
 
 /// Declares a boolean default.
 pub(crate) const fn switch(on: bool) -> DefaultValue {
-    DefaultValue { words: "", value: Toml::Switch(on), line: ExampleLine::Holds }
+    DefaultValue { words: "", value: Toml::Switch(on), line: ExampleLine::Default }
 }
 
 /// Declares a default of another type, in TOML syntax.
 pub(crate) const fn written(toml: &'static str) -> DefaultValue {
-    DefaultValue { words: "", value: Toml::Written(toml), line: ExampleLine::Holds }
+    DefaultValue { words: "", value: Toml::Written(toml), line: ExampleLine::Default }
 }
 
-/// Declares a default that no value expresses: `words` describe it, and `sample` is a possible
-/// value.
+/// Declares a key that is unset by default. `words` describe what applies then, and `sample` is a
+/// value for the example file.
 pub(crate) const fn unset(words: &'static str, sample: &'static str) -> DefaultValue {
     DefaultValue { words, value: Toml::Written(sample), line: ExampleLine::Sample }
 }
 
 /// Declares a required or recommended key. `words` describe what happens without it.
 pub(crate) const fn needed(words: &'static str, sample: &'static str) -> DefaultValue {
-    DefaultValue { words, value: Toml::Written(sample), line: ExampleLine::Written }
+    DefaultValue { words, value: Toml::Written(sample), line: ExampleLine::Uncommented }
 }
 
 /// Declares a key for subtables, which are absent by default.

@@ -83,7 +83,8 @@ pub struct Service {
     pub credentials_path: Option<PathBuf>,
     /// Whether the keys come from another node of the cluster.
     pub has_clusters_key: bool,
-    /// Whether the service is public even if C tor has authorized clients for the key.
+    /// `[service.clients] public`: the service is meant to be public, even if C tor's directory of
+    /// the key lists authorized clients.
     pub is_declared_public: bool,
     /// The limits of each client circuit.
     pub circuit_limits: CircuitLimits,
@@ -171,7 +172,8 @@ impl Turbo {
         .max(1)
     }
 
-    /// Returns how many sets of guards see this machine's address if it runs `stacks` Tor stacks.
+    /// Returns the most sets of guards that see one source address. Each of the `stacks` Tor stacks
+    /// has its own set.
     pub fn guard_sets(&self, stacks: u16) -> u16 {
         let sources = u16::try_from(self.source_addresses.len()).unwrap_or(u16::MAX).max(1);
         stacks.div_ceil(sources)
@@ -181,7 +183,7 @@ impl Turbo {
 /// How many in-process instances there are.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum InstanceCount {
-    /// One for each physical core, with room for the control core and the backends.
+    /// One for each physical core, except the cores left to the control core and the backends.
     Auto,
     /// A fixed number. 0 is allowed only with C tor daemons or remote instances.
     Fixed(u16),
@@ -230,7 +232,7 @@ pub struct Cluster {
     pub listen: Option<SocketAddr>,
     /// The address at which other nodes reach this node, if it differs from `listen`.
     pub advertise: Option<SocketAddr>,
-    /// The timeouts between nodes.
+    /// The timeouts between nodes: the key `profile`.
     pub pace: ClusterPace,
     /// The node's weight in the random choice of the publisher.
     pub weight: u16,
@@ -240,7 +242,8 @@ pub struct Cluster {
     pub island_after: Duration,
     /// How long rediscovery lasts. The node then continues with the nodes that it has found.
     pub refound_after: Duration,
-    /// How long a node may be silent before it counts as `away` and is no longer a member.
+    /// How long a node may be silent before it counts as `away`. It is then no longer a member, but
+    /// is not evicted: it may rejoin by itself.
     pub evict_after: Duration,
     /// Standby nodes, and when one replaces a flooded node.
     pub hydra: ClusterHydra,

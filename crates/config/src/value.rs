@@ -1,7 +1,7 @@
 //! The value of a key that has a default: the value in the file, or else the declared default.
 //!
-//! [`crate::declaration::table`] generates a method for each such key. If a check in
-//! [`crate::checked`] used a default of its own, the compiler would report the method as unused.
+//! [`crate::declaration::table`] generates a method for each such key. This keeps the declared
+//! default the only one: if [`crate::checked`] used another, the method would be dead code.
 
 use crate::kinds::{KeyType, Scalar};
 use crate::reader::At;
@@ -20,7 +20,7 @@ impl<T: Clone> KeyValue<T> {
         typed: Option<&At<T>>,
         default: impl DeclaredDefault<T>,
     ) -> KeyValue<T> {
-        let default = default.as_typed();
+        let default = default.to_raw();
         let unwritten = || At { value: default.clone(), line: 0, key: key.to_owned() };
         KeyValue { at: typed.map_or_else(unwritten, At::clone), default }
     }
@@ -44,36 +44,36 @@ impl<T> OneValue for Option<At<T>> {
 /// Converts a declared default to `T`, the type in which the key's values are read.
 pub(crate) trait DeclaredDefault<T> {
     /// Returns the default as if it had been read from the file.
-    fn as_typed(&self) -> T;
+    fn to_raw(&self) -> T;
 }
 
 impl DeclaredDefault<i64> for u64 {
-    fn as_typed(&self) -> i64 {
+    fn to_raw(&self) -> i64 {
         self.cast_signed()
     }
 }
 
 impl DeclaredDefault<bool> for bool {
-    fn as_typed(&self) -> bool {
+    fn to_raw(&self) -> bool {
         *self
     }
 }
 
 impl DeclaredDefault<String> for &str {
-    fn as_typed(&self) -> String {
+    fn to_raw(&self) -> String {
         (*self).to_owned()
     }
 }
 
 impl DeclaredDefault<Scalar> for u64 {
-    fn as_typed(&self) -> Scalar {
-        Scalar::Integer(self.as_typed())
+    fn to_raw(&self) -> Scalar {
+        Scalar::Integer(self.to_raw())
     }
 }
 
 impl DeclaredDefault<Scalar> for &str {
-    fn as_typed(&self) -> Scalar {
-        Scalar::Text(self.as_typed())
+    fn to_raw(&self) -> Scalar {
+        Scalar::Text(self.to_raw())
     }
 }
 

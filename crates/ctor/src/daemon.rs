@@ -1,15 +1,12 @@
 //! Runs one managed C tor daemon: starts it, watches it, restarts it with back-off, ends it.
 //!
-//! ```text
-//!      .--------------------- wait, twice as long each time ---------------------.
-//!      v                                                                         |
-//!   files -> process -> control port -> ask for descriptors, each second and ----+--> end
-//!                                       when an introduction circuit changes
-//! ```
+//! Each run writes the daemon's files, starts the process and connects to its control port. It then
+//! queries the descriptors every second, and whenever an introduction circuit changes. After a
+//! failure the next run begins; the wait before it doubles with each failure in a row.
 //!
 //! The daemon runs an instance of every service and publishes no descriptor. This module reads the
 //! instances' descriptors from the control port and reports them to the crate `components`, which
-//! has their introduction points merged into the published descriptor. tor closes all its points at
+//! passes their introduction points on to the service's own publisher. tor closes all its points at
 //! once when the shared random value changes; the next query, within a second, finds the new
 //! points.
 
@@ -123,12 +120,12 @@ enum DaemonError {
         source: io::Error,
     },
     /// The daemon has ended.
-    #[error("the daemon ended ({exit_status}){complaint}")]
+    #[error("the daemon ended ({exit_status}){last_warning}")]
     Ended {
         /// The exit status.
         exit_status: String,
         /// The daemon's last warning, if it ended before its control port answered.
-        complaint: String,
+        last_warning: String,
     },
     /// The control connection failed.
     #[error(transparent)]
@@ -158,7 +155,7 @@ impl DaemonSettings {
     ///
     /// # Errors
     /// [`TorrcError`]: a path that a torrc cannot contain.
-    pub fn torrc(&self, carried: &[Carried]) -> Result<String, TorrcError> {
+    pub fn torrc(&self, services: &[Carried]) -> Result<String, TorrcError> {
         let torrc = Torrc {
             comment: vec![
                 "Written by RustBalance at each start of this daemon; see [ctor] in its".to_owned(),
@@ -168,7 +165,7 @@ impl DaemonSettings {
             options: vec![("Log", "notice stdout".to_owned()), ("RunAsDaemon", "0".to_owned())],
             control_socket: Some(self.control()),
             owner: Some(std::process::id()),
-            services: carried.iter().map(|instance| instance.service.clone()).collect(),
+            services: services.iter().map(|instance| instance.service.clone()).collect(),
             extra: self.extra.clone(),
             ..Torrc::default()
         };
@@ -176,13 +173,13 @@ impl DaemonSettings {
     }
 }
 
-/// Runs a daemon until `stop` completes. When `carried` changes, the daemon reloads its torrc, and
-/// keeps the unchanged services. A request in `closes` goes to the tor process that is running when
-/// the request is received.
+/// Runs a daemon until `stop` completes. When `service_updates` changes, the daemon reloads its
+/// torrc, and keeps the unchanged services. Each of the `close_requests` goes to the tor process
+/// that is running when the request is received.
 pub async fn run(
     settings: &DaemonSettings,
-    mut carried: watch::Receiver<Vec<Carried>>,
-    mut closes: mpsc::Receiver<Close>,
+    mut service_updates: watch::Receiver<Vec<Carried>>,
+    mut close_requests: mpsc::Receiver<Close>,
     mut report: impl FnMut(DaemonReport<'_>),
     stop: impl Future<Output = ()>,
 ) {
@@ -191,28 +188,37 @@ pub async fn run(
         locked = lock(&settings.directory, &mut report) => locked,
         () = stop.as_mut() => return,
     };
-    let mut wait = Duration::from_millis(limits::CTOR_RESTART_MS_MIN);
+    let mut back_off = Duration::from_millis(limits::CTOR_RESTART_MS_MIN);
     loop {
         let started = Instant::now();
-        let ended = run_once(settings, &mut carried, &mut closes, &mut report, stop.as_mut()).await;
+        let ended = run_once(
+            settings,
+            &mut service_updates,
+            &mut close_requests,
+            &mut report,
+            stop.as_mut(),
+        )
+        .await;
         let Some(error) = ended else { return };
         if started.elapsed() >= Duration::from_secs(limits::CTOR_RAN_WELL_SECONDS) {
-            wait = Duration::from_millis(limits::CTOR_RESTART_MS_MIN);
+            back_off = Duration::from_millis(limits::CTOR_RESTART_MS_MIN);
         }
         let reason = error.to_string();
-        tracing::warn!(daemon = settings.number, "{reason}; restarting it in {wait:?}");
+        tracing::warn!(daemon = settings.number, "{reason}; restarting it in {back_off:?}");
         report(DaemonReport::Down { reason: &reason });
         tokio::select! {
-            () = tokio::time::sleep(wait) => {}
+            () = tokio::time::sleep(back_off) => {}
             () = stop.as_mut() => return,
         }
-        wait = (wait * 2).min(Duration::from_millis(limits::CTOR_RESTART_MS_MAX));
+        back_off = (back_off * 2).min(Duration::from_millis(limits::CTOR_RESTART_MS_MAX));
     }
 }
 
-/// Lock a daemon's directory (flock(2)). In an upgrade this waits until the old process has ended
-/// its daemon: a second tor there would exit, and this process would end the first through its
-/// control port. `None` if the directory cannot be locked at all; the start then reports why.
+/// Locks a daemon's directory (flock(2)). Returns `None` if the directory cannot be locked at all;
+/// starting the daemon then reports why.
+///
+/// In an upgrade, this waits until the old process has ended its daemon. Without the wait, the new
+/// tor would exit, and this process would connect to the old tor's control port and end that too.
 async fn lock(directory: &Path, report: &mut impl FnMut(DaemonReport<'_>)) -> Option<File> {
     make_directory(directory).ok()?;
     let directory = File::open(directory).ok()?;
@@ -230,12 +236,12 @@ async fn lock(directory: &Path, report: &mut impl FnMut(DaemonReport<'_>)) -> Op
 /// ended it.
 async fn run_once(
     settings: &DaemonSettings,
-    carried: &mut watch::Receiver<Vec<Carried>>,
-    closes: &mut mpsc::Receiver<Close>,
+    service_updates: &mut watch::Receiver<Vec<Carried>>,
+    close_requests: &mut mpsc::Receiver<Close>,
     report: &mut impl FnMut(DaemonReport<'_>),
     stop: impl Future<Output = ()>,
 ) -> Option<DaemonError> {
-    let services = carried.borrow_and_update().clone();
+    let services = service_updates.borrow_and_update().clone();
     let started = write_files(settings, &services).and_then(|torrc| {
         let binary = &settings.binary;
         let failed = |source| DaemonError::Start { binary: binary.clone(), source };
@@ -246,10 +252,10 @@ async fn run_once(
         Err(error) => return Some(error),
     };
     // Drop the queued requests: their circuits ended with the previous tor process.
-    while closes.try_recv().is_ok() {}
+    while close_requests.try_recv().is_ok() {}
     let end = {
         let (up, is_up) = watch::channel(false);
-        let polling = poll_control(settings, services, carried, closes, report, up);
+        let polling = poll_control(settings, services, service_updates, close_requests, report, up);
         let mut polling = std::pin::pin!(polling);
         let mut stop = std::pin::pin!(stop);
         loop {
@@ -258,7 +264,8 @@ async fn run_once(
                 ended = process.run() => break DaemonEnd::Process(ended),
                 error = polling.as_mut() => break DaemonEnd::Control(error),
                 () = stop.as_mut() => break DaemonEnd::Stopped,
-                // Wakes the loop to set `is_up`: later warnings are not about the torrc.
+                // Wakes the loop to update `process.is_up`. From then on, tor's warnings no longer
+                // count as configuration problems.
                 () = wait_until_up(&is_up), if !process.is_up => {}
             }
         }
@@ -297,10 +304,10 @@ async fn wait_until_up(is_up: &watch::Receiver<bool>) {
 /// The error for a process that has ended.
 fn ended_error(ended: io::Result<std::process::ExitStatus>, process: &mut Process) -> DaemonError {
     let exit_status = ended.map_or_else(|error| error.to_string(), |status| status.to_string());
-    let complaint = process.complaint.take().filter(|_| !process.is_up);
+    let last_warning = process.complaint.take().filter(|_| !process.is_up);
     DaemonError::Ended {
         exit_status,
-        complaint: complaint.map_or_else(String::new, |text| format!(": {text}")),
+        last_warning: last_warning.map_or_else(String::new, |text| format!(": {text}")),
     }
 }
 
@@ -308,8 +315,8 @@ fn ended_error(ended: io::Result<std::process::ExitStatus>, process: &mut Proces
 async fn poll_control(
     settings: &DaemonSettings,
     mut services: Vec<Carried>,
-    carried: &mut watch::Receiver<Vec<Carried>>,
-    closes: &mut mpsc::Receiver<Close>,
+    service_updates: &mut watch::Receiver<Vec<Carried>>,
+    close_requests: &mut mpsc::Receiver<Close>,
     report: &mut impl FnMut(DaemonReport<'_>),
     up: watch::Sender<bool>,
 ) -> DaemonError {
@@ -319,10 +326,10 @@ async fn poll_control(
     };
     up.send_replace(true);
     tracing::info!(daemon = settings.number, "the daemon is up");
-    let mut guards_at = Instant::now();
+    let mut next_guards_poll = Instant::now();
     loop {
-        if Instant::now() >= guards_at {
-            guards_at = Instant::now() + Duration::from_millis(limits::CTOR_GUARDS_POLL_MS);
+        if Instant::now() >= next_guards_poll {
+            next_guards_poll = Instant::now() + Duration::from_millis(limits::CTOR_GUARDS_POLL_MS);
             match guards(&mut control).await {
                 Ok(guards) => report(DaemonReport::Guards { guards: &guards }),
                 Err(error) => return error.into(),
@@ -343,15 +350,15 @@ async fn poll_control(
                     Ok(()) => break false,
                     Err(error) => return error.into(),
                 },
-                changed = carried.changed() => break changed.is_ok(),
-                Some(close) = closes.recv() => close,
+                changed = service_updates.changed() => break changed.is_ok(),
+                Some(close) = close_requests.recv() => close,
             };
             if let Err(error) = close_circuit(&mut control, close).await {
                 return error.into();
             }
         };
         if changed {
-            services = carried.borrow_and_update().clone();
+            services = service_updates.borrow_and_update().clone();
             let reloaded = match write_files(settings, &services) {
                 Ok(_) => control.command("SIGNAL RELOAD").await.map_err(DaemonError::from),
                 Err(error) => Err(error),
@@ -465,10 +472,10 @@ pub(crate) fn guards_in(reply: &[String]) -> Vec<String> {
 }
 
 /// Write the torrc and the files beside it; returns the torrc's path.
-fn write_files(settings: &DaemonSettings, carried: &[Carried]) -> Result<PathBuf, DaemonError> {
-    let text = settings.torrc(carried)?;
+fn write_files(settings: &DaemonSettings, services: &[Carried]) -> Result<PathBuf, DaemonError> {
+    let text = settings.torrc(services)?;
     make_directory(&settings.data())?;
-    for service in carried {
+    for service in services {
         let directory = settings.service_dir(&service.name);
         make_directory(&directory)?;
         write(&directory.join("ob_config"), &ob_config(&service.master))?;

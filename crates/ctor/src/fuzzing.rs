@@ -1,7 +1,7 @@
 //! The entry point of the fuzz target for the output of a C tor daemon's control port.
 //!
-//! Called by `fuzz/` and by the test that replays its corpus. The entry panics when an invariant is
-//! broken, and returns whether the input was accepted. It opens no socket and no file.
+//! Called by `fuzz/` and by the test that replays its corpus. The function panics when an invariant
+//! is broken, and returns whether the input was accepted. It opens no socket and no file.
 
 use futures::FutureExt as _;
 use tokio::io::BufReader;
@@ -21,12 +21,12 @@ const SHORT_LINE_BYTES_MAX: usize = 64;
 /// results are the same.
 pub fn control_reply(data: &[u8]) -> bool {
     let splits = [data.len().max(1), 1 + data.len() % 7];
-    let [whole, cut] = splits.map(|piece_bytes| short_lines(data, piece_bytes));
-    assert_eq!(whole, cut, "the split changes the lines");
-    let [whole, cut] = splits.map(|piece_bytes| intro_events(data, piece_bytes));
-    assert_eq!(whole, cut, "the split changes the events");
-    let [whole, cut] = splits.map(|piece_bytes| replies(data, piece_bytes));
-    assert_eq!(format!("{whole:?}"), format!("{cut:?}"), "the split changes the replies");
+    let [whole, split] = splits.map(|piece_bytes| short_lines(data, piece_bytes));
+    assert_eq!(whole, split, "the split changes the lines");
+    let [whole, split] = splits.map(|piece_bytes| intro_events(data, piece_bytes));
+    assert_eq!(whole, split, "the split changes the events");
+    let [whole, split] = splits.map(|piece_bytes| replies(data, piece_bytes));
+    assert_eq!(format!("{whole:?}"), format!("{split:?}"), "the split changes the replies");
     for reply in whole.iter().flatten() {
         assert!(!reply.is_empty());
         assert!(reply.iter().map(|text| 1 + text.len()).sum::<usize>() <= CTOR_REPLY_BYTES_MAX);

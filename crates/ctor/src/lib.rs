@@ -1,9 +1,12 @@
 //! Managed C tor daemons: their files, their processes and their control ports.
 //!
-//! ```text
-//!   daemon (start, back-off, end) --> process (log, CPU)      torrc (text from a value)
-//!         '--> control (commands, events) --> lines (bounded)
-//! ```
+//! | module | job |
+//! |---|---|
+//! | [`daemon`] | starts a daemon, restarts it with back-off, and ends it |
+//! | `process` | spawns tor on its CPU, and reads its log |
+//! | [`control`] | sends commands to the control port, and reads replies and events |
+//! | `lines` | reads lines of bounded length |
+//! | [`torrc`] | generates the text of a torrc |
 //!
 //! The crate `components` runs the daemons, and `config::generate` writes torrcs; both pass in the
 //! services. This crate does not use arti, parse descriptors or connect to backends. The files that

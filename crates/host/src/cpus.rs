@@ -62,8 +62,8 @@ pub fn quota_cpus() -> Option<f64> {
 }
 
 /// Decides which CPU runs which core. `explicit` lists the data cores' CPUs. If `instances` is
-/// `None`, there is one data core for each physical core except the control core's, limited so that
-/// a quarter of the CPUs stays free and the cgroup's quota is not exceeded.
+/// `None`, there is one data core for each physical core except the control core's. That number is
+/// lowered so that a quarter of the CPUs stays free and the cgroup's quota is not exceeded.
 ///
 /// If the quota is below the number of CPUs, threads are pinned only if `explicit` is given: such a
 /// process shares its CPUs with other processes, which would all choose the same CPUs.
@@ -80,36 +80,38 @@ pub(crate) fn plan_for_topology(
     explicit: Option<&[usize]>,
 ) -> Plan {
     let mut warnings = Vec::new();
-    let mut cores = topology.order().to_vec();
-    if cores.is_empty() {
+    let mut allowed = topology.order().to_vec();
+    if allowed.is_empty() {
         warnings.push("cannot tell which CPUs may be used; assuming only CPU 0".to_owned());
-        cores.push(0);
+        allowed.push(0);
     }
     let explicit = explicit.filter(|explicit| !explicit.is_empty());
-    let (control, data, auto) = match explicit {
+    // The control core's CPU, the CPUs for data cores, and the default number of data cores.
+    let (control, data, auto_count) = match explicit {
         Some(explicit) => {
-            for cpu in explicit.iter().filter(|cpu| !cores.contains(cpu)) {
+            for cpu in explicit.iter().filter(|cpu| !allowed.contains(cpu)) {
                 warnings.push(format!("turbo.cores: CPU {cpu} may not be used by this process"));
             }
-            let free = cores.iter().copied().find(|cpu| !explicit.contains(cpu));
+            let free = allowed.iter().copied().find(|cpu| !explicit.contains(cpu));
             (free.unwrap_or(explicit[0]), explicit.to_vec(), explicit.len())
         }
-        None if cores.len() >= SEPARATE_CPUS_MIN => {
-            // Backends and interrupts get the SMT siblings, or else the last quarter.
-            let busy = topology.physical_cores().min(cores.len() - cores.len() / 4);
-            (cores[0], cores[1..].to_vec(), busy.saturating_sub(1).max(2))
+        None if allowed.len() >= SEPARATE_CPUS_MIN => {
+            // Leave the SMT siblings, and at least a quarter of the CPUs, to backends and
+            // interrupts.
+            let usable = topology.physical_cores().min(allowed.len() - allowed.len() / 4);
+            (allowed[0], allowed[1..].to_vec(), usable.saturating_sub(1).max(2))
         }
-        None => (cores[0], cores.clone(), cores.len()),
+        None => (allowed[0], allowed.clone(), allowed.len()),
     };
     // Round up: a fraction of a CPU is still worth an instance.
-    let granted = quota.map_or(usize::MAX, |cpus| cpus.ceil().max(1.0) as usize);
-    let wanted = instances.unwrap_or(auto.min(granted));
+    let quota_count = quota.map_or(usize::MAX, |cpus| cpus.ceil().max(1.0) as usize);
+    let wanted = instances.unwrap_or(auto_count.min(quota_count));
     let wanted = wanted.clamp(1, usize::from(limits::INSTANCES_MAX));
-    if let Some(cpus) = quota.filter(|_| granted < auto.max(wanted)) {
+    if let Some(cpus) = quota.filter(|_| quota_count < auto_count.max(wanted)) {
         warnings.push(format!(
             "the cgroup grants {cpus:.1} CPUs of time, for {wanted} instances on a machine with \
              {}: when it is used up, every circuit waits; raise CPUQuota (systemd) or --cpus",
-            cores.len()
+            allowed.len()
         ));
     }
     if wanted > data.len() {
@@ -121,7 +123,7 @@ pub(crate) fn plan_for_topology(
     }
     let cpus = data;
     let data = (0..wanted).map(|index| cpus[index % cpus.len()]).collect();
-    let is_shared = quota.is_some_and(|cpus| cpus < cores.len() as f64);
+    let is_shared = quota.is_some_and(|cpus| cpus < allowed.len() as f64);
     let plan = Plan { control: (!is_shared).then_some(control), data, cpus, warnings };
     if is_shared && explicit.is_none() { plan.unpinned() } else { plan }
 }

@@ -75,8 +75,8 @@ fn effective_turbo(config: &Config) -> Turbo {
     }
 }
 
-/// Returns the number of instances that the operator has set at run time, if it still overrides
-/// `[turbo]`.
+/// Returns the number of instances that the operator has set with `rustbalance turbo`, or `None` if
+/// no such override is in effect.
 pub fn chosen_instances(config: &Config) -> Option<u16> {
     turbo_options(config)?.chosen.map(TurboSetting::count)
 }
@@ -93,7 +93,7 @@ fn plan_for(turbo: &Turbo) -> Plan {
 fn cores_wanted(turbo: &Turbo, cpus: usize) -> Option<usize> {
     let instances = turbo.instance_count(cpus);
     match turbo.instances {
-        // The plan knows which CPUs are data cores, and the cgroup's quota.
+        // Only `cpus::plan` knows the topology and the cgroup's quota.
         InstanceCount::Auto if turbo.enabled => None,
         // Without instances, data cores are still needed: each one serves the listeners.
         _ if instances == 0 => None,

@@ -1,9 +1,9 @@
 //! Observes the cells of a link in both directions, and records in the link's [`FirstHop`] the
 //! relay's identity and how the relay answers CREATE cells. No cell is changed.
 //!
-//! arti reports neither fact: it does not expose the refusals of circuits that it builds for
-//! itself, and behind an `outbound_proxy` every socket has the proxy's address. Cells are as in
-//! tor-spec, "Cell format"; certificates as in cert-spec.
+//! Neither fact is available otherwise. arti does not expose the refusals of circuits that it
+//! builds for itself. A socket's address does not identify the relay behind an `outbound_proxy`.
+//! Cells are as in tor-spec, "Cell format"; certificates as in cert-spec.
 //!
 //! The identity is taken from the first CERTS cell, which is the cell that arti verifies. It is
 //! recorded only after arti has accepted the handshake by sending NETINFO.
@@ -50,20 +50,20 @@ impl UnansweredCreates {
 
 /// Observes the cells of one link, and keeps the link's [`FirstHop`] up to date.
 #[derive(Default)]
-pub(crate) struct Creates {
+pub(crate) struct FirstHopObserver {
     /// The unverified identity in the first CERTS cell. The outer `None` means no CERTS yet; the
     /// inner `None` means that the cell had no identity.
-    claimed: Option<Option<RelayIdentity>>,
+    claimed_identity: Option<Option<RelayIdentity>>,
     unanswered: UnansweredCreates,
     first_hop: FirstHop,
-    /// The record in which other components read `first_hop`; `None` if the link's thread is not a
-    /// core.
+    /// The shared record from which other components read `first_hop`; `None` if the link was
+    /// opened on a thread that is neither a data core nor the control core.
     record: Option<Arc<LinkRecord>>,
 }
 
-impl Creates {
-    pub(crate) fn new(record: Option<Arc<LinkRecord>>) -> Creates {
-        Creates { record, ..Creates::default() }
+impl FirstHopObserver {
+    pub(crate) fn new(record: Option<Arc<LinkRecord>>) -> FirstHopObserver {
+        FirstHopObserver { record, ..FirstHopObserver::default() }
     }
 
     /// Records that bytes have arrived from the relay.
@@ -91,8 +91,8 @@ impl Creates {
         // Release builds have no trace level.
         tracing::trace!(circuit, command, "a cell has come");
         match command {
-            CERTS if self.claimed.is_none() => {
-                self.claimed = Some(identity(&bytes[BODY_AT + 2..]).ok().flatten())
+            CERTS if self.claimed_identity.is_none() => {
+                self.claimed_identity = Some(identity(&bytes[BODY_AT + 2..]).ok().flatten())
             }
             CREATED2 if self.unanswered.remove(circuit) => {
                 self.first_hop.created_at = Some(time::now())
@@ -111,10 +111,10 @@ impl Creates {
     pub(crate) fn sent(&mut self, LinkCell { circuit, command, .. }: LinkCell<'_>) {
         tracing::trace!(circuit, command, "a cell has left");
         match command {
-            NETINFO => self.first_hop.relay = self.claimed.flatten(),
+            NETINFO => self.first_hop.relay = self.claimed_identity.flatten(),
             CREATE2 | CREATE_FAST => {
                 self.first_hop.is_guard |= command == CREATE2;
-                self.first_hop.is_cache |= command == CREATE_FAST;
+                self.first_hop.is_dir_cache |= command == CREATE_FAST;
                 self.first_hop.silent_since.get_or_insert_with(time::now);
                 self.unanswered.insert(circuit, time::now());
             }
@@ -163,7 +163,8 @@ fn identity(certs: &[u8]) -> tor_bytes::Result<Option<RelayIdentity>> {
 #[cfg(test)]
 pub(crate) mod tests {
     use super::{
-        CERTS, CREATE_FAST, CREATE2, CREATED_FAST, CREATED2, Creates, DESTROY, LinkCell, NETINFO,
+        CERTS, CREATE_FAST, CREATE2, CREATED_FAST, CREATED2, DESTROY, FirstHopObserver, LinkCell,
+        NETINFO,
     };
 
     /// The relay's identity.
@@ -183,7 +184,7 @@ pub(crate) mod tests {
 
     #[test]
     fn relay_and_answers_are_known() {
-        let mut link = Creates::new(None);
+        let mut link = FirstHopObserver::new(None);
         let mut exchange = |sent: &[Vec<u8>], received: &[Vec<u8>]| {
             sent.iter().for_each(|bytes| link.sent(LinkCell::new(bytes)));
             for bytes in received {
@@ -212,7 +213,7 @@ pub(crate) mod tests {
     /// arti reads no cell after the relay's NETINFO until it has sent its own NETINFO.
     #[test]
     fn a_second_certs_does_not_change_the_identity() {
-        let mut link = Creates::new(None);
+        let mut link = FirstHopObserver::new(None);
         for bytes in [certs(IDENTITY), cell(0, NETINFO), certs([1; 32])] {
             link.received(LinkCell::new(&bytes));
         }

@@ -3,16 +3,16 @@
 use crate::tls::keys::{TlsSuite, TrafficKeys};
 use crate::tls::{Plaintext, RecordLayer, SealedBytes};
 
-/// Reads the input as `suite | cut | steps`: the cipher suite, the size of the pieces in which
-/// bytes are received, and the actions of a simulated relay. In each step the relay seals any
-/// content as any type, updates its keys, flips a bit, or sends raw bytes. Returns whether every
-/// record was accepted.
+/// Feeds a record layer the bytes of a simulated relay, and returns whether every record was
+/// accepted. The input's first byte selects the cipher suite, and the second the size of the pieces
+/// in which bytes are received. The rest are the relay's steps: it seals a record with arbitrary
+/// content and type, updates its keys, flips a bit, or sends raw bytes.
 ///
 /// # Panics
 /// If the record layer yields data that the relay has not sent, or if the piece size or an export
 /// and import of the state changes the outcome.
 pub fn tls_record(input: &[u8]) -> bool {
-    let [suite, cut, steps @ ..] = input else { return false };
+    let [suite, piece_size, steps @ ..] = input else { return false };
     if let Some(mut imported) = RecordLayer::import(input) {
         let _ = imported.open(&mut steps.to_vec(), &mut Plaintext::default());
     }
@@ -22,7 +22,7 @@ pub fn tls_record(input: &[u8]) -> bool {
         TrafficKeys::new(suite, secret.into(), 0)
     };
     let (wire, sent) = play_relay(keys(), steps);
-    let [whole, in_pieces] = [usize::MAX, usize::from(*cut) + 1].map(|piece_bytes| {
+    let [whole, in_pieces] = [usize::MAX, usize::from(*piece_size) + 1].map(|piece_bytes| {
         let mut layer = RecordLayer::new(keys(), keys());
         let mut data = Vec::new();
         for (number, piece) in wire.clone().chunks_mut(piece_bytes).enumerate() {

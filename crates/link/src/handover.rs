@@ -8,8 +8,8 @@
 //!    states, and the old one is the guest until it ends.
 //!
 //! A *guest* sends and receives its cells through the process that has the link's socket;
-//! `shared::connection::forwarding` describes that protocol. Every function here acts on the links
-//! of the calling core's process.
+//! `shared::connection::forwarding` describes that protocol. The functions here must be called on a
+//! core, and act on the links of the whole process.
 
 #[cfg(test)]
 mod tests;
@@ -30,7 +30,7 @@ use rustbalance_runtime::{blocking, fd_passing, link_record, open_links, time};
 use crate::limits;
 use crate::offer::LinkOffer;
 use crate::replay::{Replay, replaying};
-use crate::shared::{LinkConnection, LinkPipe, LostLink, SharedLink};
+use crate::shared::{LinkConnection, LinkPipe, LostGuardLink, SharedLink};
 
 /// The version of the hand-over protocol. Links pass only between processes with the same version.
 pub const VERSION: u32 = 1;
@@ -39,10 +39,12 @@ pub const VERSION: u32 = 1;
 #[derive(Default)]
 pub struct InheritedLinks {
     links: Vec<Arc<SharedLink>>,
-    lost: Arc<LostLink>,
+    /// Set if one of the links to a guard closes before this process has taken it over.
+    lost: Arc<LostGuardLink>,
 }
 
-/// An inherited link, whose relay arti has to dial so that it verifies and adopts the link.
+/// Describes an inherited link. The caller makes arti dial this relay; arti then verifies and
+/// adopts the link instead of opening a new one.
 pub struct InheritedLink {
     /// The relay's identity.
     pub relay: RelayIdentity,
@@ -54,7 +56,7 @@ pub struct InheritedLink {
 
 /// Whether every link to a guard can pass to another process.
 pub fn can_pass_guards() -> bool {
-    all_guard_links(LinkConnection::can_pass)
+    all_guard_links(LinkConnection::can_hand_over)
 }
 
 /// Whether every link to a guard is shared with the other process: no such link has opened since
@@ -85,7 +87,8 @@ pub async fn offer_all(stream: UnixStream) -> io::Result<()> {
     .await
 }
 
-/// Closes the new process's circuits after a failed upgrade. That process can then take no link.
+/// Called in the old process after a failed upgrade. Closes the new process's circuits, and keeps
+/// that process from taking over any link.
 pub fn remove_guests() {
     for (_, link) in shared_links() {
         link.with_connection(LinkConnection::remove_guest);
@@ -111,13 +114,14 @@ impl InheritedLinks {
         Ok(inherited)
     }
 
-    /// Whether a link to a guard has ended before it was taken. This process then dials no guard
-    /// until `self` is dropped.
+    /// Whether a link to a guard has closed before this process took it over. This process then
+    /// dials no guard until `self` is dropped.
     pub fn has_lost_guard(&self) -> bool {
         self.lost.get().is_some()
     }
 
-    /// Requests the socket and the TLS state of each link. A stalled link is passed later.
+    /// Asks the old process for the socket and the TLS state of each link, without waiting. A link
+    /// whose writes are stalled is handed over once they have been flushed.
     pub fn take(&self) {
         for link in &self.links {
             link.with_connection(LinkConnection::ask_for_state);
@@ -136,7 +140,7 @@ impl InheritedLinks {
 /// is closed.
 pub fn verify_inherited(stack: u16, mut dial: impl FnMut(InheritedLink)) {
     for (record, link) in shared_links().filter(|(record, _)| record.stack == stack) {
-        let relay = link.unverified.lock().unwrap_or_else(PoisonError::into_inner).take();
+        let relay = link.unverified_relay.lock().unwrap_or_else(PoisonError::into_inner).take();
         let Some(relay) = relay else { continue };
         let replay = link.with_connection(|connection| {
             let transcript = connection.transcript();
@@ -161,9 +165,9 @@ fn all_guard_links(check: fn(&mut LinkConnection) -> bool) -> bool {
     !shared_links().any(|(_, link)| link.with_connection(fails) == Some(true))
 }
 
-/// Returns the offer of a link that is verified and can pass.
+/// Builds a link's offer. Returns `None` if the link is not verified or cannot be handed over.
 fn describe(record: &LinkRecord, connection: &mut LinkConnection) -> Option<LinkOffer> {
-    let relay = record.first_hop().relay.filter(|_| connection.can_pass())?;
+    let relay = record.first_hop().relay.filter(|_| connection.can_hand_over())?;
     let is_guard = connection.leads_to_guard();
     let transcript = connection.transcript();
     Some(LinkOffer {
@@ -194,12 +198,12 @@ fn receive_offers(stream: &UnixStream) -> io::Result<Vec<(LinkOffer, [OwnedFd; 2
 fn inherit(
     offer: LinkOffer,
     [unix, tcp]: [OwnedFd; 2],
-    lost: Weak<LostLink>,
+    lost: Weak<LostGuardLink>,
 ) -> io::Result<Arc<SharedLink>> {
     let stream = LinkStream::inherit(unix, offer.peer, offer.is_direct)?;
     let connection = LinkConnection::inherited(stream, tcp, &offer);
     let link = SharedLink::spawn(connection, lost);
-    *link.unverified.lock().unwrap_or_else(PoisonError::into_inner) = Some(offer.relay);
+    *link.unverified_relay.lock().unwrap_or_else(PoisonError::into_inner) = Some(offer.relay);
     Ok(link)
 }
 

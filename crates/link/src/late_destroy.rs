@@ -29,14 +29,14 @@ impl LateDestroys {
         self.0.front().map(|(due, _)| *due)
     }
 
-    /// Appends the due cells to `arti`, the bytes for arti. If too many cells are held, the oldest
-    /// are released early.
-    pub(crate) fn release(&mut self, arti: &mut Vec<u8>, now: Instant) {
+    /// Appends the due cells to `for_arti`. If too many cells are waiting, the oldest are released
+    /// early.
+    pub(crate) fn release(&mut self, for_arti: &mut Vec<u8>, now: Instant) {
         while let Some((due, start)) = self.0.front()
             && (*due <= now || self.0.len() > limits::DESTROYS_HELD_MAX)
         {
-            arti.extend_from_slice(start);
-            arti.resize(arti.len() + CELL_BYTES - start.len(), 0);
+            for_arti.extend_from_slice(start);
+            for_arti.resize(for_arti.len() + CELL_BYTES - start.len(), 0);
             self.0.pop_front();
         }
     }

@@ -3,7 +3,7 @@
 //!
 //! ```text
 //!   arti's reactor <--> LinkPipe <--.
-//!   engine, core 0 <--> LinkPort <---> Multiplexer <--> TLS records <--> socket on a ring
+//!   engine, core 0 <--> LinkPort <---> Multiplexer <--> TLS records <--> socket (io_uring)
 //!   engine, core 1 <--> LinkPort <--'
 //! ```
 //!

@@ -25,15 +25,15 @@ pub const BATCH_CELLS_MAX: usize = 4 * WRITE_CELLS_MAX;
 /// The space after a batch's cells for its records' headers and tags, and for a KeyUpdate.
 pub(crate) const BATCH_TLS_BYTES_MAX: usize = 256;
 
-/// The maximum number of batches that an engine on another core may queue for a link. At the limit
+/// The maximum number of batches that an engine may queue for a link of another core. At the limit
 /// the engine stops encrypting: a deeper queue would hide the link's speed from congestion control.
 pub(crate) const BATCHES_OUTWARD_MAX: usize = 2;
 
 /// Reading from a link pauses while this many bytes wait for one engine or for arti.
 pub(crate) const UNDELIVERED_BYTES_MAX: usize = 1024 * CELL_BYTES;
 
-/// The maximum number of queued runs of cells, for one engine, that reference a receive buffer and
-/// so keep it allocated. Further runs are copied.
+/// An engine's queue holds runs of consecutive cells. Up to this many runs point into receive
+/// buffers, and so keep those allocated. Further runs are copied.
 pub(crate) const SHARED_RUNS_MAX: usize = 64;
 
 /// arti's writes wait while this many of its bytes are queued for a link.
@@ -53,10 +53,11 @@ pub(crate) const ID_HELD_SECONDS: u64 = 60;
 /// After this time, that process loses its circuits on the link.
 pub(crate) const GUEST_STALL_MS_MAX: u64 = 3_000;
 
-/// Longest wait for the other process while the links are offered. Then the upgrade fails.
+/// The timeout of each read and write while the links are offered. A timeout fails the upgrade.
 pub(crate) const OFFER_SECONDS_MAX: u64 = 10;
 
-/// The longest wait for dials in progress before the offer. A link that opens later is not offered.
+/// In an upgrade, the longest wait for dials in progress before the links are offered to the new
+/// process. A link that opens later is not offered.
 pub(crate) const OFFER_DIAL_SECONDS_MAX: u64 = 3;
 
 /// The maximum size of a link's exported state, which has four bytes for each circuit ID. A larger

@@ -97,10 +97,10 @@ impl Multiplexer {
         sink: &mut impl CellSink,
     ) {
         self.outward.read(bytes, |cell| {
-            let is_replaced = self.padding.note_arti_cell(cell.command == command::PADDING, now);
+            let is_dropped = self.padding.note_arti_cell(cell.command == command::PADDING, now);
             if self.is_inherited && matches!(cell.command, command::VERSIONS | command::NETINFO) {
                 sink.sent(cell);
-            } else if !is_replaced && self.ids.admit(LinkParty::Arti, cell, now, sink) {
+            } else if !is_dropped && self.ids.admit(LinkParty::Arti, cell, now, sink) {
                 wire.extend_from_slice(cell.bytes);
                 self.padding.note_sent(now);
             }
@@ -155,7 +155,7 @@ impl Multiplexer {
         self.padding.range = Some(range);
     }
 
-    /// Append a PADDING to `wire` if one is due. Returns when to call again, at the latest.
+    /// Appends a PADDING to `wire` if one is due. Returns the deadline for the next call.
     pub fn pad(&mut self, wire: &mut Vec<u8>, now: Instant, rng: &mut impl Rng) -> Option<Instant> {
         if self.padding.due(now, rng)? <= now {
             wire.extend_from_slice(&cell::empty(0, command::PADDING));
@@ -196,7 +196,7 @@ impl Ids {
         is_sent
     }
 
-    /// Starts the hold of `id` if `party` owns it, and returns whether it did.
+    /// Handles a DESTROY: if `party` owns `id`, holds the ID back from reuse and returns true.
     fn destroy(&mut self, id: u32, party: LinkParty, now: Instant) -> bool {
         let is_own = self.owners.get(&id) == Some(&Some(party));
         if is_own {
@@ -205,6 +205,7 @@ impl Ids {
         is_own
     }
 
+    /// Keeps `id` from being reused for `ID_HELD_SECONDS`.
     fn hold(&mut self, id: u32, now: Instant) {
         self.owners.insert(id, None);
         self.held.push_back((now + Duration::from_secs(limits::ID_HELD_SECONDS), id));

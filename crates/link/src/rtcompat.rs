@@ -3,8 +3,8 @@
 //! arti clones and boxes its runtime for every cell sent, which is free for a zero-sized type.
 //! Every operation uses the *calling thread's* core, so a circuit's reactor runs on the core that
 //! requested the circuit. The one exception is a link's reactor: arti spawns it on whichever core
-//! first requested the link, and [`CoreRuntime`] moves it to a data core. On the control core, a
-//! link would cost a third of a data core's work.
+//! first requested the link, and [`CoreRuntime`] moves it to a data core. Left on the control
+//! core, a link would load that core with a third of a data core's work.
 //!
 //! How a link's reactor is recognised: `spawn_obj` is `#[track_caller]` and arti's
 //! `SpawnExt::spawn` passes the location on, so the source file of the spawn is known. This holds
@@ -38,7 +38,7 @@ use tor_rtcompat::{
 };
 
 use crate::connector::Connector;
-use crate::shared::take_flushed_owner;
+use crate::shared::take_last_flushed_core;
 use crate::{replay, tls};
 
 /// The runtime of the calling core.
@@ -165,7 +165,7 @@ impl Spawn for CoreRuntime {
             return Ok(());
         }
         let is_spawned = match spawn_kind(Location::caller()) {
-            Some(SpawnKind::Link) => spawn_link_reactor(take_flushed_owner(), future),
+            Some(SpawnKind::Link) => spawn_link_reactor(take_last_flushed_core(), future),
             Some(SpawnKind::Circuit) if IN_BUILD.get() => {
                 note_circuit_started();
                 try_spawn(future)

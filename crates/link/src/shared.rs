@@ -1,10 +1,10 @@
 //! A link that arti and the circuit engines share.
 //!
-//! ```text
-//!   engine, the link's core --- seals its batch itself ----------.
-//!   engine, another core ------ batches, a lock-free queue --.   v
-//!   arti's reactor ------------ bytes, under a lock ------> task --> LinkConnection --> socket
-//! ```
+//! | sender | path of its cells to the `LinkConnection`, which writes to the socket |
+//! |---|---|
+//! | an engine on the link's core | a direct call |
+//! | an engine on another core | a lock-free queue, which the link's task reads |
+//! | arti's reactor | a buffer under a lock, which the link's task reads |
 //!
 //! An engine attaches to the link through a [`LinkPort`], and sends its cells in batches. A batch
 //! is encrypted in the engine's buffer, and the I/O ring sends it from there. The link's task
@@ -31,14 +31,14 @@ use rustbalance_runtime::{self as runtime, CoreId, link_record};
 
 pub(crate) use self::connection::LinkConnection;
 use self::pipe::PipeState;
-pub(crate) use self::pipe::{LinkPipe, take_flushed_owner};
+pub(crate) use self::pipe::{LinkPipe, take_last_flushed_core};
 pub use self::port::LinkPort;
 use self::task::LinkTask;
 use crate::tls::TlsSession;
 
 /// Set when an inherited link to a guard closes while the old process still has its socket. The old
 /// process then dials the guard again, and the `DialHold` keeps this process from doing so too.
-pub(crate) type LostLink = OnceLock<Option<DialHold>>;
+pub(crate) type LostGuardLink = OnceLock<Option<DialHold>>;
 
 /// The state that a link's task shares with arti and the engines.
 pub struct SharedLink {
@@ -48,14 +48,15 @@ pub struct SharedLink {
     /// ended. Only the task may wake other tasks while it holds this lock: on a core that is
     /// shutting down, a wake drops the woken task.
     connection: Mutex<Option<Box<LinkConnection>>>,
-    /// Messages from the ports to the task, each with its port's number. The number of ports and
-    /// their credits bound the queue.
+    /// Messages from the ports to the task, each with its port's number. The queue is bounded:
+    /// there are few ports, and each queued batch costs its port one of a few *credits*.
     messages: SegQueue<(u32, PortMessage)>,
+    /// Wakes the link's task.
     task: AtomicWaker,
     /// Bytes from and to arti.
     pipe: Mutex<PipeState>,
     /// The relay's identity, while an inherited link has not yet been given to arti.
-    pub(crate) unverified: Mutex<Option<RelayIdentity>>,
+    pub(crate) unverified_relay: Mutex<Option<RelayIdentity>>,
     /// Set by arti when it has written or dropped its end. The task locks `pipe` for sending only
     /// if this is set.
     pipe_changed: AtomicBool,
@@ -68,7 +69,8 @@ enum PortMessage {
     /// A batch to send: from another core, or from the link's core during a hand-over of the TLS
     /// state.
     Cells(Vec<u8>),
-    /// A port on the link's core has sent a batch itself, and waits for its credit to be returned.
+    /// A port on the link's core has sent a batch directly. It may send the next batch once the
+    /// task has handled this message and returned the credit.
     Written,
     /// The port was dropped, so its circuits must be destroyed.
     Detach,
@@ -86,9 +88,12 @@ impl SharedLink {
 
     /// Creates a link from a new or inherited connection, and spawns its task. arti can read the
     /// cells already queued for it before the task first runs.
-    pub(crate) fn spawn(mut connection: LinkConnection, lost: Weak<LostLink>) -> Arc<SharedLink> {
+    pub(crate) fn spawn(
+        mut connection: LinkConnection,
+        lost: Weak<LostGuardLink>,
+    ) -> Arc<SharedLink> {
         let record = connection.stream.record();
-        let inward = std::mem::take(&mut connection.parties.arti).into();
+        let inward = std::mem::take(&mut connection.parties.for_arti).into();
         let data_core = record.as_ref().and_then(|record| record.data_core());
         let link = Arc::new(SharedLink {
             owner: data_core.map_or(CoreId::CONTROL, CoreId::data),
@@ -96,7 +101,7 @@ impl SharedLink {
             messages: SegQueue::new(),
             task: AtomicWaker::new(),
             pipe: Mutex::new(PipeState { inward, ..PipeState::default() }),
-            unverified: Mutex::default(),
+            unverified_relay: Mutex::default(),
             pipe_changed: AtomicBool::new(false),
             is_closed: AtomicBool::new(false),
         });

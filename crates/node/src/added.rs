@@ -1,13 +1,12 @@
 //! Services that are added and removed while the process runs.
 //!
-//! ```text
-//!   Running, admin socket, control port --add, remove--> AddedServices --> ServiceRegistry
-//!   old process of an upgrade --definitions and keys---------^
-//! ```
+//! [`AddedServices`] enters them into the [`ServiceRegistry`]. Requests to add or remove a service
+//! come from `Running`, the admin socket and the control port. In an upgrade, the new process gets
+//! the services' definitions and keys from the old process.
 //!
 //! An added service is an ordinary member of the registry, with a directory of its own ([`files`]).
 //! Its key is in memory only, so the service ends with the last process that has the key. A reload
-//! leaves it alone, and the readiness of the process does not depend on it.
+//! does not change an added service, and the readiness of the process does not depend on it.
 
 pub(crate) mod files;
 mod request;
@@ -48,10 +47,11 @@ pub(crate) struct AddedServices {
 struct AddedEntry {
     shared: Arc<ServiceShared>,
     definition: ServiceDefinition,
+    /// If set, an upgrade does not hand the service over.
     ends_with_process: bool,
 }
 
-/// Everything but the key that the next process needs to serve an added service.
+/// Everything but the key that the new process of an upgrade needs to serve an added service.
 #[derive(Clone, Serialize, Deserialize)]
 pub(crate) struct ServiceDefinition {
     /// Names the service's directory.
@@ -112,7 +112,7 @@ impl ServiceDefinition {
 }
 
 impl AddedServices {
-    /// Create an empty set. Adding fails until [`Self::follow`] has provided a configuration.
+    /// Create an empty set. Adding fails until [`Self::set_config`] has provided a configuration.
     pub(crate) fn new(
         registry: &Arc<ServiceRegistry>,
         change_lock: &Arc<ChangeLock>,
@@ -127,9 +127,9 @@ impl AddedServices {
         }
     }
 
-    /// Check services that are added from now on against `config`. The tables that only a restart
-    /// changes keep their earlier values.
-    pub(crate) fn follow(&self, config: &FullConfig) {
+    /// Check services that are added from now on against `config`. `[admin]`, `[arti]` and
+    /// `[cluster]` keep their earlier values, since only a restart changes them.
+    pub(crate) fn set_config(&self, config: &FullConfig) {
         let mut config = config.clone();
         let mut current = lock(&self.config);
         if let Some(before) = current.as_deref() {
@@ -140,7 +140,8 @@ impl AddedServices {
         *current = Some(Arc::new(config));
     }
 
-    /// Serve the services of an upgrade's old process. Call it before any core runs. Blocks.
+    /// Serve the added services that the old process of an upgrade has handed over. Call it before
+    /// any core runs. Blocks.
     pub(crate) fn inherit(&self, services: Vec<CheckedService>) -> Result<(), ServiceError> {
         services.into_iter().try_for_each(|service| {
             self.check_can_serve(&service)?;
@@ -209,7 +210,7 @@ impl AddedServices {
             });
         };
         lock(&self.entries).retain(|entry| !Arc::ptr_eq(&entry.shared, &shared));
-        shared.tell(RunCommand::Drain);
+        shared.advance_to(RunCommand::Drain);
         if let Err(error) = shared.service.end_points() {
             tracing::warn!(
                 service = shared.name(),
@@ -258,8 +259,8 @@ impl AddedServices {
         configured.iter().filter_map(conflict).collect()
     }
 
-    /// Remove the files that earlier processes have left. Call it only when no other process needs
-    /// them. Blocks.
+    /// Remove the directories of added services that this process does not run. Call it only when
+    /// no other process needs them. Blocks.
     pub(crate) fn erase_unused_files(&self) {
         let _one_at_a_time = self.change_lock.lock();
         let services = self.registry.all().into_iter().filter(|shared| shared.is_added);
@@ -267,7 +268,8 @@ impl AddedServices {
         files::erase_all_but(&self.registry.common().state_dir, &kept);
     }
 
-    /// Remove all files at the end of the process, unless another process has the services.
+    /// Remove the files of all added services when the process ends, unless the other process of an
+    /// upgrade may still serve them.
     pub(crate) fn erase_files_at_end(&self) {
         if self.registry.owns_points() && !self.change_lock.is_handing_over() {
             files::erase_all_but(&self.registry.common().state_dir, &[]);

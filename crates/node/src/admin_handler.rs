@@ -65,7 +65,7 @@ pub(crate) struct AdminHandler {
     admin_socket: Option<PathBuf>,
     /// The socket that reports status in OnionBalance's format.
     onionbalance_socket: Option<PathBuf>,
-    /// The program's log, if the program shares it.
+    /// The program's log, if the program has provided it with `Launch::log_book`.
     log_book: Option<Arc<dyn LogBook>>,
     /// The dashboard's address, and its additional host names.
     dashboard: Option<(SocketAddr, Vec<String>)>,
@@ -74,7 +74,8 @@ pub(crate) struct AdminHandler {
     links: UpgradeLinks,
     /// Whether the new process of this upgrade has asked for the added services.
     has_sent_services: AtomicBool,
-    /// Signals that an upgrade has failed and this process continues. Its socket files may be gone.
+    /// Signals that an upgrade has failed and this process continues. The new process may have
+    /// replaced or removed the socket files.
     upgrade_failed: watch::Sender<()>,
 }
 
@@ -103,7 +104,7 @@ impl AdminHandler {
 
     /// Whether the old process of an upgrade still runs.
     fn is_beside_predecessor(&self) -> bool {
-        self.components.change_lock.beside_predecessor.load(Ordering::Relaxed)
+        self.components.change_lock.predecessor_runs.load(Ordering::Relaxed)
     }
 
     /// Close a circuit of this process, or of the old process of an upgrade; returns whether the
@@ -118,11 +119,11 @@ impl AdminHandler {
     }
 
     /// Serve the admin socket, once `owner` says that this process holds the state directory. With
-    /// `replace`, the socket replaces the old process's. Returns only with an error.
+    /// `is_upgrade`, the new socket replaces the old process's. Returns only with an error.
     pub(crate) async fn serve(
         self: &Arc<AdminHandler>,
         mut owner: watch::Receiver<bool>,
-        replace: bool,
+        is_upgrade: bool,
     ) -> String {
         let Some(path) = &self.admin_socket else { return std::future::pending().await };
         if owner.wait_for(|owner| *owner).await.is_err() {
@@ -130,22 +131,23 @@ impl AdminHandler {
         }
         let source = Arc::clone(self) as _;
         let upgrade_failed = self.upgrade_failed.subscribe();
-        match rustbalance_admin::serve(path, path_state(replace), source, upgrade_failed).await {
+        match rustbalance_admin::serve(path, path_state(is_upgrade), source, upgrade_failed).await {
             Ok(()) => std::future::pending().await,
             Err(error) => error.to_string(),
         }
     }
 
-    /// Report status as OnionBalance does. Never returns: a socket that cannot be bound does not
-    /// stop the service, as in OnionBalance. The bind is retried, since OnionBalance itself may
-    /// still hold the socket.
+    /// Serve the status socket in OnionBalance's format, once `owner` says that this process holds
+    /// the state directory. Never returns: a socket that cannot be bound does not stop the service,
+    /// as in OnionBalance. The bind is retried, since OnionBalance itself may still hold the
+    /// socket.
     pub(crate) async fn serve_onionbalance(
         self: &Arc<AdminHandler>,
         mut owner: watch::Receiver<bool>,
-        replace: bool,
+        is_upgrade: bool,
     ) {
         let Some(path) = &self.onionbalance_socket else { return std::future::pending().await };
-        let mut path_state = path_state(replace);
+        let mut path_state = path_state(is_upgrade);
         if owner.wait_for(|owner| *owner).await.is_err() {
             return std::future::pending().await;
         }
@@ -155,7 +157,7 @@ impl AdminHandler {
             let upgrade_failed = self.upgrade_failed.subscribe();
             let ended = onionbalance::serve(path, path_state, &source, upgrade_failed).await;
             let error = ended.err().map(|error| error.to_string()).unwrap_or_default();
-            // The error's text is written for the admin socket.
+            // The message names the admin socket; reword it for this socket.
             let error = error.replace("the admin socket", "the socket");
             let error = error.replace("[admin] socket", "[admin] onionbalance_socket");
             if error != logged {
@@ -168,8 +170,8 @@ impl AdminHandler {
     }
 }
 
-fn path_state(replace: bool) -> PathState {
-    if replace { PathState::Predecessor } else { PathState::Free }
+fn path_state(is_upgrade: bool) -> PathState {
+    if is_upgrade { PathState::Predecessor } else { PathState::Free }
 }
 
 impl StatusSource for AdminHandler {
@@ -265,6 +267,7 @@ impl StatusSource for AdminHandler {
     }
 
     fn follow_clients(&self, onion: &str, update: &ClientsUpdate) -> bool {
+        // During a reload, an address has an old and a new form of its service; use the newest.
         let form = self.components.registry.forms(onion).pop();
         form.map(|form| form.service.follow_clients(update)).is_some()
     }
@@ -304,9 +307,9 @@ impl StatusSource for AdminHandler {
 /// Carry out a vault command. Blocks.
 fn command_vault(vault: &Vault, command: &VaultCommand) -> Result<VaultAnswer, VaultRefused> {
     let refused = |error: VaultError| VaultRefused(error.to_string());
-    let of_services = |services| VaultAnswer { services, ..VaultAnswer::default() };
+    let answer_with = |services| VaultAnswer { services, ..VaultAnswer::default() };
     match command {
-        VaultCommand::Lock { all } => vault.lock(*all).map(of_services).map_err(refused),
+        VaultCommand::Lock { all } => vault.lock(*all).map(answer_with).map_err(refused),
         VaultCommand::Unlock { passphrase } => {
             let passphrase = passphrase.as_ref().map(|text| {
                 let text = text.expose().as_bytes();
@@ -316,7 +319,7 @@ fn command_vault(vault: &Vault, command: &VaultCommand) -> Result<VaultAnswer, V
                 Err(VaultError::WantsPassphrase(_)) => {
                     Ok(VaultAnswer { wants_passphrase: true, ..VaultAnswer::default() })
                 }
-                opened => opened.map(of_services).map_err(refused),
+                opened => opened.map(answer_with).map_err(refused),
             }
         }
         VaultCommand::Wipe => {
@@ -337,12 +340,12 @@ fn event(entry: &Entry) -> EventStatus {
     }
 }
 
-/// Apply a request's command to backends; returns how many matched.
+/// Apply a request's command to the backends that it names; returns their number.
 fn command_backend(registry: &ServiceRegistry, request: &BackendRequest) -> usize {
     let BackendRequest { address, service, port, order: command } = request;
     let is_target =
         |shared: &ServiceShared| service.as_ref().is_none_or(|name| shared.name() == name);
-    let services = registry.with_planes(is_target).into_iter();
+    let services = registry.one_per_plane(is_target).into_iter();
     let changed = services.map(|shared| shared.plane.set_order(address, *port, *command)).sum();
     if changed > 0 {
         // The operator may have typed an onion address.
@@ -371,18 +374,18 @@ fn descriptors(registry: &ServiceRegistry) -> Vec<PublishedStatus> {
 /// Ask a service's HSDirs which descriptors they hold.
 async fn verify(shared: &ServiceShared) -> VerifiedStatus {
     let mut publisher = shared.publisher.subscribe();
-    let published = !publisher.borrow().descriptors.is_empty();
-    let wanted = shared.service.want_check();
+    let is_published = !publisher.borrow().descriptors.is_empty();
+    let request_number = shared.service.want_check();
     let wait_max = Duration::from_secs(limits::VERIFY_SECONDS_WAIT_MAX);
-    let done = publisher.wait_for(|status| {
-        status.verification.as_ref().is_some_and(|found| found.answers >= wanted)
+    let checked = publisher.wait_for(|status| {
+        status.verification.as_ref().is_some_and(|found| found.answers >= request_number)
     });
-    let done = match published {
-        true => tokio::time::timeout(wait_max, done).await.is_ok_and(|done| done.is_ok()),
+    let is_done = match is_published {
+        true => tokio::time::timeout(wait_max, checked).await.is_ok_and(|done| done.is_ok()),
         false => false,
     };
     let status = shared.publisher.borrow().clone();
-    let reason = match (published, done) {
+    let reason = match (is_published, is_done) {
         (false, _) if status.by_another => {
             Some("another node publishes; run this command on that node".to_owned())
         }
@@ -400,7 +403,7 @@ async fn verify(shared: &ServiceShared) -> VerifiedStatus {
         onion: shared.onion.clone(),
         reason,
         alarm: status.alarm.is_some(),
-        verification: status.verification.filter(|_| done),
+        verification: status.verification.filter(|_| is_done),
     }
 }
 

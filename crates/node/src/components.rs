@@ -1,6 +1,6 @@
-//! The components of a running process. `Components` only holds them together, for the code that
-//! distributes them and for the status, which reports on all of them. Other code takes the
-//! components that it needs.
+//! The components of a running process. `Components` only groups them, for the wiring in this crate
+//! and for the status, which reports on all of them. Other code gets just the components that it
+//! needs.
 //!
 //! | component | state | written by |
 //! |---|---|---|
@@ -8,10 +8,10 @@
 //! | [`DataCores`] | the threads of the data cores | `start`; control core |
 //! | [`ConfigExtension`] | configuration keys that `Options` lacks | `start`, `reload` |
 //! | [`HostnameFiles`] | which `hostname_file` cannot be written | control core |
-//! | [`ControlPort`] | events for controllers, the port's owner | publishers; admin handler |
+//! | [`ControlPort`] | upload events, which process has the port | publishers; admin handler |
 //! | [`Hydra`] | flooded and standby instances | `reload`; admin handler; control core |
 //! | [`Turbo`] | how many instances are wanted | `reload`; admin handler |
-//! | [`Stacks`] | Tor stacks, their share of guards | the stack's own core; admin handler |
+//! | [`Stacks`] | Tor stacks, their circuit rate limit | the stack's own core; admin handler |
 //! | [`Bootstrap`] | progress of the directory download | control core |
 //! | [`ServiceRegistry`] | the running services | `start`, `reload`; control core |
 //! | [`AddedServices`] | services added at run time | `Running`; admin handler; control port |
@@ -72,6 +72,6 @@ pub(crate) struct Components {
     pub(crate) control_port: Arc<ControlPort>,
     /// The configuration file, if there is one; set by `launch`.
     pub(crate) config_file: Arc<OnceLock<String>>,
-    /// The command to the whole process.
+    /// Whether the whole process is to serve, drain or stop.
     pub(crate) command: watch::Receiver<RunCommand>,
 }

@@ -1,8 +1,8 @@
 //! The control core: runs the first Tor stack, the publishers, the admin socket and the control
 //! port, and sequences the shutdown.
 //!
-//! Runs on the thread `control`. Nothing on it can stall a data core: they share queues and
-//! atomics with it, and no lock that is held across an await.
+//! Runs on the thread `control`. It cannot stall a data core: the cores share queues and atomics,
+//! but no lock that is held across an await.
 
 mod control_port;
 mod controlled_process;
@@ -16,7 +16,7 @@ use std::time::{Duration, Instant};
 use futures::FutureExt as _;
 use rustbalance_components::command::RunCommand;
 use rustbalance_components::keys::vault::renewal;
-use rustbalance_components::registry::{Own, ServiceShared};
+use rustbalance_components::registry::{ControlPart, ServiceShared};
 use rustbalance_components::{clients, health};
 use rustbalance_config::full::ControlKeys;
 use rustbalance_onion::Publisher;
@@ -56,7 +56,7 @@ pub(crate) struct ControlCore {
     pub(crate) progress: watch::Sender<Progress>,
     /// Commands the data threads to stop.
     pub(crate) command: watch::Sender<RunCommand>,
-    /// Held until the end, or until another process takes over.
+    /// Locked until this process ends, or until another process takes over.
     pub(crate) state_dir: Arc<StateDir>,
     /// The old process of an upgrade.
     pub(crate) predecessor: Option<Predecessor>,
@@ -71,7 +71,7 @@ pub(crate) struct ControlCore {
 impl ControlCore {
     pub(crate) fn spawn(self) -> std::io::Result<JoinHandle<()>> {
         if let Some(predecessor) = &self.predecessor {
-            self.admin_handler.connect(predecessor);
+            self.admin_handler.connect_to_old_process(predecessor);
         }
         std::thread::Builder::new().name("control".to_owned()).spawn(move || self.run())
     }
@@ -84,7 +84,7 @@ impl ControlCore {
         }
         let serve = || {
             #[cfg(feature = "fault-injection")]
-            rustbalance_components::fault::of_control_core();
+            rustbalance_components::fault::inject_into_control_core();
             match Driver::new() {
                 Ok(driver) => driver.block_on(self.serve()),
                 Err(error) => Err(format!("cannot start the control core: {error}")),
@@ -115,7 +115,7 @@ impl ControlCore {
         if let Some(predecessor) = &predecessor {
             self.progress.send_modify(|progress| progress.takes_over = true);
             tokio::select! {
-                begun = self.admin_handler.begin(predecessor) => begun?,
+                begun = self.admin_handler.begin_upgrade(predecessor) => begun?,
                 _ = command.wait_for(|command| *command != RunCommand::Serve) => return Ok(()),
             }
         }
@@ -133,16 +133,16 @@ impl ControlCore {
         } = &self.components;
         let stack = TorStack::new(&self.arti, stacks.plan(), stacks.share())
             .map_err(|error| error.to_string())?;
-        let replace = predecessor.is_some();
-        let mut admin = std::pin::pin!(self.admin_handler.serve(self.owner.subscribe(), replace));
-        let onionbalance = self.admin_handler.serve_onionbalance(self.owner.subscribe(), replace);
-        let dashboard = self.admin_handler.serve_dashboard(self.owner.subscribe(), replace);
+        let upgrade = predecessor.is_some();
+        let mut admin = std::pin::pin!(self.admin_handler.serve(self.owner.subscribe(), upgrade));
+        let onionbalance = self.admin_handler.serve_onionbalance(self.owner.subscribe(), upgrade);
+        let dashboard = self.admin_handler.serve_dashboard(self.owner.subscribe(), upgrade);
         let publish = self.publish(Arc::clone(&stack), predecessor);
-        let watch = self.watch_progress();
+        let watch_progress = self.watch_progress();
         let mut owner = self.owner.subscribe();
         let run_cluster = async {
             if owner.wait_for(|owner| *owner).await.is_ok() {
-                cluster.begin(replace);
+                cluster.begin(upgrade);
             }
             cluster.run(registry, hydra).await;
         };
@@ -155,7 +155,7 @@ impl ControlCore {
             ended = publish => ended,
             error = self.admin_handler.watch_inherited_links() => Err(error),
             error = stack.watch_protocols() => Err(error.to_string()),
-            () = watch => Ok(()),
+            () = watch_progress => Ok(()),
             () = memory.watch(registry, listeners, cores, stack.queue_quota()) => Ok(()),
             () = turbo.run() => Ok(()),
             () = crate::defence::watch_outages(&self.components) => Ok(()),
@@ -174,7 +174,7 @@ impl ControlCore {
         ended
     }
 
-    /// Start the tasks that run from the start, before there is a directory.
+    /// Spawn the tasks that need no Tor directory.
     fn spawn_tasks_without_tor(&self) {
         self.watch_backends();
         self.watch_deadlines();
@@ -189,8 +189,8 @@ impl ControlCore {
         runtime::spawn(control_port::serve(process, keys, self.owner.subscribe(), is_upgrade));
     }
 
-    /// Apply the configuration keys of the extension (`hostname_file`, the automatic proof-of-work
-    /// queue rate) whenever the services or these keys change.
+    /// Apply the configuration keys in `ConfigExtension` (`hostname_file`, the automatic
+    /// proof-of-work queue rate) whenever the services or these keys change.
     fn watch_extension(&self) {
         let Components { hostname_files, registry, extension, .. } = self.components.clone();
         runtime::spawn(async move {
@@ -241,8 +241,8 @@ impl ControlCore {
         });
     }
 
-    /// Get a directory, give the stack to the data cores, take over from the old process if there
-    /// is one, and publish.
+    /// Get a Tor directory, give the stack to the data cores, take over from the old process if
+    /// there is one, and publish.
     async fn publish(
         &self,
         stack: Arc<TorStack>,
@@ -250,8 +250,9 @@ impl ControlCore {
     ) -> Result<(), String> {
         let Components { bootstrap, stacks, registry, onion_clients, .. } = &self.components;
         let note_progress = |progress| bootstrap.note(progress);
-        // With several stacks, keep their guards distinct from the first directory on: circuits are
-        // requested only once a stack's share of the guards is known.
+        // Several stacks must use different guards. The task that separates them has to run as soon
+        // as there is a directory, since a stack requests no circuit until it knows which guards
+        // are its own.
         let separate_guards = async {
             if stacks.count() > 1 {
                 stack.keep_guards_apart().await;
@@ -269,8 +270,8 @@ impl ControlCore {
         }
         bootstrap.note_directory();
         stack.bind_guards();
-        // arti stores guards only once a minute. A process that is killed earlier must keep its
-        // guards.
+        // arti stores guards only once a minute. Store them now, so that a process that is killed
+        // earlier keeps its guards.
         stack.store_state();
         stacks.enter(0, &stack);
         let pool = stack.circuit_pool().map_err(|error| error.to_string())?;
@@ -287,15 +288,17 @@ impl ControlCore {
         onion_clients.enter(CoreId::CONTROL, client);
         let services =
             registry.for_each(|service| self.run_service(service, stack.clone(), pool.clone()));
-        let settled = async {
+        let upgrade = async {
             match successor {
-                Some(successor) => self.admin_handler.settle(successor, &self.progress).await,
+                Some(successor) => {
+                    self.admin_handler.finish_upgrade(successor, &self.progress).await
+                }
                 None => std::future::pending().await,
             }
         };
         tokio::select! {
             _ = futures::future::join3(services, externals, maintenance) => Ok(()),
-            error = settled => Err(error),
+            error = upgrade => Err(error),
         }
     }
 
@@ -306,26 +309,26 @@ impl ControlCore {
         stack: Arc<TorStack>,
         pool: CircuitPool,
     ) {
-        let Some(own) = service.take_own() else { return };
+        let Some(publish_state) = service.take_control_part() else { return };
         let serve_late_clients = async {
-            service.told(RunCommand::HandedOver).await;
+            service.wait_until(RunCommand::HandedOver).await;
             // Clients that hold an older descriptor still use its introduction points.
-            let _ = tokio::time::timeout(self.drain, service.told(RunCommand::Drain)).await;
+            let _ = tokio::time::timeout(self.drain, service.wait_until(RunCommand::Drain)).await;
         };
         let Components { stacks, memory, vault, cluster, hydra, .. } = &self.components;
         hydra.settle(&service);
         let fence = cluster.fence(&service);
         let observer = self.components.control_port.observer(service.keys.borrow().onion_address());
         tokio::select! {
-            () = cluster.attend(&service) => {}
-            () = renewal::keep(&service, vault) => {}
-            () = publish_service(&service, own, fence, observer, stack, pool) => {}
+            () = cluster.run_service(&service) => {}
+            () = renewal::run(&service, vault) => {}
+            () = publish_service(&service, publish_state, fence, observer, stack, pool) => {}
             () = hydra.watch(&service) => {}
             () = health::watch(&service, stacks, &memory.overload) => {}
             () = serve_late_clients => {}
         }
         let replaced = service.command() == RunCommand::HandedOver;
-        service.tell(RunCommand::Drain);
+        service.advance_to(RunCommand::Drain);
         let clients_gone = async {
             while service.service.is_busy() || service.service.open_circuits() > 0 {
                 tokio::time::sleep(Duration::from_millis(100)).await;
@@ -344,7 +347,7 @@ impl ControlCore {
             () = deadline => {}
         }
         service.service.close_circuits();
-        service.tell(RunCommand::Stop);
+        service.advance_to(RunCommand::Stop);
         if service.is_added {
             crate::added::files::erase(&service.directory);
         }
@@ -392,11 +395,11 @@ impl ControlCore {
                 progress.ready |= self.is_ready(&states, waiting_for.is_none());
                 progress.stands_by |= self.stands_by(&states) || progress.ready;
                 let unready = states.iter().find(|status| status.state != ServiceState::Ready);
-                let otherwise = match progress.ready || self.is_node {
+                let default_state = match progress.ready || self.is_node {
                     true => ServiceState::Ready,
                     false => ServiceState::Starting,
                 };
-                progress.state = unready.map_or(otherwise, |status| status.state);
+                progress.state = unready.map_or(default_state, |status| status.state);
                 progress.text = waiting_for
                     .clone()
                     .or_else(|| unready.and_then(|status| status.reason.clone()))
@@ -423,7 +426,7 @@ impl ControlCore {
         }
     }
 
-    /// Whether every configured service is up or stands by.
+    /// Whether every configured service is up, or waits only for its cluster.
     fn stands_by(&self, publishers: &[PublisherStatus]) -> bool {
         match publishers.is_empty() {
             // A process without a service must not replace one that may have services.
@@ -438,13 +441,13 @@ impl ControlCore {
 /// serving until then.
 async fn publish_service(
     service: &ServiceShared,
-    own: Own,
+    publish_state: ControlPart,
     fence: Option<Arc<dyn Fence>>,
     observer: UploadObserver,
     stack: Arc<TorStack>,
     pool: CircuitPool,
 ) {
-    let Own { mut revisions, replaces } = own;
+    let ControlPart { mut revisions, replaces } = publish_state;
     // Weak references: a form that has left the registry must drop its keys, since `vault lock`
     // would not find them there.
     let mut replaces: Vec<_> = replaces.into_iter().map(|old| Arc::downgrade(&old)).collect();
@@ -467,7 +470,7 @@ async fn publish_service(
             let latest = status.borrow_and_update().clone();
             if latest.is_up {
                 let older = replaces.drain(..).filter_map(|old| old.upgrade());
-                older.for_each(|old| old.tell(RunCommand::HandedOver));
+                older.for_each(|old| old.advance_to(RunCommand::HandedOver));
             }
             service.publisher.send_replace(latest);
         }
@@ -476,8 +479,8 @@ async fn publish_service(
 }
 
 /// Wait until the service has keys to publish with. A form that is created while the keys are
-/// locked has no keys, and the older form keeps publishing with its credentials, for the new form's
-/// clients.
+/// locked has none. Meanwhile the older form keeps publishing with its own credentials, but for the
+/// authorized clients of the new form.
 async fn wait_for_keys(service: &ServiceShared) {
     let has_keys = |keys: &Arc<ServiceKeys>| match &**keys {
         ServiceKeys::Locked(locked) => locked.stored.is_some(),
@@ -499,7 +502,7 @@ async fn fetch_remotes(service: Arc<ServiceShared>, pool: CircuitPool) {
     tokio::select! {
         // Returns at once if there are no remote instances.
         () = remote::keep(&service.service, &pool) => {}
-        () = service.told(RunCommand::HandedOver) => {}
+        () = service.wait_until(RunCommand::HandedOver) => {}
     }
 }
 

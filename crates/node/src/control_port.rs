@@ -9,7 +9,8 @@ use rustbalance_torcontrol::{UploadEvent, UploadStage};
 use rustbalance_vault::OnionAddress;
 use tokio::sync::{broadcast, mpsc, oneshot, watch};
 
-/// A controller's `SIGNAL RELOAD`. The program answers whether its configuration is applied.
+/// A controller's `SIGNAL RELOAD`. The program reloads its configuration, and answers whether that
+/// has succeeded.
 pub type ReloadRequest = oneshot::Sender<bool>;
 
 /// The queue for the control port's reload requests; `None` in a program without a configuration
@@ -19,7 +20,8 @@ pub(crate) type ReloadQueue = Option<mpsc::Sender<ReloadRequest>>;
 pub(crate) struct ControlPort {
     /// The events of descriptor uploads, which the publishers send.
     pub(crate) uploads: broadcast::Sender<UploadEvent>,
-    /// Whether a new process has the state directory, and so the port. Written in an upgrade.
+    /// Whether this process has given the state directory, and so the control port, to the new
+    /// process of an upgrade.
     pub(crate) is_yielded: watch::Sender<bool>,
 }
 

@@ -38,7 +38,7 @@ pub(crate) struct DataCore {
     pub(crate) registry: Arc<ServiceRegistry>,
     /// All local instances; this core runs some of them.
     pub(crate) instances: Arc<Instances>,
-    /// Which data cores have a thread.
+    /// Records which data cores have a thread.
     pub(crate) slots: Arc<ThreadSlots>,
     /// Whether the core runs without an instance, to serve listeners only.
     pub(crate) serves_listeners_only: bool,
@@ -101,10 +101,10 @@ impl ServeStream for StreamProxy {
     ) -> impl Future<Output = ()> + Send + 'static {
         let plane = Arc::clone(&self.plane);
         let local = Arc::clone(&self.local);
-        let live = self.handoff.count(self.core);
+        let counted = self.handoff.count(self.core);
         let instance = u16::try_from(instance).unwrap_or(u16::MAX);
         async move {
-            let _live = live;
+            let _counted = counted;
             // The counters record the outcome.
             let _ = plane.serve(stream, &local.counters, instance).await;
         }
@@ -119,7 +119,7 @@ impl DataCore {
     /// Start the thread. It first joins `previous`, the previous thread of this core.
     pub(crate) fn spawn(self, previous: Option<JoinHandle<()>>) -> std::io::Result<JoinHandle<()>> {
         std::thread::Builder::new().name(format!("data-{}", self.number)).spawn(move || {
-            // That thread has logged its own panics.
+            // Ignore a panic of the previous thread: it has been logged.
             let _ = previous.map(JoinHandle::join);
             if let Some(Err(error)) = self.cpu.map(pinning::pin_current_thread) {
                 tracing::warn!(core = self.number, "{error}; the core runs unpinned");
@@ -178,16 +178,16 @@ impl DataCore {
     async fn serve(&self) -> Result<(), CoreError> {
         let mut command = self.command.clone();
         self.listeners.handoff.set_up(usize::from(self.number), true);
-        let ended = tokio::select! {
+        let is_unneeded = tokio::select! {
             ended = self.run_while_needed() => ended.map(|()| true),
             () = self.listeners.run(usize::from(self.number)) => Ok(false),
             () = fault(self.number) => Ok(false),
             _ = command.wait_for(|command| *command == RunCommand::Stop) => Ok(false),
         };
-        if *command.borrow() < RunCommand::Drain && ended? {
+        if *command.borrow() < RunCommand::Drain && is_unneeded? {
             return Ok(());
         }
-        // Open circuits are tasks, and run until this returns.
+        // Open circuits run in tasks of their own, which end when this function returns.
         let _ = command.wait_for(|command| *command == RunCommand::Stop).await;
         Ok(())
     }
@@ -282,7 +282,7 @@ impl DataCore {
         };
         tokio::select! {
             () = for_each(self.instances.subscribe(), run) => {}
-            () = service.told(RunCommand::Stop) => {}
+            () = service.wait_until(RunCommand::Stop) => {}
         }
     }
 
@@ -302,14 +302,15 @@ impl DataCore {
             core: usize::from(self.number),
         };
         let mut command = self.command.clone();
-        // If the core restarts when the service is no longer published, the instance leaves at once
-        // and establishes no introduction points.
+        // The instance closes its introduction points when the service's command reaches
+        // `leave_at`. If the core restarts when the service is no longer published, that is at
+        // once, so no point is established.
         let leave_at = match service.command() {
             RunCommand::Serve => RunCommand::Drain,
             _ => RunCommand::Serve,
         };
-        // The same holds for an instance that already drains. A serving instance keeps its points
-        // for as long as a descriptor lists them.
+        // The points also close when the instance reaches the stage `close_at`: at once if it
+        // already drains, otherwise when no descriptor lists them any more.
         let close_at = match entry.stage() {
             Stage::Serves => Stage::Leaves,
             _ => Stage::Drains,
@@ -317,7 +318,7 @@ impl DataCore {
         let leaving = async {
             tokio::select! {
                 _ = command.wait_for(|command| *command >= RunCommand::Drain) => {}
-                () = service.told(leave_at) => {}
+                () = service.wait_until(leave_at) => {}
                 () = entry.reaches(close_at) => {}
             }
         };
@@ -328,7 +329,8 @@ impl DataCore {
         }
     }
 
-    /// Whether this core makes the stack that it uses.
+    /// Whether this core creates and runs the Tor stack that it uses. Stack 0 belongs to the
+    /// control core.
     fn owns_stack(&self) -> bool {
         (1..self.stacks.count()).contains(&self.number)
     }
@@ -344,7 +346,7 @@ impl DataCore {
         let first = self.stacks.wait_for(0).await;
         let leader = self.stacks.plan().leader(self.number);
         if leader != self.number {
-            // The stack whose guards this one shares must have stored them first.
+            // This stack uses the guards of the stack `leader`, which must store them first.
             self.stacks.wait_for(leader).await.store_state();
         }
         let share = self.stacks.share();

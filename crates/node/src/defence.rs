@@ -52,7 +52,7 @@ pub(crate) async fn watch_outages(components: &Components) {
 /// it is re-established, so only a rising count of establishments shows that a point works again.
 #[derive(Default)]
 struct Recovery {
-    /// When the last link was found closed, and how many points were established until then.
+    /// When no open link was left, and the total of established points at that time.
     outage: Option<(Instant, u64)>,
 }
 

@@ -48,7 +48,8 @@ impl HostnameFiles {
     }
 }
 
-/// Replaces only an empty file or an onion address, so that a wrong path cannot destroy a key.
+/// Write the address to `path`. An existing file is replaced only if it is empty or holds an onion
+/// address, so that a wrong path cannot destroy a key.
 fn write(path: &Path, onion: &str) -> io::Result<()> {
     let line = format!("{onion}\n");
     let is_address = |text: &str| text.is_empty() || text.trim_end().ends_with(".onion");

@@ -1,5 +1,5 @@
-//! From a checked configuration to a running service: the part that the binary and an embedding
-//! program share.
+//! Starts the services of a checked configuration. The binary and an embedding program share this
+//! code.
 //!
 //! [`crate::preflight`] makes its checks before anything is written and before a thread runs.
 
@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use rustbalance_components::daemons::DaemonOptions;
 use rustbalance_components::keys::from_cluster::FromCluster;
-use rustbalance_components::keys::vault::{ClosedKeys, sources};
+use rustbalance_components::keys::vault::{SealedKeysContext, sources};
 use rustbalance_components::memory::MemoryBudget;
 use rustbalance_components::single_onion;
 use rustbalance_config::{Config, FullConfig, Service};
@@ -32,7 +32,7 @@ use crate::control_port::{ReloadQueue, ReloadRequest};
 use crate::limits;
 use crate::options::{Options, ServiceOptions, TurboOptions};
 pub use crate::preflight::existing_keys;
-use crate::preflight::{self, Lasts, Neighbour, Ready, StartProblem};
+use crate::preflight::{self, CheckedInputs, Lasts, StartKind, StartProblem};
 use crate::running::Running;
 use crate::start::{StartError, prepare};
 
@@ -148,7 +148,8 @@ impl Launch {
         Launch { unlocker, ..self }
     }
 
-    /// Send each `SIGNAL RELOAD` of the control port here. Without this, the signal is refused.
+    /// Send each `SIGNAL RELOAD` of the control port to `reloads`. Without this, the signal is
+    /// refused.
     #[doc(hidden)]
     #[must_use]
     pub fn reloads(self, reloads: mpsc::Sender<ReloadRequest>) -> Launch {
@@ -176,13 +177,13 @@ impl Launch {
     pub fn start(self, mut notify: impl FnMut(Notice)) -> Result<Running, LaunchError> {
         let Launch { config, io, handlers, sockets, trim, log_book, take_over, unlocker, .. } =
             self;
-        let neighbour = if take_over { Neighbour::Predecessor } else { Neighbour::Absent };
+        let start_kind = if take_over { StartKind::Upgrade } else { StartKind::Normal };
         // Existing keys are read now, so that a refused start writes nothing.
-        let (mut problems, ready) =
-            preflight::check(&config, &handlers, &sockets, neighbour, &unlocker);
-        problems.extend(preflight::control_problem(&config, neighbour));
-        let ready = ready.filter(|_| problems.is_empty());
-        let Ready { arti, keys } = ready.ok_or_else(|| refused(problems))?;
+        let (mut problems, inputs) =
+            preflight::check(&config, &handlers, &sockets, start_kind, &unlocker);
+        problems.extend(preflight::control_problem(&config, start_kind));
+        let inputs = inputs.filter(|_| problems.is_empty());
+        let CheckedInputs { arti, keys } = inputs.ok_or_else(|| refused(problems))?;
         let cpus = pinning::available_cores().len();
         let in_process = config.turbo.instance_count(cpus) > 0;
         let plan = plan(&config);
@@ -210,7 +211,8 @@ impl Launch {
             choice::settle(&config.state_dir, turbo.and_then(|turbo| turbo.chosen));
         }
         let predecessors = predecessor.as_ref().map(admin_handler::served_by);
-        let closed_keys = ClosedKeys { unlocker: &unlocker, served: Vec::new(), predecessors };
+        let closed_keys =
+            SealedKeysContext { unlocker: &unlocker, served: Vec::new(), predecessors };
         let services =
             services(&config, keys, &closed_keys, &mut notify).map_err(LaunchError::Config)?;
         let options = Options {
@@ -261,11 +263,11 @@ fn start_threads(
     let inherited = predecessor.as_ref().map(inherit).transpose().map_err(config_error)?;
     let prepared = prepare(state_dir, options, config.extension.clone()).map_err(failed)?;
     let added = &prepared.components.added;
-    added.follow(&config);
+    added.set_config(&config);
     added.inherit(inherited.unwrap_or_default()).map_err(|error| {
         config_error(format!("cannot take over a service that was added at run time: {error}"))
     })?;
-    let mut running = prepared.start_after(predecessor, reloads).map_err(failed)?;
+    let mut running = prepared.start(predecessor, reloads).map_err(failed)?;
     running.set_started_with(config);
     Ok(running)
 }
@@ -283,7 +285,7 @@ fn with_bounded_queues(arti: ArtiSettings, memory_max: Option<u64>) -> ArtiSetti
     }
 }
 
-/// The options of the C tor daemons. Where they are the only instances, Turbo sets their number.
+/// The options of the C tor daemons. If they are the only instances, Turbo sets their number.
 fn daemons(
     config: &Config,
     plan: &Plan,
@@ -363,12 +365,12 @@ pub(crate) fn from_cluster(config: &Config) -> Vec<FromCluster> {
 pub(crate) fn services(
     config: &Config,
     found: Vec<Option<Found>>,
-    closed_keys: &ClosedKeys<'_>,
+    closed_keys: &SealedKeysContext<'_>,
     notify: &mut impl FnMut(Notice),
 ) -> Result<Vec<ServiceOptions>, Vec<String>> {
     let mut options_of = |(service, found): (&Service, Option<Found>)| {
         let keys = match found {
-            None if closed_keys.has_served_it(config, service) => {
+            None if closed_keys.old_process_serves(config, service) => {
                 return Err(vec![format!(
                     "service {:?} has no keys, and the running process may serve it: restore the \
                      key file, or rename the file if the service was renamed; for a new service, \

@@ -1,12 +1,14 @@
 //! Wires the parts of the crate `components` into a process: start, cores, reload, upgrade.
 //!
-//! ```text
-//!   launch --> preflight (checks) --> start --> components (shared by the threads)
-//!                                       |-- thread `control`: control_core, admin_handler
-//!                                       '-- threads `data-N`: data_core (instances, proxy)
-//!   running (the handle) --> reload (configured services), added (run-time services), status
-//!   admin_handler::upgrade: the upgrade, between an old process and a new one
-//! ```
+//! | module | job |
+//! |---|---|
+//! | `launch` | runs the checks of `preflight`, then calls `start` |
+//! | `start` | makes the `components`, which all threads share, and starts the threads |
+//! | `control_core`, `admin_handler` | run on the thread `control` |
+//! | `data_core` | runs instances and their proxy on a thread `data-N` |
+//! | `running` | the handle to the running process; uses the next three modules |
+//! | `reload`, `added`, `status` | change configured services; add services; report the status |
+//! | `admin_handler::upgrade` | hands over from an old process to a new one |
 //!
 //! [`Launch`] starts the services of a configuration, and returns a [`Running`]. The binary and an
 //! embedding program use the same handle. Nothing here installs a signal handler, a logger or an

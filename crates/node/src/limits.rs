@@ -12,7 +12,7 @@ pub(crate) use rustbalance_types::limits::*;
 pub const DRAIN_QUIET_MS: u64 = 3_000;
 
 /// A link counts as quiet if it sends at most this many bytes in [`DRAIN_QUIET_MS`]. That allows a
-/// few padding cells, and is less than one SENDME from a client releases (31 cells or more).
+/// few padding cells, but not the 31 or more cells that follow a client's SENDME.
 pub const DRAIN_QUIET_BYTES: u64 = 8 * 600;
 
 /// With `drain_serves_new`: how long the last clients are served after the process has stopped
@@ -34,9 +34,9 @@ pub const HANDOVER_POINTS_SECONDS_MAX: u64 = 60;
 /// published.
 pub const HANDOVER_PUBLISH_SECONDS_MAX: u64 = 120;
 
-/// Upper bound of the waits for points and for publication, which grow when the guard's rate limit
-/// slows a new process with many circuits to build. Circuits for clients, which share that rate,
-/// account for up to 90 s.
+/// Upper bound of the waits for points and for publication. They are extended when the guard's rate
+/// limit slows a new process that has many circuits to build. Up to 90 s of the bound are for
+/// clients' circuits, which count against the same limit.
 pub const HANDOVER_SLOW_SECONDS_MAX: u64 = 690;
 
 /// Longest time that a new process waits for its remaining uploads after it has published, before
@@ -76,8 +76,8 @@ const _: () = assert!(
 /// `hsdir_spread_store`).
 pub const HSDIRS_OF_A_SERVICE: u64 = 16;
 
-// The queue of finished uploads has room for every HSDir in each round of a burst, and in the
-// rounds of the following minute.
+// The queue of finished uploads has room for one upload to every HSDir in each round: the rounds of
+// a burst, and those of the following minute.
 const _: () = assert!(
     UPLOADS_ENDED_MAX as u64
         >= HSDIRS_OF_A_SERVICE * (PUBLISH_ROUNDS_BURST + LOSS_ROUNDS_BURST + 3) as u64
@@ -105,8 +105,8 @@ pub(crate) const CONTROL_RETRY_MS: u64 = 1_000;
 pub(crate) const CONTROL_OVERLAP_MS: u64 = 1_000;
 
 /// Part of the memory budget that the queues of circuits may hold before arti closes the circuit
-/// whose data has waited longest. This is the last resort: the eviction at
-/// `SHORT_PERCENT`, which counts everything that the process holds, comes first.
+/// whose data has waited longest. This is the last resort: our own eviction begins earlier, when
+/// all memory of the process reaches `SHORT_PERCENT` of the budget.
 pub const MEMORY_QUEUES_PERCENT: u64 = 90;
 
 const _: () = assert!(MEMORY_QUEUES_PERCENT >= MEMORY_REFUSE_PERCENT);

@@ -54,11 +54,11 @@ impl AdminHandler {
         std::future::pending().await
     }
 
-    pub(crate) fn connect(&self, predecessor: &Predecessor) {
+    pub(crate) fn connect_to_old_process(&self, predecessor: &Predecessor) {
         match *predecessor {}
     }
 
-    pub(crate) async fn begin(&self, predecessor: &Predecessor) -> Result<(), String> {
+    pub(crate) async fn begin_upgrade(&self, predecessor: &Predecessor) -> Result<(), String> {
         match *predecessor {}
     }
 
@@ -70,7 +70,11 @@ impl AdminHandler {
         match predecessor {}
     }
 
-    pub(crate) async fn settle(&self, successor: Successor, _: &watch::Sender<Progress>) -> String {
+    pub(crate) async fn finish_upgrade(
+        &self,
+        successor: Successor,
+        _: &watch::Sender<Progress>,
+    ) -> String {
         match successor {}
     }
 }

@@ -51,7 +51,7 @@ pub struct Options {
     /// Whether each data core carries an instance of every service at the start; if not, data cores
     /// only serve listeners.
     pub in_process: bool,
-    /// The wanted number of instances; `None` where it cannot change.
+    /// The wanted number of instances; `None` if the number cannot change.
     pub turbo: Option<TurboOptions>,
     /// The settings for detecting and replacing flooded instances.
     pub hydra: Hydra,
@@ -70,7 +70,7 @@ pub struct Options {
     pub admin_socket: Option<PathBuf>,
     /// The socket that reports status in OnionBalance's format, if any.
     pub onionbalance_socket: Option<PathBuf>,
-    /// The program's log, if the program shares it with the admin socket.
+    /// The program's log, if the admin socket may read it.
     pub log_book: Option<Arc<dyn LogBook>>,
     /// The address of the dashboard, the HTTP API and the metrics, if any.
     pub dashboard: Option<SocketAddr>,

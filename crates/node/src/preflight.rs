@@ -1,13 +1,15 @@
 //! The checks before a start: `run` makes them before it writes anything; `check` and `doctor` make
-//! them to report the same problems. They start, write and keep open nothing, and connect to no
-//! socket: a connection could start the service of a socket unit.
+//! them to report the same problems. The checks start nothing, write nothing and keep nothing open.
+//! They connect to no socket either, since a connection could activate a systemd socket unit.
 //!
 //! The checks run in stages, and each stage relies on the earlier stages:
 //!
-//! ```text
-//!   arti's tables, handlers -> state directory, its permissions and files -> keys
-//!     -> daemons' files -> an already running process -> addresses of links and listeners
-//! ```
+//! 1. the `[arti]` tables and the handlers
+//! 2. the state directory, its permissions and its files
+//! 3. the services' keys
+//! 4. the files of the C tor daemons
+//! 5. whether another process already runs the service
+//! 6. the source addresses of links, and the addresses of listeners
 
 use std::collections::HashMap;
 use std::path::Path;
@@ -57,26 +59,26 @@ pub struct StartProblem {
 }
 
 /// The settings and keys that the checks have read, for the start to use.
-pub(crate) struct Ready {
+pub(crate) struct CheckedInputs {
     pub(crate) arti: ArtiSettings,
     /// The keys of each service; `None` for a service that has no key yet.
     pub(crate) keys: Vec<Option<Found>>,
 }
 
-/// Whether a start has an old process beside it, as in an upgrade.
+/// Whether an old process runs during the start.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Neighbour {
+pub(crate) enum StartKind {
     /// No other process is expected.
-    Absent,
+    Normal,
     /// An old process runs, and may hold the addresses.
-    Predecessor,
+    Upgrade,
 }
 
 /// As [`problems`], without the problems of the control port, whose settings a `Config` lacks.
 pub fn problems_without_control_port(config: &Config) -> Vec<StartProblem> {
     let (handlers, sockets) = (Handlers::default(), PassedSockets::default());
     let (mut problems, _) =
-        check(&config.clone().into(), &handlers, &sockets, Neighbour::Absent, &Unlocker::closed());
+        check(&config.clone().into(), &handlers, &sockets, StartKind::Normal, &Unlocker::closed());
     if problems.iter().any(|problem| problem.lasts == Lasts::Running) {
         // The running service most likely holds the listeners' and the dashboard's addresses.
         problems.retain(|problem| ![LISTENER, DASHBOARD].contains(&problem.what));
@@ -90,14 +92,14 @@ pub fn problems_without_control_port(config: &Config) -> Vec<StartProblem> {
 pub fn problems(config: &FullConfig) -> Vec<StartProblem> {
     let mut found = problems_without_control_port(config);
     let runs = found.iter().any(|problem| problem.lasts == Lasts::Running);
-    let neighbour = if runs { Neighbour::Predecessor } else { Neighbour::Absent };
-    found.extend(control_problem(config, neighbour));
+    let start_kind = if runs { StartKind::Upgrade } else { StartKind::Normal };
+    found.extend(control_problem(config, start_kind));
     found
 }
 
 /// Returns the problem that prevents opening the control port, if any.
-pub(crate) fn control_problem(config: &FullConfig, neighbour: Neighbour) -> Option<StartProblem> {
-    let error = control_socket::check(config, neighbour == Neighbour::Predecessor).err()?;
+pub(crate) fn control_problem(config: &FullConfig, start_kind: StartKind) -> Option<StartProblem> {
+    let error = control_socket::check(config, start_kind == StartKind::Upgrade).err()?;
     Some(StartProblem { what: "control port", text: error.to_string(), lasts: Lasts::ForNow })
 }
 
@@ -133,9 +135,9 @@ pub(crate) fn check(
     config: &FullConfig,
     handlers: &Handlers,
     sockets: &PassedSockets,
-    neighbour: Neighbour,
+    start_kind: StartKind,
     unlocker: &Unlocker,
-) -> (Vec<StartProblem>, Option<Ready>) {
+) -> (Vec<StartProblem>, Option<CheckedInputs>) {
     let mut found = Problems::default();
     let arti = found.add_all("arti", check_arti(config));
     found.add_all("backend", check_handlers(config, handlers));
@@ -166,7 +168,7 @@ pub(crate) fn check(
         found.add("cluster", text, Lasts::Always);
     }
     found.add_all::<()>("daemons", Err(daemons::check(config)));
-    if neighbour == Neighbour::Absent
+    if start_kind == StartKind::Normal
         && let Some((error, runs)) = admin_handler::socket_problem(config)
     {
         let lasts = if runs { Lasts::Running } else { Lasts::Always };
@@ -175,17 +177,17 @@ pub(crate) fn check(
     if let Err(error) = check_sources(config) {
         found.add("guards", error, Lasts::ForNow);
     }
-    let listens = config.listens.iter().filter(|_| neighbour == Neighbour::Absent);
+    let listens = config.listens.iter().filter(|_| start_kind == StartKind::Normal);
     for error in listens.filter_map(|listen| ClientListener::check(listen, sockets).err()) {
         found.add(LISTENER, error.to_string(), Lasts::ForNow);
     }
-    if neighbour == Neighbour::Absent
+    if start_kind == StartKind::Normal
         && let Some(error) = admin_handler::dashboard_problem(config)
     {
         found.add(DASHBOARD, error, Lasts::ForNow);
     }
-    let ready = arti.zip(keys).map(|(arti, keys)| Ready { arti, keys });
-    (found.0, ready)
+    let inputs = arti.zip(keys).map(|(arti, keys)| CheckedInputs { arti, keys });
+    (found.0, inputs)
 }
 
 #[derive(Default)]
@@ -224,8 +226,8 @@ fn check_arti(config: &FullConfig) -> Result<ArtiSettings, Vec<String>> {
     })
 }
 
-/// Check that an instance is left to publish besides the standbys, where the machine, the command
-/// line or `rustbalance turbo` decides the number of instances.
+/// Check that not every instance would be a standby. This is checked here because the number of
+/// instances may depend on the machine, the command line or `rustbalance turbo`.
 pub(crate) fn check_standby(config: &Config) -> Result<(), Vec<String>> {
     let standby = config.hydra.standby;
     if standby == 0 {
@@ -274,8 +276,8 @@ pub fn check_handlers(config: &Config, handlers: &Handlers) -> Result<(), Vec<St
 /// exist; any other key is generated at the first start. Nothing is written.
 ///
 /// # Errors
-/// A problem for each key that cannot be used, that two services share, that is missing although
-/// its service had a key before, or that C tor serves to authorized clients only.
+/// A problem for each key that cannot be used, is shared by two services, or is missing although
+/// its service had a key before; and for each private service that would become public.
 pub fn existing_keys(
     config: &Config,
     unlocker: &Unlocker,
@@ -289,7 +291,7 @@ pub fn existing_keys(
             errors.push(StartProblem { what: KEY, text, lasts });
         };
         let source = source(config, service);
-        if let Some(text) = private_service(config, service, source.path()) {
+        if let Some(text) = privacy_problem(config, service, source.path()) {
             fail(Lasts::Always, text);
             continue;
         }
@@ -325,7 +327,7 @@ pub fn existing_keys(
                 keys.push(Some(found));
             }
             Err(KeyError::Missing { .. }) if service.key_path.is_none() => {
-                match lost_key(config, service) {
+                match lost_key_problem(config, service) {
                     Some(text) => fail(Lasts::Always, text),
                     None => keys.push(None),
                 }
@@ -339,7 +341,7 @@ pub fn existing_keys(
 
 /// Returns an error message if a private service would become public without the operator's
 /// consent.
-fn private_service(config: &Config, service: &Service, key: &Path) -> Option<String> {
+fn privacy_problem(config: &Config, service: &Service, key: &Path) -> Option<String> {
     if service.is_declared_public || service.settings.clients_directory.is_some() {
         return None;
     }
@@ -357,7 +359,7 @@ fn private_service(config: &Config, service: &Service, key: &Path) -> Option<Str
 
 /// Returns an error message if a service has no key although the state directory shows that it had
 /// an address. A new key would change that address.
-fn lost_key(config: &Config, service: &Service) -> Option<String> {
+fn lost_key_problem(config: &Config, service: &Service) -> Option<String> {
     // No key is made for this service: another node sends the existing key.
     if service.has_clusters_key {
         return None;

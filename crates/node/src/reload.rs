@@ -11,7 +11,7 @@ use std::sync::Arc;
 
 use rustbalance_components::change_lock::{ChangeError, ChangeLock};
 use rustbalance_components::command::RunCommand;
-use rustbalance_components::keys::vault::{ClosedKeys, VaultError};
+use rustbalance_components::keys::vault::{SealedKeysContext, VaultError};
 use rustbalance_components::registry::{ServiceOptions, ServiceRegistry, ServiceShared};
 use rustbalance_config::full::ServiceExtension;
 use rustbalance_config::{Config, FullConfig, Service, restart};
@@ -29,7 +29,7 @@ use crate::running::Running;
 
 /// The changes that [`Running::apply`] has begun, by service name.
 ///
-/// A service whose ports, backends or circuit limits alone have changed is in no list. A service
+/// A service is in no list if only its ports, backends or circuit limits have changed. A service
 /// that keeps its name and gets another key is in both `added` and `removed`.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Changes {
@@ -112,13 +112,13 @@ impl Running {
                          solve a puzzle; restart to apply this change";
             return Err(LaunchError::Config(vec![error.to_owned()]));
         }
-        let locks = *self.components.vault.locks();
+        let lock_count = *self.components.vault.lock_count();
         let unlocker = self.components.vault.unlocker();
         unlocker.follow(&config.vault.unlock);
         let keys = existing_keys(config, unlocker).map_err(|problems| {
             LaunchError::Config(problems.into_iter().map(|problem| problem.text).collect())
         })?;
-        // A running service has lost its key file: a new key would be another address.
+        // Refuse if a running service has lost its key file: a new key would change its address.
         let served = self.services();
         let lost = config.services.iter().zip(&keys);
         let lost: Vec<String> = lost
@@ -132,13 +132,14 @@ impl Running {
                 )
             })
             .collect();
-        let lost = [lost, self.address_changes(config, &keys)].concat();
-        if !lost.is_empty() {
-            return Err(LaunchError::Config(lost));
+        let problems = [lost, self.address_changes(config, &keys)].concat();
+        if !problems.is_empty() {
+            return Err(LaunchError::Config(problems));
         }
         let mut notices = Vec::new();
-        let changed = self.change(config, keys, locks, |notice| notices.push(notice));
-        // Called after the lock is released: `notify` may request the next change.
+        let changed = self.change(config, keys, lock_count, |notice| notices.push(notice));
+        // `notify` is called only after the change lock is released, since it may request another
+        // change.
         notices.into_iter().for_each(&mut notify);
         let changes = changed?;
         for warning in unused_sockets(self.components.listeners.sockets(), config) {
@@ -175,13 +176,14 @@ impl Running {
         config.services.iter().zip(keys).filter_map(sentence).collect()
     }
 
-    /// The part of [`Running::apply`] that holds the lock; its checks come first. `locks` is how
-    /// often the vault had been locked before `keys` were read.
+    /// The part of [`Running::apply`] that holds the change lock. It changes nothing until its
+    /// checks have passed. `lock_count` is how often the vault had been locked before `keys` were
+    /// read.
     fn change(
         &self,
         config: &FullConfig,
         keys: Vec<Option<Found>>,
-        locks: u64,
+        lock_count: u64,
         mut notify: impl FnMut(Notice),
     ) -> Result<Changes, LaunchError> {
         let failed = |error: &dyn std::error::Error| LaunchError::Failed(error.to_string());
@@ -198,13 +200,13 @@ impl Running {
         }
         let listens =
             listeners.plan(&config.listens, Occupied::Refuse).map_err(|error| failed(&error))?;
-        let locks_now = self.components.vault.locks();
-        if *locks_now != locks {
+        let lock_count_guard = self.components.vault.lock_count();
+        if *lock_count_guard != lock_count {
             return Err(failed(&VaultError::LockedMeanwhile));
         }
         let unlocker = self.components.vault.unlocker();
         let closed_keys =
-            ClosedKeys { unlocker, served: registry.configured(), predecessors: None };
+            SealedKeysContext { unlocker, served: registry.configured(), predecessors: None };
         let wanted =
             services(config, keys, &closed_keys, &mut notify).map_err(LaunchError::Config)?;
         let from_cluster = from_cluster(config);
@@ -222,11 +224,11 @@ impl Running {
             self.components.extension.send_replace(before);
             failed(&error)
         })?;
-        self.components.cluster.follow(from_cluster);
-        self.components.vault.follow(config);
+        self.components.cluster.reconfigure(from_cluster);
+        self.components.vault.reconfigure(config);
         self.components.hydra.configure(config.hydra);
-        added.follow(config);
-        drop(locks_now);
+        added.set_config(config);
+        drop(lock_count_guard);
         let turbo = &self.components.turbo;
         let options = turbo_options(config);
         if turbo.engine() != options.map(|options| options.engine) {
@@ -326,7 +328,7 @@ fn change_services(
         if gone.command() == RunCommand::Serve {
             changes.removed.push(gone.name().to_owned());
         }
-        gone.tell(RunCommand::Drain);
+        gone.advance_to(RunCommand::Drain);
     }
     registry.add(new_forms);
     registry.erase_removed_points();
@@ -417,13 +419,13 @@ mod tests {
         let serve = RunCommand::Serve;
         let expected = [("a", RunCommand::Drain), ("b", serve), ("a", serve), ("new", serve)];
         assert_eq!(commands, expected);
-        let replaced = all[3].take_own().expect("no publisher runs").replaces;
+        let replaced = all[3].take_control_part().expect("no publisher runs").replaces;
         assert!(replaced.len() == 1 && Arc::ptr_eq(&replaced[0], &all[1]));
         // The new form shares the state of backends and circuits, which is reported only once.
         assert!(Arc::ptr_eq(&all[3].plane, &all[1].plane));
-        assert_eq!(process.registry.with_planes(|_| true).len(), 3);
-        assert_eq!(process.registry.with_planes(|form| form.name() == "new").len(), 1);
-        assert!(all[2].take_own().expect("no publisher runs").replaces.is_empty());
+        assert_eq!(process.registry.one_per_plane(|_| true).len(), 3);
+        assert_eq!(process.registry.one_per_plane(|form| form.name() == "new").len(), 1);
+        assert!(all[2].take_control_part().expect("no publisher runs").replaces.is_empty());
 
         // Again before the first change has been published: both older forms are replaced.
         let changes = change(vec![options(at, "b", "new", 2)]);
@@ -431,7 +433,7 @@ mod tests {
             Changes { changed: names(&["new"]), removed: names(&["a"]), ..Changes::default() };
         assert_eq!(changes.expect("it serves"), expected);
         let newest = process.registry.all().last().cloned().expect("a form was added");
-        assert_eq!(newest.take_own().expect("no publisher runs").replaces.len(), 2);
+        assert_eq!(newest.take_control_part().expect("no publisher runs").replaces.len(), 2);
     }
 
     #[test]

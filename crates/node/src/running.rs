@@ -123,8 +123,8 @@ impl Running {
     /// Wipe the opened sealed keys from memory, as `rustbalance vault lock` does. Returns the names
     /// of their services.
     ///
-    /// The time periods that have begun are still published; with `all`, nothing is published any
-    /// more.
+    /// Descriptors are still published for the time periods that have already begun. With `all`,
+    /// nothing is published any more.
     ///
     /// # Errors
     /// [`VaultError::NothingSealed`] or [`VaultError::HandingOver`]; after [`VaultError::Left`] the
@@ -178,7 +178,7 @@ impl Running {
     /// # Errors
     /// [`UnknownService`]; nothing has changed then.
     pub fn set_ports(&self, service: &str, ports: Vec<PortConfig>) -> Result<(), UnknownService> {
-        let services = self.components.registry.with_planes(|shared| shared.name() == service);
+        let services = self.components.registry.one_per_plane(|shared| shared.name() == service);
         if services.is_empty() {
             return Err(UnknownService(service.to_owned()));
         }
@@ -186,8 +186,8 @@ impl Running {
         Ok(())
     }
 
-    /// Set a verdict on a client's circuit: which backends its new streams get, or that they are
-    /// refused. The verdict ends with the circuit, or after `lifetime`.
+    /// Set a verdict on a client's circuit. It selects the backends for the circuit's new streams,
+    /// or refuses these streams. The verdict ends with the circuit, or after `lifetime`.
     ///
     /// Returns `false` if the circuit is not open, or if the limit of banned circuits is reached.
     pub fn set_verdict(&self, circuit: CircuitId, verdict: Verdict, lifetime: Duration) -> bool {
@@ -271,7 +271,7 @@ impl Running {
     /// cores. Never returns while the cores are healthy.
     ///
     /// A core has to miss several checks in a row, so a pause of the whole process does not count.
-    /// Only the end of the process frees a hung thread, and the library leaves that to the program.
+    /// A hung thread ends only with the process; the program decides whether to exit.
     pub async fn hung_cores(&self, bound: Duration) -> Vec<String> {
         let interval = bound / limits::CORE_HUNG_POLLS;
         let mut hung = Vec::new();

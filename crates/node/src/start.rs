@@ -72,7 +72,7 @@ pub fn start(state_dir: StateDir, options: Options) -> Result<Running, StartErro
     if options.services.is_empty() && options.cluster.1.is_empty() {
         return Err(StartError::NoService);
     }
-    prepare(state_dir, options, ConfigExtension::default())?.start_after(None, None)
+    prepare(state_dir, options, ConfigExtension::default())?.start(None, None)
 }
 
 /// Make the components. No thread runs yet.
@@ -82,14 +82,14 @@ fn components(
     extension: ConfigExtension,
     command: watch::Receiver<RunCommand>,
 ) -> Result<Components, StartError> {
-    let count = options.plan.data.len();
-    let at_start = u16::try_from(count).unwrap_or(u16::MAX);
+    let core_count = options.plan.data.len();
+    let at_start = u16::try_from(core_count).unwrap_or(u16::MAX);
     let stacks = options.stacks.clamp(1, at_start);
     let sources = u16::try_from(options.source_addresses.len()).unwrap_or(u16::MAX);
-    let cores = Arc::new(cores(options, count, stacks));
+    let cores = Arc::new(cores(options, core_count, stacks));
     let at_start = if options.in_process { at_start } else { 0 };
     // Turbo may add a data core for each further instance.
-    let cores_max = count.max(usize::from(limits::INSTANCES_MAX));
+    let cores_max = core_count.max(usize::from(limits::INSTANCES_MAX));
     let instances =
         Arc::new(Instances::new(at_start, u16::try_from(cores_max).unwrap_or(u16::MAX)));
     let change_lock = Arc::new(ChangeLock::new(command.clone()));
@@ -152,11 +152,11 @@ fn components(
     })
 }
 
-fn cores(options: &Options, count: usize, stacks: u16) -> Cores {
+fn cores(options: &Options, core_count: usize, stacks: u16) -> Cores {
     let group = CoreGroup::new();
     group.set_stacks(stacks);
     group.set_sources(options.source_addresses.clone());
-    Cores::new(group, count, options.io, options.io_falls_back, options.spin)
+    Cores::new(group, core_count, options.io, options.io_falls_back, options.spin)
 }
 
 /// Make the registry with the services of `options`.
@@ -213,7 +213,7 @@ pub(crate) fn prepare(
 
 impl PreparedProcess {
     /// Start the threads; with a `predecessor`, as the new process of an upgrade.
-    pub(crate) fn start_after(
+    pub(crate) fn start(
         self,
         predecessor: Option<Predecessor>,
         reloads: ReloadQueue,

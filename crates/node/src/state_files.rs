@@ -1,4 +1,4 @@
-//! Reads the files of the state directory as a start will, for [`crate::preflight`] and for
+//! Reads the files of the state directory as a start would, for [`crate::preflight`] and for
 //! `rustbalance check`. Writes nothing.
 //!
 //! A file from a later version prevents the start. A damaged file prevents the start if the process
@@ -23,7 +23,7 @@ use crate::limits::STATE_FILE_BYTES_MAX;
 pub struct FileProblems {
     /// Problems that prevent `run` from starting.
     pub(crate) refusals: Vec<String>,
-    /// Problems with which `run` starts, without the file's contents.
+    /// Problems that do not prevent the start: `run` does without the file's contents.
     pub warnings: Vec<String>,
 }
 

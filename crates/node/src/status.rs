@@ -158,7 +158,8 @@ fn time_of_day(at: Instant) -> String {
     rfc3339(SystemTime::now() + at.saturating_duration_since(Instant::now()))
 }
 
-/// The links to relays. Relays are numbered in the order in which their links opened.
+/// The links to relays. A relay (`guard`) is identified by the number of its first link in
+/// `records`.
 fn links(records: &[Arc<LinkRecord>], stacks: &Stacks) -> Vec<LinkStatus> {
     let guard = |record: &LinkRecord| {
         let first = records.iter().find(|other| other.has_relay_of(record));
@@ -193,12 +194,12 @@ fn state(
     let PublisherStatus { state, reason, keys, .. } = shared.publisher.borrow().clone();
     let advice = components
         .cluster
-        .advice(shared)
+        .key_advice(shared)
         .filter(|_| keys.reason.is_some() && reason == keys.reason);
     if !matches!(state, ServiceState::Ready | ServiceState::Degraded) {
         return (state, reason);
     }
-    let difference = components.cluster.difference(shared);
+    let difference = components.cluster.protection_difference(shared);
     let reasons =
         [advice.or(reason), health::closed_ports(shared), missing_nodes.cloned(), difference];
     let reasons: Vec<String> = reasons.into_iter().flatten().collect();
@@ -221,22 +222,23 @@ fn service(
     let locals = shared.service.local_instances();
     let externals = shared.service.external_instances();
     let check = publisher.verification.as_ref();
-    let held = |state| check.map_or(0, |check| check.count(state));
+    let hsdirs_with = |state| check.map_or(0, |check| check.count(state));
     let verification = VerificationStatus {
         checks_total: check.map_or(0, |check| check.number),
         checked_at: check.map(|check| check.checked_at.clone()),
-        newest: held(HeldState::Newest),
-        older: held(HeldState::Older),
-        foreign: held(HeldState::Foreign),
-        unclaimed: held(HeldState::Unclaimed),
-        nothing: held(HeldState::Nothing) + held(HeldState::Unreadable),
-        unreachable: held(HeldState::Unreachable),
+        newest: hsdirs_with(HeldState::Newest),
+        older: hsdirs_with(HeldState::Older),
+        foreign: hsdirs_with(HeldState::Foreign),
+        unclaimed: hsdirs_with(HeldState::Unclaimed),
+        nothing: hsdirs_with(HeldState::Nothing) + hsdirs_with(HeldState::Unreadable),
+        unreachable: hsdirs_with(HeldState::Unreachable),
         foreign_total: publisher.foreign_total,
         alarm: publisher.alarm.is_some(),
+        // A "look" is a check of only some of the HSDirs.
         looks_total: publisher.looks_total,
         looked_at: publisher.looked_at.clone(),
     };
-    let (published, wanted) = aggregated(&publisher, &shared.service);
+    let (published, wanted) = instance_counts(&publisher, &shared.service);
     let wanted = wanted + components.cluster.silent_instances(shared);
     let keys = Arc::clone(&shared.keys.borrow());
     let local_statuses = locals.iter().map(|local| InstanceStatus {
@@ -267,7 +269,7 @@ fn service(
         verification,
         uploads: publisher.uploads,
         next_publication_at: publisher.republish_at.map(time_of_day),
-        vault: vault(&keys, &publisher.keys, components.cluster.advice(shared)),
+        vault: vault(&keys, &publisher.keys, components.cluster.key_advice(shared)),
         hydra: components.hydra.status(shared),
         pow: shared.service.pow.as_ref().map(|pow| pow.status()),
         roulette: RouletteStatus {
@@ -286,7 +288,8 @@ fn service(
 fn vault(keys: &ServiceKeys, reported: &KeysStatus, advice: Option<String>) -> VaultStatus {
     VaultStatus {
         kind: keys.kind(),
-        // Check the keys themselves: the publisher reports only once there is a Tor directory.
+        // Check the keys themselves, since the publisher reports nothing until there is a Tor
+        // directory.
         state: match keys {
             ServiceKeys::Locked(_) => KeysState::Locked,
             _ => reported.state,
@@ -298,16 +301,18 @@ fn vault(keys: &ServiceKeys, reported: &KeysStatus, advice: Option<String>) -> V
     }
 }
 
-/// How many instances have points in every published descriptor, and how many should. A draining
-/// instance counts until clients get descriptors without it. Standby and replaced instances do not
-/// count.
-fn aggregated(publisher: &PublisherStatus, service: &Service) -> (usize, usize) {
+/// Returns how many instances have points in every published descriptor, and how many should have.
+/// A draining instance counts until clients get descriptors without it. Standby and replaced
+/// instances do not count.
+fn instance_counts(publisher: &PublisherStatus, service: &Service) -> (usize, usize) {
     let locals = service.local_instances();
-    let named_here = service.is_named_here() && !service.cluster_terms().is_left_out;
+    // "Named" means selected for the descriptors.
+    let is_selected_here = service.is_named_here() && !service.cluster_terms().is_left_out;
     let externals = service.external_instances();
-    let is_named = |external: &Arc<ExternalInstance>| service.names_external(external);
-    let externals = || externals.iter().filter(|external| is_named(external));
-    let is_published = |local: &&Arc<LocalInstance>| local.role() == Role::Named && named_here;
+    let is_selected = |external: &Arc<ExternalInstance>| service.names_external(external);
+    let externals = || externals.iter().filter(|external| is_selected(external));
+    let is_published =
+        |local: &&Arc<LocalInstance>| local.role() == Role::Named && is_selected_here;
     let at_stage = |stage: Stage| {
         locals.iter().filter(is_published).filter(move |local| local.entry.stage() == stage)
     };
@@ -317,10 +322,10 @@ fn aggregated(publisher: &PublisherStatus, service: &Service) -> (usize, usize) 
         };
         locals.iter().any(|local| local.number() == instance && leaves(local))
             || service.external_instances().iter().any(|external| {
-                external.number == instance && (external.leaves() || !is_named(external))
+                external.number == instance && (external.leaves() || !is_selected(external))
             })
     };
-    // Another node counts with its number of instances.
+    // An external instance counts once, but another node counts as all of its instances.
     let weight = |external: &Arc<ExternalInstance>| match external.config.engine {
         Engine::Node => usize::from(external.config.weight),
         _ => 1,

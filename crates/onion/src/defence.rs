@@ -64,8 +64,8 @@ const FINDINGS: [(&str, &str); 7] = [
     ),
 ];
 
-/// The causes for which the circuit engine closes a circuit that count as a dropped (invalid or
-/// unexpected) cell.
+/// If the circuit engine closes a circuit for one of these causes, that counts as a dropped
+/// (invalid or unexpected) cell.
 const DROPPED_CELL_CAUSES: [&str; 6] =
     ["digest", "unexpected", "no_stream", "sendme", "xon_xoff", "window"];
 
@@ -101,7 +101,8 @@ impl Defence {
         findings.chain([("dropped_cell".to_owned(), dropped)]).collect()
     }
 
-    /// Count a client's rendezvous point; returns whether the point is overused.
+    /// Count a client's rendezvous point. Returns whether the point is used over `ratio` times as
+    /// often as its consensus weight explains; a `ratio` of 0 turns the check off.
     pub(crate) fn note_point(&self, netdir: &NetDir, point: &impl HasRelayIds, ratio: u32) -> bool {
         let uses = || self.uses.lock().unwrap_or_else(PoisonError::into_inner);
         let is_overused = ratio > 0 && uses().note(netdir, point, ratio);

@@ -1,8 +1,8 @@
 //! Builds and signs the descriptor.
 //!
-//! The signing key and its certificate by the blinded key are the period's credentials, which the
-//! vault provides; the signing key is the same for all descriptors of a period, as in C tor. arti's
-//! builder makes the points' certificates from their public keys. A descriptor names at most
+//! The vault provides the period's credentials: the signing key, and its certificate, which the
+//! blinded key has signed. As in C tor, all descriptors of a period have the same signing key.
+//! arti's builder makes the points' certificates from their public keys. A descriptor names at most
 //! [`limits::INTRO_POINTS_MAX`] points: C tor clients reject the whole descriptor above that, and
 //! arti's builder does not check it. See rend-spec-v3, section 2.4.
 
@@ -79,7 +79,7 @@ pub struct Offer {
     pub congestion_control: Option<u8>,
 }
 
-/// The contents that all descriptors of a round have besides their points.
+/// The contents that all descriptors of a round have in common; only their points differ.
 #[derive(Clone, Copy)]
 pub struct DescriptorTerms<'a> {
     /// The features that the instances support.
@@ -101,8 +101,7 @@ pub struct Descriptor {
     pub(crate) text: Arc<str>,
 }
 
-/// Whether two points are at one relay: then one descriptor must not name both
-/// (`super::spread`).
+/// Whether two points are at the same relay. One descriptor must not list both; `spread` says why.
 pub(crate) fn at_same_relay(point: &IntroPointDesc, other: &IntroPointDesc) -> bool {
     point.link_specifiers().iter().any(|specifier| other.link_specifiers().contains(specifier))
 }
@@ -152,7 +151,7 @@ fn size_max(points: usize, params: &NetParameters) -> usize {
 }
 
 /// Returns a point's unique identifier: the authentication key under which its relay knows it.
-pub(crate) fn point_name(point: &IntroPointDesc) -> [u8; 32] {
+pub(crate) fn point_id(point: &IntroPointDesc) -> [u8; 32] {
     let key: &tor_llcrypto::pk::ed25519::PublicKey = point.ipt_sid_key().as_ref();
     *key.as_bytes()
 }
@@ -161,11 +160,12 @@ pub(crate) fn point_name(point: &IntroPointDesc) -> [u8; 32] {
 /// stable while the points stay the same.
 fn sorted_by_key(points: &[(usize, IntroPointDesc)]) -> Vec<IntroPointDesc> {
     let mut points: Vec<IntroPointDesc> = points.iter().map(|(_, point)| point.clone()).collect();
-    points.sort_by_cached_key(point_name);
+    points.sort_by_cached_key(point_id);
     points
 }
 
-/// The keys of the `auth-client` lines: the clients', the service's own and random ones, shuffled.
+/// Returns the keys for the `auth-client` lines in random order: those of the clients, the
+/// service's own key, and random keys as padding.
 fn line_keys(
     clients: &[ClientKey],
     credentials: &PeriodCredentials,
@@ -178,9 +178,9 @@ fn line_keys(
     keys.into_iter().map(curve25519::PublicKey::from).collect()
 }
 
-/// Build and sign the descriptor of one period, with the period's credentials. `points` come with
-/// the numbers of their instances, at most [`limits::INTRO_POINTS_MAX`] of them. `rng` makes the
-/// keys of the encrypted layers. An [`Offer`] as `terms` means a public, anonymous service.
+/// Build and sign the descriptor of one period, with the period's credentials. `points` has at most
+/// [`limits::INTRO_POINTS_MAX`] points, each with the number of its instance. `rng` makes the keys
+/// of the encrypted layers. For a public, anonymous service, `terms` may be just an [`Offer`].
 ///
 /// # Errors
 /// [`DescriptorError`].
@@ -242,7 +242,7 @@ pub fn build<'a>(
 
 /// Returns the first four bytes of a point's key. A collision is harmless: it only keeps a point
 /// open for longer.
-pub(crate) fn short_name(key: &HsIntroPtSessionIdKey) -> u32 {
+pub(crate) fn short_point_id(key: &HsIntroPtSessionIdKey) -> u32 {
     let [a, b, c, d, ..] = *key.as_bytes();
     u32::from_be_bytes([a, b, c, d])
 }

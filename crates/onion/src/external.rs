@@ -2,13 +2,12 @@
 //! whose descriptor this process fetches, or the instances of another node of the cluster. Their
 //! introduction points go into the same descriptor.
 //!
-//! ```text
-//!              points                 no points left, or only stale points
-//!   starting ----------> serving ----------------------------------------> failed
-//!                          ^  |  commanded to leave                          |
-//!                          |  '----------------> draining                    |
-//!                          '-------------------------------------------------'
-//! ```
+//! | state | meaning |
+//! |---|---|
+//! | starting | the instance has had no points yet |
+//! | serving | it has points |
+//! | draining | it was commanded to leave |
+//! | failed | it has no points left, or only stale ones; with new points it serves again |
 //!
 //! `components` (daemons, cluster) and [`self::remote`] report the points, on the control core, to
 //! the service's [table](crate::table), which wakes the publisher. The status also reads that

@@ -20,10 +20,10 @@ use tor_netdir::testprovider::TestNetDirProvider;
 use tor_netdoc::doc::hsdesc::IntroPointDesc;
 
 use self::author::{AuthoredDescriptor, REVISION_DEFAULT};
-use crate::descriptor::download::is_padded;
+use crate::descriptor::download::is_oversized;
 use crate::descriptor::period::PeriodKeys;
 use crate::descriptor::{
-    Descriptor, DescriptorError, Offer, build, point_name, point_text, public_lines,
+    Descriptor, DescriptorError, Offer, build, point_id, point_text, public_lines,
 };
 use crate::external::foreign::{Foreign, ForeignKeys};
 use crate::external::managed::ManagedReader;
@@ -110,7 +110,7 @@ pub fn descriptor(data: &[u8]) -> bool {
     let forged = String::from_utf8_lossy(data);
     let (held, foreign) = read_descriptor(&forged);
     assert!(matches!(held, Held::Unreadable(_)) && foreign.is_none(), "a forgery is accepted");
-    assert_eq!(is_padded(data, &keys.public.blinded.id(), 0), !data.is_empty());
+    assert_eq!(is_oversized(data, &keys.public.blinded.id(), 0), !data.is_empty());
     let opened = public_lines::open(&forged, &keys.public, REVISION_DEFAULT);
     assert!(opened.is_none_or(|(head, layer)| head.len() + layer.len() < forged.len()));
 
@@ -119,14 +119,14 @@ pub fn descriptor(data: &[u8]) -> bool {
     if authored.has_default_outer_layer {
         let Held::Descriptor(held) = held else { panic!("the outer layer is valid: {held:?}") };
         assert_eq!(held.revision, Some(REVISION_DEFAULT));
-        assert!(!is_padded(authored.text.as_bytes(), &keys.public.blinded.id(), 0));
+        assert!(!is_oversized(authored.text.as_bytes(), &keys.public.blinded.id(), 0));
         let opened = public_lines::open(&authored.text, &keys.public, REVISION_DEFAULT);
         let (_, layer) = opened.expect("the first layer is text");
         assert_eq!(layer, authored.first_layer.trim_end_matches('\0'));
     }
     let Some(Foreign { points, .. }) = foreign else { return false };
-    let names = std::collections::BTreeSet::from_iter(points.iter().map(point_name));
-    assert_eq!(names.len(), points.len(), "a point is taken twice");
+    let ids = std::collections::BTreeSet::from_iter(points.iter().map(point_id));
+    assert_eq!(ids.len(), points.len(), "a point is taken twice");
     assert!((1..=usize::from(INTRO_POINTS_MAX)).contains(&points.len()));
     assert!(points.iter().all(|point| point.link_specifiers().len() <= LINK_SPECIFIERS_MAX));
     publish(&points).expect("a remote instance cannot keep our descriptor from being built");
@@ -160,7 +160,8 @@ pub fn point_text(data: &[u8]) -> bool {
     })
 }
 
-/// Check the input as a text and in base64; returns whether one of the two is accepted.
+/// Run `check` on the input as text, and on its base64 encoding; returns whether either is
+/// accepted.
 fn accepts_either_form(data: &[u8], check: impl Fn(&str) -> bool) -> bool {
     check(&String::from_utf8_lossy(data)) | check(&STANDARD_NO_PAD.encode(data))
 }
@@ -185,8 +186,8 @@ fn read_descriptor(text: &str) -> (Held, Option<Foreign>) {
         (Ok(foreign), Held::Descriptor(held), Ok(managed)) => {
             assert_eq!(held.revision, Some(foreign.revision));
             assert_eq!(managed.congestion_control, foreign.congestion_control);
-            let names = Vec::from_iter(held.points.iter().map(point_name));
-            assert!(foreign.points.iter().all(|point| names.contains(&point_name(point))));
+            let ids = Vec::from_iter(held.points.iter().map(point_id));
+            assert!(foreign.points.iter().all(|point| ids.contains(&point_id(point))));
         }
         _ => panic!("only the reader of remote instances accepts the document"),
     }
@@ -261,7 +262,7 @@ mod tests {
 
     #[test]
     fn any_point_is_read_as_it_was_written() {
-        use crate::descriptor::point_text::is_small;
+        use crate::descriptor::point_text::has_usual_size;
 
         let mut random = seeded();
         for _ in 0..200 {
@@ -275,7 +276,11 @@ mod tests {
                 .expect("every field is set");
             let text = point_text::write(&point).expect("its specifiers fit");
             let read = point_text::read(&text);
-            assert_eq!(read.is_some(), is_small(&point), "only a point of a real size is read");
+            assert_eq!(
+                read.is_some(),
+                has_usual_size(&point),
+                "only a point of a real size is read"
+            );
             let Some(read) = read else { continue };
             assert_eq!(read.link_specifiers(), point.link_specifiers());
             assert_eq!(read.ipt_ntor_key(), point.ipt_ntor_key());

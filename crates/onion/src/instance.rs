@@ -1,8 +1,8 @@
 //! One instance of a service on one data core: its introduction points, the decryption of
 //! INTRODUCE2, and the rendezvous that it serves.
 //!
-//! `node::data_core` makes and runs it on the core's own thread; all its tasks stay there. It gives
-//! each job the components of the [`Service`] that the job uses.
+//! `node::data_core` makes and runs it on the core's own thread; all its tasks stay there. Each of
+//! the three jobs gets only the components of the [`Service`] that it uses.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -44,7 +44,7 @@ impl Instance {
     /// future closes the points as well; client circuits go on in tasks of their own.
     pub async fn run(self, serve: impl ServeStream, leaving: impl Future<Output = ()>) {
         let introductions = match self.service.pow {
-            Some(_) => Backlog::holding(limits::POW_BACKLOG_MAX, &self.local.counters),
+            Some(_) => Backlog::with_limit(limits::POW_BACKLOG_MAX, &self.local.counters),
             None => Backlog::new(&self.local.counters),
         };
         // Reset the flag: after a restart of the core, the points of the previous run are gone.
@@ -71,15 +71,17 @@ impl Instance {
     ) {
         let leaving = leaving.shared();
         loop {
+            // Wait until the role is not `Closed`.
             tokio::select! {
                 biased;
                 () = leaving.clone() => return,
-                () = self.local.is_to_close(false) => {}
+                () = self.local.wait_for_closed_state(false) => {}
             }
+            // Done when the instance leaves, or its role becomes `Closed`.
             let closing = async {
                 tokio::select! {
                     () = leaving.clone() => {}
-                    () = self.local.is_to_close(true) => {}
+                    () = self.local.wait_for_closed_state(true) => {}
                 }
             };
             self.local.set_keeps_points(true);
@@ -90,8 +92,8 @@ impl Instance {
 
     /// Keep the instance's points up until it is `leaving`, then close them.
     ///
-    /// The points close one at a time, interleaved with the points of other closing instances: a C
-    /// tor relay that gets two DESTROYs at once, for circuits with the same next relay, passes the
+    /// The points close one at a time, interleaved with the points of other closing instances. If a
+    /// C tor relay gets two DESTROYs at once for circuits with the same next relay, it passes the
     /// second on only when it next sends something to that relay. Until then the point acknowledges
     /// introductions that never reach us, and each such client waits for several seconds. An
     /// instance whose points are no longer published closes them more slowly.
@@ -113,21 +115,21 @@ impl Instance {
             let points = Arc::clone(&points);
             let leaving = leaving.clone();
             async move {
-                let turn = async {
+                let time_to_close = async {
                     leaving.await;
                     let locals = self.service.local_instances();
                     let closing = locals.iter().filter(|local| {
                         local.keeps_points() && closes_slowly(local) == closes_slowly(&self.local)
                     });
-                    let place = closing.clone().position(|local| Arc::ptr_eq(local, &self.local));
+                    let rank = closing.clone().position(|local| Arc::ptr_eq(local, &self.local));
                     let count = closing.count().max(1);
-                    let place = place.unwrap_or(0);
-                    let turn = usize::from(slot) * count + place;
-                    runtime::sleep(self.close_after(turn, slots * count)).await;
+                    let rank = rank.unwrap_or(0);
+                    let position = usize::from(slot) * count + rank;
+                    runtime::sleep(self.close_delay(position, slots * count)).await;
                 };
                 tokio::select! {
-                    () = points.keep_slot(slot, inherited) => {}
-                    () = turn => {}
+                    () = points.maintain_slot(slot, inherited) => {}
+                    () = time_to_close => {}
                 }
             }
         });
@@ -145,25 +147,25 @@ impl Instance {
                 () = leaving.clone() => {}
             }
             while points.close_lingering() {
-                runtime::sleep(self.close_after(1, slots)).await;
+                runtime::sleep(self.close_delay(1, slots)).await;
             }
         };
         tokio::join!(join_all(slot_loops), lingering);
     }
 
-    /// Returns the delay before a point closes. `turn` is its position among the `points` points
-    /// that close.
-    fn close_after(&self, turn: usize, points: usize) -> Duration {
-        let turn = u32::try_from(turn).unwrap_or(u32::MAX);
+    /// Returns the delay before a point closes. `points` is the number of points that close, and
+    /// `position` is this point's place in their order.
+    fn close_delay(&self, position: usize, points: usize) -> Duration {
+        let position = u32::try_from(position).unwrap_or(u32::MAX);
         let points = points.max(1);
         if !closes_slowly(&self.local) {
-            return POINT_CLOSE_GAP.saturating_mul(turn);
+            return POINT_CLOSE_GAP.saturating_mul(position);
         }
         let points = u32::try_from(points).unwrap_or(u32::MAX);
         let gap = Duration::from_millis(limits::POINTS_LEAVE_MS_MAX) / points;
         let gap = gap.clamp(POINT_CLOSE_GAP, Duration::from_millis(limits::POINT_LEAVE_GAP_MS_MAX));
         // Add jitter, since several services close their points at the same time.
-        gap.saturating_mul(turn) + gap.mul_f64(rand::rng().random_range(0.0..0.5))
+        gap.saturating_mul(position) + gap.mul_f64(rand::rng().random_range(0.0..0.5))
     }
 }
 

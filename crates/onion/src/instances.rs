@@ -9,7 +9,7 @@
 //! | stage | share of the published points | introductions at its points | client circuits |
 //! |---|---|---|---|
 //! | serves | kept | served | stay open |
-//! | drains | moves to other instances, if any | served, elsewhere if possible | stay open |
+//! | drains | moves to other instances, if any | served, by others if possible | stay open |
 //! | leaves | none | none: its points close | stay open until they end |
 //! | gone | none | none | close |
 //!
@@ -17,11 +17,11 @@
 //! before any other component learns of it; data cores run the instances in the list. There may be
 //! more instances than data cores.
 //!
-//! **Numbers.** Instances are 0, 1, 2 ... and get the smallest number that is free; a service's
+//! **Numbers.** A new instance gets the smallest free number, from 0. A service's
 //! [external instances](crate::external) are numbered after the largest possible local number, so
-//! no number ever shifts; in a process without local instances they begin at 0. The number of an
-//! instance that is gone is reused. Circuit ids stay unique nevertheless, since a process never
-//! reuses the serial number in their second half.
+//! no number ever shifts. If the process starts without local instances, the external instances
+//! come first, from 0. The number of an instance that is gone is reused. Circuit ids stay unique
+//! nevertheless, since a process never reuses the serial number in their second half.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
@@ -51,7 +51,7 @@ pub enum InstancesError {
     Unknown(u16),
 }
 
-/// The process's list of in-process instances, which all its services follow.
+/// The process's list of in-process instances, which is the same for all its services.
 #[derive(Debug, Default)]
 pub struct Instances {
     /// All instances, by number.
@@ -153,9 +153,9 @@ impl Instances {
         Ok(())
     }
 
-    /// Choose other instances to hold the introduction points of draining instances. Call it after
-    /// the last [drain](Self::drain) of a change, so that it chooses no instance that is about to
-    /// drain.
+    /// For services that have introduction points on only some instances (the holders), choose new
+    /// holders in place of the draining ones. Call it after the last [drain](Self::drain) of a
+    /// change, so that it chooses no instance that is about to drain.
     #[doc(hidden)]
     pub fn replace_holders(&self) {
         live(&self.lock()).for_each(|table| table.choose_holders(self.new_role()));

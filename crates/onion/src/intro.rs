@@ -1,12 +1,12 @@
 //! Introduction: keeps introduction points up, and turns an INTRODUCE2 into a rendezvous request.
 //!
-//! ```text
-//!   points --> intro_point --INTRODUCE2--> backlog --> accept --> rendezvous::dispatch
-//! ```
+//! [`points`] keeps the points established. Each point (`intro_point`) queues its INTRODUCE2
+//! messages in a backlog. [`accept`] takes them from there, and passes each valid request to
+//! `rendezvous::dispatch`.
 //!
 //! **An introduction is verified in the function `accept` of [`accept`]**, in this order:
 //!
-//! | check | uses |
+//! | check | module or data that it uses |
 //! |---|---|
 //! | the message is no replay | `intro_point::replay` |
 //! | the MAC is valid and the message decrypts (hs-ntor) | `subcredentials`, the point's keys |

@@ -58,7 +58,7 @@ pub(crate) struct PointKeys {
     pub(crate) ntor: HsSvcNtorKeypair,
     pub(crate) seen: SeenMessages,
     introductions: AtomicU32,
-    /// The number of introductions after which the point is worn out and is replaced.
+    /// The number of introductions after which the point is *worn out*, and is replaced.
     pub(crate) introductions_max: u32,
     /// Notified once, at [`limits::WEAR_WATCHED_PERCENT`] of `introductions_max`.
     nearly_worn_out: Notify,
@@ -79,10 +79,11 @@ impl std::fmt::Debug for PointKeys {
 impl PointKeys {
     pub(crate) fn generate() -> Arc<PointKeys> {
         let bounds = limits::INTRODUCTIONS_PER_POINT_MIN..=limits::INTRODUCTIONS_PER_POINT_MAX;
-        PointKeys::lasting(rand::rng().random_range(bounds))
+        PointKeys::with_limit(rand::rng().random_range(bounds))
     }
 
-    pub(crate) fn lasting(introductions_max: u32) -> Arc<PointKeys> {
+    /// Generates keys that wear out after `introductions_max` introductions.
+    pub(crate) fn with_limit(introductions_max: u32) -> Arc<PointKeys> {
         let mut seed = SecretBytes::zeroed();
         rand::rng().fill_bytes(seed.expose_mut());
         PointKeys::from_seed(seed, introductions_max)
@@ -129,7 +130,7 @@ impl PointKeys {
         self.is_published.store(true, Ordering::Relaxed);
     }
 
-    /// Drop INTRODUCE2 from `end` on, unless an earlier end is set.
+    /// Retires the point: it drops INTRODUCE2 from `end` on, unless an earlier end is set.
     pub(crate) fn end_by(&self, end: Instant) {
         let mut ends = self.ends.lock().unwrap_or_else(PoisonError::into_inner);
         *ends = Some(ends.map_or(end, |ends| ends.min(end)));
@@ -147,7 +148,7 @@ impl PointKeys {
     /// Counts an INTRODUCE2, and notifies `nearly_worn_out` or `worn_out` at their thresholds.
     pub(crate) fn count_introduction(&self) {
         let before = self.introductions.fetch_add(1, Ordering::Relaxed);
-        if before.saturating_add(1) == self.introductions_watched() {
+        if before.saturating_add(1) == self.nearly_worn_out_threshold() {
             self.nearly_worn_out.notify_one();
         }
         if before.saturating_add(1) == self.introductions_max {
@@ -162,12 +163,12 @@ impl PointKeys {
 
     /// Waits until the point has used most of `introductions_max`.
     pub(crate) async fn nearly_worn_out(&self) {
-        if self.introductions.load(Ordering::Relaxed) < self.introductions_watched() {
+        if self.introductions.load(Ordering::Relaxed) < self.nearly_worn_out_threshold() {
             self.nearly_worn_out.notified().await;
         }
     }
 
-    fn introductions_watched(&self) -> u32 {
+    fn nearly_worn_out_threshold(&self) -> u32 {
         self.introductions_max / 100 * limits::WEAR_WATCHED_PERCENT
     }
 }
@@ -195,6 +196,7 @@ pub(crate) struct EstablishedPoint {
 }
 
 impl EstablishedPoint {
+    /// Sends later INTRODUCE2 to `backlog`.
     pub(crate) fn deliver_to(&self, backlog: &Arc<Backlog>) {
         self.backlog.send_replace(Arc::clone(backlog));
     }
@@ -224,6 +226,7 @@ pub(crate) async fn establish(
             let counters = introductions.counters();
             counters.note_introduction();
             if !keys.is_published() {
+                // No descriptor has listed the point.
                 counters.note_introduction_unnamed();
             }
             let keys = Arc::clone(&keys);

@@ -1,17 +1,13 @@
 //! The onion service protocol: introduction and rendezvous on the data cores, and the publishing of
 //! one merged descriptor on the control core.
 //!
-//! ```text
-//!  data core (`instance`)                                  control core
-//!  ----------------------                                  ------------
-//!  intro::points -- points that are up --> table -------->  publish -- uploads --> HSDirs
-//!     |  INTRODUCE2                          ^-- external      |
-//!     v                                                        | subcredentials of live periods
-//!  intro::accept (verifies the introduction)  <----------------'
-//!     |  RendezvousRequest
-//!     v
-//!  rendezvous::dispatch --> a link's core: rendezvous --> session --> streams, to `proxy`
-//! ```
+//! 1. On each data core an [`instance`] keeps introduction points (`intro::points`), and reports
+//!    the established ones to the [`table`]. [`external`] adds the points of other programs.
+//! 2. On the control core, [`publish`] builds descriptors from the table and uploads them to the
+//!    HSDirs. It also gives the data cores the subcredentials that decrypt INTRODUCE2.
+//! 3. [`intro::accept`] verifies an INTRODUCE2, and makes a `RendezvousRequest` of it.
+//! 4. `rendezvous::dispatch` hands the request to a core, preferably the one that owns a guard's
+//!    link. There [`rendezvous`] builds the circuit, and passes its streams to the crate `proxy`.
 //!
 //! | question | module |
 //! |---|---|

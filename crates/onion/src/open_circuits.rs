@@ -4,10 +4,10 @@
 //! | shared | written by | read by |
 //! |---|---|---|
 //! | a circuit's times and streams | its core, when a stream opens or ends | control core |
-//! | a stream's byte count, and if it is blocked | its core, at a read or write | control core |
-//! | since when a stream has moved no byte | control core, at each poll | control core |
+//! | a stream's byte count and blocked flags | its core, at a read or write | control core |
+//! | when a stream last transferred a byte | control core, at each poll | control core |
 //!
-//! Streams are polled only during a shortage.
+//! Streams are polled only during a *shortage*: when memory or a core's room for circuits is short.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -36,9 +36,9 @@ pub(crate) struct Flow {
     /// Bytes transferred, in both directions.
     moved: AtomicU64,
     /// Whether writing to the client is blocked.
-    outward_waits: AtomicBool,
+    is_outward_blocked: AtomicBool,
     /// Whether the client's bytes are not being read.
-    inward_waits: AtomicBool,
+    is_inward_blocked: AtomicBool,
     /// [`Self::moved`] at the last poll.
     seen: AtomicU64,
     /// When a poll first saw the current value of [`Self::seen`]; 0 before the first poll.
@@ -49,31 +49,32 @@ pub(crate) struct Flow {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct StreamActivity {
     /// An estimate of the queued bytes.
-    held: u64,
-    /// The part of `held` that has not moved for [`limits::STREAM_STUCK_MS`].
-    stuck: u64,
+    queued_bytes: u64,
+    /// The queued bytes of streams that have transferred nothing for [`limits::STREAM_STUCK_MS`].
+    stuck_bytes: u64,
+    /// The time since a byte was last transferred.
     quiet_ms: u64,
 }
 
 impl Flow {
     /// Records a write to the client: `taken` is the number of bytes written, or `None` if pending.
     pub(crate) fn note_outward(&self, taken: Option<usize>) {
-        self.note(taken, &self.outward_waits, taken.is_none());
+        self.note(taken, &self.is_outward_blocked, taken.is_none());
     }
 
     /// Records a read from the client: `received` is the number of bytes, or `None` if pending. An
     /// active reader reads until a read is pending, so after a read of some bytes the direction
     /// counts as blocked until the next read.
     pub(crate) fn note_inward(&self, received: Option<usize>) {
-        self.note(received, &self.inward_waits, received.is_some_and(|bytes| bytes > 0));
+        self.note(received, &self.is_inward_blocked, received.is_some_and(|bytes| bytes > 0));
     }
 
     /// Adds `bytes` to the count, and stores whether this direction is blocked.
-    fn note(&self, bytes: Option<usize>, waits: &AtomicBool, now_waits: bool) {
+    fn note(&self, bytes: Option<usize>, flag: &AtomicBool, is_blocked: bool) {
         if let Some(bytes) = bytes {
             self.moved.fetch_add(bytes as u64, Ordering::Relaxed);
         }
-        waits.store(now_waits, Ordering::Relaxed);
+        flag.store(is_blocked, Ordering::Relaxed);
     }
 
     fn poll(&self, now_ms: u64) -> StreamActivity {
@@ -87,23 +88,23 @@ impl Flow {
                 0
             }
         };
-        let waits = [&self.outward_waits, &self.inward_waits];
-        let waits = waits.iter().filter(|waits| waits.load(Ordering::Relaxed)).count() as u64;
-        let held = waits * limits::STREAM_STUCK_BYTES;
-        let stuck = if quiet_ms >= limits::STREAM_STUCK_MS { held } else { 0 };
-        StreamActivity { held, stuck, quiet_ms }
+        let flags = [&self.is_outward_blocked, &self.is_inward_blocked];
+        let blocked = flags.iter().filter(|flag| flag.load(Ordering::Relaxed)).count() as u64;
+        let queued_bytes = blocked * limits::STREAM_STUCK_BYTES;
+        let stuck_bytes = if quiet_ms >= limits::STREAM_STUCK_MS { queued_bytes } else { 0 };
+        StreamActivity { queued_bytes, stuck_bytes, quiet_ms }
     }
 }
 
 #[derive(Debug)]
 pub(crate) struct OpenCircuit {
-    /// Streams that may still be served.
-    free: Arc<Semaphore>,
+    /// Has a permit for each further stream that the circuit may open.
+    stream_permits: Arc<Semaphore>,
     streams_max: usize,
     opened_ms: u64,
     /// When a stream last began or ended; 0 while there was none.
     used_ms: AtomicU64,
-    /// Whether a stream has ended whose cells [`Self::deliver`] is not waiting for yet.
+    /// Whether a stream has ended, and [`Self::deliver`] does not wait for its last cells yet.
     has_stream_ended: AtomicBool,
     /// While cells of ended streams are unacknowledged, a time no later than the end of those
     /// streams; otherwise 0.
@@ -127,11 +128,11 @@ pub(crate) enum EvictionRank {
     Idle,
     /// A circuit that never had a stream, and whose client may still begin one: the oldest first.
     Young,
-    /// A circuit whose streams hold bytes that do not move: the most bytes first.
+    /// A circuit with a blocked stream that transfers nothing: the most stuck bytes first.
     Stuck,
-    /// A circuit whose streams have moved nothing for a while: the longest quiet first.
+    /// A circuit whose streams have transferred nothing for a while: the longest quiet first.
     Quiet,
-    /// A circuit whose streams move bytes: the most queued bytes first.
+    /// A circuit whose streams transfer bytes: the most queued bytes first.
     Moving,
 }
 
@@ -149,11 +150,10 @@ impl EvictionRank {
 /// A circuit that may be closed to make room.
 #[derive(Debug)]
 pub(crate) struct Candidate {
-    /// The circuit's rank.
-    pub(crate) turn: EvictionRank,
+    pub(crate) rank: EvictionRank,
     /// The order within the rank: the largest inner value closes first.
     pub(crate) order: Reverse<u64>,
-    /// Whether the circuit has been without a stream for longer than a shortage allows.
+    /// Whether the circuit has been without a stream for longer than its `idle_ms_max`.
     pub(crate) overdue: bool,
     /// An estimate of the bytes that closing the circuit frees.
     pub(crate) bytes: u64,
@@ -162,7 +162,7 @@ pub(crate) struct Candidate {
 
 impl OpenCircuit {
     fn streams(&self) -> usize {
-        self.streams_max.saturating_sub(self.free.available_permits())
+        self.streams_max.saturating_sub(self.stream_permits.available_permits())
     }
 
     /// Records that a stream has begun, or is about to release its permit.
@@ -224,39 +224,41 @@ impl OpenCircuit {
     }
 
     fn poll(&self, now_ms: u64) -> StreamActivity {
-        let mut total = StreamActivity { held: 0, stuck: 0, quiet_ms: u64::MAX };
+        let mut total = StreamActivity { queued_bytes: 0, stuck_bytes: 0, quiet_ms: u64::MAX };
         let mut flows = self.flows.lock().unwrap_or_else(PoisonError::into_inner);
         flows.retain(|flow| {
             let Some(flow) = flow.upgrade() else { return false };
             let found = flow.poll(now_ms);
-            total.held += found.held;
-            total.stuck += found.stuck;
+            total.queued_bytes += found.queued_bytes;
+            total.stuck_bytes += found.stuck_bytes;
             total.quiet_ms = total.quiet_ms.min(found.quiet_ms);
             true
         });
         total
     }
 
-    /// Returns the circuit's rank, its order within that rank, and the bytes that its streams hold;
+    /// Returns the circuit's rank, its order within that rank, and the queued bytes of its streams;
     /// `None` if the circuit may not close now.
-    fn turn(&self, now_ms: u64, shortage: Shortage) -> Option<(EvictionRank, u64, u64)> {
+    fn eviction_rank(&self, now_ms: u64, shortage: Shortage) -> Option<(EvictionRank, u64, u64)> {
         let scarce = shortage >= Shortage::Scarce;
         let used_ms = self.used_ms.load(Ordering::Relaxed);
         if self.streams() > 0 || self.delivering_since_ms().is_some() {
-            let StreamActivity { held, stuck, quiet_ms } = self.poll(now_ms);
-            // Streams that are not accepted yet have waited for a backend since the last one began.
+            let StreamActivity { queued_bytes, stuck_bytes, quiet_ms } = self.poll(now_ms);
+            // A stream that waits for a backend has no `Flow`: count from when the last one began.
             let quiet_ms = quiet_ms.min(self.idle_ms(now_ms));
             return match () {
-                () if scarce && stuck > 0 => Some((EvictionRank::Stuck, stuck, held)),
+                () if scarce && stuck_bytes > 0 => {
+                    Some((EvictionRank::Stuck, stuck_bytes, queued_bytes))
+                }
                 // A stream that moves nothing must not keep a circuit open for ever.
                 () if scarce && quiet_ms >= self.idle_ms_max => {
-                    Some((EvictionRank::Quiet, quiet_ms, held))
+                    Some((EvictionRank::Quiet, quiet_ms, queued_bytes))
                 }
                 () if shortage < Shortage::Full => None,
                 () if quiet_ms >= limits::STREAM_STUCK_MS => {
-                    Some((EvictionRank::Quiet, quiet_ms, held))
+                    Some((EvictionRank::Quiet, quiet_ms, queued_bytes))
                 }
-                () => Some((EvictionRank::Moving, held, held)),
+                () => Some((EvictionRank::Moving, queued_bytes, queued_bytes)),
             };
         }
         let idle_ms = self.idle_ms(now_ms);
@@ -284,12 +286,12 @@ impl OpenCircuit {
     }
 
     /// Asks the circuit to close. Returns `false` if it was already asked.
-    pub(crate) fn tell_to_close(&self) -> bool {
+    pub(crate) fn request_close(&self) -> bool {
         self.close.notify_one();
         !self.is_closing.swap(true, Ordering::Relaxed)
     }
 
-    pub(crate) async fn close_wanted(&self) {
+    pub(crate) async fn close_requested(&self) {
         self.close.notified().await;
     }
 }
@@ -339,7 +341,7 @@ impl OpenCircuits {
 
     /// Returns how many circuits the core may have: as many as fit into its share of the memory,
     /// and no fewer than [`limits::RENDEZVOUS_OPEN_MAX`].
-    pub(crate) fn most(&self) -> u64 {
+    pub(crate) fn circuits_max(&self) -> u64 {
         let fitting = self.memory_share.load(Ordering::Relaxed) / limits::USED_CIRCUIT_BYTES;
         let fitting = if self.are_native() { fitting } else { 0 };
         fitting.clamp(limits::RENDEZVOUS_OPEN_MAX, limits::NATIVE_CIRCUITS_MAX)
@@ -358,18 +360,18 @@ impl OpenCircuits {
         }
     }
 
-    /// Adds a circuit that opened at `opened_ms`. `free` has a permit for each of the `streams_max`
-    /// streams that may still be served.
+    /// Adds a circuit that opened at `opened_ms`. `stream_permits` has `streams_max` permits, of
+    /// which each open stream holds one.
     pub(crate) fn enter(
         &self,
         serial: u32,
-        free: Arc<Semaphore>,
+        stream_permits: Arc<Semaphore>,
         streams_max: usize,
         opened_ms: u64,
     ) -> ListedCircuit<'_> {
         let bounds = limits::CIRCUIT_IDLE_MS_MIN..=limits::CIRCUIT_IDLE_MS_MAX;
         let circuit = Arc::new(OpenCircuit {
-            free,
+            stream_permits,
             streams_max,
             opened_ms,
             used_ms: AtomicU64::new(0),
@@ -383,7 +385,7 @@ impl OpenCircuits {
         self.lock().insert(serial, Arc::clone(&circuit));
         // Read after the insertion: `end` sets the flag before it goes through the list.
         if self.ended.load(Ordering::SeqCst) {
-            circuit.tell_to_close();
+            circuit.request_close();
         }
         ListedCircuit { list: self, serial, circuit }
     }
@@ -419,12 +421,12 @@ impl OpenCircuits {
     /// Close the circuit with this serial; `false` when there is none.
     pub(crate) fn close(&self, serial: u32) -> bool {
         let circuit = self.lock().get(&serial).cloned();
-        circuit.map(|circuit| circuit.tell_to_close()).is_some()
+        circuit.map(|circuit| circuit.request_close()).is_some()
     }
 
     pub(crate) fn close_all(&self) {
         for circuit in self.lock().values() {
-            circuit.tell_to_close();
+            circuit.request_close();
         }
     }
 
@@ -441,11 +443,11 @@ impl OpenCircuits {
             if circuit.is_closing.load(Ordering::Relaxed) {
                 return None;
             }
-            let (turn, order, bytes) = circuit.turn(now_ms, shortage)?;
+            let (rank, order, bytes) = circuit.eviction_rank(now_ms, shortage)?;
             let bytes = self.circuit_bytes() + bytes;
-            let has_no_stream = turn <= EvictionRank::Young;
+            let has_no_stream = rank <= EvictionRank::Young;
             let overdue = has_no_stream && circuit.idle_ms(now_ms) >= circuit.idle_ms_max;
-            Some(Candidate { turn, order: Reverse(order), overdue, bytes, circuit })
+            Some(Candidate { rank, order: Reverse(order), overdue, bytes, circuit })
         };
         circuits.into_iter().filter_map(candidate).collect()
     }

@@ -1,9 +1,8 @@
 //! Publishing: merges the points of all instances into descriptors, and keeps them on the HSDirs.
 //!
-//! ```text
-//!   points --spread--> descriptor (period, revision) --publisher: permit, fence--> hsdir
-//!                                                                      hash_ring --^
-//! ```
+//! The [`publisher`] spreads the points over the descriptors of each time period, and gives these a
+//! [`revision`] counter. It uploads them ([`hsdir`]) while it has the [`permit`], and in a cluster
+//! only after the [`fence`] has accepted their announcement.
 
 pub mod fence;
 pub mod hsdir;

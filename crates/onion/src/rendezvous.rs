@@ -1,9 +1,8 @@
 //! The rendezvous: a circuit to the point that the client chose, and a session over it.
 //!
-//! ```text
-//!   request --dispatch--> an instance's queue --> slots --> attempts --> session --> streams
-//!               '--> referral: another node                                '-- open, eviction
-//! ```
+//! `dispatch` puts a request into the queue of an instance, or refers it to another node
+//! ([`referral`]). The request waits for a build slot (`slots`), `attempts` builds its circuit, and
+//! a [`session`] serves the streams until the circuit closes or is evicted ([`eviction`]).
 //!
 //! Each core takes requests from its own queue, builds at most [`limits::RENDEZVOUS_BUILDING_MAX`]
 //! circuits at a time (`slots` decides which are given up for newer requests), and keeps as many
@@ -30,7 +29,7 @@ use tor_netdir::{NetDir, Timeliness};
 
 use self::attempts::{BuildTimes, CircuitAttempts};
 use self::dispatch::Dispatcher;
-use self::session::{MeetingError, RendezvousCircuit, ServeStream, Session};
+use self::session::{ClientCircuitError, RendezvousCircuit, ServeStream, Session};
 use self::slots::{Slot, Slots};
 use crate::config::ServiceSettings;
 use crate::defence::Defence;
@@ -50,7 +49,7 @@ pub(crate) struct RendezvousContext {
 /// Why a rendezvous failed. Counted; logged at debug, since clients can cause all of these.
 #[derive(Debug, thiserror::Error)]
 enum RendezvousError {
-    /// No circuit can end at the point. Only a referred client gets this far with such a point.
+    /// No circuit can end at the point. Only a client from another node gets this far with one.
     #[error("unusable rendezvous point")]
     BadPoint,
     /// Clients choose this rendezvous point too often, and `[defence]` refuses such points.
@@ -60,11 +59,11 @@ enum RendezvousError {
     #[error("waited too long for a core")]
     TooLate,
     #[error(transparent)]
-    Circuit(#[from] MeetingError),
+    Circuit(#[from] ClientCircuitError),
     /// The build was abandoned to free its slot for a newer request.
     #[error("given up for a newer one")]
     GivenUp,
-    /// A revocation has closed all circuits since the client's introduction.
+    /// An authorized client was revoked since this introduction, and all circuits were closed.
     #[error("disconnected while it was being built")]
     Disconnected,
     /// The attempts together, or the last one, took too long.
@@ -87,10 +86,11 @@ pub(crate) async fn run(
     loop {
         let mut request = local.rendezvous.recv().await;
         let open = local.counters.open_rendezvous();
+        // Counts the client as new; see `Session::run`.
         let young = local.counters.young_rendezvous();
-        let is_rationed = slots.are_all_taken();
+        let were_slots_full = slots.are_all_taken();
         let slot = slots.take().await;
-        if is_rationed {
+        if were_slots_full {
             request = skip_late(request, &local.rendezvous, |late| {
                 note_failed(&context, late.cookie, &RendezvousError::GivenUp);
             });
@@ -98,7 +98,7 @@ pub(crate) async fn run(
         let context = Arc::clone(&context);
         let serve = serve.clone();
         let connecting =
-            meet_in_time(Arc::clone(&context), pool.clone(), request, slot, Arc::clone(&times));
+            connect_in_time(Arc::clone(&context), pool.clone(), request, slot, Arc::clone(&times));
         // Boxed: the task lives as long as the session, and would otherwise keep the memory of this
         // large future.
         let connecting = Box::pin(connecting);
@@ -111,8 +111,8 @@ pub(crate) async fn run(
     }
 }
 
-/// Runs [`meet`] with a time limit. Counts the outcome, and releases the slot.
-async fn meet_in_time(
+/// Runs [`connect`] with a time limit. Counts the outcome, and releases the slot.
+async fn connect_in_time(
     context: Arc<RendezvousContext>,
     pool: CircuitPool,
     request: RendezvousRequest,
@@ -122,7 +122,7 @@ async fn meet_in_time(
     let cookie = request.cookie;
     let received = request.received;
     let deadline = Duration::from_millis(limits::RENDEZVOUS_BUILD_MS_MAX);
-    let built = runtime::timeout(deadline, meet(&context, &pool, request, &slot, &times)).await;
+    let built = runtime::timeout(deadline, connect(&context, &pool, request, &slot, &times)).await;
     drop(slot);
     let built = built.unwrap_or(Err(RendezvousError::Timeout));
     let built = built.and_then(|session| match context.dispatcher.is_disconnected(received) {
@@ -135,9 +135,9 @@ async fn meet_in_time(
     Some(session)
 }
 
-/// Returns the first request that is recent enough for its client to be waiting, or else the
-/// newest, and passes the other requests that it takes to `skipped`. In strict queue order, each
-/// slot would go to a client that has left.
+/// Takes requests from `queue` until one is recent enough for its client to be still waiting, or
+/// none is left. Returns the newest of them and `request`, and passes the others to `skipped`. In
+/// strict queue order, each slot would go to a client that has left.
 fn skip_late(
     mut request: RendezvousRequest,
     queue: &Mailbox<RendezvousRequest>,
@@ -160,7 +160,7 @@ fn note_failed(context: &RendezvousContext, cookie: RendCookie, error: &Rendezvo
     let local = &context.local;
     local.counters.note_rendezvous_failed();
     match error {
-        RendezvousError::Circuit(error) if error.is_braked() => {
+        RendezvousError::Circuit(error) if error.is_throttled() => {
             local.counters.note_rendezvous_braked();
         }
         RendezvousError::GivenUp => local.counters.note_rendezvous_given_up(),
@@ -171,7 +171,7 @@ fn note_failed(context: &RendezvousContext, cookie: RendCookie, error: &Rendezvo
 }
 
 /// Builds the circuit, adds the client as its last hop, and sends RENDEZVOUS1.
-async fn meet(
+async fn connect(
     context: &RendezvousContext,
     pool: &CircuitPool,
     request: RendezvousRequest,
@@ -197,12 +197,12 @@ async fn meet(
     drop(netdir);
     let streams_max = context.settings.streams_per_circuit_max;
     let RendezvousRequest { client, congestion_control, cookie, .. } = request;
-    Ok(circuit.meet(client, congestion_control, cookie, streams_max).await?)
+    Ok(circuit.join_client(client, congestion_control, cookie, streams_max).await?)
 }
 
 /// Wraps an error that occurred before either circuit engine was called.
-fn before_engine(error: impl Into<CircuitError>) -> MeetingError {
-    MeetingError::Circuit(error.into())
+fn before_engine(error: impl Into<CircuitError>) -> ClientCircuitError {
+    ClientCircuitError::Circuit(error.into())
 }
 
 /// Builds a circuit to the rendezvous point of a client whose introduction arrived at `arrived`.

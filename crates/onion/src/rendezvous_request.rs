@@ -18,6 +18,7 @@ pub struct RendezvousRequest {
     pub(crate) client: ClientHandshake,
     pub(crate) cookie: RendCookie,
     pub(crate) congestion_control: bool,
+    /// When the INTRODUCE2 arrived.
     pub(crate) received: Instant,
 }
 

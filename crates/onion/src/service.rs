@@ -2,12 +2,12 @@
 //!
 //! | component | holds | used by |
 //! |---|---|---|
-//! | [`InstanceTable`] | instances, their points, which are published | all parts |
+//! | [`InstanceTable`] | the instances and their points | all parts |
 //! | `RelayReservations` | the relays of introduction points | introduction |
 //! | `Subcredentials` | the subcredentials that decrypt INTRODUCE2 | introduction, publishing |
-//! | `PowDefence` | seeds, nonces, the queue by effort | introduction, publishing |
-//! | `Dispatcher` | cookies, the choice of a core or node | introduction, rendezvous |
-//! | `ServiceClients` | the authorized clients, shared by all forms | publishing |
+//! | `PowDefence` | the state of proof of work | introduction, publishing |
+//! | `Dispatcher` | seen cookies, the choice of a core or node | introduction, rendezvous |
+//! | `ServiceClients` | the authorized clients of the address | publishing |
 //! | [`PublishPermit`] | why this process may not publish | publishing |
 //! | `CheckRequests` | requests to verify the HSDirs | publishing |
 //!
@@ -163,8 +163,9 @@ impl Service {
         self.clients.with(|address| address.list())
     }
 
-    /// Share the clients of `form`, which serves the same address and may be this service. Then
-    /// apply this service's name and client directory to all forms, and read the clients. Blocks.
+    /// Makes this service use the client list of `form`, which serves the same address and may be
+    /// this service itself. Then applies this service's name and client directory to all forms, and
+    /// reads the clients. Blocks.
     pub fn configure_clients(&self, form: &Service, state_dir: &Path) -> Result<(), ClientsError> {
         self.clients.join(&form.clients, &self.settings, state_dir)
     }
@@ -210,7 +211,7 @@ impl Service {
         self.clients.with(|address| address.follow_update(update));
     }
 
-    /// As [`Self::follow_clients`], from the client list that the new process writes. Blocks.
+    /// As [`Self::follow_clients`], but reads the new process's client list from its file. Blocks.
     pub fn follow_client_book(&self) -> Result<(), ClientsError> {
         self.clients.with(|address| address.follow_file())
     }

@@ -1,11 +1,14 @@
 //! The instances of one service, and which of their introduction points are published.
 //!
-//! | shared | written by | read by |
+//! | shared state | written by | read by |
 //! |---|---|---|
 //! | the list of local instances | [`crate::Instances`], which owns the instances | every core |
-//! | points of a local instance | its core; when it ends, control core and owner | control core |
+//! | points of a local instance | its core; cleared by control core or owner | control core |
 //! | role and share of a local instance | control core | control core, status |
 //! | points and state of an external instance | control core | control core, status |
+//!
+//! A *local* instance runs in this process. An *external* instance is a managed C tor daemon, a
+//! remote instance or another node. In names, *named* means selected for the descriptors.
 //!
 //! Each change that clients could notice wakes the publisher.
 
@@ -68,20 +71,22 @@ pub struct InstanceTable {
     grace_ends: watch::Sender<Instant>,
     /// Wakes the publisher when the points or the share of an instance change.
     points_changed: Notify,
-    /// Wakes point slots when an external instance's points change: a new point may use a slot's
-    /// relay.
+    /// Wakes the tasks of local points when an external instance's points change: a new external
+    /// point may be at the same relay as a local point.
     externals_changed: Notify,
-    /// Notified when an introduction point is established; wakes the point slots that wait to
-    /// retry.
+    /// Notified when an introduction point is established; wakes the tasks that wait to retry a
+    /// failed point.
     point_up: Notify,
     /// How often this process has established a point, including again at the same relay.
     established_total: AtomicU64,
-    /// This service's handle on the points of its address. Replaced once, before any core runs the
-    /// service, if an older form (version) of the service has the same address.
+    /// The handle on the stored points of the onion address. In a reload, an older form (version)
+    /// of the service may have the same address; the handle is then replaced once, before any core
+    /// runs the service.
     pub(crate) form_points: Mutex<FormPoints>,
     unpublished: UnpublishedKeys,
     accepted: AcceptedPoints,
     relays: DailyRelays,
+    /// Spaces out the early replacement of points that near their limit of introductions.
     pub(crate) wear: WearTurns,
     /// When an instance was last replaced by a standby.
     swapped_at: Mutex<Option<Instant>>,
@@ -160,7 +165,7 @@ impl InstanceTable {
         }
     }
 
-    /// Returns this service's handle on the points of its address.
+    /// Returns the handle on the stored points of the onion address.
     pub(crate) fn form_points(&self) -> FormPoints {
         self.form_points.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
@@ -171,8 +176,8 @@ impl InstanceTable {
     }
 
     /// Returns the publisher's input: every instance with its points, sorted by number. The
-    /// publisher uses a draining instance only if no other exists. If the cluster leaves this node
-    /// out, only other nodes are listed.
+    /// publisher uses a draining instance only if no other exists. If this node lacks a protection
+    /// that the cluster requires, only other nodes are listed.
     pub(crate) fn instance_points(&self) -> Vec<InstancePoints<IntroPointDesc>> {
         let local_percent = if self.is_named_here() { self.local_percent() } else { 0 };
         let entry = |instance, points, weight: u16, percent: u8| {
@@ -201,20 +206,21 @@ impl InstanceTable {
         instance_points
     }
 
-    /// Replace the points of an instance, and wake the publisher if the instance is published. An
-    /// instance that leaves or is closed has no points to publish.
+    /// Replace the points of an instance, and wake the publisher if the instance is published. The
+    /// list stays empty from the stage `Leaves` on, and in the role `Closed`.
     pub(crate) fn set_points(&self, local: &LocalInstance, mut points: Vec<IntroPointDesc>) {
         // Lock before reading the role: the control core sets the role, and then clears the points.
         let mut current = local.points.lock().unwrap_or_else(PoisonError::into_inner);
         if local.entry.stage() >= Stage::Leaves || local.role() == Role::Closed {
             points.clear();
         }
-        let changes = !current.is_empty() || !points.is_empty();
+        let may_have_changed = !current.is_empty() || !points.is_empty();
         *current = Arc::new(points);
         drop(current);
-        if !changes {
+        if !may_have_changed {
             return;
         }
+        // Called to record the relays of the new points.
         self.relays_today();
         if self.is_published(local) {
             self.points_changed.notify_one();
@@ -235,9 +241,9 @@ impl InstanceTable {
         self.local_percent.load(Ordering::Relaxed)
     }
 
-    /// Set the reason why other instances take over an in-process instance's share of the points,
-    /// or clear it. Returns whether the share was given up or taken back. Only the control core
-    /// calls this.
+    /// With a reason in `why`, give an in-process instance's share of the points to the other
+    /// instances; with `None`, give the share back. Returns whether the share has moved. Only the
+    /// control core calls this.
     pub fn set_given_up(&self, local: &LocalInstance, why: Option<&'static str>) -> bool {
         let mut given_up = local.given_up.lock().unwrap_or_else(PoisonError::into_inner);
         let changed = given_up.is_some() != why.is_some();
@@ -249,8 +255,8 @@ impl InstanceTable {
         changed
     }
 
-    /// Returns the features that the descriptor may offer for all points, given the network's
-    /// parameters. In-process instances do congestion control with the consensus's value.
+    /// Returns the features that the descriptor may offer, which every instance with points must
+    /// support. In-process instances do congestion control with the consensus's `cc_sendme_inc`.
     pub(crate) fn offer(&self, params: &NetParameters) -> Offer {
         let increment = sendme_increment(params);
         let supports = |external: &Arc<ExternalInstance>| {
@@ -276,7 +282,7 @@ impl InstanceTable {
         self.end_back_offs();
     }
 
-    /// Wake the point slots that are in back-off after failures, because the network works again.
+    /// Let the points that are in back-off retry now, because the network works again.
     pub(crate) fn end_back_offs(&self) {
         self.point_up.notify_waiters();
     }
@@ -286,7 +292,8 @@ impl InstanceTable {
         self.established_total.load(Ordering::Relaxed)
     }
 
-    pub(crate) async fn point_is_up(&self) {
+    /// Wait until a point is established, or [`Self::end_back_offs`] is called.
+    pub(crate) async fn wait_for_point_up(&self) {
         self.point_up.notified().await;
     }
 
@@ -296,7 +303,7 @@ impl InstanceTable {
         for local in self.local_instances().iter().filter(|local| local.entry.core == core) {
             local.set_alive(false);
             self.set_points(local, Vec::new());
-            self.form_points().note_gap(local.entry.number);
+            self.form_points().note_outage(local.entry.number);
         }
     }
 
@@ -311,7 +318,7 @@ impl InstanceTable {
         local.is_some_and(|local| local.circuits.has(circuit.serial))
     }
 
-    /// The open client circuit with this number, on whichever instance.
+    /// Finds the open client circuit with this serial number, in any instance.
     #[doc(hidden)]
     pub fn circuit_numbered(&self, number: u32) -> Option<CircuitId> {
         let locals = self.local_instances();
@@ -338,7 +345,7 @@ impl InstanceTable {
 
     /// Like [`Self::has_points_everywhere`], but of the local instances checks only `locals`.
     fn has_points_at(&self, locals: &[Arc<LocalInstance>]) -> bool {
-        let waited_for = |external: &Arc<ExternalInstance>| {
+        let is_pending = |external: &Arc<ExternalInstance>| {
             let report = external.now();
             report.points.is_empty() && report.state != ExternalState::Failed
         };
@@ -346,7 +353,7 @@ impl InstanceTable {
             local.is_draining() || local.role() == Role::Closed || !local.points().is_empty()
         };
         locals.iter().all(is_ready)
-            && !self.external_instances().iter().any(waited_for)
+            && !self.external_instances().iter().any(is_pending)
             && self.has_points()
     }
 
@@ -391,8 +398,8 @@ impl InstanceTable {
         locals
     }
 
-    /// Choose instances to keep introduction points until there are enough; they get `role`. The
-    /// caller holds the lock of [`crate::Instances`].
+    /// If fewer instances keep introduction points than `intro_instances` asks for, choose more and
+    /// give them `role`. The caller holds the lock of [`crate::Instances`].
     pub(crate) fn choose_holders(&self, role: Role) {
         if let Some(limit) = self.holder_limit {
             limit.choose(&self.local_instances(), role);

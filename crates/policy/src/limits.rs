@@ -27,8 +27,8 @@ pub const HYDRA_HOLD_SECONDS_DEFAULT: u64 = 5;
 /// The longest hold time. A steady flood is detected within twice this time. `components::health`
 /// waits equally long, so that Hydra, which has a standby, reacts to a flood first.
 pub const HYDRA_HOLD_SECONDS_MAX: u64 = 5;
-/// A pause in a flood, divided by this, is subtracted from the flood's duration. So bursts are not
-/// detected if the pauses are this many times as long as the bursts.
+/// The length of a pause in a flood is divided by this, and subtracted from the flood's duration.
+/// So bursts are not detected if the pauses are this many times as long as the bursts.
 pub const HYDRA_PAUSES_PART: u32 = 4;
 /// The share of introductions, or of rendezvous, that must fail to count as harm.
 pub const HYDRA_HARM_PERCENT_DEFAULT: u8 = 50;
@@ -75,8 +75,9 @@ pub const HYDRA_FRESH_POINTS_SECONDS_MAX: u64 = 30;
 pub const ROULETTE_EPOCH_SECONDS_MIN: u64 = 300;
 /// The longest epoch.
 pub const ROULETTE_EPOCH_SECONDS_MAX: u64 = 86_400;
-/// The next epoch's nodes must have their introduction points when this percentage of an epoch has
-/// passed. An epoch begins only when the points have been up for the remaining percentage.
+/// The next epoch's nodes should have their introduction points when this percentage of an epoch
+/// has passed. The next epoch begins only after these points have been up for as long as the rest
+/// of an epoch takes.
 pub const ROULETTE_READY_PERCENT: u32 = 80;
 /// The longest delay of an epoch, in percent of its length. Afterwards newly drawn nodes replace
 /// the nodes that are not ready.
@@ -93,17 +94,18 @@ pub const CLUSTER_RETURN_SECONDS: u64 = 30;
 
 /// The most members of a cluster; each machine has one.
 pub const CLUSTER_MEMBERS_MAX: usize = 64;
-/// How long one member publishes, unless configured.
+/// How long one member is the publisher before the next takes over, unless configured.
 pub const CLUSTER_ROTATION_SECONDS_DEFAULT: u64 = 600;
-/// Time without a majority of voters before a member starts rediscovery, unless configured.
+/// How long a member stays in a minority partition before it starts rediscovery, unless configured.
 pub const CLUSTER_ISLAND_SECONDS_DEFAULT: u64 = 10;
 /// A member that was silent for this long is removed, unless configured. It rejoins automatically.
 pub const CLUSTER_EVICT_SECONDS_DEFAULT: u64 = 3600;
-/// Time of rediscovery without a majority before machines refound the cluster, unless configured.
+/// How long rediscovery may find no majority before the machines create the cluster anew, unless
+/// configured.
 pub const CLUSTER_REFOUND_SECONDS_DEFAULT: u64 = 600;
 /// The longest validity of a ticket.
 pub const CLUSTER_TICKET_SECONDS_MAX: u64 = 3600;
-/// The longest text of a ticket.
+/// The maximum size of a ticket.
 pub const CLUSTER_TICKET_BYTES_MAX: usize = 16 << 10;
 
 // A node whose points come up as the epoch ends keeps its turn.

@@ -1,15 +1,19 @@
 //! One backend: how to connect to it, whether it can take streams, and its counters.
 //!
-//! ```text
-//!   health check:  up --fall bad ones--> down --rise good ones--> up
-//!   streams:       up --refused--> aside for 1 s, 2 s, ... 30 s --one stream tries--> up
-//!                  aside --a good check, or a stream that tried out of turn--> up
-//!                  aside, as all of its port --> aside for 1 s at most
-//!   operator:      ready | draining (no new stream) | maintenance (no check either)
-//! ```
+//! | event | effect |
+//! |---|---|
+//! | `fall` health checks fail | the backend is marked down |
+//! | `rise` health checks pass | the backend is marked up again |
+//! | a stream fails to connect | a back-off of 1 s begins |
+//! | the back-off ends | one stream, the *trial*, may try the backend |
+//! | the trial fails | the back-off doubles, up to 30 s |
+//! | a stream connects, or a check passes | the back-off is cleared |
+//! | no backend of the port is up | the back-off is cut to 1 s at most |
+//! | the operator sets `Drain` | the backend gets no new streams |
+//! | the operator sets `Maintenance` | the backend gets neither new streams nor checks |
 //!
-//! *Aside* means in back-off: streams skip the backend, except as a last resort ("out of turn").
-//! `fall` and `rise` are the numbers of failed and passed checks that change the state.
+//! `fall` and `rise` are configured numbers. Streams skip a backend that is in back-off, except as
+//! a *last resort*: when no backend that is up can take them.
 
 use std::io;
 use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU32, AtomicU64, Ordering};
@@ -48,12 +52,13 @@ pub(crate) enum ConnectError {
 #[derive(Debug)]
 pub(crate) struct Backend {
     address: BackendAddress,
+    /// How to connect to the address.
     path: Path,
     /// Connections that are open or being made.
     open: AtomicU64,
     failed_total: AtomicU64,
-    /// Consecutive refused streams. Of concurrent streams only the first counts, and streams that
-    /// use the backend as a last resort do not count.
+    /// Consecutive failures to connect: the failure that began the back-off, plus the failed
+    /// trials since.
     failed_in_a_row: AtomicU32,
     /// The end of the back-off, in [`now_ms`]: until then no stream tries the backend.
     back_off_until_ms: AtomicU64,
@@ -68,7 +73,7 @@ pub(crate) struct Backend {
 }
 
 /// A connection slot at a backend; dropping it frees the slot.
-pub(crate) struct BackendPlace {
+pub(crate) struct BackendSlot {
     pub(crate) backend: Arc<Backend>,
     /// The streams that wait for a slot.
     queue: Arc<Queue>,
@@ -77,7 +82,7 @@ pub(crate) struct BackendPlace {
     trial: Option<u64>,
 }
 
-impl Drop for BackendPlace {
+impl Drop for BackendSlot {
     fn drop(&mut self) {
         if let Some(until) = self.trial {
             // The stream ended before the backend had answered: the next stream may try.
@@ -88,8 +93,9 @@ impl Drop for BackendPlace {
     }
 }
 
-impl BackendPlace {
+impl BackendSlot {
     /// Connect to the backend within `timeout`, for a stream of `circuit` to the virtual `port`.
+    /// `way` is the kind of socket that the stream needs.
     pub(crate) async fn connect(
         &mut self,
         way: Way,
@@ -105,7 +111,7 @@ impl BackendPlace {
             Err(_) => Err(ConnectError::Timeout),
         };
         match &connected {
-            Ok(_) => self.backend.note_fit(),
+            Ok(_) => self.backend.note_healthy(),
             // A local lack of descriptors is not the backend's fault.
             Err(ConnectError::Exhausted(_)) => {}
             // Nor is an unresolved host name: the backend is up as soon as the name resolves.
@@ -123,8 +129,8 @@ impl BackendPlace {
 
 impl Backend {
     /// Creates a backend that counts as up.
-    pub(crate) fn new(address: BackendAddress, reach: &Reach, apart: Apart) -> Backend {
-        let path = Path::new(&address, reach, apart);
+    pub(crate) fn new(address: BackendAddress, reach: &Reach, isolation: Apart) -> Backend {
+        let path = Path::new(&address, reach, isolation);
         Backend {
             address,
             path,
@@ -173,7 +179,7 @@ impl Backend {
 
     /// Slow start: decides at random whether a recovered backend takes this stream, with a
     /// probability that grows over `slow_start`.
-    pub(crate) fn takes_share(&self, slow_start: Duration) -> bool {
+    pub(crate) fn passes_slow_start(&self, slow_start: Duration) -> bool {
         let up_since = self.up_since_ms.load(Ordering::Relaxed);
         let slow_start_ms = slow_start.as_millis() as u64;
         if up_since == 0 || slow_start_ms == 0 {
@@ -186,22 +192,22 @@ impl Backend {
 
     /// Take a connection slot. `None` if the backend has `connections_max` connections, or is in
     /// back-off, or another stream is its trial. `last_resort` ignores back-off and trial.
-    pub(crate) fn take_place(
+    pub(crate) fn take_slot(
         self: &Arc<Backend>,
         connections_max: Option<u32>,
         queue: &Arc<Queue>,
         last_resort: bool,
-    ) -> Option<BackendPlace> {
+    ) -> Option<BackendSlot> {
         let open_max = connections_max.map_or(u64::MAX, u64::from);
         let room = |open: u64| (open < open_max).then_some(open + 1);
         self.open.fetch_update(Ordering::AcqRel, Ordering::Relaxed, room).ok()?;
         let (backend, queue) = (Arc::clone(self), Arc::clone(queue));
-        let mut place = BackendPlace { backend, queue, trial: None };
+        let mut slot = BackendSlot { backend, queue, trial: None };
         let until = self.back_off_until_ms.load(Ordering::Relaxed);
         if until != 0 && !last_resort {
-            place.trial = Some(self.claim_trial(until)?);
+            slot.trial = Some(self.claim_trial(until)?);
         }
-        Some(place)
+        Some(slot)
     }
 
     /// Make this stream the trial, if it is the first after the back-off. Returns the time until
@@ -223,9 +229,9 @@ impl Backend {
         self.replace_back_off(until, now_ms());
     }
 
-    /// Reset the back-off to that of one refusal, because no backend of the port is up. Otherwise
-    /// the first backend to recover would carry all streams for a long time.
-    pub(crate) fn shorten_wait(&self) {
+    /// Shorten the back-off to its initial length. Called when no backend of the port is up:
+    /// otherwise the first backend to recover would carry all streams for a long time.
+    pub(crate) fn shorten_back_off(&self) {
         self.failed_in_a_row.fetch_min(1, Ordering::Relaxed);
         let soon = now_ms() + limits::BACKEND_ALL_OUT_MS_MAX;
         self.back_off_until_ms.fetch_min(soon, Ordering::Relaxed);
@@ -254,7 +260,7 @@ impl Backend {
     }
 
     /// Record an accepted connection or a passed check: clears the refusals and the back-off.
-    pub(crate) fn note_fit(&self) {
+    pub(crate) fn note_healthy(&self) {
         // Both are reset: another core may have set only one of them.
         let failed = self.failed_in_a_row.swap(0, Ordering::Relaxed);
         if self.back_off_until_ms.swap(0, Ordering::Relaxed) != 0 || failed != 0 {
@@ -265,7 +271,7 @@ impl Backend {
     /// Note the result of a health check.
     pub(crate) fn note_check(&self, result: Result<(), impl std::fmt::Display>) {
         if result.is_ok() && !self.is_checked_down() {
-            self.note_fit();
+            self.note_healthy();
         }
         *self.check.lock().unwrap_or_else(PoisonError::into_inner) = Some(match result {
             Ok(()) => "ok".to_owned(),
@@ -331,7 +337,7 @@ mod tests {
 
     use rustbalance_types::stream::{Apart, CircuitId};
 
-    use super::{Backend, BackendPlace};
+    use super::{Backend, BackendSlot};
     use crate::config::BackendAddress;
     use crate::limits::BACKEND_ASIDE_MS_MIN;
     use crate::queue::Queue;
@@ -344,12 +350,12 @@ mod tests {
     }
 
     /// Takes a connection slot.
-    fn place(backend: &Arc<Backend>, last_resort: bool) -> Option<BackendPlace> {
-        backend.take_place(None, &Arc::new(Queue::default()), last_resort)
+    fn place(backend: &Arc<Backend>, last_resort: bool) -> Option<BackendSlot> {
+        backend.take_slot(None, &Arc::new(Queue::default()), last_resort)
     }
 
     /// Tries to connect, and expects a failure.
-    async fn fail(place: &mut BackendPlace) {
+    async fn fail(place: &mut BackendSlot) {
         let circuit = CircuitId { instance: 0, serial: 1 };
         place.connect(Way::Ring, Duration::from_secs(60), circuit, 80).await.expect_err("nothing");
     }
@@ -357,7 +363,7 @@ mod tests {
     #[tokio::test]
     async fn refusals_of_one_moment_count_once_and_those_out_of_turn_not_at_all() {
         let backend = dead();
-        let mut under_way: Vec<BackendPlace> =
+        let mut under_way: Vec<BackendSlot> =
             (0..16).filter_map(|_| place(&backend, false)).collect();
         assert_eq!(under_way.len(), 16);
         for place in &mut under_way {

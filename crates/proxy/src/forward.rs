@@ -1,8 +1,8 @@
 //! Carries bytes between two kernel sockets: a client that came through a listener, and a backend.
 //!
 //! ```text
-//!   little:  recv(2) -> buffer of the core -> send(2)      nothing is held between two rounds
-//!   much:    splice(2) -> pipe of the core -> splice(2)    no copy to user space
+//!   low volume:   recv(2)   -> buffer -> send(2)
+//!   high volume:  splice(2) -> pipe   -> splice(2)    (no copy to user space)
 //! ```
 //!
 //! A direction begins with copies and switches to splice(2) when it fills several buffers in a row
@@ -31,7 +31,7 @@ use socket2::SockRef;
 use crate::buffers::Buffer;
 use crate::circuit::Circuit;
 use crate::gate::GateRefusal;
-use crate::idle::{Idle, Patience};
+use crate::idle::{Idle, IdleTimeouts};
 use crate::limits;
 use crate::meter::Meter;
 use crate::pipes::LentPipe;
@@ -60,7 +60,8 @@ struct ForwardDirection {
     /// A pipe with bytes in it, or about to be filled.
     pipe: Option<LentPipe>,
     /// How many consecutive receives filled their buffer.
-    full: u8,
+    full_in_a_row: u8,
+    /// Set once splice(2) has failed with `EINVAL`.
     never_splice: bool,
     /// Whether the sink has taken bytes since the timer was last updated.
     wrote: bool,
@@ -69,19 +70,25 @@ struct ForwardDirection {
 impl ForwardDirection {
     /// A direction that begins with these bytes.
     fn new(held: Option<Buffer>) -> ForwardDirection {
-        let phase = ForwardPhase::Open;
-        ForwardDirection { phase, held, pipe: None, full: 0, never_splice: false, wrote: false }
+        ForwardDirection {
+            phase: ForwardPhase::Open,
+            held,
+            pipe: None,
+            full_in_a_row: 0,
+            never_splice: false,
+            wrote: false,
+        }
     }
 
-    /// Forward bytes; ready when the source has ended and the sink was shut down. The `last` of the
-    /// two directions skips the shutdown, because the connection closes right after.
+    /// Forward bytes; ready when the source has ended and the sink was shut down. If the other
+    /// direction has ended already, the shutdown is skipped: the connection closes right after.
     fn poll(
         &mut self,
         cx: &mut Context<'_>,
         source: &KernelSocket,
         sink: &KernelSocket,
         moved: &mut usize,
-        last: bool,
+        has_other_ended: bool,
     ) -> Poll<Result<(), Side>> {
         for _ in 0..limits::RELAY_TURNS_MAX {
             if self.phase == ForwardPhase::Closed {
@@ -89,6 +96,7 @@ impl ForwardDirection {
             }
             if let Some(held) = &mut self.held {
                 match ready!(sink.poll_send(cx, held.waiting())) {
+                    // `wrote` returns whether bytes remain.
                     Ok(sent) if held.wrote(sent) => {}
                     Ok(_) => self.held = None,
                     Err(_) => return Poll::Ready(Err(Side::Sink)),
@@ -103,7 +111,8 @@ impl ForwardDirection {
                 match ready!(sink.poll_splice_out(cx, pipe, lent.holds)) {
                     Ok(sent) => {
                         lent.holds = lent.holds.saturating_sub(sent);
-                        if lent.holds == 0 && self.full < limits::SPLICE_AFTER_FULL_BUFFERS {
+                        let is_low_volume = self.full_in_a_row < limits::SPLICE_AFTER_FULL_BUFFERS;
+                        if lent.holds == 0 && is_low_volume {
                             // The volume has dropped: release the pipe for other streams.
                             self.pipe = None;
                         }
@@ -113,13 +122,14 @@ impl ForwardDirection {
                 self.wrote = true;
                 continue;
             }
-            let taken = match self.full >= limits::SPLICE_AFTER_FULL_BUFFERS && !self.never_splice {
+            let is_high_volume = self.full_in_a_row >= limits::SPLICE_AFTER_FULL_BUFFERS;
+            let taken = match is_high_volume && !self.never_splice {
                 true => ready!(self.poll_splice_in(cx, source))?,
                 false => Some(ready!(self.poll_receive(cx, source))?),
             };
             match taken {
                 Some(0) => {
-                    if !last {
+                    if !has_other_ended {
                         // An error is ignored here, and noticed when the sink is read.
                         let _ = sink.shutdown_write();
                     }
@@ -143,7 +153,7 @@ impl ForwardDirection {
         let room = buffer.room().len();
         let received = ready!(source.poll_receive(cx, buffer.room()));
         let length = received.map_err(|_| Side::Source)?;
-        self.full = if length == room { self.full.saturating_add(1) } else { 0 };
+        self.full_in_a_row = if length == room { self.full_in_a_row.saturating_add(1) } else { 0 };
         if length > 0 {
             self.held = Some(buffer.filled(length));
         }
@@ -164,14 +174,14 @@ impl ForwardDirection {
             self.pipe.as_ref().and_then(LentPipe::pipe).map(|pipe| source.poll_splice_in(cx, pipe))
         else {
             // No pipe is free: try again after the next run of full buffers.
-            self.full = 0;
+            self.full_in_a_row = 0;
             return Poll::Ready(Ok(None));
         };
         match &spliced {
             Poll::Ready(Ok(length)) => {
                 self.pipe.iter_mut().for_each(|lent| lent.holds = *length);
                 if *length < limits::RELAY_BUFFER_BYTES {
-                    self.full = 0;
+                    self.full_in_a_row = 0;
                 }
             }
             Poll::Ready(Err(error)) if error.raw_os_error() == Some(libc::EINVAL) => {
@@ -197,8 +207,7 @@ struct Forward {
     /// To the client.
     outward: ForwardDirection,
     meter: Meter,
-    /// The idle timeouts.
-    patience: Patience,
+    timeouts: IdleTimeouts,
     /// Whether one direction has ended.
     is_half_closed: bool,
     /// The idle timer; `None` without an idle timeout.
@@ -217,7 +226,7 @@ pub(crate) async fn forward(
     backend: KernelSocket,
     preface: Option<Buffer>,
     meter: Meter,
-    patience: Patience,
+    timeouts: IdleTimeouts,
 ) -> StreamOutcome {
     let mut forward = Forward {
         client,
@@ -225,9 +234,9 @@ pub(crate) async fn forward(
         inward: ForwardDirection::new(preface),
         outward: ForwardDirection::new(None),
         meter,
-        patience,
+        timeouts,
         is_half_closed: false,
-        idle: patience.idle.map(Idle::new),
+        idle: timeouts.idle.map(Idle::new),
         unsent: None,
         closes_circuit: false,
     };
@@ -254,12 +263,12 @@ impl Forward {
     fn poll(&mut self, cx: &mut Context<'_>) -> Poll<StreamOutcome> {
         let mut from_client = 0;
         let mut to_client = 0;
-        let last = self.outward.phase == ForwardPhase::Closed;
-        let inward = self.inward.poll(cx, &self.client, &self.backend, &mut from_client, last);
+        let has_ended = self.outward.phase == ForwardPhase::Closed;
+        let inward = self.inward.poll(cx, &self.client, &self.backend, &mut from_client, has_ended);
         // Even if the backend has closed its socket, its answer is read to the end.
-        let last = self.inward.phase == ForwardPhase::Closed;
-        let outward = self.outward.poll(cx, &self.backend, &self.client, &mut to_client, last);
-        let within = match (from_client, to_client) {
+        let has_ended = self.inward.phase == ForwardPhase::Closed;
+        let outward = self.outward.poll(cx, &self.backend, &self.client, &mut to_client, has_ended);
+        let metered = match (from_client, to_client) {
             (0, 0) => Ok(()),
             (from_client, 0) => self.meter.add_in(from_client),
             (0, to_client) => self.meter.add_out(to_client),
@@ -267,7 +276,7 @@ impl Forward {
                 self.meter.add_in(from_client).and(self.meter.add_out(to_client))
             }
         };
-        if let Err(GateRefusal { close }) = within {
+        if let Err(GateRefusal { close }) = metered {
             self.closes_circuit = close;
             return Poll::Ready(StreamOutcome::OverLimit);
         }
@@ -299,7 +308,7 @@ impl Forward {
         if is_half_closed && !self.is_half_closed {
             // The half-close timeout starts here.
             self.is_half_closed = true;
-            self.idle = Some(Idle::new(self.patience.half_close));
+            self.idle = Some(Idle::new(self.timeouts.half_close));
             self.unsent = None;
         }
         let Some(idle) = &mut self.idle else { return Poll::Pending };

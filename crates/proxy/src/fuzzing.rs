@@ -43,8 +43,9 @@ pub fn proxy_header(data: &[u8]) -> bool {
 
 /// Parses `data` as a backend's answer to an HTTP health check.
 pub fn health_answer(data: &[u8]) -> bool {
-    let whole = verdict([data]);
-    assert_eq!(verdict(data.chunks(1 + data.len() % 7)), whole, "the split changes the verdict");
+    let whole = read_status([data]);
+    let split = read_status(data.chunks(1 + data.len() % 7));
+    assert_eq!(split, whole, "the split changes the verdict");
     match whole {
         Ok(Some(status)) => {
             assert!(status == 101 || (200..=999).contains(&status), "{status} is not final");
@@ -54,7 +55,7 @@ pub fn health_answer(data: &[u8]) -> bool {
         // An endlessly repeated answer must be accepted or refused within `CHECK_HEAD_BYTES_MAX`.
         Ok(None) if !data.is_empty() => {
             let repeated = std::iter::repeat_n(data, CHECK_HEAD_BYTES_MAX / data.len() + 1);
-            assert_ne!(verdict(repeated), Ok(None));
+            assert_ne!(read_status(repeated), Ok(None));
         }
         Ok(None) => {}
         Err(error) => assert!(error == AnswerError::NotHttp || data.len() > CHECK_HEAD_BYTES_MAX),
@@ -64,7 +65,7 @@ pub fn health_answer(data: &[u8]) -> bool {
 
 /// Returns the status code or the error for an answer that arrives in these pieces; `None` if the
 /// answer is incomplete.
-fn verdict<'a>(pieces: impl IntoIterator<Item = &'a [u8]>) -> Result<Option<u16>, AnswerError> {
+fn read_status<'a>(pieces: impl IntoIterator<Item = &'a [u8]>) -> Result<Option<u16>, AnswerError> {
     let mut reader = ResponseReader::default();
     pieces.into_iter().find_map(|piece| reader.take(piece).transpose()).transpose()
 }

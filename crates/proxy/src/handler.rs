@@ -1,11 +1,10 @@
 //! Backends inside this process: an embedding program takes streams without a socket.
 //!
 //! ```text
-//!   data core:  client <-> relay <-> pipe ==== pipe <-> the task that reads the inbox
-//!                                                       (on any thread, on any runtime)
+//!   client <-> relay (on a data core) <-> in-memory pipe <-> the program's task (on any thread)
 //! ```
 //!
-//! A handler is a name with a bounded [`Inbox`].
+//! A *handler* is such a backend. It has a name, and receives its streams in a bounded [`Inbox`].
 
 #[cfg(feature = "axum")]
 mod axum;

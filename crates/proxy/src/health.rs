@@ -142,7 +142,7 @@ impl WatchedBackend {
                 (good, bad) = (0, 0);
             } else if !self.always {
                 if self.backend.has_refused() && self.ask().await.is_ok() {
-                    self.backend.note_fit();
+                    self.backend.note_healthy();
                 }
             } else {
                 let found = self.ask().await;
@@ -189,7 +189,7 @@ impl WatchedBackend {
     /// Send the request over a new connection, and read the answer.
     async fn talk(&self, connection: net::Stream) -> Result<(), CheckError> {
         let (mut read, mut write) = connection.into_split();
-        let header = self.proxy_protocol.map(proxy_protocol::header_of_our_own);
+        let header = self.proxy_protocol.map(proxy_protocol::health_check_header);
         let mut request = header.unwrap_or_default();
         let CheckRequest::Http { path, host } = &self.check.request else {
             // Without the header a backend that expects it would log a broken connection.

@@ -44,7 +44,7 @@ impl Idle {
 
 /// The idle timeouts of a stream.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Patience {
+pub(crate) struct IdleTimeouts {
     /// The timeout while both sides may send; `None` for no timeout.
     pub(crate) idle: Option<Duration>,
     /// The timeout after one side has ended.

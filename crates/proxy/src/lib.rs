@@ -8,12 +8,14 @@
 //!        |               '-- banned, or over a limit: END, or the circuit closes
 //!        '-- unknown port: the circuit closes
 //!
-//!   listener --handoff--> the same path, but `forward` joins two kernel sockets
-//!   health::watch (control core) --up or down--> backend
 //! ```
 //!
+//! The gate applies a circuit's limits and verdict. A client of a [`listener`] takes the same path,
+//! except that `forward` joins its socket with the backend's. On the control core, `health::watch`
+//! marks backends up or down.
+//!
 //! All cores share a service's proxy; each stream is served on the core that carries its circuit.
-//! The proxy knows nothing about onions, and the path of a byte takes no lock.
+//! The proxy knows nothing of the onion service protocol, and relaying bytes takes no lock.
 //!
 //! **END reasons** for a stream that is not open yet, and how a C tor client reports them (see its
 //! `stream_end_reason_to_socks5_response`; it never retries a stream to an onion service):
@@ -22,8 +24,8 @@
 //! |---|---|---|
 //! | no such port, and `allow_unknown_ports` | DONE, as from C tor services | connection refused |
 //! | every backend refused | CONNECTREFUSED | connection refused |
-//! | the last backend tried was silent | TIMEOUT | TTL expired |
-//! | no descriptor, port or memory left here | RESOURCELIMIT | general failure |
+//! | the last backend tried did not answer | TIMEOUT | TTL expired |
+//! | no local file descriptor, port or memory | RESOURCELIMIT | general failure |
 //! | every backend is at its connection limit for too long | RESOURCELIMIT | general failure |
 //!
 //! A circuit that asks for a port that is not served is closed, unless `allow_unknown_ports` is
@@ -69,10 +71,10 @@ use rustbalance_types::counters::{InstanceCounters, OpenGuard};
 use rustbalance_types::stream::{Apart, CircuitId, ClientStream, EndReason, IncomingStream};
 use tokio::sync::watch;
 
-use self::backend::{Backend, BackendPlace, ConnectError};
+use self::backend::{Backend, BackendSlot, ConnectError};
 use self::config::{BackendAddress, CircuitLimits, PortConfig, PortTarget, Verdict};
 use self::gate::{GateRefusal, Gates, Pass};
-use self::idle::Patience;
+use self::idle::IdleTimeouts;
 pub use self::listener::handoff;
 use self::meter::Meter;
 use self::port::{Choice, Port};
@@ -91,7 +93,7 @@ pub struct Plane {
     /// The means to connect to backends that are not sockets: handlers and onion services.
     reach: Reach,
     /// Isolates this proxy's circuits to onion backends from those of other proxies.
-    apart: Apart,
+    isolation: Apart,
     /// The limits and verdicts of circuits.
     gates: Arc<Gates>,
     /// Notifies the health-check task when the backends change or the proxy is dropped.
@@ -111,14 +113,14 @@ impl Plane {
         let gates = Gates::new(CircuitLimits::default());
         let changed = watch::Sender::default();
         let watched = AtomicBool::new(false);
-        let apart = Apart::from_all_others();
-        let proxy = Plane { ports: RwLock::default(), reach, apart, gates, changed, watched };
+        let isolation = Apart::from_all_others();
+        let proxy = Plane { ports: RwLock::default(), reach, isolation, gates, changed, watched };
         proxy.set_ports(ports);
         Arc::new(proxy)
     }
 
     /// Replace the served ports. Open streams keep their backends. A backend that stays keeps its
-    /// counters, and a port that stays keeps using C tor's format of the PROXY line, if it did.
+    /// counters, and a port that stays keeps its format of the PROXY line (C tor's or ours).
     pub fn set_ports(&self, ports: Vec<PortConfig>) {
         let before = self.ports();
         let kept = before.iter().filter(|port| port.has_tor_line);
@@ -138,7 +140,7 @@ impl Plane {
                 let mut known = same.iter().flat_map(|old| &old.backends);
                 match known.find(|known| known.backend.address() == address) {
                     Some(known) => Arc::clone(&known.backend),
-                    None => Arc::new(Backend::new(address.clone(), &self.reach, self.apart)),
+                    None => Arc::new(Backend::new(address.clone(), &self.reach, self.isolation)),
                 }
             };
             let has_tor_line = tor_line_ports.contains(&config.virtual_first);
@@ -232,7 +234,7 @@ impl Plane {
         match ports.iter().find(|port| port.serves(virtual_port)) {
             None => {
                 let refused = self.gates.unknown_port();
-                turn_away(incoming, refused, EndReason::Done, counters).await
+                refuse_or_close(incoming, refused, EndReason::Done, counters).await
             }
             Some(Port { config: PortConfig { target: PortTarget::Hello, .. }, .. }) => {
                 let Ok(client) = incoming.accept().await else { return StreamOutcome::ClientGone };
@@ -246,7 +248,7 @@ impl Plane {
                         self.serve_by_backend::<J, _>(ports, incoming, counters, pass).await
                     }
                     Err(refused) => {
-                        turn_away(incoming, refused, EndReason::ResourceLimit, counters).await
+                        refuse_or_close(incoming, refused, EndReason::ResourceLimit, counters).await
                     }
                 }
             }
@@ -270,35 +272,35 @@ impl Plane {
             let Some(port) = ports.iter().find(|port| port.serves(virtual_port)) else {
                 return refuse(incoming, EndReason::ConnectRefused, counters).await;
             };
-            let left = until.saturating_duration_since(time::now());
+            let time_left = until.saturating_duration_since(time::now());
             let lane = port.lane(self.gates.verdict(circuit));
             // If the circuit's verdict has changed, the stream leaves its old lane of the queue.
             waiting = waiting.filter(|entry| entry.is_in(lane));
             // A new stream must not take a free slot from the streams that already wait.
-            let newcomer = waiting.is_none() && tried.is_empty();
-            let chosen = match newcomer && port.queue.is_for_others(lane) {
+            let is_new = waiting.is_none() && tried.is_empty();
+            let chosen = match is_new && port.queue.is_for_others(lane) {
                 true => Choice::Full,
                 false => port.choose(circuit, lane, &tried),
             };
             match chosen {
-                Choice::Take(index, mut place) if !left.is_zero() => {
+                Choice::Take(index, mut slot) if !time_left.is_zero() => {
                     waiting = None;
-                    let timeout = port.config.connect_timeout.min(left);
-                    match place.connect(J::WAY, timeout, circuit, virtual_port).await {
+                    let timeout = port.config.connect_timeout.min(time_left);
+                    match slot.connect(J::WAY, timeout, circuit, virtual_port).await {
                         Ok(connection) => {
                             let preface = port.preface(index, circuit, virtual_port);
-                            let patience = port.patience();
+                            let timeouts = port.timeouts();
                             drop(ports);
                             let Ok(client) = incoming.accept().await else {
                                 return StreamOutcome::ClientGone;
                             };
-                            let held = StreamHold { _place: place, _open: counters.open_stream() };
+                            let held = StreamHold { _slot: slot, _open: counters.open_stream() };
                             let meter = Meter { counters: Arc::clone(counters), pass };
-                            let setup = (preface, meter, patience);
+                            let setup = (preface, meter, timeouts);
                             return J::join(client, connection, setup, held).await;
                         }
                         Err(error) => {
-                            let backend = place.backend.address();
+                            let backend = slot.backend.address();
                             tracing::debug!(%backend, "backend: {error}");
                             reason = reason_of(&error);
                             tried.insert(index);
@@ -317,9 +319,8 @@ impl Plane {
                     if !in_time {
                         return refuse(incoming, EndReason::ResourceLimit, counters).await;
                     }
-                    // Backends that refused this stream are in back-off by now, or have recovered.
-                    // The stream must try them again, or it would block the streams queued behind
-                    // it.
+                    // Forget which backends refused this stream: they are in back-off by now, or
+                    // have recovered. If the stream skipped them, it would block the queue.
                     (ports, tried) = (self.ports(), Set::default());
                 }
                 Choice::Take(..) | Choice::None => return refuse(incoming, reason, counters).await,
@@ -336,14 +337,14 @@ impl Plane {
 /// The guards that a stream holds while it is open.
 struct StreamHold {
     /// The connection slot at the backend.
-    _place: BackendPlace,
+    _slot: BackendSlot,
     /// Counts the stream as open.
     _open: OpenGuard,
 }
 
 /// The bytes that the backend gets first (the PROXY header), the byte counter, and the idle
 /// timeouts.
-type StreamSetup = (Option<Buffer>, Meter, Patience);
+type StreamSetup = (Option<Buffer>, Meter, IdleTimeouts);
 
 /// A method of joining an accepted client with its backend.
 trait Join<C: ClientStream>: Send + 'static {
@@ -368,11 +369,11 @@ impl<C: ClientStream> Join<C> for Relayed {
     async fn join(
         client: C,
         connection: net::Stream,
-        (preface, meter, patience): StreamSetup,
+        (preface, meter, timeouts): StreamSetup,
         held: StreamHold,
     ) -> StreamOutcome {
         let _held = held;
-        stream::relay(client, connection, preface, meter, patience).await
+        stream::relay(client, connection, preface, meter, timeouts).await
     }
 }
 
@@ -387,7 +388,7 @@ fn reason_of(error: &ConnectError) -> EndReason {
 
 /// End the stream, or close its circuit, because the circuit has exceeded a limit, is banned, or
 /// asks for a port that is not served.
-async fn turn_away(
+async fn refuse_or_close(
     incoming: impl IncomingStream,
     refused: GateRefusal,
     reason: EndReason,

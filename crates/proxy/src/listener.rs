@@ -2,10 +2,10 @@
 //! daemons (`HiddenServicePort 80 unix:/run/listener.sock`) or another balancer connect to them.
 //!
 //! ```text
-//!   core 0:  [SO_REUSEPORT socket] --accept--> which core? --here--> PROXY header --> Plane
-//!                                                  '--other--> [queue, bounded] --.
-//!   core 1:  [SO_REUSEPORT socket] --accept--> ...                                v
-//!                                              PROXY header, on the core that serves it
+//!   each core:  SO_REUSEPORT socket --accept--> choose a core --this core--> read PROXY header
+//!                                                   |                          ^        |
+//!                                                   '--> other core's queue ---'        v
+//!                                                                                proxy (Plane)
 //! ```
 //!
 //! The kernel spreads connections over the sockets of a TCP address by a hash, which is even only
@@ -41,7 +41,7 @@ use tokio::sync::{oneshot, watch};
 use self::client::{ListenerClient, ListenerStream, reset};
 use self::handoff::{AcceptedConnection, Handoff, StreamGuard};
 pub use self::place::Occupied;
-use self::place::{bind_tcp, can_be_made, is_free, listen_unix, unix_place};
+use self::place::{bind_tcp, check_creatable, check_tcp_free, check_unix_path, listen_unix};
 use crate::circuit::Circuit;
 pub use crate::circuit::CloseCircuit;
 use crate::config::{BackendAddress, ListenConfig};
@@ -64,11 +64,11 @@ pub struct ClientListener {
     /// Reserves the address: a bound TCP socket that does not listen, or the listening unix socket,
     /// or the listening socket that was passed to this process.
     reservation: Socket,
-    /// Whether the socket was passed; other processes then share it.
+    /// Whether the socket was passed to this process; other processes then share it.
     passed: bool,
     /// Finds the service's proxy.
     find: Arc<FindPlane>,
-    /// Closes a client's circuit; `None` where this process cannot.
+    /// Closes a client's circuit; `None` if this process cannot close this listener's circuits.
     close: Option<Arc<CloseCircuit>>,
     counters: Arc<InstanceCounters>,
     accepted_total: AtomicU64,
@@ -129,7 +129,7 @@ impl Prepared {
 
 impl ClientListener {
     /// Bind the address, or use the socket that was passed for it. `number` is the listener's index
-    /// in the configuration.
+    /// in the configuration. `occupied` says what to do if a process already listens there.
     ///
     /// # Errors
     /// When the address is not this machine's, or another program uses it.
@@ -148,7 +148,7 @@ impl ClientListener {
                 .map(|(socket, file)| (socket, Some(file))),
             (None, BackendAddress::Tcp(address)) => {
                 let free = match occupied {
-                    Occupied::Refuse => is_free(*address),
+                    Occupied::Refuse => check_tcp_free(*address),
                     Occupied::Replace => Ok(()),
                 };
                 free.and_then(|()| bind_tcp(*address)).map(|socket| (socket, None))
@@ -186,10 +186,10 @@ impl ClientListener {
             return Ok(());
         }
         let free = match &config.address {
-            BackendAddress::Tcp(address) => is_free(*address),
+            BackendAddress::Tcp(address) => check_tcp_free(*address),
             BackendAddress::Unix(path) => {
                 let taken = |path: &Path| Ok(socket_file::is_listened_on(path));
-                unix_place(path, taken).and_then(|()| can_be_made(path))
+                check_unix_path(path, taken).and_then(|()| check_creatable(path))
             }
             _ => Err(io::ErrorKind::Unsupported.into()),
         };
@@ -312,7 +312,7 @@ impl ClientListener {
     /// Give a connection to the core that shall serve it.
     fn dispatch(self: &Arc<ClientListener>, fd: OwnedFd, handoff: &Arc<Handoff>, core: usize) {
         let arrival = AcceptedConnection { fd, listener: Arc::clone(self) };
-        let arrival = match handoff.other_than(core) {
+        let arrival = match handoff.choose_other_core(core) {
             None => arrival,
             Some(target) => match handoff.give(target, arrival) {
                 Ok(()) => return self.counters.note_handed_off(),
@@ -322,14 +322,14 @@ impl ClientListener {
                 }
             },
         };
-        let live = handoff.count(core);
-        runtime::spawn(arrival.serve(live));
+        let guard = handoff.count(core);
+        runtime::spawn(arrival.serve(guard));
     }
 
     /// Serve a connection to its end, on the calling core.
-    pub(crate) async fn serve(self: Arc<ClientListener>, fd: OwnedFd, live: StreamGuard) {
+    pub(crate) async fn serve(self: Arc<ClientListener>, fd: OwnedFd, guard: StreamGuard) {
         let Ok(socket) = KernelSocket::adopt(fd) else { return };
-        let facts = match self.read_facts(&socket).await {
+        let facts = match self.read_proxy_header(&socket).await {
             Ok(facts) => facts,
             Err(error) => {
                 self.headers_refused_total.fetch_add(1, Ordering::Relaxed);
@@ -349,7 +349,7 @@ impl ClientListener {
         let circuit = CircuitId { instance: self.instance, serial };
         let virtual_port = self.config.virtual_port.or(facts.port).unwrap_or(0);
         let close = facts.circuit.and(self.close.clone()).map(|close| (close, serial));
-        let client = ListenerClient { socket, live, circuit: Circuit(close) };
+        let client = ListenerClient { socket, guard, circuit: Circuit(close) };
         let party =
             facts.circuit.map_or(Party::Listener(self.instance), |_| Party::Circuit(circuit));
         let incoming = ListenerStream { client, circuit, party, virtual_port };
@@ -358,7 +358,7 @@ impl ClientListener {
     }
 
     /// Reads the connection's PROXY header, if the listener is configured to expect one.
-    async fn read_facts(&self, socket: &KernelSocket) -> Result<HeaderFacts, NoHeader> {
+    async fn read_proxy_header(&self, socket: &KernelSocket) -> Result<HeaderFacts, NoHeader> {
         if !self.config.proxy_protocol {
             return Ok(HeaderFacts::default());
         }

@@ -5,12 +5,14 @@
 //!
 //! 1. backends that are up
 //! 2. backup backends that are up
-//! 3. backends that refused recently: trying is better than refusing the client. If all backends
-//!    are in this group, their back-off is cut to one second, so that recovered backends share the
-//!    load again
-//! 4. backup backends that refused recently
+//! 3. backends that are in back-off, as a last resort: trying is better than refusing the client
+//! 4. backup backends that are in back-off
 //!
-//! Only backends in the lane of the stream's circuit are considered; see [`crate::gate`].
+//! If no backend is up, every back-off is cut to one second, so that recovered backends soon share
+//! the load again.
+//!
+//! A *lane* is the set of backends for the circuits of one verdict (normal, preferred or banned).
+//! A stream only gets a backend of its circuit's lane; see [`crate::gate`].
 //!
 //! A backend that health checks have marked down, or that the operator has disabled, is in no
 //! group. When all backends of a group are at their connection limit, the stream waits.
@@ -20,12 +22,12 @@ use std::sync::Arc;
 use rustbalance_types::circuit_number;
 use rustbalance_types::stream::CircuitId;
 
-use crate::backend::{Backend, BackendPlace};
+use crate::backend::{Backend, BackendSlot};
 use crate::buffers::Buffer;
 use crate::config::{
     BackendAddress, BackendConfig, PortConfig, PortTarget, ProxyProtocol, Verdict,
 };
-use crate::idle::Patience;
+use crate::idle::IdleTimeouts;
 use crate::proxy_protocol;
 use crate::queue::Queue;
 use crate::select::{Selector, Set};
@@ -47,7 +49,7 @@ pub(crate) struct PortBackend {
 #[derive(Debug)]
 pub(crate) struct Port {
     pub(crate) config: PortConfig,
-    /// Whether a header of version 1 is C tor's line, byte for byte.
+    /// Whether a PROXY header of version 1 is written exactly as C tor writes it.
     pub(crate) has_tor_line: bool,
     /// The backends, in order; none for the built-in page.
     pub(crate) backends: Vec<PortBackend>,
@@ -59,9 +61,10 @@ pub(crate) struct Port {
 /// The result of choosing a backend for a stream.
 pub(crate) enum Choice {
     /// The backend's index, and a connection slot at that backend.
-    Take(usize, BackendPlace),
+    Take(usize, BackendSlot),
     /// All backends are at their connection limit.
     Full,
+    /// No backend is left to try.
     None,
 }
 
@@ -119,7 +122,7 @@ impl Port {
         let untried = usable.without(tried);
         for (backup, last_resort) in [(false, false), (true, false), (false, true), (true, true)] {
             if last_resort && !backup {
-                self.shorten_waits(&usable);
+                self.shorten_back_offs(&usable);
             }
             let group = Set::of(self.backends.len(), |index| {
                 let entry = &self.backends[index];
@@ -131,7 +134,8 @@ impl Port {
                 continue;
             }
             match self.choose_from(group, circuit, last_resort) {
-                // Every backend of this group is in another stream's trial: try the next group.
+                // Other streams are probing all these backends after a back-off: try the next
+                // group.
                 Choice::None => {}
                 chosen => return chosen,
             }
@@ -140,10 +144,10 @@ impl Port {
     }
 
     /// If none of the `usable` backends is up, shorten the back-off of each.
-    fn shorten_waits(&self, usable: &Set) {
+    fn shorten_back_offs(&self, usable: &Set) {
         let usable = || (0..self.backends.len()).filter(|index| usable.has(*index));
         if !usable().any(|index| self.backends[index].backend.is_up()) {
-            usable().for_each(|index| self.backends[index].backend.shorten_wait());
+            usable().for_each(|index| self.backends[index].backend.shorten_back_off());
         }
     }
 
@@ -151,7 +155,7 @@ impl Port {
     fn choose_from(&self, mut group: Set, circuit: CircuitId, last_resort: bool) -> Choice {
         let slow_start = self.config.slow_start;
         let mut preferred = Set::of(self.backends.len(), |index| {
-            group.has(index) && self.backends[index].backend.takes_share(slow_start)
+            group.has(index) && self.backends[index].backend.passes_slow_start(slow_start)
         });
         let open = |index: usize| self.backends[index].backend.open_now();
         let mut full = false;
@@ -161,8 +165,8 @@ impl Port {
                 return if full { Choice::Full } else { Choice::None };
             };
             let PortBackend { backend, connections_max, .. } = &self.backends[index];
-            match backend.take_place(*connections_max, &self.queue, last_resort) {
-                Some(place) => return Choice::Take(index, place),
+            match backend.take_slot(*connections_max, &self.queue, last_resort) {
+                Some(slot) => return Choice::Take(index, slot),
                 None => full |= connections_max.is_some_and(|max| open(index) >= u64::from(max)),
             }
             group.remove(index);
@@ -171,11 +175,11 @@ impl Port {
     }
 
     /// Returns the idle timeouts of this port's streams.
-    pub(crate) fn patience(&self) -> Patience {
-        Patience { idle: self.config.idle_timeout, half_close: self.config.half_close_timeout }
+    pub(crate) fn timeouts(&self) -> IdleTimeouts {
+        IdleTimeouts { idle: self.config.idle_timeout, half_close: self.config.half_close_timeout }
     }
 
-    /// The bytes that this backend gets before a client's first byte.
+    /// Returns the PROXY header, if any, that backend `index` gets before a client's first byte.
     pub(crate) fn preface(&self, index: usize, circuit: CircuitId, port: u16) -> Option<Buffer> {
         let version = self.config.proxy_protocol?;
         match self.backends[index].backend.address() {

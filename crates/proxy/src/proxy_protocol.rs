@@ -30,6 +30,7 @@ const V2_LOCAL: u8 = 0x20;
 const TCP6: u8 = 0x21;
 /// No address follows.
 const UNSPECIFIED: u8 = 0;
+/// The type of the TLV field that holds the circuit's ID.
 const UNIQUE_ID: u8 = 5;
 /// Two IPv6 addresses and two ports.
 const ADDRESSES_BYTES: usize = 36;
@@ -66,7 +67,7 @@ pub(crate) fn header(version: ProxyProtocol, circuit: CircuitId, virtual_port: u
     out
 }
 
-/// C tor's line for a stream of the circuit with this number, byte for byte.
+/// The version 1 header for a stream of the circuit with this number, exactly as C tor writes it.
 pub(crate) fn tor_line(number: u32, virtual_port: u16) -> Vec<u8> {
     let [a, b, c, d, _, _, high, low] = circuit_number::id(number).address().segments();
     let mut out = Vec::with_capacity(80);
@@ -79,7 +80,7 @@ pub(crate) fn tor_line(number: u32, virtual_port: u16) -> Vec<u8> {
 }
 
 /// The header for a connection without a client: a health check.
-pub(crate) fn header_of_our_own(version: ProxyProtocol) -> Vec<u8> {
+pub(crate) fn health_check_header(version: ProxyProtocol) -> Vec<u8> {
     match version {
         ProxyProtocol::V1 => b"PROXY UNKNOWN\r\n".to_vec(),
         ProxyProtocol::V2 => [SIGNATURE.as_slice(), &[V2_LOCAL, UNSPECIFIED, 0, 0]].concat(),
@@ -90,7 +91,7 @@ pub(crate) fn header_of_our_own(version: ProxyProtocol) -> Vec<u8> {
 mod tests {
     use rustbalance_types::stream::CircuitId;
 
-    use super::{header, header_of_our_own, tor_line};
+    use super::{header, health_check_header, tor_line};
     use crate::config::ProxyProtocol;
 
     #[test]
@@ -128,8 +129,8 @@ mod tests {
 
     #[test]
     fn a_check_says_that_it_is_our_own() {
-        assert_eq!(header_of_our_own(ProxyProtocol::V1), b"PROXY UNKNOWN\r\n");
-        let local = header_of_our_own(ProxyProtocol::V2);
+        assert_eq!(health_check_header(ProxyProtocol::V1), b"PROXY UNKNOWN\r\n");
+        let local = health_check_header(ProxyProtocol::V2);
         assert_eq!((local.len(), &local[12..]), (16, [0x20, 0, 0, 0].as_slice()));
     }
 }

@@ -6,24 +6,27 @@
 //!   client                                                    backend
 //!            outward: client.write <- buffer <- backend.read
 //!
-//!   each:  Open --source ends--> Closing --sink is told--> Closed
-//!            '---- outward only: the backend breaks off --> Broken
+//!   phases of a direction:  Open --source ends--> Closing --sink is shut down--> Closed
+//!   outward only:           Open --backend fails--> Broken --bytes are flushed--> Closed
 //! ```
 //!
 //! A direction reads only when it holds no buffer, so a slow reader costs one buffer and stops the
 //! other side; an idle stream holds no buffer. arti's writer collects bytes into cells: the relay
-//! flushes it when the backend has no more bytes ready, not after each write. Between a ring and
-//! the circuit engine, large amounts pass in their source's buffer and need no buffer of the relay.
+//! flushes it when the backend has no more bytes ready, not after each write. Between a ring's
+//! socket and the circuit engine, bulk data stays in the buffer in which it arrived, and the relay
+//! copies nothing.
 //!
 //! **Half-close.** When the client ends the stream, the backend gets `shutdown(SHUT_WR)`, and the
 //! backend's further bytes are delivered for as long as the client accepts them. Tor has no
 //! half-close (an END ends both directions), so a Tor client accepts no more bytes. The relay then
-//! reads and drops the backend's bytes, so that the backend does not see its answer refused. An END
-//! may arrive while earlier bytes of the client are still unread. A failed write is then the first
-//! sign of the END, and the relay still reads the client's bytes to the end. A backend that
-//! transfers no bytes and does not close within `half_close_timeout` is disconnected. When the
-//! backend ends first, all bytes are flushed to the client and the stream ends, even if the backend
-//! would still read.
+//! reads and drops the backend's bytes, so that the backend's writes do not fail.
+//!
+//! An END may arrive while earlier bytes of the client are still unread. A failed write is then the
+//! first sign of the END, and the relay still reads the client's bytes to the end. A backend that
+//! transfers no bytes and does not close within `half_close_timeout` is disconnected.
+//!
+//! When the backend ends first, all bytes are flushed to the client and the stream ends, even if
+//! the backend would still read.
 //!
 //! **A backend that resets** (`ECONNRESET`): the bytes that it had sent are delivered, and the
 //! stream is aborted.
@@ -44,7 +47,7 @@ use tokio::io::{AsyncRead as TokioRead, AsyncWrite as TokioWrite, ReadBuf};
 
 use crate::buffers::Buffer;
 use crate::gate::GateRefusal;
-use crate::idle::{Idle, Patience};
+use crate::idle::{Idle, IdleTimeouts};
 use crate::limits;
 use crate::meter::Meter;
 
@@ -127,7 +130,7 @@ impl Direction {
     }
 
     /// Record that the sink accepts no more bytes, and drop the held bytes.
-    fn give_up(&mut self) {
+    fn start_discarding(&mut self) {
         self.discards = true;
         self.held = None;
     }
@@ -152,11 +155,10 @@ struct Relay<C, R, W> {
     outward: Direction,
     /// Whether the client's writer holds bytes that were not flushed.
     unflushed: bool,
-    /// The idle timeouts.
-    patience: Patience,
+    timeouts: IdleTimeouts,
     /// The half-close timer: starts when the client has ended the stream or accepts no more bytes,
     /// and restarts whenever the backend transfers bytes.
-    linger: Option<Sleep>,
+    half_close_timer: Option<Sleep>,
     /// The idle timer; `None` without an idle timeout.
     idle: Option<Idle>,
 }
@@ -167,10 +169,10 @@ pub(crate) async fn relay(
     connection: net::Stream,
     preface: Option<Buffer>,
     meter: Meter,
-    patience: Patience,
+    timeouts: IdleTimeouts,
 ) -> StreamOutcome {
     let halves = connection.into_split();
-    let (outcome, (_read, write)) = run(client, halves, preface, meter, patience).await;
+    let (outcome, (_read, write)) = run(client, halves, preface, meter, timeouts).await;
     if matches!(outcome, StreamOutcome::Idle | StreamOutcome::OverLimit) {
         write.reset_on_close();
     }
@@ -183,7 +185,7 @@ pub(crate) async fn run<C, R, W>(
     (backend_read, backend_write): (R, W),
     preface: Option<Buffer>,
     meter: Meter,
-    patience: Patience,
+    timeouts: IdleTimeouts,
 ) -> (StreamOutcome, (R, W))
 where
     C: ClientStream,
@@ -198,9 +200,9 @@ where
         inward: Direction { held: preface, ..Direction::new() },
         outward: Direction::new(),
         unflushed: false,
-        patience,
-        linger: None,
-        idle: patience.idle.map(Idle::new),
+        timeouts,
+        half_close_timer: None,
+        idle: timeouts.idle.map(Idle::new),
     };
     let ended = std::future::poll_fn(|cx| relay.poll(cx)).await;
     let Relay { client, backend_read, backend_write, .. } = relay;
@@ -248,8 +250,8 @@ where
             }
             _ => {}
         }
-        if let Some(linger) = &mut self.linger {
-            ready!(Pin::new(linger).poll(cx));
+        if let Some(timer) = &mut self.half_close_timer {
+            ready!(Pin::new(timer).poll(cx));
             return Poll::Ready(Ok(match self.inward.phase {
                 // The backend has not accepted all of the client's bytes.
                 Phase::Open => StreamOutcome::Idle,
@@ -264,16 +266,16 @@ where
         }
     }
 
-    fn note_alive(&mut self) {
+    fn reset_idle_timer(&mut self) {
         if let Some(idle) = &mut self.idle {
             idle.note();
         }
     }
 
     /// Restart the half-close timer, because the backend has transferred bytes.
-    fn restart_linger(&mut self) {
-        if let Some(linger) = &mut self.linger {
-            linger.reset(Instant::now() + self.patience.half_close);
+    fn restart_half_close_timer(&mut self) {
+        if let Some(timer) = &mut self.half_close_timer {
+            timer.reset(Instant::now() + self.timeouts.half_close);
         }
     }
 
@@ -283,10 +285,10 @@ where
             match self.inward.phase {
                 Phase::Closed | Phase::Broken => return Poll::Ready(Ok(())),
                 Phase::Closing => {
-                    // Start the timer before the shutdown, which a backend that does not read
-                    // delays.
-                    if self.linger.is_none() {
-                        self.linger = Some(runtime::sleep(self.patience.half_close));
+                    // Start the timer first: the shutdown may take long if the backend does not
+                    // read.
+                    if self.half_close_timer.is_none() {
+                        self.half_close_timer = Some(runtime::sleep(self.timeouts.half_close));
                     }
                     // An error is ignored here, and noticed when the backend is read.
                     let _ = ready!(Pin::new(&mut self.backend_write).poll_shutdown(cx));
@@ -297,10 +299,10 @@ where
                         let write = Pin::new(&mut self.backend_write);
                         match ready!(write.poll_write(cx, held.waiting())) {
                             // The backend has stopped reading. Any answer of it is still read.
-                            Ok(0) | Err(_) => self.inward.give_up(),
+                            Ok(0) | Err(_) => self.inward.start_discarding(),
                             Ok(written) => {
                                 self.inward.wrote(written);
-                                self.restart_linger();
+                                self.restart_half_close_timer();
                             }
                         }
                     }
@@ -322,8 +324,8 @@ where
         let whole = 0..unread.len();
         self.meter.add_in(whole.len())?;
         socket.send_parts(unread, &[whole]);
-        self.note_alive();
-        self.restart_linger();
+        self.reset_idle_timer();
+        self.restart_half_close_timer();
         Ok(true)
     }
 
@@ -336,7 +338,7 @@ where
             Ok(0) => self.inward.phase = Phase::Closing,
             Ok(length) => {
                 self.meter.add_in(length)?;
-                self.note_alive();
+                self.reset_idle_timer();
                 if !self.inward.discards {
                     self.inward.held = Some(buffer.filled(length));
                 }
@@ -356,14 +358,14 @@ where
                     let closed = ready!(Pin::new(&mut self.client).poll_close(cx));
                     self.outward.phase = Phase::Closed;
                     if closed.is_err() {
-                        self.client_takes_no_more();
+                        self.note_client_write_failed();
                     }
                 }
                 Phase::Broken => {
                     ready!(self.poll_flush_client(cx));
                     self.outward.phase = Phase::Closed;
                     // A client that has already ended the stream needs no abort.
-                    if self.linger.is_none() {
+                    if self.half_close_timer.is_none() {
                         return Poll::Ready(Err(FailedSide::Backend));
                     }
                 }
@@ -409,13 +411,13 @@ where
 
     fn note_written(&mut self, written: io::Result<usize>) -> Result<(), FailedSide> {
         match written {
-            Ok(0) | Err(_) => self.client_takes_no_more(),
+            Ok(0) | Err(_) => self.note_client_write_failed(),
             Ok(written) => {
                 self.meter.add_out(written)?;
-                self.note_alive();
+                self.reset_idle_timer();
                 self.outward.wrote(written);
                 self.unflushed = true;
-                self.restart_linger();
+                self.restart_half_close_timer();
             }
         }
         Ok(())
@@ -427,19 +429,19 @@ where
             let flushed = ready!(Pin::new(&mut self.client).poll_flush(cx));
             self.unflushed = false;
             if flushed.is_err() {
-                self.client_takes_no_more();
+                self.note_client_write_failed();
             }
         }
         Poll::Ready(())
     }
 
     /// Handle a failed write to the client: the client has ended the stream, or its circuit is
-    /// gone. Reading reveals which, after the bytes that the client had sent before.
-    fn client_takes_no_more(&mut self) {
+    /// gone. Reading the client to its end shows which of the two has happened.
+    fn note_client_write_failed(&mut self) {
         self.unflushed = false;
-        self.outward.give_up();
-        if self.linger.is_none() {
-            self.linger = Some(runtime::sleep(self.patience.half_close));
+        self.outward.start_discarding();
+        if self.half_close_timer.is_none() {
+            self.half_close_timer = Some(runtime::sleep(self.timeouts.half_close));
         }
     }
 }

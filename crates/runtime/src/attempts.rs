@@ -73,14 +73,14 @@ impl Attempts {
 
 /// The attempts of all cores.
 #[derive(Debug, Default)]
-pub(crate) struct Record(Mutex<Attempts>);
+pub(crate) struct SharedAttempts(Mutex<Attempts>);
 
-impl Record {
+impl SharedAttempts {
     pub(crate) fn note(&self, outcome: ConnectOutcome) {
         self.0.lock().unwrap_or_else(PoisonError::into_inner).note(outcome);
     }
 
-    pub(crate) fn now(&self) -> Attempts {
+    pub(crate) fn snapshot(&self) -> Attempts {
         *self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

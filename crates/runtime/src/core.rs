@@ -13,7 +13,7 @@ use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, OnceLock, PoisonError, RwLock};
 
-use crate::attempts::{Attempts, ConnectOutcome, Record};
+use crate::attempts::{Attempts, ConnectOutcome, SharedAttempts};
 use crate::executor::{self, RunQueue};
 use crate::first_hop::{GuardHistory, LinkEnds};
 use crate::lag_record::Lag;
@@ -98,7 +98,8 @@ pub struct CoreGroup {
     pub(crate) connecting: Mutex<Vec<CoreId>>,
     /// No guard is dialled while this has a receiver: see [`crate::link_stream::DialHold`].
     pub(crate) dial_holds: tokio::sync::watch::Sender<()>,
-    /// Tor stacks that the cores share: data core `n` belongs to stack `n % stacks`.
+    /// The number of Tor stacks (sets of arti's managers): data core `n` belongs to stack
+    /// `n % stacks`.
     stacks: AtomicUsize,
     /// Source addresses of links: see [`CoreGroup::set_sources`].
     sources: OnceLock<Vec<Ipv4Addr>>,
@@ -106,6 +107,7 @@ pub struct CoreGroup {
     pub(crate) reachable: OnceLock<ReachableAddrs>,
     links: RwLock<Vec<std::sync::Weak<LinkRecord>>>,
     pub(crate) link_index: Arc<LinkIndex>,
+    /// The bytes of the links that have closed.
     links_closed: Arc<LinkBytes>,
     /// The guards and failures of links that have closed.
     guards: Arc<GuardHistory>,
@@ -113,7 +115,7 @@ pub struct CoreGroup {
     links_reported: LinkBytes,
     /// Numbers handed out to links so far.
     link_numbers: AtomicU64,
-    attempts: Record,
+    attempts: SharedAttempts,
     /// Reactors spawned, by kind and core; the placement tests read it.
     spawned: RwLock<Vec<SpawnCount>>,
 }
@@ -227,8 +229,8 @@ impl CoreGroup {
     /// Returns the source address for links of the calling core's stack, if one is set.
     pub(crate) fn source(&self) -> Option<Ipv4Addr> {
         let sources = self.sources.get()?;
-        let turn = usize::from(self.stack_of(current_core())).checked_rem(sources.len())?;
-        sources.get(turn).copied()
+        let index = usize::from(self.stack_of(current_core())).checked_rem(sources.len())?;
+        sources.get(index).copied()
     }
 
     /// The stack that a core belongs to; the control core belongs to the first.
@@ -246,14 +248,14 @@ impl CoreGroup {
         cores.retain(|core| {
             !core.resting.load(Ordering::Relaxed) && self.stack_of(Some(core.id)) == stack
         });
-        let turn = self.links_placed.fetch_add(1, Ordering::Relaxed).checked_rem(cores.len());
-        cores.rotate_left(turn.unwrap_or(0));
+        let first = self.links_placed.fetch_add(1, Ordering::Relaxed).checked_rem(cores.len());
+        cores.rotate_left(first.unwrap_or(0));
         cores
     }
 
-    /// Chooses the data core for a link's reactor: the link's owner, or else the calling data core;
-    /// for the control core, the data cores of its stack in round-robin order. `None` without data
-    /// cores.
+    /// Chooses the data core for a link's reactor: the link's `owner`, or else the calling core. If
+    /// that core rests or is the control core, the data cores of its stack take turns. `None`
+    /// without such cores.
     fn place_link(&self, owner: Option<CoreId>) -> Option<CoreHandle> {
         let wanted = owner.or_else(current_core);
         let data = self.data.read().unwrap_or_else(PoisonError::into_inner);
@@ -267,8 +269,8 @@ impl CoreGroup {
             .filter(is_active)
             .filter(|core| self.stack_of(Some(core.id)) == stack)
             .collect();
-        let turn = self.links_placed.fetch_add(1, Ordering::Relaxed);
-        of_stack.get(turn.checked_rem(of_stack.len())?).map(|core| (*core).clone())
+        let placed = self.links_placed.fetch_add(1, Ordering::Relaxed);
+        of_stack.get(placed.checked_rem(of_stack.len())?).map(|core| (*core).clone())
     }
 
     pub(crate) fn record_link(
@@ -300,7 +302,7 @@ impl CoreGroup {
 
     /// The results of connections to relays so far.
     pub fn attempts(&self) -> Attempts {
-        self.attempts.now()
+        self.attempts.snapshot()
     }
 
     /// Record the result of the calling core's connection to a relay. `peer` is set if the relay
@@ -319,8 +321,8 @@ impl CoreGroup {
         links.iter().filter_map(std::sync::Weak::upgrade).collect()
     }
 
-    /// Counts the distinct relays that were asked to be the first hop of a multi-hop circuit, over
-    /// links that were open in the last 24 hours.
+    /// Counts the distinct guards that had an open link in the last 24 hours. A relay counts as a
+    /// guard once it was asked to be the first hop of a multi-hop circuit.
     pub fn guards_last_day(&self) -> usize {
         let open = self.links().into_iter().filter(|link| !link.is_direct);
         let open = open.filter_map(|link| link.first_hop().guard()).collect();
@@ -364,12 +366,12 @@ fn trim_each(mut cores: Vec<CoreHandle>, trim: impl Fn() + Clone + Send + 'stati
     while let Some(core) = cores.pop() {
         let remaining = cores.clone();
         let trim = trim.clone();
-        let begun = core.spawn(async move {
+        let is_spawned = core.spawn(async move {
             ring::drop_spare();
             trim();
             trim_each(remaining, trim);
         });
-        if begun {
+        if is_spawned {
             return;
         }
     }
@@ -406,7 +408,7 @@ pub fn spawn_link_reactor(
     core.spawn(reactor)
 }
 
-/// Whether this data core of the caller's process runs an instance.
+/// Whether data core `number` of the caller's process runs an instance, that is, does not rest.
 pub fn is_serving(number: u16) -> bool {
     data_core_is(number, |core| !core.resting.load(Ordering::Relaxed))
 }
@@ -454,8 +456,7 @@ pub fn connect_attempts() -> Attempts {
     current_group().map(|group| group.attempts()).unwrap_or_default()
 }
 
-/// Circuits that the cores of this stack, in the calling core's process, have started so far for
-/// any caller.
+/// Counts all circuits that the cores of this stack, in the calling core's process, have started.
 pub fn circuits_started(stack: u16) -> u64 {
     let Some(group) = current_group() else { return 0 };
     let counts = group.spawn_counts().into_iter().filter(|count| {

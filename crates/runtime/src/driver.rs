@@ -1,11 +1,14 @@
 //! The driver of a core: on a data core its own ring, over io_uring or epoll; on the control core
 //! tokio's `current_thread` runtime.
 //!
-//! ```text
-//!   data core:     read the clock -> wake due timers -> run a batch of tasks -> one turn of the
-//!                  ring, which waits if nothing is ready -> wake tasks of completions -> ...
-//!   control core:  the executor is a task of tokio's
-//! ```
+//! A data core repeats these steps:
+//!
+//! 1. Read the clock, and wake the tasks whose timers are due.
+//! 2. Run a batch of tasks.
+//! 3. Do one *turn* of the ring: submit operations, sleep if no task is ready, collect completions.
+//! 4. Wake the tasks whose operations have completed.
+//!
+//! On the control core, the executor runs as one tokio task.
 //!
 //! The admin socket and arti's directory code need tokio; no expensive work runs on the control
 //! core. A batch is bounded ([`crate::limits::RUNNER_BATCH_TASKS`]), so that sockets, timers and
@@ -164,7 +167,7 @@ impl Wake for MainWaker {
 
     fn wake_by_ref(self: &Arc<Self>) {
         self.woken.store(true, Ordering::SeqCst);
-        self.queue.ring();
+        self.queue.wake_if_parked();
     }
 }
 
@@ -194,29 +197,30 @@ pub(crate) fn block_on_ring<F: Future>(ring: Ring, spin: Duration, main: F) -> F
         {
             return output;
         }
-        let idle = executor::tick(&queue);
-        let busy = || executor::has_ready() || woken.woken.load(Ordering::SeqCst);
-        let mut idle = idle && !busy();
-        let mut next = None;
+        let idle = executor::run_batch(&queue);
+        let has_work = || executor::has_ready() || woken.woken.load(Ordering::SeqCst);
+        let mut idle = idle && !has_work();
+        let mut next_timer = None;
         if idle {
             let now = Instant::now();
             idle_time.begin(now);
             // Includes the timers that the batch has set.
-            next = timers::advance(now, &mut wake);
+            next_timer = timers::advance(now, &mut wake);
             wake.drain(..).for_each(Waker::wake);
-            idle = !busy();
+            idle = !has_work();
         }
         if idle && spin > Duration::ZERO {
-            spin_for_work(spin, next, || busy() || executor::has_remote(&queue), &mut wake);
-            next = timers::advance(Instant::now(), &mut wake);
+            let has_any_work = || has_work() || executor::has_remote(&queue);
+            spin_for_work(spin, next_timer, has_any_work, &mut wake);
+            next_timer = timers::advance(Instant::now(), &mut wake);
             wake.drain(..).for_each(Waker::wake);
-            idle = !busy();
+            idle = !has_work();
         }
         let wait_max = (idle
             && executor::park(&queue)
             && remote_queue.fall_asleep()
             && !woken.woken.load(Ordering::SeqCst))
-        .then(|| next.unwrap_or(LONGEST_WAIT).min(LONGEST_WAIT));
+        .then(|| next_timer.unwrap_or(LONGEST_WAIT).min(LONGEST_WAIT));
         let turned = ring::turn(wait_max, &mut wake);
         executor::unpark(&queue);
         remote_queue.wake_up();
@@ -228,18 +232,18 @@ pub(crate) fn block_on_ring<F: Future>(ring: Ring, spin: Duration, main: F) -> F
     }
 }
 
-/// Process completions without sleeping, until there is work (`busy`), the next timer is due, or
+/// Process completions without sleeping, until `has_work` returns `true`, the next timer is due, or
 /// `spin` has passed. Returns on an error, which the ring's next turn reports again.
 fn spin_for_work(
     spin: Duration,
-    next: Option<Duration>,
-    busy: impl Fn() -> bool,
+    next_timer: Option<Duration>,
+    has_work: impl Fn() -> bool,
     wake: &mut Vec<Waker>,
 ) {
-    let until = Instant::now() + next.map_or(spin, |next| next.min(spin));
+    let until = Instant::now() + next_timer.map_or(spin, |next| next.min(spin));
     while ring::turn(None, wake).is_ok() {
         wake.drain(..).for_each(Waker::wake);
-        if busy() || Instant::now() >= until {
+        if has_work() || Instant::now() >= until {
             return;
         }
         std::hint::spin_loop();

@@ -1,17 +1,16 @@
 //! The executor of one core: a run queue on top of the core's driver.
 //!
 //! ```text
-//!   wake on the core   -> local queue  --.
-//!                                         >-- runner: a batch of tasks, then the driver's turn
-//!   wake elsewhere     -> remote queue --'
-//!                            '-- and rings a parked runner, at the end of the waker's batch
+//!   task woken by this core      -> local queue  --.
+//!                                                   >--> the runner polls a batch of tasks
+//!   task woken by another thread -> remote queue --'
 //! ```
 //!
 //! With one Tor stack every cell of half the circuits crosses cores, and arti's channels wake the
 //! other side while they hold a lock. tokio writes to an eventfd for each such wake. Here a wake is
-//! a push, plus a system call only if the target core sleeps. A core unparks ("rings") other cores
-//! only at the end of its batch, so one wake-up covers all cells of the batch, which then leave in
-//! one write.
+//! a push, plus a system call only if the target core sleeps. A core unparks other cores only at
+//! the end of its batch, so one wake-up covers all cells of the batch, which then leave in one
+//! write.
 //!
 //! **Parking.** See [`crate::park`].
 //!
@@ -92,12 +91,12 @@ thread_local! {
 }
 
 /// Removes a task from its core's task list when the task ends or is dropped.
-struct Listed {
+struct TaskListEntry {
     queue: Arc<RunQueue>,
     number: usize,
 }
 
-impl Drop for Listed {
+impl Drop for TaskListEntry {
     fn drop(&mut self) {
         let waker = match &mut *self.queue.tasks() {
             Some(tasks) => tasks.try_remove(self.number),
@@ -114,7 +113,7 @@ pin_project! {
     struct Task<F> {
         #[pin]
         future: F,
-        _listed: Listed,
+        _list_entry: TaskListEntry,
     }
 }
 
@@ -144,9 +143,9 @@ impl RunQueue {
         let mut tasks = self.tasks();
         let Some(list) = &mut *tasks else { return false };
         let entry = list.vacant_entry();
-        let listed = Listed { queue: Arc::clone(self), number: entry.key() };
+        let list_entry = TaskListEntry { queue: Arc::clone(self), number: entry.key() };
         let queue = Arc::clone(self);
-        let task = Task { future, _listed: listed };
+        let task = Task { future, _list_entry: list_entry };
         let (runnable, task) = async_task::spawn(task, move |runnable| queue.schedule(runnable));
         entry.insert(runnable.waker());
         drop(tasks);
@@ -178,16 +177,15 @@ impl RunQueue {
             pushed = true;
         }
         if !matches!(is_deferred, Ok(true)) {
-            self.ring();
+            self.wake_if_parked();
         }
         if pushed {
             self.clear_if_ended();
         }
     }
 
-    /// Drop tasks that were pushed after the core's last check. The pushing thread calls this after
-    /// the push, and the core sets `ended` before its last check, so at least one of them sees the
-    /// task.
+    /// If the core has ended, drop the tasks in its remote queue. A thread calls this after it has
+    /// pushed a task, and the core after it has set `ended`, so at least one of them sees the task.
     fn clear_if_ended(&self) {
         fence(Ordering::SeqCst);
         if self.ended.load(Ordering::Relaxed) {
@@ -196,7 +194,7 @@ impl RunQueue {
     }
 
     /// Wake the runner if it is parked.
-    pub(crate) fn ring(&self) {
+    pub(crate) fn wake_if_parked(&self) {
         if self.parking.must_be_woken()
             && let Some(runner) = self.runner.get()
         {
@@ -238,21 +236,21 @@ impl Future for Runner {
         let queue = &self.0;
         // The driver's waker of a task stays the same for as long as the task lives.
         queue.runner.get_or_init(|| cx.waker().clone());
-        if !tick(queue) {
+        if !run_batch(queue) {
             cx.waker().wake_by_ref();
         } else if !park(queue) {
-            queue.ring();
+            queue.wake_if_parked();
         }
         Poll::Pending
     }
 }
 
 /// Run a batch of tasks. Returns `true` if no ready task is left.
-pub(crate) fn tick(queue: &RunQueue) -> bool {
+pub(crate) fn run_batch(queue: &RunQueue) -> bool {
     queue.parking.wake_up();
     take_remote(queue);
     begin_batch();
-    let idle = run_batch(queue);
+    let idle = run_ready_tasks(queue);
     end_batch();
     idle
 }
@@ -274,7 +272,7 @@ pub(crate) fn unpark(queue: &RunQueue) {
 static PANICS: Repeats = Repeats::new();
 
 /// Run tasks until the batch is full or no task is ready; returns `true` in the latter case.
-fn run_batch(queue: &RunQueue) -> bool {
+fn run_ready_tasks(queue: &RunQueue) -> bool {
     for _ in 0..limits::RUNNER_BATCH_TASKS {
         let Some(runnable) = next_ready(queue) else { return true };
         if std::panic::catch_unwind(AssertUnwindSafe(|| runnable.run())).is_err() {
@@ -311,7 +309,7 @@ fn end_batch() {
         return;
     }
     for queue in to_unpark.drain(..) {
-        queue.ring();
+        queue.wake_if_parked();
     }
     LOCAL.with_borrow_mut(|local| {
         // Reuse the vector's memory. The field is still empty, because no batch is running.
@@ -334,7 +332,8 @@ impl Executor {
         executor
     }
 
-    /// Start an executor that runs whenever this thread calls [`tick`]; `waker` unparks the thread.
+    /// Start an executor that runs whenever this thread calls [`run_batch`]; `waker` unparks the
+    /// thread.
     pub(crate) fn start_with(waker: Waker) -> Executor {
         let executor = Executor::start_idle();
         executor.queue.runner.get_or_init(|| waker);

@@ -1,6 +1,6 @@
 //! The behaviour of a link's relay as the first hop of circuits, and which relays were guards.
 //!
-//! `rustbalance_link` writes a [`FirstHop`] from the cells that pass;
+//! `rustbalance_link` writes a [`FirstHop`] from the cells of each link;
 //! `rustbalance_tor` and status read it.
 
 use std::collections::BTreeMap;
@@ -21,16 +21,16 @@ pub struct FirstHop {
     /// Whether the relay was asked for a multi-hop circuit.
     pub is_guard: bool,
     /// Whether the relay was asked for a one-hop circuit, as for a directory request.
-    pub is_cache: bool,
+    pub is_dir_cache: bool,
     /// When the relay last created the first hop of a multi-hop circuit.
     pub created_at: Option<Instant>,
     /// When the relay last answered a CREATE with DESTROY.
     pub refused_at: Option<Instant>,
     /// When the oldest unanswered CREATE was sent.
     pub asked_at: Option<Instant>,
-    /// When a late CREATE was last answered or abandoned.
+    /// When a CREATE that was [late](Self::is_late) was last answered or abandoned.
     pub late_at: Option<Instant>,
-    /// When the first CREATE was sent after the last byte from the relay.
+    /// If the relay has sent no byte since some CREATE: when the first such CREATE was sent.
     pub silent_since: Option<Instant>,
 }
 
@@ -45,7 +45,7 @@ impl FirstHop {
         is_older(self.silent_since, Duration::from_millis(limits::GUARD_ANSWER_MS_MAX), now)
     }
 
-    /// Whether a CREATE is late now.
+    /// Whether a CREATE has been unanswered for `CREATE_LATE_MS` or longer.
     pub fn is_late(&self, now: Instant) -> bool {
         is_older(self.asked_at, Duration::from_millis(limits::CREATE_LATE_MS), now)
     }
@@ -58,7 +58,7 @@ impl FirstHop {
     }
 }
 
-/// How the last links of a stack have ended.
+/// The recently closed links and failed connections of one Tor stack.
 #[derive(Clone, Debug, Default)]
 pub struct LinkEnds {
     /// When a link to a guard last closed.
@@ -77,17 +77,19 @@ impl LinkEnds {
 
     /// Whether a link to a guard has closed shortly before `at`, or since.
     pub fn has_closed_around(&self, at: Instant) -> bool {
-        is_within(self.closed_at, Duration::from_millis(limits::GUARD_VERDICT_MS_MAX), at)
+        is_within(self.closed_at, Duration::from_millis(limits::GUARD_UNDO_MS_MAX), at)
     }
 
-    /// Whether the failures that arti now attributes to guards should be undone. That is the case
-    /// if a guard has just refused a circuit on one of the `open` links, left a circuit unanswered
-    /// or lost its link, and no guard was found to be down.
+    /// Whether the failures that arti now attributes to guards should be undone. Both must hold:
+    ///
+    /// * A guard has just lost its link, or has refused a circuit or left one unanswered on one of
+    ///   the `open` links.
+    /// * No connection has failed recently, which would show that a guard is down.
     ///
     /// arti tries all addresses of a relay in parallel, and IPv6 fails on many machines. So a
     /// failed address is ignored if it belongs to the relay of an open link, according to
     /// `has_address`.
-    pub fn excuse_guards(
+    pub fn should_undo_failures(
         &self,
         open: &[FirstHop],
         has_address: impl Fn(&RelayIdentity, SocketAddr) -> bool,
@@ -96,12 +98,12 @@ impl LinkEnds {
         let is_recent = |at, ms| is_within(at, Duration::from_millis(ms), now);
         let is_up =
             |address| open.iter().flat_map(|hop| &hop.relay).any(|up| has_address(up, address));
-        let has_no_circuit = |hop: &FirstHop| {
-            is_recent(hop.refused_at.max(hop.late_at), limits::GUARD_VERDICT_MS_MAX)
+        let has_failure = |hop: &FirstHop| {
+            is_recent(hop.refused_at.max(hop.late_at), limits::GUARD_UNDO_MS_MAX)
                 || hop.is_late(now)
         };
         let mut failed = self.failed.iter();
-        (is_recent(self.closed_at, limits::GUARD_VERDICT_MS_MAX) || open.iter().any(has_no_circuit))
+        (is_recent(self.closed_at, limits::GUARD_UNDO_MS_MAX) || open.iter().any(has_failure))
             && failed.all(|(peer, at)| !is_recent(Some(*at), limits::GUARD_DOWN_MS) || is_up(*peer))
     }
 }
@@ -160,7 +162,7 @@ mod tests {
 
     use super::{FirstHop, GuardHistory, LinkEnds};
     use crate::limits::{
-        GUARD_ANSWER_MS_MAX, GUARD_COUNTED_SECONDS, GUARD_DOWN_MS, GUARD_VERDICT_MS_MAX,
+        GUARD_ANSWER_MS_MAX, GUARD_COUNTED_SECONDS, GUARD_DOWN_MS, GUARD_UNDO_MS_MAX,
         REFUSED_SLOW_SECONDS, REFUSED_WINDOW_MS,
     };
 
@@ -184,11 +186,11 @@ mod tests {
             let open = [FirstHop { refused_at: refused.map(at), ..FirstHop::default() }];
             let mut ends = LinkEnds { closed_at: closed.map(at), ..LinkEnds::default() };
             failed.inspect(|ms| ends.note_failed(([192, 0, 2, 1], 443).into(), at(*ms)));
-            ends.excuse_guards(&open, |_, _| false, at(now))
+            ends.should_undo_failures(&open, |_, _| false, at(now))
         };
         assert!(!excused(None, None, None, 0));
         assert!(excused(Some(0), None, None, 100) && excused(None, None, Some(0), 100));
-        assert!(!excused(Some(0), None, Some(0), GUARD_VERDICT_MS_MAX));
+        assert!(!excused(Some(0), None, Some(0), GUARD_UNDO_MS_MAX));
         assert!(!excused(Some(0), Some(50), Some(100), 100), "the guard is really gone");
         assert!(excused(None, Some(0), Some(GUARD_DOWN_MS), GUARD_DOWN_MS));
     }
@@ -197,12 +199,13 @@ mod tests {
     fn a_create_without_an_answer_excuses_guards_and_silence_ends_a_link() {
         let start = Instant::now();
         let at = |ms| start + Duration::from_millis(ms);
-        let excused = |hop, ms| LinkEnds::default().excuse_guards(&[hop], |_, _| false, at(ms));
+        let excused =
+            |hop, ms| LinkEnds::default().should_undo_failures(&[hop], |_, _| false, at(ms));
         let asked = FirstHop { asked_at: Some(start), ..FirstHop::default() };
         assert!(!excused(asked, 100));
         assert!(excused(asked, GUARD_ANSWER_MS_MAX / 6) && excused(asked, GUARD_ANSWER_MS_MAX));
         let given_up = FirstHop { late_at: Some(start), ..FirstHop::default() };
-        assert!(excused(given_up, 100) && !excused(given_up, GUARD_VERDICT_MS_MAX));
+        assert!(excused(given_up, 100) && !excused(given_up, GUARD_UNDO_MS_MAX));
         assert!(!asked.is_silent(at(GUARD_ANSWER_MS_MAX)), "other cells have come");
         let silent = FirstHop { silent_since: Some(start), ..asked };
         assert!(!silent.is_silent(at(100)) && silent.is_silent(at(GUARD_ANSWER_MS_MAX)));
@@ -217,9 +220,9 @@ mod tests {
         let has_address = |relay: &[u8; 32], address| *relay == [1; 32] && Ok(address) == own;
         let mut ends = LinkEnds::default();
         ends.note_failed(own.clone().expect("a valid address"), now);
-        assert!(ends.excuse_guards(&open, has_address, now));
+        assert!(ends.should_undo_failures(&open, has_address, now));
         ends.note_failed(other.expect("a valid address"), now);
-        assert!(!ends.excuse_guards(&open, has_address, now));
+        assert!(!ends.should_undo_failures(&open, has_address, now));
     }
 
     #[test]

@@ -1,12 +1,10 @@
 //! Measures each core's lag: how long a spawned task waits before it runs.
 //!
-//! ```text
-//!   control core, every second --> an empty task for each core --> it runs --> how long it waited
-//! ```
+//! Every second the control core spawns a *probe*, an empty task, on each core.
 //!
 //! The lag reveals a core that is overloaded, that shares its CPU with other processes, or that
-//! hangs. The cost is one empty task a second for each core. Only that task, the control core and
-//! status take the record's lock.
+//! hangs. The cost is one empty task a second for each core. Only the probe, the control core and
+//! status take the lock of a core's measurements.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};

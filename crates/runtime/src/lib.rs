@@ -4,12 +4,14 @@
 //! ```text
 //!   control            data-0              data-1
 //!  +--------------+   +--------------+    +--------------+
-//!  | executor     |<->| executor     |<-->| executor     |   both are thread-local;
-//!  | driver       |   | driver       |    | driver       |   a ring is an io_uring,
-//!  | (tokio)      |   | (ring)       |    | (ring)       |   else runs on epoll
+//!  | executor     |<->| executor     |<-->| executor     |
+//!  | driver       |   | driver       |    | driver       |
+//!  | (tokio)      |   | (ring)       |    | (ring)       |
 //!  +--------------+   +--------------+    +--------------+
 //!         '-------------- mailbox ---------------'
 //! ```
+//!
+//! Executor and driver are thread-local. A *ring* is an io_uring, or an emulation of one on epoll.
 //!
 //! `rustbalance_node` starts the cores. Other crates spawn, sleep and connect through this crate,
 //! which alone knows a core's driver. Cells are parsed in `rustbalance_link`, not here.

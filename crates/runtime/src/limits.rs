@@ -7,9 +7,9 @@ pub(crate) use rustbalance_types::limits::*;
 pub const GUARD_ANSWER_MS_MAX: u64 = 60_000;
 
 /// For this long after a guard has refused a circuit or lost its link, the failures that arti
-/// attributes to guards are undone. arti records such a failure after `DESTROY_HELD_MS` and four
-/// tasks, which may run on an overloaded core.
-pub(crate) const GUARD_VERDICT_MS_MAX: u64 = 5_000;
+/// attributes to guards are undone. arti records such a failure only after `DESTROY_HELD_MS`, and
+/// after it has passed through four tasks, which may run on an overloaded core.
+pub(crate) const GUARD_UNDO_MS_MAX: u64 = 5_000;
 
 /// Guard failures are also undone while a CREATE is unanswered for longer than this. arti's
 /// shortest timeout, for a one-hop circuit, is a sixth of `GUARD_ANSWER_MS_MAX`.
@@ -22,7 +22,8 @@ pub(crate) const GUARD_DOWN_MS: u64 = 30_000;
 /// How long a relay counts as a recent guard after its last link has closed.
 pub(crate) const GUARD_COUNTED_SECONDS: u64 = 24 * 3600;
 
-/// The most recent guards that are remembered; further guards count only while their link is open.
+/// How many recent guards are remembered at most; further guards count only while their link is
+/// open.
 pub(crate) const GUARDS_COUNTED_MAX: usize = 4096;
 
 /// Entries of a ring's submission queue; the completion queue has four times as many. Entries that
@@ -50,12 +51,13 @@ pub const RING_SPARE_PIECES_MAX: usize = 32;
 /// The total bytes of a core's spare vectors of one size; further vectors are freed.
 pub(crate) const RING_SPARE_BYTES_MAX: usize = RING_SPARE_PIECES_MAX * RING_BUFFER_BYTES;
 
-/// A reader that consumes a received piece within this time gets a larger piece next. A slow reader
-/// would only tie up the memory.
+/// A reader that consumes a piece (a vector of received bytes) within this time gets a larger piece
+/// next. A slow reader would only tie up the memory.
 pub(crate) const PIECE_QUICK_MS: u64 = 100;
 
-/// The most bytes that a backlogged link receives at a time: the windows of several uploads, so
-/// that their cells share a pass of the SIMD code. The pool keeps no larger vector.
+/// The most bytes that a backlogged link receives at a time. This fits the flow-control windows of
+/// several uploads, whose cells are then decrypted in one SIMD pass. The pool keeps no larger
+/// vector.
 pub(crate) const LINK_PIECE_BYTES_MAX: usize = 256 * 1024;
 
 /// A vector that a writer hands to a socket is copied if it is smaller than this.
@@ -90,7 +92,7 @@ pub const SOCKET_LINGER_MS: u64 = 2_000;
 /// Capacity that a socket keeps once everything was read.
 pub const SOCKET_BYTES_KEPT: usize = 4 * 1024;
 
-/// Connections that a listener on a ring accepts ahead.
+/// Connections that a listener on a ring accepts before its task takes them.
 pub const LISTENER_WAITING_MAX: usize = 64;
 
 /// A ring's short buffers, for multishot receives: a power of two, at most 2^15.
@@ -151,13 +153,13 @@ pub const DESTROYS_HELD_MAX: usize = 4096;
 /// How often the control core measures the lag of each core.
 pub const LAG_POLL_MS: u64 = 1000;
 
-/// How long a guard's refusal counts towards `rustbalance_tor::limits::REFUSED_MAX`.
+/// How long a guard's refusal of a circuit counts towards `rustbalance_tor::limits::REFUSED_MAX`.
 pub const REFUSED_WINDOW_MS: u64 = 10_000;
 
-/// After this time without a refusal, circuit requests are no longer paced.
+/// After this time without a refusal by a guard, circuit requests are no longer paced.
 pub const REFUSED_SLOW_SECONDS: u64 = 60;
 
-const _: () = assert!(DESTROY_HELD_MS < GUARD_VERDICT_MS_MAX);
+const _: () = assert!(DESTROY_HELD_MS < GUARD_UNDO_MS_MAX);
 const _: () = assert!(6 * CREATE_LATE_MS < GUARD_ANSWER_MS_MAX);
 const _: () = assert!(RING_BUFFERS.is_power_of_two());
 const _: () = assert!(RING_SHORT_BUFFERS.is_power_of_two());

@@ -11,7 +11,8 @@ thread_local! {
     static OPENS_DIRECT: Cell<bool> = const { Cell::new(false) };
 }
 
-/// Run a future whose new links are direct links (single onion mode), which the calling core owns.
+/// Run `future`, and treat the links that it opens as *direct*: links for the one-hop circuits of
+/// single onion mode. The calling core owns these links.
 pub async fn as_direct<F: Future>(future: F) -> F::Output {
     let mut future = Box::pin(future);
     std::future::poll_fn(|cx| {
@@ -36,8 +37,8 @@ pub(crate) struct LinkOwner {
 }
 
 impl LinkOwner {
-    /// Chooses the data core of the caller's stack with the fewest links that lead to guards or may
-    /// do so. `None` for a direct link, and without data cores.
+    /// Chooses, among the data cores of the caller's stack, the core with the fewest links to
+    /// guards or possible guards. `None` for a direct link, and without data cores.
     ///
     /// A tie goes to the core that has gone longest without a new link. A guard's link looks like a
     /// directory cache's link until its first multi-hop circuit, so two consecutive links must not
@@ -49,7 +50,7 @@ impl LinkOwner {
         let core = group.cores_for_links().into_iter().min_by_key(|core| {
             let core_links = links.iter().filter(|link| link.data_core() == core.id().data_index());
             let hops = core_links.clone().map(|link| link.first_hop());
-            let guards = hops.filter(|hop| hop.is_guard || !hop.is_cache).count();
+            let guards = hops.filter(|hop| hop.is_guard || !hop.is_dir_cache).count();
             let dialling = connecting.iter().filter(|id| **id == core.id()).count();
             (guards + dialling, core_links.map(|link| link.number).max())
         })?;
@@ -88,7 +89,7 @@ mod tests {
                 let open_cache = |core: CoreId| {
                     let link = group.record_link(([127, 0, 0, 1], 1).into(), false);
                     link.core.store(core.index(), std::sync::atomic::Ordering::Relaxed);
-                    set_first_hop(&link, FirstHop { is_cache: true, ..FirstHop::default() });
+                    set_first_hop(&link, FirstHop { is_dir_cache: true, ..FirstHop::default() });
                     link
                 };
                 let _fallbacks = fallback_cores.map(|core| open_cache(CoreId::data(core)));

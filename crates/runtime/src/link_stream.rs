@@ -3,7 +3,7 @@
 //! The socket counts its bytes for status, and connects only to allowed addresses
 //! ([`crate::reachable`]). It runs on the ring of the data core that owns the link, or on tokio if
 //! no data core does. `rustbalance_link` reads and writes it as a stream for the handshakes, and
-//! afterwards passes whole vectors.
+//! afterwards exchanges whole vectors with it, to save copies.
 
 mod attempt;
 mod handover;
@@ -86,6 +86,7 @@ impl LinkStream {
         // Check first: an excluded address does not count as a failed attempt.
         reachable.filter(|_| !is_proxy).map_or(Ok(()), |reachable| reachable.check(peer))?;
         if let Some(group) = group.as_ref().filter(|_| !opens_direct()) {
+            // Wait until no `DialHold` exists.
             group.dial_holds.closed().await;
         }
         let attempt = Attempt::begin(group, peer);
@@ -151,7 +152,7 @@ impl LinkStream {
         if let LinkSocket::Ring(socket) = &self.socket {
             return socket
                 .poll_take(cx)
-                .map(|piece| piece.inspect(|piece| self.received(piece.len())));
+                .map(|piece| piece.inspect(|piece| self.count_received(piece.len())));
         }
         let mut piece = vec![0; limits::LINK_READ_AHEAD_BYTES];
         let length = ready!(Pin::new(self).poll_read(cx, &mut piece))?;
@@ -163,7 +164,7 @@ impl LinkStream {
     /// caller must [wait for room](Self::poll_room).
     #[doc(hidden)]
     pub fn send_parts(&mut self, vector: Vec<u8>, parts: &[Range<usize>]) {
-        self.sent(parts.iter().map(Range::len).sum());
+        self.count_sent(parts.iter().map(Range::len).sum());
         match &mut self.socket {
             LinkSocket::Ring(socket) => socket.send_parts(vector, parts),
             LinkSocket::Tokio(_, unsent) => {
@@ -206,13 +207,13 @@ impl LinkStream {
         Ok(())
     }
 
-    fn received(&self, length: usize) {
+    fn count_received(&self, length: usize) {
         if let Some(record) = &self.record {
             record.bytes_in.fetch_add(length as u64, Ordering::Relaxed);
         }
     }
 
-    fn sent(&self, length: usize) {
+    fn count_sent(&self, length: usize) {
         if let Some(record) = &self.record {
             record.bytes_out.fetch_add(length as u64, Ordering::Relaxed);
         }
@@ -234,7 +235,7 @@ impl AsyncRead for LinkStream {
                 buffer.filled().len()
             }
         };
-        this.received(length);
+        this.count_received(length);
         Poll::Ready(Ok(length))
     }
 }
@@ -263,7 +264,7 @@ impl AsyncWrite for LinkStream {
                 tokio::io::AsyncWrite::poll_write_vectored(Pin::new(socket), cx, slices)
             }
         };
-        polled.map(|sent| sent.inspect(|length| this.sent(*length)))
+        polled.map(|sent| sent.inspect(|length| this.count_sent(*length)))
     }
 
     fn poll_flush(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {

@@ -2,7 +2,7 @@
 //!
 //! ```text
 //!   sender on any core --push--> [ ArrayQueue, fixed size ] --recv--> task on the owning core
-//!                                        '-- full: the item comes back, the sender counts it
+//!                                        '-- if full, `push` returns the item
 //! ```
 //!
 //! Used for rendezvous requests that are handed to another core, and for commands. A push never

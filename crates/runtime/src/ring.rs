@@ -14,8 +14,9 @@
 //! *turn*, a single `io_uring_enter(2)` submits all operations of a batch of tasks, waits if there
 //! is nothing else to do, and collects all completions.
 //!
-//! Each kind of socket has three layers in separate files: its shared state, its operations, and
-//! its handle. Only a handle calls the ring, through [`RemoteQueue`].
+//! Each kind of socket has three layers in separate files: the handle that tasks use, the
+//! operations, and the state that both share. Only a handle calls the ring, through
+//! [`RemoteQueue`].
 //!
 //! **Ownership.** Memory and descriptors that the kernel uses belong to an operation in a slot
 //! ([`slots`]). Dropping a future cancels its operation, without waiting for the cancellation.
@@ -88,7 +89,7 @@ use self::slots::{OpKey, OpSlots};
 pub use self::socket::Socket;
 use self::tick::Tick;
 use self::uring::Uring;
-use self::wake::{Bell, Wake};
+use self::wake::{Wake, WakeFd};
 use self::watch::Watch;
 pub use self::watched::{Interest, Watched};
 use crate::limits;
@@ -144,7 +145,7 @@ impl Ring {
     /// See [`Ring::new`].
     fn of_size(io: Io, entries: u32, long: PoolSize, short: PoolSize) -> io::Result<Ring> {
         let mut buffers = BufferPools::new(long, short)?;
-        let bell = Bell::new()?;
+        let wake_fd = WakeFd::new()?;
         let poller = match io {
             Io::Uring => {
                 let uring = Uring::new(entries)?;
@@ -163,11 +164,11 @@ impl Ring {
             cancel: Vec::new(),
             starved: Vec::new(),
             later: Vec::new(),
-            remote_queue: Arc::new(RemoteQueue::new(&bell)),
+            remote_queue: Arc::new(RemoteQueue::new(&wake_fd)),
             #[cfg(test)]
             faults: None,
         };
-        ring.start(|_| Some(Op::Wake(Wake::new(&bell))));
+        ring.start(|_| Some(Op::Wake(Wake::new(&wake_fd))));
         Ok(ring)
     }
 
@@ -177,7 +178,7 @@ impl Ring {
 
     /// Returns a waker that wakes the ring's thread.
     pub(crate) fn waker(&self) -> Waker {
-        Waker::from(Arc::clone(&self.remote_queue.bell))
+        Waker::from(Arc::clone(&self.remote_queue.wake_fd))
     }
 
     /// Start the operation that `operation` builds from its key; does nothing if that returns
@@ -193,7 +194,7 @@ impl Ring {
     fn submit(&mut self, key: OpKey, operation: &Op) {
         #[cfg(test)]
         if let Some(faults) = &mut self.faults
-            && faults.instead_of(key, operation)
+            && faults.maybe_fail(key, operation)
         {
             return;
         }
@@ -220,6 +221,7 @@ impl Ring {
         }
     }
 
+    /// Carry out a request of a socket's handle, or of a completed operation.
     fn run_remote(&mut self, operation: RemoteOperation) {
         let runs_after_end = matches!(
             operation,
@@ -230,8 +232,8 @@ impl Ring {
         }
         match operation {
             RemoteOperation::Receive(socket) => {
-                let by_kernel = matches!(self.poller, Poller::Uring(_));
-                self.start(|key| Receive::next(socket, key, by_kernel).map(Op::Receive));
+                let is_uring = matches!(self.poller, Poller::Uring(_));
+                self.start(|key| Receive::next(socket, key, is_uring).map(Op::Receive));
             }
             RemoteOperation::Send(socket) => self.dirty.push(socket),
             RemoteOperation::Close(socket) => {
@@ -276,7 +278,7 @@ impl Ring {
         let wait_max = self.end_lingering(wait_max);
         #[cfg(test)]
         let wait_max =
-            wait_max.filter(|_| self.faults.as_ref().is_none_or(|faults| !faults.waits()));
+            wait_max.filter(|_| self.faults.as_ref().is_none_or(|faults| !faults.has_pending()));
         match &mut self.poller {
             Poller::Uring(_) => self.turn_uring(wait_max, wake)?,
             Poller::Readiness(readiness) => {
@@ -294,11 +296,11 @@ impl Ring {
         while let Poller::Uring(uring) = &mut self.poller
             && !uring.fill_queue()
         {
-            let left = uring.waiting();
+            let waiting_before = uring.waiting();
             uring.enter(None)?;
             // Make room in the completion queue, or the kernel would take no more entries.
             self.process_completions(wake);
-            if self.waiting() >= left {
+            if self.waiting() >= waiting_before {
                 break;
             }
         }
@@ -310,6 +312,7 @@ impl Ring {
         }
     }
 
+    /// Returns the number of entries that wait for room in the submission queue.
     fn waiting(&self) -> usize {
         match &self.poller {
             Poller::Uring(uring) => uring.waiting(),
@@ -431,6 +434,7 @@ impl Drop for Ring {
                 "{} I/O operations did not end; their memory is leaked",
                 self.slots.len()
             );
+            // Leak the buffers and the operations.
             self.buffers.keep();
             let _ = ManuallyDrop::new(std::mem::take(&mut self.slots));
         }

@@ -88,7 +88,8 @@ pub fn sleep(duration: Duration) -> Sleep {
     sleep_until(Instant::now() + duration.min(YEARS))
 }
 
-/// Returns a sleep that is ready at its first poll. A sleep of zero waits for the next tick.
+/// Returns a sleep that is ready at its first poll. `sleep(Duration::ZERO)`, in contrast, waits for
+/// the timers' next tick.
 pub fn no_sleep() -> Sleep {
     Sleep(TimerKind::Over)
 }

@@ -1,5 +1,5 @@
-//! Suspends the circuits that arti builds in advance while another process has links to the same
-//! guards: spare circuits of every pool, and circuits that measure arti's timeouts.
+//! While another process has links to the same guards, this module stops arti from building
+//! circuits in advance: the spare circuits of every pool, and those that measure arti's timeouts.
 //!
 //! Existing spare circuits stay: using one saves the guard a CREATE.
 
@@ -9,7 +9,7 @@ use tor_rtcompat::scheduler::TaskHandle;
 
 use crate::turns::GuardShare;
 
-/// The task schedules of each pool of a stack; the reference to a dropped pool is dead.
+/// The task schedules of each pool of a stack. A `Weak` is dead once its pool is dropped.
 type PoolSchedules = Vec<Weak<Vec<TaskHandle>>>;
 
 /// Suspends and resumes the schedules by which arti builds circuits in advance.

@@ -1,11 +1,11 @@
 //! The circuits that `rustbalance_onion` asks for and that carry no client's streams:
 //!
-//! * [`CircuitPool::build_point_circuit`]: the circuit of an introduction point; once established,
-//!   it passes on the messages that it receives;
+//! * [`CircuitPool::build_point_circuit`]: the circuit of an introduction point; once the point is
+//!   established, the circuit passes the relay's messages to the caller;
 //! * [`CircuitPool::introduce`]: INTRODUCE1 to a point of another instance;
 //! * [`CircuitPool::ask_hsdir`]: one directory request.
 //!
-//! The only tor-proto type that callers see is the source of an error ([`RequestError::Closed`]).
+//! Callers see no tor-proto type, except as the source of [`RequestError::Closed`].
 //! Dropping a returned circuit closes it. Client circuits, which carry the bytes, are built by
 //! `rustbalance_onion::rendezvous`, mostly on [`crate::engine`].
 
@@ -96,7 +96,7 @@ impl CircuitError {
         )
     }
 
-    /// Whether the request was throttled, because too many requests wait.
+    /// Whether the request was throttled ("braked"), because too many requests wait.
     pub fn is_braked(&self) -> bool {
         matches!(self, CircuitError::Launch(error) if matches!(**error, CircuitLaunchError::Braked))
     }

@@ -1,5 +1,5 @@
-//! Released methods that the program no longer calls. Rust allows them only in the crate of their
-//! type.
+//! Released methods that the program no longer calls. They are here because a method must be
+//! defined in its type's crate.
 
 use tor_cell::relaycell::hs::est_intro::DosParams;
 use tor_cell::relaycell::msg::Introduce2;
@@ -12,7 +12,7 @@ use crate::turns::Purpose;
 
 impl CircuitPool {
     /// Establish an introduction point at `relay` under `session_id`, once the rate limit allows a
-    /// circuit. `introduced` is called with each INTRODUCE2, on the circuit's core, and must not
+    /// circuit. `on_introduce` is called with each INTRODUCE2, on the circuit's core, and must not
     /// block. `dos` is sent to relays that support it.
     ///
     /// # Errors
@@ -22,9 +22,9 @@ impl CircuitPool {
         relay: &OwnedCircTarget,
         session_id: &ed25519::Keypair,
         dos: Option<DosParams>,
-        introduced: impl FnMut(Introduce2) + Send + 'static,
+        on_introduce: impl FnMut(Introduce2) + Send + 'static,
     ) -> Result<PointCircuit, CircuitError> {
-        self.establish_point_as(Purpose::Point, relay, session_id, dos, introduced).await
+        self.establish_point_as(Purpose::Point, relay, session_id, dos, on_introduce).await
     }
 
     /// [`Self::establish_point`], rate-limited as `purpose`.
@@ -37,11 +37,11 @@ impl CircuitPool {
         relay: &OwnedCircTarget,
         session_id: &ed25519::Keypair,
         dos: Option<DosParams>,
-        introduced: impl FnMut(Introduce2) + Send + 'static,
+        on_introduce: impl FnMut(Introduce2) + Send + 'static,
     ) -> Result<PointCircuit, CircuitError> {
         let paths = PointPaths::default();
         let circuit = self.build_point_circuit(purpose, false, relay, paths.slot(None)).await?;
-        circuit.establish(relay, session_id, dos, introduced).await
+        circuit.establish(relay, session_id, dos, on_introduce).await
     }
 
     /// [`Self::establish_point_as`] in single onion mode.
@@ -55,10 +55,10 @@ impl CircuitPool {
         relay: &OwnedCircTarget,
         session_id: &ed25519::Keypair,
         dos: Option<DosParams>,
-        introduced: impl FnMut(Introduce2) + Send + 'static,
+        on_introduce: impl FnMut(Introduce2) + Send + 'static,
     ) -> Result<PointCircuit, CircuitError> {
         let paths = PointPaths::default();
         let circuit = self.build_point_circuit(purpose, true, relay, paths.slot(None)).await?;
-        circuit.establish(relay, session_id, dos, introduced).await
+        circuit.establish(relay, session_id, dos, on_introduce).await
     }
 }

@@ -1,10 +1,13 @@
 //! arti's configuration: the `[arti]` tables of our file, checked, with our own defaults added.
 //!
-//! Our defaults: the location of arti's state (`storage.*` belongs to the state directory and is
-//! refused); full vanguards unless another mode is set (arti's `auto` means lite even for
-//! services); no preemptive circuits, since there is no local client; no limit to the attempts to
-//! get a directory; no learned circuit timeout, by which arti would give up guards under load; and
-//! no directory authority whose key was withdrawn.
+//! Our defaults:
+//!
+//! * arti's state is in our state directory, so `storage.*` is refused.
+//! * Vanguards are `full` unless another mode is set: arti's `auto` means lite even for services.
+//! * No circuits are built preemptively, since there is no local client.
+//! * The attempts to get a directory are not limited.
+//! * arti learns no circuit timeout, which would make it give up guards under load.
+//! * Directory authorities whose keys were withdrawn are left out.
 //!
 //! Keys that only arti's SOCKS client reads are accepted, and listed by `without_effect`.
 
@@ -86,6 +89,7 @@ pub struct ArtiSettings {
     reachable: Vec<AddrPortPattern>,
     /// How much the queues of circuits and streams may hold (`system.memory`).
     memory: tor_memquota::Config,
+    /// Whether the user has set `system.memory`.
     memory_is_set: bool,
     /// The limit in bytes from which [`ArtiSettings::bounded`] has computed `memory`.
     queued_bytes_max: Option<u64>,
@@ -168,7 +172,8 @@ impl ArtiSettings {
         &self.memory
     }
 
-    /// Limits the queues of circuits to `bytes`, unless the user has set `system.memory`.
+    /// Limits the data in the queues of circuits to `bytes`, unless the user has set
+    /// `system.memory`.
     #[must_use]
     pub fn bounded(mut self, bytes: u64) -> ArtiSettings {
         if !self.memory_is_set

@@ -1,9 +1,9 @@
 //! Direct links, for single onion mode: links to the relays at which circuits of one hop end.
 //!
-//! arti opens and verifies each link, so a relay has one link; arti closes a link after 180 to 270
-//! s without a circuit. The core that first requests a link owns it. Clients choose these relays,
-//! so no such link counts as a guard's or is used to measure clock skew. As in C tor, circuits of
-//! one hop do not cause a link to be padded.
+//! arti's link manager opens and verifies these links, so there is only one to each relay. It
+//! closes a link that has had no circuit for 180 to 270 s. The core that first requests a link owns
+//! it. Clients choose these relays, so no such link counts as a guard's or is used to measure clock
+//! skew. As in C tor, circuits of one hop do not cause a link to be padded.
 
 mod keepalive;
 
@@ -65,7 +65,7 @@ impl DirectLinks {
         }
     }
 
-    /// Count the direct links from the old process of an upgrade.
+    /// Count the direct links inherited in an upgrade towards the limit.
     pub(crate) fn count_inherited(&self, links: &[Weak<Channel>]) {
         self.open.lock().unwrap_or_else(PoisonError::into_inner).extend_from_slice(links);
     }
@@ -124,8 +124,8 @@ impl DirectLinks {
         Some(())
     }
 
-    /// Build an arti circuit with this relay as its only hop, on the calling core. The relay keeps
-    /// it open however long it is idle ([`keepalive`]).
+    /// Build an arti circuit with this relay as its only hop, on the calling core. A [`keepalive`]
+    /// task stops the relay from closing the circuit while it is idle.
     pub(crate) async fn tunnel(&self, netdir: &NetDir, relay: &Relay<'_>) -> Option<ClientTunnel> {
         let params = exit_circparams_from_netparams(netdir.params()).ok()?;
         let channel = self.channel(relay).await?;

@@ -1,8 +1,9 @@
 //! The network's directory, for arti's managers and the rest of the program.
 //!
 //! arti's directory manager ends its task at the first file that it cannot write, and its vanguard
-//! manager at the first directory that is not timely. Neither restarts: a disk that was full for a
-//! moment, or a clock that was set, would take the service down hours later. So this module
+//! manager at the first directory that is not *timely* (arti's word: neither expired nor from the
+//! future). Neither restarts: a disk that was full for a moment, or a change of the system time,
+//! would take the service down hours later. So this module
 //!
 //! * hides a directory that is not timely, and announces it once it is;
 //! * replaces a manager that has fetched no consensus for a long time; the new manager keeps its
@@ -31,7 +32,7 @@ use tor_netdir::{DirEvent, NetDir, NetDirProvider, Timeliness};
 use tor_netdoc::doc::netstatus::ProtoStatuses;
 
 use self::completed_directory::Completed;
-use crate::error::{StackError, manager};
+use crate::error::{StackError, cannot};
 use crate::limits;
 
 type Manager = DirMgr<CoreRuntime>;
@@ -67,12 +68,12 @@ impl Directory {
         circmgr: Arc<CircMgr<CoreRuntime>>,
     ) -> Result<Arc<Directory>, StackError> {
         let store = DirMgrStore::new(&config, CoreRuntime, false)
-            .map_err(manager("open the directory cache"))?;
+            .map_err(cannot("open the directory cache"))?;
         let dir_config = config.clone();
         let circuits = Arc::clone(&circmgr);
         let manager =
             DirMgr::create_unbootstrapped(dir_config, CoreRuntime, store.clone(), circuits)
-                .map_err(manager("start the directory manager"))?;
+                .map_err(cannot("start the directory manager"))?;
         let (events, _) = broadcast::channel(limits::DIRECTORY_EVENTS_MAX);
         let database = database(&config);
         let manager = RwLock::new(manager);
@@ -89,15 +90,15 @@ impl Directory {
         Arc::clone(&self.manager.read().unwrap_or_else(PoisonError::into_inner))
     }
 
-    /// Whether the manager's cache is on a disk that cannot be written: its task has ended, or will
-    /// soon.
+    /// Whether the manager's cache is on a disk that cannot be written: the manager's task has then
+    /// ended, or will soon.
     pub(crate) fn is_stuck(&self) -> bool {
         !self.is_in_memory() && !self.is_cache_writable()
     }
 
-    /// Whether the manager has its cache in memory, and the disk can be written again. The new
-    /// process of an upgrade starts from the cache on disk.
-    pub(crate) fn can_return(&self) -> bool {
+    /// Whether the manager has its cache in memory, and the disk can be written again. The cache
+    /// should then move back, because the new process of an upgrade starts from the cache on disk.
+    pub(crate) fn can_return_to_disk(&self) -> bool {
         self.is_in_memory() && self.is_cache_writable()
     }
 
@@ -124,18 +125,18 @@ impl Directory {
         let mut store = self.store.clone();
         let mut in_memory = None;
         if !self.is_cache_writable() {
-            let place = memory_dir().map_err(manager("make a directory in memory"))?;
+            let place = memory_dir().map_err(cannot("make a directory in memory"))?;
             let place = in_memory.insert(place);
             place.path().clone_into(&mut config.cache_dir);
             store = DirMgrStore::new(&config, CoreRuntime, false)
-                .map_err(manager("open a directory cache in memory"))?;
+                .map_err(cannot("open a directory cache in memory"))?;
             let path = self.config.cache_dir.display();
             tracing::warn!("cannot write to {path}: the Tor directory is kept in memory");
         }
         let circmgr = Arc::clone(&self.circmgr);
         let next = DirMgr::create_unbootstrapped(config, CoreRuntime, store, circmgr)
-            .map_err(manager("start another directory manager"))?;
-        next.bootstrap().await.map_err(manager("fetch a directory"))?;
+            .map_err(cannot("start another directory manager"))?;
+        next.bootstrap().await.map_err(cannot("fetch a directory"))?;
         // The consensus that the new manager has loaded from disk may be older than the one in use.
         let valid_after = |manager: &Manager| {
             let netdir = manager.netdir(Timeliness::Unchecked).ok();

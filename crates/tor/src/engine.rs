@@ -1,11 +1,12 @@
 //! The driver of the circuit engine (`rustbalance_circuit`): rendezvous and introduction circuits
 //! on the links and guards of a stack, without tor-proto's reactors.
 //!
-//! ```text
-//!   stack:  StackPaths (guards, vanguards, middle relays)      SharedLink, one for each relay
-//!                |                                                  | LinkPort
-//!   core:   CoreEngine: stems --> NativeCircuit, NativeStream --> EngineDriver: Engine, its task
-//! ```
+//! | type | one for each | job |
+//! |---|---|---|
+//! | `StackPaths` | stack | has the guards, vanguards and middle relays to choose from |
+//! | [`CoreEngine`] | data core | builds stems, and extends them to circuits |
+//! | `EngineDriver` | data core | runs the `Engine`, and moves cells between it and the links |
+//! | [`NativeCircuit`], [`NativeStream`] | circuit, stream | the handles that other tasks use |
 //!
 //! A stem is a circuit up to the hop before its rendezvous or introduction point. This module is
 //! not part of the library's interface.

@@ -37,7 +37,8 @@ pub enum StackError {
     },
 }
 
-/// Returns a function that converts an arti error to [`StackError::Manager`].
-pub(crate) fn manager<E: std::error::Error>(action: &'static str) -> impl FnOnce(E) -> StackError {
+/// Returns a function that converts an arti error to [`StackError::Manager`], which prints as
+/// "cannot `action`: ...".
+pub(crate) fn cannot<E: std::error::Error>(action: &'static str) -> impl FnOnce(E) -> StackError {
     move |error| StackError::Manager { action, problem: report(&error) }
 }

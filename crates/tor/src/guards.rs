@@ -1,20 +1,20 @@
-//! Keeps a stack's guards while their links are open.
+//! Stops arti from giving up a guard that is still reachable.
 //!
 //! arti marks a guard unreachable when a CREATE gets no CREATED, and then dials another one.
 //! Clients can cause that by load, and repeat it until the guard is a relay of theirs.
 //!
-//! | the CREATE | arti marks the guard unreachable | this module |
+//! | if the CREATE | arti marks the guard unreachable | this module |
 //! |---|---|---|
 //! | is answered late, or never | after a learned time, about 1 s | undoes that |
 //! | is answered with DESTROY | at once | undoes that |
 //! | is lost with its link | at once | undoes that |
-//! | cannot be sent: no link opens | at once | leaves it so |
+//! | cannot be sent: no link opens | at once | accepts that |
 //!
 //! A *verdict* is arti's decision that a guard is unreachable; arti makes them all in one task.
 //! While verdicts would be wrong, each poll of that task is followed by
 //! `mark_all_guards_retriable`, and no task that chooses guards runs in between. That call resets
 //! all guards, so a guard that is really down is dialled again. Once that dial has failed, verdicts
-//! stand for [`crate::limits::GUARD_DOWN_MS`], so that another guard takes its place.
+//! are not undone for [`crate::limits::GUARD_DOWN_MS`], so that another guard takes its place.
 //!
 //! A link that has fallen silent is closed, so a relay that hangs is tested by the next connection
 //! attempt. While no link to a primary guard is open, requests for circuits wait for a [`probe`].
@@ -46,14 +46,14 @@ use self::probe::Reachability;
 pub(crate) use self::probe::{GuardAccess, is_primary};
 use crate::limits;
 
-/// The first hops of a stack's open links.
+/// Returns the state of the relay on each of a stack's open links, except for direct links.
 pub(crate) fn first_hops(stack: u16) -> impl Iterator<Item = FirstHop> {
     let links = open_links().into_iter();
     links.filter(move |link| link.stack == stack && !link.is_direct()).map(|link| link.first_hop())
 }
 
 /// arti's guard manager, with its wrong verdicts undone.
-pub(crate) struct GuardKeeper {
+pub(crate) struct GuardSupervisor {
     pub(crate) manager: GuardMgr<CoreRuntime>,
     /// The directory, once there is one: it has the addresses of relays.
     pub(crate) directory: OnceLock<Weak<dyn NetDirProvider>>,
@@ -70,15 +70,15 @@ pub(crate) struct GuardKeeper {
     choice: RwLock<()>,
 }
 
-impl GuardKeeper {
+impl GuardSupervisor {
     /// Spawn the `tasks` of a stack's new guard `manager` on the calling core.
     pub(crate) fn start(
         manager: GuardMgr<CoreRuntime>,
         tasks: Vec<FutureObj<'static, ()>>,
         links: Arc<ChanMgr<CoreRuntime>>,
         stack: u16,
-    ) -> Arc<GuardKeeper> {
-        let guards = Arc::new(GuardKeeper {
+    ) -> Arc<GuardSupervisor> {
+        let guards = Arc::new(GuardSupervisor {
             manager,
             directory: OnceLock::new(),
             links,
@@ -99,7 +99,8 @@ impl GuardKeeper {
         guards
     }
 
-    /// Run a future that may choose guards: it never sees a verdict that is about to be undone.
+    /// Run a future that may choose guards. Each poll holds the `choice` lock, so the future never
+    /// sees a verdict that is about to be undone.
     pub(crate) async fn choosing<F: Future>(&self, future: F) -> F::Output {
         let mut future = pin!(future);
         poll_fn(|cx| {
@@ -142,23 +143,24 @@ impl GuardKeeper {
         Some(netdir.by_id(&Ed25519Identity::new(*relay))?.addrs().any(|own| own == address))
     }
 
-    /// Run `pass`, in which arti may make verdicts, and undo them if they are wrong.
-    fn undoing_verdicts<T>(&self, pass: impl FnOnce() -> T) -> T {
+    /// Call `poll`, which polls a task of the guard manager, and undo that task's verdicts if they
+    /// are wrong.
+    fn undoing_verdicts<T>(&self, poll: impl FnOnce() -> T) -> T {
         let are_wrong = || {
             if self.is_network_in_doubt.load(Ordering::Relaxed) {
                 return true;
             }
             let open: Vec<FirstHop> = first_hops(self.stack).collect();
             let has_address = |relay: &_, address| self.has_address(relay, address) == Some(true);
-            link_ends(self.stack).excuse_guards(&open, has_address, runtime::time::now())
+            link_ends(self.stack).should_undo_failures(&open, has_address, runtime::time::now())
         };
         let lock = || self.choice.write().unwrap_or_else(PoisonError::into_inner);
         let _choice = are_wrong().then(lock);
-        let passed = pass();
+        let polled = poll();
         // A link may have closed during the poll: its verdict is undone too, without the lock.
         if are_wrong() {
             self.manager.mark_all_guards_retriable();
         }
-        passed
+        polled
     }
 }

@@ -35,8 +35,8 @@ pub(crate) const STEMS_MIN: usize = 2;
 /// Stems that a core builds in advance at most; further clients wait for a whole build.
 pub(crate) const STEMS_MAX: usize = 128;
 
-/// A core replaces a quarter of its stems at a time, and at most this many: their cells share
-/// writes and wake-ups.
+/// A core refills its stems only once a quarter of them, or this many, are missing: builds that
+/// start together share writes and wake-ups.
 pub(crate) const STEMS_TOGETHER_MAX: usize = 16;
 
 /// Stems that a core builds at a time; at the limit a rendezvous starts no build.
@@ -58,7 +58,7 @@ pub(crate) const STEM_CHECK_MS: std::ops::Range<u64> = 250..16_000;
 pub(crate) const VANGUARD_FAILURES_MAX: u32 = 3;
 
 /// How long a failing vanguard is skipped.
-pub(crate) const VANGUARD_PASSED_OVER_SECONDS: u64 = 60;
+pub(crate) const VANGUARD_SKIPPED_SECONDS: u64 = 60;
 
 /// Circuits that arti builds at a time in one process; at the limit a rendezvous starts no build.
 /// arti continues each build for up to `GUARD_ANSWER_MS_MAX` after its client has left, and each
@@ -78,15 +78,15 @@ pub const DESCRIPTOR_TURNS_MAX: usize = 2 * UPLOADS_AT_ONCE_MAX * SERVICES_MAX;
 /// Hundreds of circuits that begin together delay each other, and clients' circuits.
 pub const DESCRIPTOR_TURNS_APART_MS: u64 = 2;
 
-/// Polls of HSDirs and points wait behind all other requests, but one poll is served after this
-/// many turns.
+/// Polls (of HSDirs, and of other instances' points) wait behind all other requests, but one poll
+/// is served after this many turns.
 pub const TURNS_PER_POLL: u32 = 8;
 
 /// While more than this many uploads wait in an upgrade, uploads precede all clients. So clients
 /// delay the upgrade by at most this many turns.
 pub(crate) const UPLOADS_BESIDE_CLIENTS_MAX: usize = 64;
 
-/// Rendezvous that wait for their turn; one more drops the oldest.
+/// Rendezvous that may wait for their turn; at the limit the oldest is dropped.
 pub const RENDEZVOUS_TURNS_MAX: usize = 40;
 
 /// Circuits that a guard accepts each second for an address with two links or more
@@ -103,8 +103,8 @@ pub const GUARD_CREATES_RESERVE: u64 = 10;
 /// Pause between two circuits of the old process of an upgrade, while it still gets new clients.
 pub const SHARE_PAUSE_MS_OLD: u64 = 850;
 
-/// Pause between two circuits of the new process, while it builds those of its points, uploads and
-/// first clients.
+/// Pause between two circuits of the new process, while it builds circuits for its points, its
+/// uploads and its first clients.
 pub const SHARE_PAUSE_MS_NEW: u64 = 1_400;
 
 /// Pause between two circuits of the process that gets all new clients while the other drains.
@@ -117,7 +117,7 @@ pub const SHARE_PAUSE_MS_LEAVING: u64 = 3_000;
 /// longer before it retries a relay that has failed: 150 s and more.
 pub const NETWORK_RETRY_SECONDS: u64 = 30;
 
-/// How often to check whether a directory has become timely: a clock may have been set.
+/// How often to check whether a directory has become timely: the system time may have been changed.
 pub const DIRECTORY_POLL_SECONDS: u64 = 5;
 
 /// Directory events queued for one receiver; there are a few each hour.
@@ -179,11 +179,12 @@ pub const UPLOAD_ATTEMPT_MS_MAX: u64 = 30_000;
 /// Timeout for looking up an open link, to read the clock skew that its relay has reported.
 pub const CLOCK_SKEW_ASK_MS_MAX: u64 = 5_000;
 
-/// With a clock that is proven to be ahead by this much the process publishes nothing: a revision
-/// counter from the future would block the next publisher.
+/// The process publishes nothing while relays prove that its clock is ahead by this much: a
+/// revision counter from the future would block the next publisher.
 pub const CLOCK_SKEW_PUBLISH_MS_MAX: u64 = 300_000;
 
-/// Relays whose median proves a skew: with this many, one relay that lies changes nothing.
+/// Relays that must report a clock skew before their median counts as proof: with this many, one
+/// relay that lies changes nothing.
 pub const CLOCK_RELAYS_MIN: usize = 3;
 
 /// The most that arti's quota reserves in advance for a circuit or a stream with empty queues: 16

@@ -1,12 +1,12 @@
 //! Counts, for each link, our open circuits and the circuits that its relay has refused. While all
 //! guards refuse circuits, or another process has a link to the guard, requests for circuits are
-//! rate-limited: each waits for a *turn* from [`crate::turns`]. Uploads and HSDir polls always
-//! start one after another, because all services may want them at the same moment.
+//! rate-limited: each waits for a *turn* from [`crate::turns`]. Even without a rate limit, uploads
+//! and HSDir polls start one after another, because all services may want them at the same moment.
 //!
 //! A guard's defence against denial of service refuses a circuit with DESTROY instead of CREATED
 //! (dos-spec, `DoSCircuitCreation*`), and further requests at full speed keep that defence active.
 //! Only the first hop can answer this way: refusals by later relays look different, and cause no
-//! slowdown. Neither does one busy guard while another accepts circuits.
+//! slowdown. Nor does one guard that refuses while another accepts circuits.
 //!
 //! The circuit pools of one stack share one `Load`, as they share the links. Circuits that arti
 //! builds in advance are counted when we use them, and their refusals are not seen here. arti
@@ -57,7 +57,7 @@ struct LinkLoad {
 #[derive(Debug, Default)]
 struct Links {
     by_channel: BTreeMap<u64, Arc<LinkLoad>>,
-    /// Maps our link numbers to arti's channel numbers.
+    /// Maps our link numbers to arti's channel numbers; *channel* is arti's word for a link.
     channels: BTreeMap<u64, u64>,
 }
 
@@ -102,7 +102,7 @@ impl Load {
     pub(crate) fn new(stack: u16, share: Option<GuardShare>) -> Load {
         let now = Instant::now();
         let mut turns = Turns::default();
-        turns.share(share, now);
+        turns.set_share(share, now);
         let allowance = Mutex::new(GuardAllowance::new(now));
         let links = Mutex::default();
         let refused_total = AtomicU64::new(0);
@@ -130,7 +130,7 @@ impl Load {
         }
     }
 
-    /// Forget links that have closed.
+    /// Forget the links that are not in `open`.
     pub(crate) fn keep_only(&self, open: &[u64]) {
         let mut links = self.links();
         links.channels.retain(|link, _| open.contains(link));
@@ -150,7 +150,7 @@ impl Load {
 
     /// Returns the numbers of open and of refused circuits on a link; `None` for a link that was
     /// opened only for the directory, or a moment ago.
-    pub(crate) fn of_link(&self, link: u64) -> Option<(u64, u64)> {
+    pub(crate) fn counts_of_link(&self, link: u64) -> Option<(u64, u64)> {
         let links = self.links();
         let load = links.by_channel.get(links.channels.get(&link)?);
         let read = |counter: &AtomicU64| counter.load(Ordering::Relaxed);
@@ -172,8 +172,8 @@ impl Load {
     }
 
     /// Whether circuits have to wait for their turn now.
-    pub(crate) fn is_rationed(&self) -> bool {
-        self.turns().is_slow(Instant::now())
+    pub(crate) fn is_rate_limited(&self) -> bool {
+        self.turns().is_rate_limited(Instant::now())
     }
 
     pub(crate) fn client_turns_free(&self) -> usize {
@@ -206,20 +206,21 @@ impl Load {
     pub(crate) async fn turn(&self, purpose: Purpose) -> Result<(), CircuitLaunchError> {
         let spacing = match purpose {
             Purpose::Upload => &self.next_upload,
+            // `Look` is a poll.
             Purpose::Look => &self.next_poll,
             Purpose::Point => return self.queue(purpose, Instant::now()).await,
             Purpose::Rendezvous => return self.client_turn(Instant::now()).await,
         };
         loop {
-            let was_slow = self.turns().is_slow(Instant::now());
+            let was_rate_limited = self.turns().is_rate_limited(Instant::now());
             self.queue(purpose, Instant::now()).await?;
-            // A busy core wakes the sleeper late, so circuits begin no faster than the core builds
-            // them. A limit on concurrent builds would also slow them down when the relays are
-            // merely far away.
+            // A busy core ends this sleep late, so circuits begin no faster than the core can build
+            // them. A limit on concurrent builds would do that too, but would also slow builds down
+            // when the relays are merely far away.
             let _next = spacing.lock().await;
             runtime::sleep(Duration::from_millis(limits::DESCRIPTOR_TURNS_APART_MS)).await;
-            // A turn does not count if refusals or an upgrade have begun since.
-            if was_slow || !self.turns().is_slow(Instant::now()) {
+            // If the rate limit has begun during this wait, queue again.
+            if was_rate_limited || !self.turns().is_rate_limited(Instant::now()) {
                 return Ok(());
             }
         }
@@ -233,8 +234,8 @@ impl Load {
         self.queue(Purpose::Rendezvous, arrived).await
     }
 
-    /// Wait in the queue of [`Turns`]. Each waiting task, when it wakes, also gives due turns to
-    /// the first in the queue.
+    /// Wait in the queue of [`Turns`]. Each waiting task, when it wakes, also grants the turns that
+    /// are due, to whichever requests are next.
     async fn queue(&self, purpose: Purpose, since: Instant) -> Result<(), CircuitLaunchError> {
         let mut granted = match self.turns().ask(purpose, since, Instant::now()) {
             Turn::Now => return Ok(()),
@@ -243,7 +244,7 @@ impl Load {
         };
         let until = purpose.deadline(since);
         loop {
-            let next = self.turns().next(Instant::now());
+            let next = self.turns().next_turn_at(Instant::now());
             let wake = until.map_or(next, |until| until.min(next));
             tokio::select! {
                 biased;
@@ -260,10 +261,10 @@ impl Load {
     }
 
     /// Set this process's share of the guards' rate limit; `None` gives it the whole limit.
-    pub(crate) fn share(&self, share: Option<GuardShare>) {
-        self.turns().share(share, Instant::now());
+    pub(crate) fn set_share(&self, share: Option<GuardShare>) {
+        self.turns().set_share(share, Instant::now());
         if share.is_none() {
-            self.allowance().was_shared();
+            self.allowance().note_shared();
         }
     }
 
@@ -275,7 +276,7 @@ impl Load {
         allowance.left()
     }
 
-    /// Note a failure, if the first relay has refused the circuit.
+    /// Record a failed build, but only if the first relay has refused the circuit.
     fn note_failed(&self, error: &ArtiError) {
         let (true, ArtiError::Protocol { unique_id, .. }) = (is_refusal(error), error) else {
             return;
@@ -295,8 +296,8 @@ impl Load {
             link.refused_total.fetch_add(1, Ordering::Relaxed);
         }
         let now = Instant::now();
-        let has_another = first_hops(self.stack).any(|hop| hop.makes_circuits(now));
-        if !has_another && self.turns().back_off.note_refused(now) {
+        let has_working_guard = first_hops(self.stack).any(|hop| hop.makes_circuits(now));
+        if !has_working_guard && self.turns().back_off.note_refused(now) {
             tracing::warn!("a guard refuses circuits: building circuits more slowly for a while");
         }
     }
@@ -377,7 +378,7 @@ mod tests {
         let mut upload = pin!(load.turn(Purpose::Upload));
         assert!(poll!(&mut upload).is_pending());
         let shared = Instant::now();
-        load.share(Some(GuardShare::Old(0)));
+        load.set_share(Some(GuardShare::Old(0)));
         upload.await.expect("the upload gets a turn");
         assert!(shared.elapsed() >= Duration::from_millis(limits::SHARE_PAUSE_MS_OLD));
     }

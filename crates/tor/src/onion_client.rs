@@ -1,9 +1,5 @@
 //! Opens streams to other onion services from one core, as a Tor client does.
 //!
-//! ```text
-//!   descriptor (from an HSDir) -> introduction -> rendezvous circuit -- stream, stream, ...
-//! ```
-//!
 //! arti's connector finds the service, caches its descriptor, and keeps a circuit for ten minutes
 //! after the last stream began on it. Circuits to services are built from the core's pool, with the
 //! same vanguards as all other circuits; they are separate from the circuits of our own clients.
@@ -33,7 +29,7 @@ use crate::stack::CircuitPool;
 /// Opens streams to other onion services. Used on the core of its pool.
 pub struct OnionClient {
     connector: HsClientConnector<CoreRuntime>,
-    pool: Arc<PoolTaskDirectory>,
+    task_directory: Arc<PoolTaskDirectory>,
 }
 
 impl std::fmt::Debug for OnionClient {
@@ -89,19 +85,21 @@ impl OnionClient {
             action: "start a client of onion services",
             problem: report(&error),
         })?;
-        Ok(OnionClient { connector, pool: Arc::clone(&pool.task_directory) })
+        Ok(OnionClient { connector, task_directory: Arc::clone(&pool.task_directory) })
     }
 
-    /// Open a stream to this port of `<56 characters>.onion`, however long it takes.
+    /// Open a stream to this port of `<56 characters>.onion`, however long it takes. Only streams
+    /// with the same `isolation` share a circuit.
     ///
     /// # Errors
     /// When the service cannot be reached, or refuses.
-    pub async fn open(&self, host: &str, port: u16, apart: Apart) -> io::Result<OnionStream> {
+    pub async fn open(&self, host: &str, port: u16, isolation: Apart) -> io::Result<OnionStream> {
         let service: HsId = host.parse().map_err(io::Error::other)?;
-        self.pool.is_used.store(true, Ordering::Relaxed);
-        let netdir = self.pool.directory.netdir(Timeliness::Timely).map_err(io::Error::other)?;
+        self.task_directory.is_used.store(true, Ordering::Relaxed);
+        let netdir = self.task_directory.directory.netdir(Timeliness::Timely);
+        let netdir = netdir.map_err(io::Error::other)?;
         let isolation = StreamIsolation::builder()
-            .stream_isolation(Box::new(Isolation(apart)))
+            .stream_isolation(Box::new(Isolation(isolation)))
             .build()
             .map_err(io::Error::other)?;
         let keys = HsClientSecretKeys::none();

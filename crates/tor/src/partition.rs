@@ -6,12 +6,12 @@
 //! mistake them for one client that exceeds its rate limit. The first of these stacks chooses the
 //! guards and the others follow ([`GuardPlan::leader`]).
 //!
-//! arti has no option to exclude relays as guards, but a filter of reachable addresses; this filter
-//! is made from every new directory ([`patterns`]). For choosing one guard, a share of the relays
-//! is as good as all of them: an attacker cannot choose a relay's share, since its identity is
-//! hashed.
+//! arti has no option to exclude relays as guards, but it can filter them by address. So a share is
+//! expressed as such a filter, which is rebuilt from every new directory ([`patterns`]). For
+//! choosing one guard, a share of the relays is as good as all of them: an attacker cannot choose a
+//! relay's share, since its identity is hashed.
 //!
-//! A guard manager's own tasks weigh every guard of the directory against the filter once a second.
+//! A guard manager's own tasks check every guard of the directory against the filter once a second.
 //! With several stacks these tasks see no directory ([`GuardPlan::directory`]), and
 //! [`RelayShare::apply`] updates the manager at each change instead. So an idle stack costs almost
 //! nothing, and a manager gets each new directory together with its filter.
@@ -38,7 +38,7 @@ use tor_netdoc::types::policy::AddrPortPattern;
 pub struct GuardPlan {
     /// How many stacks there are, at least one.
     stacks: u16,
-    /// How many of them have different source addresses, at least one.
+    /// How many source addresses the stacks use, at least one.
     sources: u16,
 }
 
@@ -60,7 +60,7 @@ impl GuardPlan {
     }
 
     pub(crate) fn share(self, stack: u16) -> RelayShare {
-        RelayShare { number: stack / self.sources, of: self.stacks.div_ceil(self.sources) }
+        RelayShare { number: stack / self.sources, total: self.stacks.div_ceil(self.sources) }
     }
 
     /// The directory that the stacks' managers get. They hold it weakly.
@@ -97,12 +97,13 @@ impl NetDirProvider for HiddenFromGuardTasks {
     }
 }
 
+/// One share of the relays, from which a stack chooses its guards.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct RelayShare {
     /// The share's number, from 0.
     pub(crate) number: u16,
     /// How many shares there are.
-    pub(crate) of: u16,
+    pub(crate) total: u16,
 }
 
 impl RelayShare {
@@ -113,7 +114,7 @@ impl RelayShare {
         let number = u64::from_be_bytes([
             hash[0], hash[1], hash[2], hash[3], hash[4], hash[5], hash[6], hash[7],
         ]);
-        number % u64::from(self.of) == u64::from(self.number)
+        number % u64::from(self.total) == u64::from(self.number)
     }
 
     /// The relays that stacks of this share may use as guards, by this consensus.
@@ -157,7 +158,7 @@ mod tests {
     fn stacks_with_different_source_addresses_have_the_same_guards() {
         let shares = |plan: GuardPlan| -> Vec<(u16, u16, u16)> {
             let share =
-                |stack| (plan.share(stack).number, plan.share(stack).of, plan.leader(stack));
+                |stack| (plan.share(stack).number, plan.share(stack).total, plan.leader(stack));
             (0..plan.stacks()).map(share).collect()
         };
         assert_eq!(shares(GuardPlan::new(0, 0)), [(0, 1, 0)]);
@@ -175,7 +176,7 @@ mod tests {
             for relay in 0..4000_u32 {
                 let identity = relay.to_be_bytes();
                 let owners: Vec<u16> = (0..of)
-                    .filter(|number| RelayShare { number: *number, of }.owns(&identity))
+                    .filter(|number| RelayShare { number: *number, total: of }.owns(&identity))
                     .collect();
                 assert_eq!(owners.len(), 1);
                 sizes[usize::from(owners[0])] += 1;

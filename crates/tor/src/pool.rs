@@ -1,5 +1,6 @@
-//! The circuits of one core: arti's pool, behind the stack's rate limit ([`crate::load`]) and
-//! guards ([`crate::guards`]). `TorStack::circuit_pool` makes it.
+//! The circuit pool of one core, made by `TorStack::circuit_pool`. It wraps arti's pool: a build
+//! first waits for the stack's rate limit ([`crate::load`]) and for a reachable guard
+//! ([`crate::guards`]).
 
 use std::pin::Pin;
 use std::sync::Arc;
@@ -13,7 +14,7 @@ use tor_rtcompat::scheduler::TaskHandle;
 
 use crate::direct::DirectLinks;
 use crate::engine::CoreEngine;
-use crate::guards::{GuardKeeper, PoolTaskDirectory};
+use crate::guards::{GuardSupervisor, PoolTaskDirectory};
 use crate::load::{CircuitLaunchError, CountedCircuit, Load};
 use crate::turns::Purpose;
 
@@ -22,8 +23,8 @@ use crate::turns::Purpose;
 pub struct CircuitPool {
     pub(crate) pool: Arc<HsCircPool<CoreRuntime>>,
     pub(crate) directory: Arc<dyn NetDirProvider>,
-    pub(crate) guards: Arc<GuardKeeper>,
-    /// Circuits by link, and refusals.
+    pub(crate) guards: Arc<GuardSupervisor>,
+    /// The stack's circuit counts and its rate limit.
     pub(crate) load: Arc<Load>,
     pub(crate) allows_local_addrs: bool,
     /// The core's circuit engine, if clients' circuits run on it.
@@ -32,7 +33,7 @@ pub struct CircuitPool {
     pub(crate) direct: Option<Arc<DirectLinks>>,
     /// Schedules of the pool's tasks.
     pub(crate) _tasks: Arc<Vec<TaskHandle>>,
-    /// The directory of the pool's tasks, which end when it is dropped.
+    /// The view of the network's directory that the pool's tasks get. They end when it is dropped.
     pub(crate) task_directory: Arc<PoolTaskDirectory>,
 }
 
@@ -90,7 +91,7 @@ impl CircuitPool {
         &self,
         circuit: Pin<Box<impl Future<Output = tor_circmgr::Result<T>>>>,
     ) -> Result<T, CircuitLaunchError> {
-        let built = self.guards.building(self.load.build(circuit)).await;
+        let built = self.guards.run_build(self.load.build(circuit)).await;
         built.unwrap_or(Err(CircuitLaunchError::Braked))
     }
 
@@ -98,7 +99,7 @@ impl CircuitPool {
     /// then be retried at once.
     #[doc(hidden)]
     pub async fn guard_is_back(&self) {
-        self.guards.found().await;
+        self.guards.wait_for_guard().await;
     }
 
     /// Whether a circuit that closed at `at` may have been lost with a guard's link.
@@ -117,7 +118,7 @@ impl CircuitPool {
         self.allows_local_addrs
     }
 
-    /// The directory of the pool.
+    /// The network's directory.
     pub fn directory(&self) -> &Arc<dyn NetDirProvider> {
         &self.directory
     }

@@ -1,10 +1,12 @@
-//! arti's quota for the queues of links, circuits and streams, kept at a part of the memory budget.
+//! arti's memory quota for the queues of links, circuits and streams. It limits their data to a
+//! part of the process's memory budget.
 //!
 //! Above its quota, tor-memquota closes the owners of queues that hold data, the oldest data first,
 //! until its count is below a low-water mark. The count also includes an *advance* for each end of
 //! each queue: quota that is reserved even for an empty queue, and uses no memory. If the advances
-//! alone are above the mark, every queue with a cell in it is closed: a link's queue too, with all
-//! of its circuits. So the quota and the mark follow the number of circuits and streams.
+//! alone are above the mark, every queue with a cell in it is closed, even a link's queue with all
+//! of that link's circuits. So the quota and the mark grow and shrink with the number of circuits
+//! and streams.
 
 use std::sync::Arc;
 

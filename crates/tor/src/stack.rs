@@ -9,9 +9,10 @@
 //!           '--------- CircMgr, GuardMgr, ChanMgr (one, shared) ---- one link to a guard
 //! ```
 //!
-//! The first stack is made on the control core *after* the data cores have entered their group: a
-//! bootstrap opens the guard's link first, and the link's reactor has to go to a data core. Manager
-//! tasks run on the core that made the stack; each pool's tasks on the core that made the pool.
+//! The first stack is made on the control core *after* the data cores have joined the runtime's
+//! group of cores: the bootstrap opens the link to a guard, and that link's reactor must run on a
+//! data core. Manager tasks run on the core that made the stack; each pool's tasks on the core that
+//! made the pool.
 
 mod inherited_links;
 mod managers;
@@ -40,7 +41,7 @@ use crate::config::{ArtiSettings, report};
 use crate::directory::Directory;
 use crate::engine::{CoreEngine, StackPaths};
 pub use crate::error::StackError;
-use crate::error::manager;
+use crate::error::cannot;
 use crate::guards::PoolTaskDirectory;
 use crate::load::Load;
 use crate::network::{self, DirectoryReport};
@@ -54,8 +55,8 @@ use crate::{limits, protocols};
 /// A Tor stack: the one that all cores share, or one of several.
 pub struct TorStack {
     managers: Managers,
-    /// The directory with its manager, in the first stack.
-    fetched: Option<Arc<Directory>>,
+    /// Fetches the directory. Only the first stack has it.
+    fetcher: Option<Arc<Directory>>,
     /// The directory, the same for all stacks.
     directory: Arc<dyn NetDirProvider>,
     plan: GuardPlan,
@@ -65,7 +66,7 @@ pub struct TorStack {
     allows_local_addrs: bool,
     /// The clock skews that relays report.
     skews: Skews,
-    /// Circuits by link, and refusals.
+    /// The circuit counts of the stack's links, and its rate limit.
     load: Arc<Load>,
     /// The state that the stack's circuit engines need to build circuits.
     pub(crate) paths: Option<Arc<StackPaths>>,
@@ -104,7 +105,7 @@ const NETWORK_POLL: Duration = Duration::from_millis(limits::NETWORK_POLL_MS);
 impl TorStack {
     /// Make the first stack of a process, which owns the directory. `share` is this process's part
     /// of the guards' rate limit, if another process has links to them. Call on the control core,
-    /// when the data cores are in the group.
+    /// after the data cores have joined the group of cores.
     ///
     /// # Errors
     /// [`StackError`]; nothing is running afterwards.
@@ -114,18 +115,18 @@ impl TorStack {
         share: Option<GuardShare>,
     ) -> Result<Arc<TorStack>, StackError> {
         let config = settings.config();
-        let directory = config.dir_mgr_config().map_err(manager("read arti's configuration"))?;
-        let memory = QueueQuota::new(settings).map_err(manager("account for memory"))?;
+        let directory = config.dir_mgr_config().map_err(cannot("read arti's configuration"))?;
+        let memory = QueueQuota::new(settings).map_err(cannot("account for memory"))?;
         let managers = Managers::new(settings, plan, 0, &memory)?;
-        let fetched = Directory::new(directory, Arc::clone(&managers.circmgr))?;
-        let provider = plan.directory(Arc::clone(&fetched) as _);
+        let fetcher = Directory::new(directory, Arc::clone(&managers.circmgr))?;
+        let provider = plan.directory(Arc::clone(&fetcher) as _);
         protocols::check(provider.as_ref())?;
         let (advance_builds, tasks) = managers.launch(&provider, share)?;
         let load = Arc::new(Load::new(0, share));
         Ok(Arc::new(TorStack {
             paths: managers.paths(settings, 0, &load, &provider)?,
             managers,
-            fetched: Some(fetched),
+            fetcher: Some(fetcher),
             directory: provider,
             plan,
             number: 0,
@@ -139,9 +140,10 @@ impl TorStack {
         }))
     }
 
-    /// Make a further stack. It uses the guards of its leader ([`GuardPlan::leader`]); no two
-    /// leaders share a guard. Call on the data core that the stack belongs to, when `first` has a
-    /// directory and the leader has written its guards ([`TorStack::store_state`]).
+    /// Make the further stack `number`, which shares the directory and the memory quota of `first`.
+    /// It uses the guards of its leader ([`GuardPlan::leader`]); no two leaders share a guard. Call
+    /// on the data core that the stack belongs to, when `first` has a directory and the leader has
+    /// written its guards ([`TorStack::store_state`]).
     ///
     /// # Errors
     /// [`StackError`]; nothing is running afterwards.
@@ -159,13 +161,13 @@ impl TorStack {
         // Restrict the guards before any task of the managers runs and asks for a guard.
         let reachable = settings.reachable().to_vec();
         plan.share(number).apply(&reachable, &managers.guards.manager, &directory);
-        let fetched = None;
+        let fetcher = None;
         let skews = Skews::default();
         let load = Arc::new(Load::new(number, share));
         Ok(Arc::new(TorStack {
             paths: managers.paths(settings, number, &load, &directory)?,
             managers,
-            fetched,
+            fetcher,
             directory,
             plan,
             number,
@@ -179,19 +181,19 @@ impl TorStack {
         }))
     }
 
-    /// Keep this stack's guards apart from the others' and up to date with the directory, for as
-    /// long as the future is polled. Each of several stacks needs it.
+    /// Call [`Self::bind_guards`] now and at each change of the directory, for as long as the
+    /// future is polled. If the process has several stacks, each must run this.
     pub async fn keep_guards_apart(&self) {
         let mut events = self.directory.events();
-        let state = || {
+        let version = || {
             let netdir = self.directory.netdir(Timeliness::Timely).ok()?;
             Some((netdir.lifetime().valid_after(), netdir.n_missing()))
         };
-        let mut bound = state();
+        let mut applied = version();
         self.bind_guards();
         while events.next().await.is_some() {
             // arti also sends an event for each attempt to fetch a microdescriptor that fails.
-            if std::mem::replace(&mut bound, state()) != bound {
+            if std::mem::replace(&mut applied, version()) != applied {
                 self.bind_guards();
             }
         }
@@ -218,9 +220,9 @@ impl TorStack {
     /// # Errors
     /// When a local problem prevents the download.
     pub async fn bootstrap(&self) -> Result<(), StackError> {
-        let Some(fetched) = &self.fetched else { return Ok(()) };
+        let Some(fetcher) = &self.fetcher else { return Ok(()) };
         loop {
-            match fetched.manager().bootstrap().await {
+            match fetcher.manager().bootstrap().await {
                 Ok(()) if self.directory.netdir(Timeliness::Unchecked).is_ok() => return Ok(()),
                 // arti gives up when the network is down for long enough: try again.
                 Ok(()) | Err(tor_dirmgr::Error::CantAdvanceState) => {}
@@ -233,13 +235,13 @@ impl TorStack {
     /// Call `on_progress` with each step of the bootstrap and any problem, for as long as the
     /// future is polled.
     pub async fn watch_bootstrap(&self, mut on_progress: impl FnMut(BootstrapProgress)) {
-        let Some(fetched) = &self.fetched else { return std::future::pending().await };
-        let mut directories = fetched.manager().bootstrap_events();
+        let Some(fetcher) = &self.fetcher else { return std::future::pending().await };
+        let mut directories = fetcher.manager().bootstrap_events();
         let mut links = self.managers.chanmgr.bootstrap_events();
         let mut skews = self.managers.circmgr.skew_events();
         let mut directory = None;
         let mut reported = DirectoryReport::default();
-        // Uses the monotonic clock, because the system time may be set.
+        // Uses the monotonic clock, because the system time may be changed.
         let mut retry_at = Instant::now() + NETWORK_RETRY;
         loop {
             tokio::select! {
@@ -268,7 +270,7 @@ impl TorStack {
     /// Make arti retry a directory download now. Its delays double without a bound, so it would
     /// sleep for hours after the network is back.
     fn retry_directory(&self) {
-        let manager = self.fetched.as_ref().map(|fetched| fetched.manager());
+        let manager = self.fetcher.as_ref().map(|fetcher| fetcher.manager());
         if let Some(task) = manager.as_ref().and_then(DirProvider::download_task_handle) {
             task.fire();
         }
@@ -277,7 +279,7 @@ impl TorStack {
     /// Make arti ask for a directory while the current one has expired, for as long as the future
     /// is polled; and replace its directory manager if that does not help.
     pub async fn keep_directory(&self) {
-        let Some(fetched) = &self.fetched else { return std::future::pending().await };
+        let Some(fetcher) = &self.fetcher else { return std::future::pending().await };
         let netdir = |timeliness| self.directory.netdir(timeliness).ok();
         let mut asked_at: Option<Instant> = None;
         // When the consensus was first seen expired, and how long to wait before replacing the
@@ -299,10 +301,10 @@ impl TorStack {
                 self.retry_directory();
             }
             let mut waited = || expired_at.get_or_insert_with(Instant::now).elapsed();
-            let is_overdue = has_expired && (fetched.is_stuck() || waited() >= renew_after);
-            if is_overdue || fetched.can_return() {
+            let is_overdue = has_expired && (fetcher.is_stuck() || waited() >= renew_after);
+            if is_overdue || fetcher.can_return_to_disk() {
                 tracing::debug!("another manager asks for a directory");
-                if let Ok(Err(error)) = runtime::timeout(DIRECTORY_RENEW, fetched.renew()).await {
+                if let Ok(Err(error)) = runtime::timeout(DIRECTORY_RENEW, fetcher.renew()).await {
                     tracing::warn!("{error}");
                 }
                 // If the network has no consensus, or the clock is wrong, a new manager does not
@@ -347,7 +349,7 @@ impl TorStack {
         });
         let (tasks, futures) = without_spawning(|| {
             pool.launch_background_tasks(&CoreRuntime, &(task_directory.clone() as _))
-                .map_err(manager("start a circuit pool's tasks"))
+                .map_err(cannot("start a circuit pool's tasks"))
         });
         let tasks = tasks?;
         for future in futures {
@@ -375,11 +377,11 @@ impl TorStack {
     /// `None` removes the limit. Use it while another process has links to the same guards.
     pub fn share_guards(&self, share: Option<GuardShare>) {
         if self.advance_builds.set(share) {
-            self.load.share(share);
+            self.load.set_share(share);
         }
     }
 
-    /// Whether points or descriptors wait for their turn to ask for a circuit.
+    /// Whether an introduction point or an upload is waiting for the rate limit on circuits.
     pub fn is_behind(&self) -> bool {
         self.load.is_behind()
     }
@@ -399,9 +401,10 @@ impl TorStack {
         }
     }
 
-    /// Find the channels of new links, and read the clock skew that their relays report. Close the
-    /// links that have fallen silent.
+    /// Check the stack's links. For each new link, find arti's channel and read the clock skew that
+    /// the relay has reported. Close the links that have fallen silent.
     pub async fn meet_links(&self) {
+        // Called only to update the estimate.
         self.creates_left();
         let links = open_links();
         let links: Vec<_> =
@@ -450,7 +453,7 @@ impl TorStack {
     /// Returns the numbers of open and of refused circuits on a link; `None` for a link that was
     /// opened only for the directory, or a moment ago.
     pub fn circuits_on(&self, link: u64) -> Option<(u64, u64)> {
-        self.load.of_link(link)
+        self.load.counts_of_link(link)
     }
 
     /// Circuits that relays refused so far, also on links that have since closed.

@@ -1,17 +1,15 @@
 //! Orders requests for circuits while they are rate-limited, because a relay refuses circuits or
 //! another process has a link to the same guard. A *turn* is the permission to start one circuit.
 //!
-//! ```text
-//!   points       --.
-//!   uploads      ---+--> one at a time: the head of the first queue that is not empty,
-//!   rendezvous   ---+    and a poll after several others (a full queue refuses at once)
-//!   polls        --'
-//! ```
+//! Each [`Purpose`] has a queue. In order of priority they hold introduction points, uploads,
+//! rendezvous, and polls ([`Purpose::Look`]). A turn goes to the head of the first queue that is
+//! not empty, but a poll gets one after several other requests. A full queue refuses at once.
 //!
-//! The rendezvous queue serves the newest client first, and drops the oldest when full: a client
-//! waits only a few seconds, so in arrival order every turn would be too late. During an upgrade
-//! every second turn may go to a client: an HSDir sends clients to the new process as soon as it
-//! has accepted an upload, and they cannot wait for all other uploads.
+//! Only the rendezvous queue differs. It serves the newest client first, and drops the oldest when
+//! full: a client waits only a few seconds, so in arrival order every turn would be too late.
+//! During an upgrade every second turn may go to a client: an HSDir sends clients to the new
+//! process as soon as it has accepted an upload, and those clients cannot wait for the remaining
+//! uploads.
 //!
 //! [`crate::load`] uses this module, and does the waiting. Nothing here waits or reads a clock.
 
@@ -57,9 +55,10 @@ impl Purpose {
 /// from that address.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum GuardShare {
-    /// The old process of an upgrade, which still gets new clients; with its burst of circuits.
+    /// The old process of an upgrade, which still gets new clients. The number is its burst: the
+    /// circuits that it may start without a pause.
     Old(u64),
-    /// The new process of an upgrade; with its burst of circuits.
+    /// The new process of an upgrade, with its burst.
     New(u64),
     /// This process gets all new clients.
     Serving,
@@ -79,6 +78,7 @@ impl GuardShare {
     }
 }
 
+/// The answer to a request for a turn.
 #[derive(Debug)]
 pub(crate) enum Turn {
     Now,
@@ -105,9 +105,9 @@ pub(crate) struct Turns {
     pace: Option<CircuitRate>,
     /// The waiting requests, by [`Purpose`].
     waiting: [VecDeque<TurnRequest>; 4],
-    /// Turns of other purposes since the last poll.
+    /// Turns given to other purposes since the last poll's turn.
     since_poll: u32,
-    /// Whether the last request that had to wait was a client's.
+    /// Whether the last request taken from the queues was a client's.
     is_after_client: bool,
 }
 
@@ -115,10 +115,10 @@ impl Turns {
     /// Ask for a turn for a request that was made at `since`.
     pub(crate) fn ask(&mut self, purpose: Purpose, since: Instant, now: Instant) -> Turn {
         self.advance(now);
-        if self.is_slow(now) && purpose.deadline(since).is_some_and(|until| until <= now) {
+        if self.is_rate_limited(now) && purpose.deadline(since).is_some_and(|until| until <= now) {
             return Turn::Never;
         }
-        if self.next(now) <= now {
+        if self.next_turn_at(now) <= now {
             // `advance` has served all waiting requests.
             self.take(now);
             return Turn::Now;
@@ -144,8 +144,8 @@ impl Turns {
         let is_in_time =
             |request: &TurnRequest| Purpose::Rendezvous.deadline(request.since) > Some(now);
         clients.truncate(clients.partition_point(is_in_time));
-        while self.next(now) <= now {
-            let Some(first) = self.first() else { return };
+        while self.next_turn_at(now) <= now {
+            let Some(first) = self.pop_next() else { return };
             // A request whose receiver is gone passes its turn on.
             if first.grant.send(()).is_ok() {
                 self.take(now);
@@ -155,7 +155,7 @@ impl Turns {
 
     /// Remove and return the request with the next turn. Polls are last, but one is served after
     /// [`limits::TURNS_PER_POLL`] other requests.
-    fn first(&mut self) -> Option<TurnRequest> {
+    fn pop_next(&mut self) -> Option<TurnRequest> {
         use Purpose::{Look, Point, Rendezvous, Upload};
         let is_poll_due = self.since_poll >= limits::TURNS_PER_POLL;
         let [points, uploads, ..] = &self.waiting;
@@ -173,7 +173,7 @@ impl Turns {
     }
 
     /// Whether circuits are rate-limited now.
-    pub(crate) fn is_slow(&self, now: Instant) -> bool {
+    pub(crate) fn is_rate_limited(&self, now: Instant) -> bool {
         self.pace.is_some() || self.back_off.is_on(now)
     }
 
@@ -181,7 +181,7 @@ impl Turns {
     /// at most one, because this queue does not sort by proof-of-work effort.
     pub(crate) fn client_turns_free(&self, now: Instant) -> usize {
         let mut clients = self.waiting[Purpose::Rendezvous as usize].iter();
-        match self.is_slow(now) {
+        match self.is_rate_limited(now) {
             true => usize::from(clients.all(|waiting| waiting.grant.is_closed())),
             false => usize::MAX,
         }
@@ -194,7 +194,7 @@ impl Turns {
     }
 
     /// When the next circuit may be asked for.
-    pub(crate) fn next(&self, now: Instant) -> Instant {
+    pub(crate) fn next_turn_at(&self, now: Instant) -> Instant {
         let paced = self.pace.as_ref().map_or(now, |pace| pace.next(now));
         self.back_off.next(now).max(paced)
     }
@@ -208,9 +208,9 @@ impl Turns {
     }
 
     /// Set this process's share of the guards' rate limit; `None` gives it the whole limit.
-    pub(crate) fn share(&mut self, share: Option<GuardShare>, now: Instant) {
+    pub(crate) fn set_share(&mut self, share: Option<GuardShare>, now: Instant) {
         self.pace = share.map(|share| match (self.pace.take(), share) {
-            (Some(pace), GuardShare::Serving | GuardShare::Leaving) => pace.slowed(share, now),
+            (Some(pace), GuardShare::Serving | GuardShare::Leaving) => pace.with_share(share, now),
             (_, GuardShare::Old(creates) | GuardShare::New(creates)) => {
                 CircuitRate::new(creates, share, now)
             }
@@ -238,7 +238,7 @@ impl CircuitRate {
         CircuitRate { left: creates, left_max: creates.max(1), since: now, pause: share.pause() }
     }
 
-    fn slowed(mut self, share: GuardShare, now: Instant) -> CircuitRate {
+    fn with_share(mut self, share: GuardShare, now: Instant) -> CircuitRate {
         self.fill(now);
         CircuitRate { pause: share.pause(), ..self }
     }
@@ -295,8 +295,9 @@ impl GuardAllowance {
         (self.left_milli, self.at, self.started) = (left.saturating_sub(spent), now, started);
     }
 
-    /// Record that another process has used a part of the allowance: only the reserve is certain.
-    pub(crate) fn was_shared(&mut self) {
+    /// Record that another process has used a part of the allowance: assume that no more than
+    /// [`limits::GUARD_CREATES_RESERVE`] is left.
+    pub(crate) fn note_shared(&mut self) {
         self.left_milli = self.left_milli.min(limits::GUARD_CREATES_RESERVE * 1_000);
     }
 
@@ -305,9 +306,9 @@ impl GuardAllowance {
     }
 }
 
-/// Slows requests down: switched on when a relay has refused several circuits in a short time, off
-/// when none was refused for a while. While on there is a pause between two circuits, which doubles
-/// with each refusal and halves with each circuit that was built.
+/// Slows requests down. It switches on when a relay has refused several circuits in a short time,
+/// and off when none was refused for a while. While it is on there is a pause between two circuits,
+/// which doubles with each refusal and halves with each circuit that was built.
 #[derive(Debug, Default)]
 pub(crate) struct BackOff {
     refused: VecDeque<Instant>,

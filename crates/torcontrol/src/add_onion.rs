@@ -48,7 +48,7 @@ pub(crate) struct AddOnion<'line> {
     has_client_flag: bool,
 }
 
-/// The arguments that shape the reply.
+/// The arguments of `ADD_ONION` that its reply depends on.
 #[derive(Default)]
 pub(crate) struct AddOnionEcho<'line> {
     discards_key: bool,
@@ -128,8 +128,8 @@ impl<'line> AddOnion<'line> {
             "maxstreamsclosecircuit" => &mut self.request.closes_circuit,
             "nonanonymous" => &mut self.is_non_anonymous,
             "v3auth" => &mut self.has_client_flag,
-            // tor has no such flag. Fortify sends it, and runs without proof of work if it is
-            // refused.
+            // tor has no such flag. The controller Fortify sends it, and runs without proof of work
+            // if it is refused.
             "powdefensesenabled" => &mut self.request.has_pow,
             _ => {
                 return Err(ControlReply::line(

@@ -24,7 +24,8 @@ pub trait Controlled: Send + Sync {
         request: OnionRequest,
     ) -> impl Future<Output = Result<AddedOnion, AddOnionError>> + Send;
 
-    /// The services that were added at run time, in any way; the oldest first.
+    /// The services that were added at run time, through the control port or otherwise; the oldest
+    /// first.
     fn added(&self) -> Vec<ListedOnion>;
 
     /// Remove a service that [`Controlled::added`] lists.
@@ -61,9 +62,9 @@ pub struct OnionRequest {
     pub closes_circuit: bool,
     /// Whether the service has proof of work.
     pub has_pow: bool,
-    /// Requests a second that leave the queue of proof of work; 0 is no limit.
+    /// How many requests a second are taken from the proof-of-work queue; 0 is no limit.
     pub pow_queue_rate: Option<u32>,
-    /// Requests that may leave that queue at once.
+    /// How many requests may be taken from that queue in a burst.
     pub pow_queue_burst: Option<u32>,
 }
 

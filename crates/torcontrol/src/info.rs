@@ -1,5 +1,5 @@
-//! `GETINFO`, `GETCONF` and `USEFEATURE`, with the keys that stem and txtorcon ask for before they
-//! add a service (control-spec, sections 3.9, 3.3 and 3.19).
+//! `GETINFO`, `GETCONF` and `USEFEATURE`, with the keys that the controller libraries stem and
+//! txtorcon ask for before they add a service (control-spec, sections 3.9, 3.3 and 3.19).
 
 use rustbalance_vault::OnionAddress;
 
@@ -13,10 +13,10 @@ use crate::reply::ControlReply;
 /// replies are tested. The tag has no dot, since some controllers split the text at dots.
 pub(crate) const VERSION: &str = "0.4.9.11-rustbalance";
 
-/// The only event.
+/// The only event that controllers can subscribe to.
 pub(crate) const UPLOADS_EVENT: &str = "HS_DESC";
 
-/// The names of the only signal.
+/// The two names of the only supported signal.
 pub(crate) const RELOAD_SIGNALS: [&str; 2] = ["RELOAD", "HUP"];
 
 /// The options that are 1 in single onion mode.

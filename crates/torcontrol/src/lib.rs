@@ -1,14 +1,17 @@
 //! The part of tor's control protocol (control-spec) that operators of onion services use, as a
 //! server.
 //!
-//! ```text
-//!   server (slots, time for a login) --> lines --> session --+-- login, password
-//!         ^                                          |       +-- add_onion, info
-//!         '------------- reply, event <--------------'       '-- controlled (the process)
-//! ```
+//! | module | job |
+//! |---|---|
+//! | `server` | limits the connections and the time for a login; reads and writes each connection |
+//! | `lines`, `arguments` | split the bytes into lines, and a line into arguments |
+//! | `session` | carries out each command, with `login`, `password`, `add_onion` and `info` |
+//! | `controlled` | the trait through which commands act on the process |
+//! | `reply`, `event` | format what is sent to the controller |
 //!
 //! The crate `node` accepts connections and implements [`Controlled`]. Nothing here opens a socket
-//! or a file, or logs a part of a line. `ctor::control` is the client's side of the protocol.
+//! or a file, or logs any part of a controller's input. `ctor::control` is the client's side of the
+//! protocol.
 //!
 //! Codes and texts of replies are those of tor 0.4.9, with which a test compares them.
 

@@ -6,7 +6,8 @@ use rustbalance_vault::limits::CLIENTS_MAX;
 /// closes.
 pub(crate) const CONTROL_LINE_BYTES_MAX: usize = 32 * 1024;
 
-// `ADD_ONION` has room for as many clients as a descriptor, and for its other arguments.
+// A line must hold an `ADD_ONION` with the most clients that fit in a descriptor, plus its other
+// arguments.
 const _: () = assert!(CLIENTS_MAX * (" ClientAuthV3=".len() + 52) + 4096 <= CONTROL_LINE_BYTES_MAX);
 
 /// Keys of one `GETINFO`, each of which may list all services. More get a 512.
@@ -18,8 +19,8 @@ pub const CONTROL_CONNECTIONS_MAX: usize = 256;
 /// A connection that has not logged in after this time is closed.
 pub(crate) const CONTROL_LOGIN_SECONDS_MAX: u64 = 10;
 
-/// How long a connection whose login has failed keeps its slot. This bounds the guesses of
-/// a password to [`CONTROL_CONNECTIONS_MAX`] a second.
+/// How long a connection whose login has failed still counts towards the limit of open connections.
+/// This bounds the guesses of a password to [`CONTROL_CONNECTIONS_MAX`] a second.
 pub(crate) const CONTROL_REFUSED_MS: u64 = 1_000;
 
 /// Events queued for a slow connection. Beyond this it loses the oldest, and the log warns.

@@ -1,10 +1,8 @@
 //! `PROTOCOLINFO`, `AUTHCHALLENGE` and `AUTHENTICATE` (control-spec, sections 3.21, 3.24 and 3.5).
 //!
-//! ```text
-//!   connected --PROTOCOLINFO, once--> connected --AUTHCHALLENGE--> challenged
-//!       '-------------- AUTHENTICATE with cookie or password          | AUTHENTICATE with the
-//!                                     '--> logged in <----------------'   cookie's HMAC
-//! ```
+//! A controller may first send `PROTOCOLINFO`, once. It then logs in either with `AUTHENTICATE` and
+//! the cookie or the password, or with `AUTHCHALLENGE` and then `AUTHENTICATE` with the cookie's
+//! HMAC.
 //!
 //! Any other command before the login, and any wrong secret, closes the connection. So an HTTP
 //! request that a web page sends to a loopback port fails at its first line.
@@ -220,7 +218,7 @@ fn check_secret(
         (Some(cookie), _) if given.ct_eq(cookie.bytes.expose()).into() => {
             return Ok(LoginMethod::Cookie);
         }
-        (_, Some(password)) if password.is_of(given) => return Ok(LoginMethod::Password),
+        (_, Some(password)) if password.matches(given) => return Ok(LoginMethod::Password),
         (Some(_), Some(_)) => format!("{MISMATCH} *or* authentication cookie."),
         (None, _) if is_quoted => format!("{MISMATCH} value from configuration"),
         (None, _) => format!(

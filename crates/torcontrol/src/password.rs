@@ -13,7 +13,8 @@ use zeroize::{ZeroizeOnDrop, Zeroizing};
 
 const SALT_BYTES: usize = 8;
 
-/// The only count that tor writes. A higher one would let each guess stall the control core.
+/// The only iteration count that tor writes, in S2K's encoding. A higher one would let each guess
+/// stall the control core.
 const COUNT: u8 = 0x60;
 
 /// The number of hashed bytes that [`COUNT`] encodes.
@@ -48,7 +49,7 @@ impl FromStr for HashedPassword {
 
 impl HashedPassword {
     /// Whether this is the hash of `password`; the digests are compared in constant time.
-    pub(crate) fn is_of(&self, password: &[u8]) -> bool {
+    pub(crate) fn matches(&self, password: &[u8]) -> bool {
         let unit = Zeroizing::new([&self.salt, password].concat());
         let mut hash = Sha1::new();
         (0..HASHED_BYTES / unit.len()).for_each(|_| hash.update(&*unit));

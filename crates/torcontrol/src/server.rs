@@ -28,10 +28,10 @@ pub struct ControlServer<P> {
     slots: Arc<Semaphore>,
     connections_total: AtomicU64,
     is_closed: watch::Sender<bool>,
-    /// Rate limits for three warnings: no free slot, a failed login, and lost events.
-    full: Repeats,
-    refused: Repeats,
-    behind: Repeats,
+    /// Limit how often each of three warnings is logged.
+    no_slot_warning: Repeats,
+    failed_login_warning: Repeats,
+    lost_events_warning: Repeats,
 }
 
 /// A permit for one open connection.
@@ -48,19 +48,19 @@ impl<P: Controlled> ControlServer<P> {
             slots: Arc::new(Semaphore::new(CONTROL_CONNECTIONS_MAX)),
             connections_total: AtomicU64::new(0),
             is_closed: watch::Sender::new(false),
-            full: Repeats::new(),
-            refused: Repeats::new(),
-            behind: Repeats::new(),
+            no_slot_warning: Repeats::new(),
+            failed_login_warning: Repeats::new(),
+            lost_events_warning: Repeats::new(),
         }
     }
 
     /// Wait until there is room for another connection.
     pub async fn slot(&self) -> ConnectionSlot {
         if self.slots.available_permits() == 0
-            && let Some(more) = self.full.say()
+            && let Some(left_out) = self.no_slot_warning.say()
         {
             tracing::warn!(
-                "the control port has {CONTROL_CONNECTIONS_MAX} connections: others wait{more}"
+                "the control port has {CONTROL_CONNECTIONS_MAX} connections: others wait{left_out}"
             );
         }
         let permit = Arc::clone(&self.slots).acquire_owned().await;
@@ -80,16 +80,17 @@ impl<P: Controlled> ControlServer<P> {
         while !session.remove_own().await {
             sleep(Duration::from_millis(CONTROL_REMOVE_RETRY_MS)).await;
         }
+        // 515 is the code of a failed login.
         if last.is_some_and(|reply| reply.text.starts_with("515")) {
-            if let Some(more) = self.refused.say() {
-                tracing::warn!("a login at the control port has failed{more}");
+            if let Some(left_out) = self.failed_login_warning.say() {
+                tracing::warn!("a login at the control port has failed{left_out}");
             }
             sleep(Duration::from_millis(CONTROL_REFUSED_MS)).await;
         }
         drop(slot);
     }
 
-    /// Close every connection, once the command that it carries out has ended.
+    /// Close every connection. A connection first finishes the command that it is carrying out.
     pub fn close(&self) {
         self.is_closed.send_replace(true);
     }
@@ -114,7 +115,7 @@ impl<P: Controlled> ControlServer<P> {
                 ControlReply::line(500, "Line too long.").and_close()
             } else {
                 tokio::select! {
-                    () = self.ends(deadline) => return None,
+                    () = self.until_closed(deadline) => return None,
                     event = self.next_event(session.uploads.as_mut()) => event.to_reply(),
                     read = stream.read(lines.room()) => {
                         lines.filled(read.ok().filter(|count| *count > 0)?);
@@ -127,7 +128,7 @@ impl<P: Controlled> ControlServer<P> {
                 // A script may send its commands and close without reading. The commands are still
                 // carried out.
                 _ = stream.write_all(reply.text.as_bytes()) => {}
-                () = self.ends(deadline) => return None,
+                () = self.until_closed(deadline) => return None,
             }
             if reply.is_last {
                 return Some(reply);
@@ -136,7 +137,7 @@ impl<P: Controlled> ControlServer<P> {
     }
 
     /// Resolves when the server is closed, or at the deadline.
-    async fn ends(&self, deadline: Option<Instant>) {
+    async fn until_closed(&self, deadline: Option<Instant>) {
         let mut is_closed = self.is_closed.subscribe();
         tokio::select! {
             _ = is_closed.wait_for(|is_closed| *is_closed) => {}
@@ -152,8 +153,8 @@ impl<P: Controlled> ControlServer<P> {
             match uploads.recv().await {
                 Ok(event) => return event,
                 Err(RecvError::Lagged(lost)) => {
-                    if let Some(more) = self.behind.say() {
-                        tracing::warn!("a slow controller has lost {lost} events{more}");
+                    if let Some(left_out) = self.lost_events_warning.say() {
+                        tracing::warn!("a slow controller has lost {lost} events{left_out}");
                     }
                 }
                 Err(RecvError::Closed) => break,

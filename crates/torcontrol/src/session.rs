@@ -21,8 +21,8 @@ use crate::reply::ControlReply;
 const NAME_BYTES_MAX: usize = 32;
 
 /// Maps each service to the number of the connection that owns it; the service ends with that
-/// connection. Written by all sessions: another connection may add an address again that the
-/// operator has removed.
+/// connection. All sessions share one map, because an address can change owner: the operator may
+/// remove a service, and another connection add it again.
 #[derive(Default)]
 pub(crate) struct OnionOwners(Mutex<HashMap<OnionAddress, u64>>);
 
@@ -36,7 +36,7 @@ pub(crate) struct ControlSession<'a, P> {
     login: LoginState,
     /// `Some` while the controller wants `HS_DESC`.
     pub(crate) uploads: Option<broadcast::Receiver<UploadEvent>>,
-    /// The refusal of a command with a body, while the body's lines are skipped.
+    /// While the body of a multi-line command (`+NAME`) is skipped: the refusal to send after it.
     after_body: Option<ControlReply>,
 }
 
@@ -81,11 +81,11 @@ impl<'a, P: Controlled> ControlSession<'a, P> {
 
     /// Remove the services that end with the connection; returns whether all are gone.
     pub(crate) async fn remove_own(&self) -> bool {
-        for address in self.own() {
+        for address in self.own_services() {
             // The check below finds a service that was not removed.
             let _ = self.process.remove(address).await;
         }
-        let is_done = self.own().is_empty();
+        let is_done = self.own_services().is_empty();
         if is_done {
             self.owners.lock().retain(|_, owner| *owner != self.number);
         }
@@ -103,7 +103,7 @@ impl<'a, P: Controlled> ControlSession<'a, P> {
             "AUTHCHALLENGE" => wiped(|| self.login.challenge(self.secrets, text)),
             "AUTHENTICATE" => wiped(|| self.login.authenticate(self.secrets, text)),
             "QUIT" => Ok(ControlReply::line(250, "closing connection").and_close()),
-            "GETINFO" => Ok(info::get_info(self.process, &self.own(), &words()?)),
+            "GETINFO" => Ok(info::get_info(self.process, &self.own_services(), &words()?)),
             "GETCONF" => Ok(info::get_conf(self.process, &words()?)),
             "USEFEATURE" => Ok(info::use_feature(&words()?)),
             "SETEVENTS" => Ok(self.set_events(&words()?)),
@@ -116,8 +116,8 @@ impl<'a, P: Controlled> ControlSession<'a, P> {
     }
 
     /// The services that end with this connection.
-    fn own(&self) -> Vec<OnionAddress> {
-        // Most connections close one circuit, and need no list of all services.
+    fn own_services(&self) -> Vec<OnionAddress> {
+        // Most connections only close a circuit and own no service: skip listing all services.
         if !self.owners.lock().values().any(|owner| *owner == self.number) {
             return Vec::new();
         }
@@ -152,9 +152,9 @@ impl<'a, P: Controlled> ControlSession<'a, P> {
     async fn add_onion(&self, words: &[&str]) -> Result<ControlReply, ControlReply> {
         let AddOnion { request, echo, .. } =
             AddOnion::parse(words, self.process.is_single_onion())?;
-        // The process connects as its own user, so a path, or a symbolic link that is put there
-        // later, could lead to the admin socket. The cookie shows that the controller has that
-        // user's rights.
+        // The process connects to a backend with its own user's rights, and a unix path (or a
+        // symbolic link put there later) could lead to the admin socket. So a path needs a login
+        // with the cookie, which shows that the controller has those rights too.
         let has_path = request.ports.iter().any(|(_, to)| matches!(to, OnionTarget::Unix(_)));
         if has_path && self.login.method != Some(LoginMethod::Cookie) {
             let text = "Invalid VIRTPORT/TARGET: a unix socket needs a login with the cookie";

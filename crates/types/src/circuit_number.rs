@@ -1,15 +1,15 @@
-//! Circuit numbers in tor's style: one number for a client's circuit, on whichever instance.
-//! `onion` allocates them, `proxy` writes them into tor's PROXY line, `components` finds their
-//! circuits.
+//! Circuit numbers as tor has them: a single number identifies a client's circuit, whichever
+//! instance carries it. `onion` allocates them, `proxy` writes them into tor's PROXY line,
+//! `components` finds their circuits.
 //!
 //! A number is 1 to [`CIRCUIT_NUMBER_MAX`]. The process has one counter, so a number is reused only
-//! after all others. For a circuit of an instance, the number is the serial in its ID. For a
-//! listener's circuit another program chooses the serial, so the circuit gets a number when a PROXY
-//! line needs one.
+//! after all others. For a circuit of an instance, the number is the `serial` of its [`CircuitId`].
+//! For a listener's circuit another program chooses the serial, so the circuit gets a number when a
+//! PROXY line needs one.
 //!
-//! In a PROXY line, tor's address for number N equals the address of the ID `0/N`. That ID
-//! therefore names the circuit with the number N on any instance, in every command that takes an
-//! ID; see [`id`].
+//! A PROXY line encodes a circuit as an IPv6 address, and tor's address for number N is the same as
+//! ours for the ID `0/N`. So every command that takes an ID reads `0/N` as the circuit with number
+//! N, on any instance; see [`id`].
 
 use std::collections::HashMap;
 use std::sync::atomic::{AtomicU32, Ordering};
@@ -42,8 +42,8 @@ static COUNTER: NumberSource = NumberSource(AtomicU32::new(1));
 static LISTENER_NUMBERS: LazyLock<Mutex<ListenerNumbers>> = LazyLock::new(Mutex::default);
 
 /// Allocate the number of a new circuit.
-pub fn draw() -> u32 {
-    COUNTER.draw()
+pub fn allocate() -> u32 {
+    COUNTER.allocate()
 }
 
 /// Returns the counter's current value, from which the next number is allocated.
@@ -80,7 +80,7 @@ fn listener_numbers() -> MutexGuard<'static, ListenerNumbers> {
 }
 
 impl NumberSource {
-    fn draw(&self) -> u32 {
+    fn allocate(&self) -> u32 {
         loop {
             // To tor's controllers, 0 means no circuit.
             let number = self.0.fetch_add(1, Ordering::Relaxed) & CIRCUIT_NUMBER_MAX;
@@ -100,7 +100,8 @@ impl ListenerNumbers {
         if let Some(number) = self.recent.numbers.get(&circuit) {
             return *number;
         }
-        let number = self.older.numbers.get(&circuit).copied().unwrap_or_else(|| counter.draw());
+        let number =
+            self.older.numbers.get(&circuit).copied().unwrap_or_else(|| counter.allocate());
         if self.recent.numbers.len() >= LISTENER_NUMBERS_MAX / 2 {
             self.older = std::mem::take(&mut self.recent);
         }
@@ -125,7 +126,7 @@ mod tests {
     fn numbers_stay_positive_in_32_signed_bits() {
         for last in [i32::MAX as u32, u32::MAX] {
             let counter = NumberSource(AtomicU32::new(last));
-            assert_eq!([(); 3].map(|()| counter.draw()), [i32::MAX as u32, 1, 2]);
+            assert_eq!([(); 3].map(|()| counter.allocate()), [i32::MAX as u32, 1, 2]);
         }
     }
 
@@ -135,8 +136,8 @@ mod tests {
         let mut old = NumberSource(AtomicU32::new(1));
         for _ in 0..8 {
             let new = NumberSource(AtomicU32::new(1));
-            new.begin_apart_from(old.draw());
-            for number in [(); 100].map(|()| old.draw()) {
+            new.begin_apart_from(old.allocate());
+            for number in [(); 100].map(|()| old.allocate()) {
                 assert!(i32::try_from(number).is_ok() && seen.insert(number), "{number}");
             }
             old = new;

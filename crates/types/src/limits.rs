@@ -7,11 +7,11 @@
 /// (`MULTISHOT_MAX_RETRY` of `io_uring/net.c`).
 pub const RING_MULTISHOT_RETRIES: usize = 32;
 
-/// Clients that another node is asked to serve at a time.
+/// Clients that a node asks another node of the cluster to serve (*refers* to it) at a time.
 pub const REFERRALS_AT_ONCE: usize = 32;
 
-/// Size of a file in the state directory. The largest are arti's guards, and the digests of
-/// descriptors.
+/// Maximum size of a file in the state directory. The largest files hold arti's guards and the
+/// digests of descriptors.
 pub const STATE_FILE_BYTES_MAX: usize = 64 << 20;
 
 /// Introduction points in a descriptor: above this C tor clients reject the whole descriptor
@@ -45,8 +45,8 @@ pub const LISTEN_INSTANCE_FIRST: u16 = 1024;
 pub const CIRCUIT_NUMBER_MAX: u32 = (1 << 31) - 1;
 
 /// Distance between the circuit numbers of the two processes of an upgrade. Even under a flood the
-/// old process needs a day to open this many circuits. Only the eighth upgrade wraps around to
-/// earlier numbers, which a front end may still have banned.
+/// old process needs a day to open this many circuits. Numbers wrap around only at the eighth
+/// upgrade; a reused number may still be banned in a front end.
 pub(crate) const CIRCUIT_NUMBERS_APART: u32 = 1 << 28;
 
 /// Circuits of listeners whose numbers are remembered: about 50 bytes each.
@@ -82,8 +82,8 @@ pub const EVENTS_MAX: usize = 1000;
 /// Bytes of one event's text; the rest is cut off.
 pub const EVENT_TEXT_BYTES_MAX: usize = 2048;
 
-/// Above this share of the memory budget, or of `RENDEZVOUS_OPEN_MAX` on one core, circuits without
-/// a stream are closed: the rest is kept for new clients.
+/// Resources count as short above this percentage of the memory budget, or of `RENDEZVOUS_OPEN_MAX`
+/// on one core. Circuits without a stream are then closed, to keep room for new clients.
 pub const SHORT_PERCENT: u64 = 75;
 
 const _: () = assert!(POINT_LIFETIME_SECONDS_MIN < POINT_LIFETIME_SECONDS_MAX);

@@ -48,7 +48,7 @@ pub struct CircuitId {
     pub serial: u32,
 }
 
-/// The first four groups of an address that stands for a circuit in a PROXY header: C tor's.
+/// C tor's /64 prefix for the IPv6 address that stands for a circuit in a PROXY header.
 pub(crate) const CIRCUIT_PREFIX: [u16; 4] = [0xfc00, 0xdead, 0xbeef, 0x4dad];
 
 impl CircuitId {
@@ -72,7 +72,7 @@ impl CircuitId {
 pub enum Party {
     /// The streams of a circuit.
     Circuit(CircuitId),
-    /// All clients of the listener with this number, where the listener gets no circuit IDs.
+    /// All clients of the listener with this number; used if that listener gets no circuit IDs.
     Listener(u16),
 }
 
@@ -157,8 +157,8 @@ pub trait IncomingStream: Send + 'static {
     /// The circuit that carries the stream.
     fn circuit_id(&self) -> CircuitId;
 
-    /// The stream's party in fair queueing: its circuit, unless each stream gets a circuit number
-    /// of its own.
+    /// The stream's party in fair queueing: its circuit, unless it comes from a listener that gets
+    /// no circuit IDs.
     fn party(&self) -> Party {
         Party::Circuit(self.circuit_id())
     }
@@ -184,12 +184,13 @@ pub trait IncomingStream: Send + 'static {
     }
 }
 
-/// Streams with the same value may share a circuit to another onion service; others may not.
+/// A stream isolation token: only streams with the same token may share a circuit to another onion
+/// service.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct Apart(u64);
 
 impl Apart {
-    /// A value that no other stream of this process has.
+    /// Returns a new token, different from every other in this process.
     pub fn from_all_others() -> Apart {
         static NEXT: AtomicU64 = AtomicU64::new(0);
         Apart(NEXT.fetch_add(1, Ordering::Relaxed))
@@ -218,11 +219,11 @@ pub struct OnionStream {
 #[async_trait]
 pub trait OpenOnion: std::fmt::Debug + Send + Sync {
     /// Open a stream to this port of `<56 characters>.onion`, on the calling core. There is no time
-    /// limit. It shares its circuit only with streams of the same core and the same `apart`.
+    /// limit. It shares its circuit only with streams of the same core and the same `isolation`.
     ///
     /// # Errors
     /// When the Tor stack is not ready yet, or the service cannot be reached or refuses.
-    async fn open_onion(&self, host: &str, port: u16, apart: Apart) -> io::Result<OnionStream>;
+    async fn open_onion(&self, host: &str, port: u16, isolation: Apart) -> io::Result<OnionStream>;
 
     /// Wait until the Tor stack is ready on the calling core. An attempt before that says nothing
     /// about the service.

@@ -1,7 +1,7 @@
 //! Finds C tor's client authorization beside a key: `authorized_clients/NAME.auth` in a
 //! `HiddenServiceDir` (tor(1), CLIENT AUTHORIZATION). Without `[service.clients]` RustBalance would
-//! serve every client under that key, so `node::preflight` refuses it, and commands that copy a key
-//! warn. No `.auth` file is opened.
+//! serve every client under that key, so `node::preflight` refuses such a key, and commands that
+//! copy a key warn. No `.auth` file is opened.
 
 use std::path::{Path, PathBuf};
 use std::{fmt, io};
@@ -22,8 +22,8 @@ pub enum AuthorizedClients {
 }
 
 impl AuthorizedClients {
-    /// Search for `authorized_clients` beside an existing key file, and beside each target if the
-    /// file is a symbolic link.
+    /// Search for `authorized_clients` beside an existing key file, and, if the file is a symbolic
+    /// link, beside each file in the chain of links.
     pub fn beside(key: &Path) -> Option<AuthorizedClients> {
         key.metadata().ok()?;
         let target = |link: &PathBuf| Some(link.parent()?.join(link.read_link().ok()?));

@@ -47,7 +47,7 @@ impl std::fmt::Display for KeyFormat {
     }
 }
 
-/// Read either form.
+/// Parse a master key in either format.
 pub fn parse(bytes: &[u8]) -> Result<(Secret, KeyFormat), KeyFormatError> {
     if is_sealed(bytes) {
         return Err(KeyFormatError::Sealed);
@@ -76,8 +76,8 @@ const AGE_BINARY: &[u8] = b"age-encryption.org/";
 /// The first line of an armored `age` file.
 const AGE_ARMORED: &[u8] = b"-----BEGIN AGE ENCRYPTED FILE-----";
 
-/// The first line of the placeholder file that a node has for credentials from a sealed key; a
-/// random line follows.
+/// The first line of a placeholder file; a random line follows. A node stores this file in place of
+/// credentials that come from a sealed key, and so stay in memory.
 pub(crate) const IN_MEMORY: &[u8] = b"rustbalance: credentials that are kept in memory only\n";
 
 /// Whether a file is encrypted by `age`, binary or armored, or is a placeholder for keys kept in

@@ -29,7 +29,7 @@ pub struct MasterKey {
     secret: Shielded<64>,
     address: OnionAddress,
     /// The protection of the file that the key was read from, if any.
-    guard: Option<FileProtection>,
+    file_protection: Option<FileProtection>,
 }
 
 impl MasterKey {
@@ -72,8 +72,8 @@ impl MasterKey {
     /// # Errors
     /// As [`MasterKey::load`].
     pub fn load_with_format(path: &Path) -> Result<(MasterKey, format::KeyFormat), KeyError> {
-        let (bytes, guard) = file::read(path, KEY_FILE_BYTES_MAX)?;
-        MasterKey::parse(path, &bytes, guard)
+        let (bytes, file_protection) = file::read(path, KEY_FILE_BYTES_MAX)?;
+        MasterKey::parse(path, &bytes, file_protection)
     }
 
     /// Parse the key in `bytes`, the contents of `path`, and return it with its format.
@@ -83,11 +83,11 @@ impl MasterKey {
     pub fn parse(
         path: &Path,
         bytes: &[u8],
-        guard: FileProtection,
+        file_protection: FileProtection,
     ) -> Result<(MasterKey, format::KeyFormat), KeyError> {
         let (secret, format) = stack::wiped(|| format::parse(bytes))
             .map_err(|source| KeyError::Format { path: path.to_owned(), source })?;
-        Ok((MasterKey::new(secret, Some(guard)), format))
+        Ok((MasterKey::new(secret, Some(file_protection)), format))
     }
 
     /// Read a file of the first version of RustBalance: a bare seed of 32 bytes (RFC 8032). The
@@ -97,10 +97,10 @@ impl MasterKey {
     /// # Errors
     /// As [`MasterKey::load`].
     pub fn load_seed(path: &Path) -> Result<MasterKey, KeyError> {
-        let (bytes, guard) = file::read(path, KEY_FILE_BYTES_MAX)?;
+        let (bytes, file_protection) = file::read(path, KEY_FILE_BYTES_MAX)?;
         let secret = stack::wiped(|| format::parse_seed(&bytes))
             .map_err(|source| KeyError::Format { path: path.to_owned(), source })?;
-        Ok(MasterKey::new(secret, Some(guard)))
+        Ok(MasterKey::new(secret, Some(file_protection)))
     }
 
     /// [`MasterKey::load`]; if there is no such file, make a new key and write it there, with its
@@ -138,10 +138,9 @@ impl MasterKey {
         self.address
     }
 
-    /// Returns the protection of the file that the key was read from; `None` if it was not read
-    /// from a file.
+    /// Returns how the key's file is protected on disk; `None` if the key was not read from a file.
     pub fn guard(&self) -> Option<FileProtection> {
-        self.guard
+        self.file_protection
     }
 
     /// Returns how the key is protected in memory.
@@ -157,8 +156,8 @@ impl MasterKey {
         self.secret.with(|secret| PeriodCredentials::derive(secret, public))
     }
 
-    /// Add the key to a labelled digest, from which other keys are derived. Call it inside
-    /// [`stack::wiped`].
+    /// Feed the key into a digest from which other keys are derived. The digest must begin with a
+    /// label. Call it inside [`stack::wiped`].
     pub(crate) fn add_to(&self, digest: &mut impl digest::Update) {
         self.secret.with(|secret| digest.update(secret.expose()));
     }
@@ -177,9 +176,9 @@ impl MasterKey {
     }
 
     /// Wrap an expanded key that was checked.
-    fn new(secret: Secret, guard: Option<FileProtection>) -> MasterKey {
+    fn new(secret: Secret, file_protection: Option<FileProtection>) -> MasterKey {
         let public = stack::wiped(|| HsIdKey::from(&keypair(&secret)));
-        MasterKey { secret: Shielded::new(secret), address: public.id().into(), guard }
+        MasterKey { secret: Shielded::new(secret), address: public.id().into(), file_protection }
     }
 }
 

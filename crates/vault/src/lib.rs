@@ -1,11 +1,12 @@
 //! The vault: the master key, which is the onion service's identity, and the keys derived from it.
 //!
-//! ```text
-//!   key file --------if it is protected------> bytes --tor or PEM--> MasterKey
-//!                                                                       | for a time period
-//!   file of credentials <-- Credentials, for a window of them <-- PeriodCredentials --> publisher
-//!            '---------------- on a node without the master key ----------------------------^
-//! ```
+//! | type | holds | comes from |
+//! |---|---|---|
+//! | [`MasterKey`] | the identity key | a protected key file, in tor's format or PEM |
+//! | [`PeriodCredentials`] | what publishing needs in one time period | either of the other two |
+//! | [`Credentials`] | the same for a window of periods | the master key, or a credentials file |
+//!
+//! A node without the master key publishes with a file of credentials.
 //!
 //! `components` loads keys through [`unlock`], `onion::descriptor` gets a period's credentials,
 //! and `config::generate` and `cli` make and import keys. The module `cluster::keys` hands

@@ -9,7 +9,7 @@ pub const PERIOD_MINUTES_MAX: u32 = 14_400;
 /// Lifetime of the certificates in a descriptor (C tor: 54 hours).
 pub const DESCRIPTOR_CERT_LIFETIME_SECONDS: u64 = 54 * 3600;
 /// Time periods for which credentials can be derived at once: a year on the public network. The
-/// period before the first is added to these.
+/// period before the first is derived as well, and does not count.
 pub const CREDENTIALS_PERIODS_MAX: u32 = 366;
 /// With fewer periods than these left, a service is `degraded`: two days on the public network.
 pub const CREDENTIALS_PERIODS_NEEDED: u32 = 2;
@@ -23,15 +23,16 @@ pub const CREDENTIALS_FILE_BYTES_MAX: usize = 16 << 20;
 
 /// Size of a key file: the largest form, PKCS#8 version 2 in PEM, has about 200 bytes.
 pub const KEY_FILE_BYTES_MAX: usize = 4096;
-/// Stack that is overwritten after work with a secret key. Without it, six copies of a blinded
-/// key's nonce prefix were left after four periods; with it, none (`vault::tests::memory`).
+/// Bytes of the stack that are overwritten after work with a secret key. Without this, deriving
+/// four periods left six copies of a blinded key's nonce prefix in memory; with it, none
+/// (`vault::tests::memory`).
 pub const SECRET_STACK_BYTES: usize = 128 << 10;
 /// Size of the decrypted contents of sealed files that a process hands over in an upgrade: 1.2 MB
 /// for a service with a year's credentials, and 200 bytes for a service with its master key.
 pub const SHARED_BYTES_MAX: usize = 128 << 20;
-/// How long a process without memfd_secret(2) keeps the handed-over bytes locked in memory. A new
-/// process reads and closes them right after its configuration; if it has not by then, they can be
-/// swapped.
+/// How long a process without memfd_secret(2) keeps the handed-over bytes locked in memory. The new
+/// process reads and closes them right after it has read its configuration; if it takes longer than
+/// this, they can be swapped.
 pub(crate) const SHARED_SECONDS_MAX: u64 = 60;
 
 // Requests for a certificate.
@@ -58,8 +59,9 @@ pub const PASSPHRASE_TRIES_MAX: u32 = 3;
 
 /// A descriptor has a multiple of this many `auth-client` lines (rend-spec-v3, section 2.5.1.2).
 pub const AUTH_LINES_MULTIPLE: usize = 16;
-/// Authorized clients of a service: with the service's own line, as many as fit into 50,000 bytes
-/// beside three introduction points. A further one is refused.
+/// Authorized clients of a service: as many as fit into a descriptor of 50,000 bytes with three
+/// introduction points, less one `auth-client` line for the service itself. A further one is
+/// refused.
 pub const CLIENTS_MAX: usize = 22 * AUTH_LINES_MULTIPLE - 1;
 /// Size of a file with a client's key; the line has 70 bytes, or 127 with an address.
 pub(crate) const CLIENT_FILE_BYTES_MAX: usize = 1024;

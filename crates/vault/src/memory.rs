@@ -6,11 +6,11 @@
 //!                 '--- the only page that may be touched
 //! ```
 //!
-//! The page comes from memfd_secret(2), and the kernel removes it from its own mapping, so even
-//! root cannot read it through `/proc/PID/mem`. If the kernel refuses, the page is locked
-//! (mlock(2)) and left out of core dumps. If that is refused too (`RLIMIT_MEMLOCK`), it is only
-//! left out of core dumps. [`Protection`] says which case applies. A child process inherits none of
-//! the three pages.
+//! The middle page comes from memfd_secret(2), and the kernel removes it from the kernel's own
+//! address space, so even root cannot read it through `/proc/PID/mem`. If the kernel refuses, the
+//! page is locked (mlock(2)) and left out of core dumps. If that is refused too (`RLIMIT_MEMLOCK`),
+//! it is only left out of core dumps. [`Protection`] says which case applies. A child process
+//! inherits none of the three pages.
 //!
 //! The crate `memsec` has guard pages as well, but does not report whether locking has succeeded.
 
@@ -38,7 +38,7 @@ use serde::{Deserialize, Serialize};
 use zeroize::Zeroize as _;
 
 pub(crate) use self::boxed::{SecretBox, SecretSlice};
-pub(crate) use self::shared_file::{LockedMapping, share, shared};
+pub(crate) use self::shared_file::{LockedMapping, read_shared, share};
 
 /// The protection of a secret in memory, weakest first.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -238,8 +238,9 @@ fn map_file(fd: &OwnedFd, length: usize) -> Result<NonNull<c_void>, Errno> {
 /// allocated at once.
 ///
 /// Some kernels (seen: Linux 7.3) charge a page of memfd_secret(2) to `RLIMIT_MEMLOCK` at its first
-/// use and not at mmap(2), and answer with SIGBUS where the limit is reached. So the kernel itself
-/// writes to each page first: that fails with EFAULT. `MADV_POPULATE_WRITE` refuses such pages.
+/// use and not at mmap(2), and raise SIGBUS if the limit is reached. So each page is first written
+/// by a system call, which fails with EFAULT instead. `MADV_POPULATE_WRITE` cannot be used: it
+/// refuses such pages.
 fn map_new(fd: &OwnedFd, length: usize, used: Range<usize>) -> Result<NonNull<c_void>, Errno> {
     assert!(used.end <= length, "what is used is part of the file");
     ftruncate(fd, i64::try_from(length).map_err(|_| Errno::EINVAL)?)?;

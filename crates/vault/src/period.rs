@@ -1,18 +1,16 @@
 //! The credentials of one time period: all that publishing needs, and nothing that gives the master
 //! key away.
 //!
-//! ```text
-//!   master's scalar --blind--> blinded secret --sign--> certificates of a signing key, one an hour
-//!                              (for an instant)  '----> counter key (a digest)
-//!                                                           | together with the signing key
-//!                     onion::descriptor <-- PeriodCredentials <-- a file (`vault::credentials`)
-//! ```
+//! The master key is blinded for the period. The blinded secret signs the certificates of a new
+//! descriptor signing key, one for each hour at which a certificate may expire. A digest of the
+//! blinded secret is the *counter key*, from which revision counters are computed.
+//! [`PeriodCredentials`] holds the signing key, the certificates' signatures and the counter key.
 //!
-//! Made here from the master key, or read from a file by [`crate::credentials`]; used by `onion`.
-//! The blinded secret never leaves [`PeriodCredentials::derive`]: with the onion address, which is
-//! public, it reveals the master key's scalar (a = a'/h, and h is public; `vault::tests::offline`
-//! demonstrates this). A process with the credentials of a period can publish in that period, and
-//! in no other.
+//! Credentials are made here, or read from a file by [`crate::credentials`]; `onion` uses them. The
+//! blinded secret never leaves [`PeriodCredentials::derive`]: with the onion address, which is
+//! public, it reveals the master key's scalar (the blinded scalar is the master scalar times a
+//! public factor; `vault::tests::offline` demonstrates this). A process with the credentials of a
+//! period can publish in that period, and in no other.
 
 use std::fmt;
 use std::time::{Duration, SystemTime};
@@ -56,7 +54,7 @@ pub struct PublicPeriod {
     pub time_period: TimePeriod,
     /// The blinded key, under which HSDirs store the descriptor.
     pub blinded: HsBlindIdKey,
-    /// A part of the keys of every INTRODUCE2.
+    /// An input to the key derivation of every INTRODUCE2.
     pub subcredential: Subcredential,
 }
 
@@ -171,8 +169,8 @@ impl PeriodCredentials {
         self.counter_key.at(seconds)
     }
 
-    /// The seed of proof of work with this number: the same on every node that has the period's
-    /// credentials.
+    /// Returns the proof-of-work seed with this number. It is the same on every node that has the
+    /// period's credentials.
     pub fn pow_seed(&self, number: u64) -> [u8; 32] {
         stack::wiped(|| self.counter_key.pow_seed(number))
     }

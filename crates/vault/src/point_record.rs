@@ -11,9 +11,9 @@
 //! the caller's context, like the keys of a descriptor's layers (rend-spec-v3, section 2.5.3).
 //! Nothing can be derived while the service's keys are locked.
 //!
-//! With credentials, the secret is that of their last period. Renewed credentials have that period
-//! too, and it is the last to reach the unencrypted credentials of `[vault] stored_periods` on
-//! disk.
+//! The secret is the master key or, with credentials, the counter key of their last period. That
+//! period is used because renewed credentials contain it too, and because it is the last one that
+//! `[vault] stored_periods` writes to disk unencrypted.
 
 use cipher::{KeyIvInit as _, StreamCipher as _};
 use digest::{ExtendableOutput as _, Update as _, XofReader as _};

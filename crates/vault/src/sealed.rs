@@ -2,9 +2,8 @@
 //! (<https://age-encryption.org/v1>), to a passphrase or to X25519 recipients. `age` itself opens
 //! our files, and we open its files, binary and armored.
 //!
-//! ```text
-//!   key file --seal--> sealed file --Opener, from what the configuration says--> key file's bytes
-//! ```
+//! [`seal`] encrypts a file. An [`Opener`] decrypts it, with the passphrase or the identities that
+//! the configuration names.
 //!
 //! Called by [`crate::unlock`] for every file of keys, and by `cli::key`. The whole file is sealed,
 //! byte for byte. Without the feature `sealed` such a file is recognized and refused.
@@ -47,8 +46,8 @@ impl SealTo {
 }
 
 /// The passphrase of sealed files, for `[vault] unlock` without a prompt; see [`Self::from_bytes`].
-/// A file is sealed to the visible text: without control characters, zero-width characters, and
-/// space at its ends. `Debug` prints `[redacted]`.
+/// Sealing uses only the visible text: control characters, zero-width characters and space at
+/// either end are removed. `Debug` prints `[redacted]`.
 #[derive(Clone)]
 pub struct Passphrase(SecretString);
 
@@ -75,9 +74,9 @@ impl Passphrase {
         }
     }
 
-    /// Returns the distinct variants of the passphrase to try. `age` and older versions seal to the
-    /// unchanged text. If that came from a file with CR LF, it ends in a CR that cannot be typed at
-    /// a terminal.
+    /// Returns the distinct variants of the passphrase to try. `age` and older versions of
+    /// RustBalance seal to the text as given, invisible characters included. If that text came from
+    /// a file with CR LF, it ends in a CR that cannot be typed at a terminal.
     fn for_opening(&self) -> Vec<SecretString> {
         let mut texts = Vec::from_iter(self.for_sealing().ok());
         let with_cr = texts.first().map(|text| [text.expose_secret(), "\r"].concat().into());
@@ -100,7 +99,7 @@ impl fmt::Debug for Passphrase {
 pub enum Opener {
     /// With a passphrase.
     Passphrase(Passphrase),
-    /// With the keys of recipients.
+    /// With the secret keys of recipients, which `age` calls identities.
     Identities(Vec<Box<dyn age::Identity + Send + Sync>>),
 }
 

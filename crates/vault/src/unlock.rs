@@ -1,12 +1,11 @@
 //! Reads files of keys and credentials, opens those that are sealed, and locks them again.
 //!
-//! ```text
-//!   file --plain-------------------------------------------------------------> keys
-//!     '--sealed--> same bytes as those that are open? --yes--> the same keys
-//!                       | no
-//!                       |--> passphrase or identity: given, typed, from a file --> keys
-//!                       '--> locked, or no operator to ask --> Found::Sealed
-//! ```
+//! A plain file is simply parsed. For a sealed file, the first of these cases applies:
+//!
+//! 1. A file with the same bytes is open already, and the keys are not locked: its keys are shared.
+//! 2. The old process of an upgrade has handed over the decrypted contents: they are parsed.
+//! 3. The keys are locked, or no passphrase or identity is available: it is [`Found::Sealed`].
+//! 4. It is decrypted, with a passphrase or identity that was given, typed or read from a file.
 //!
 //! A process has one [`Unlocker`]. It runs on the calling thread, which must not be one that serves
 //! clients. A typed or supplied passphrase is kept for the other services until the start is done,
@@ -107,12 +106,12 @@ impl KeySource {
     fn parse(
         &self,
         bytes: Zeroizing<Vec<u8>>,
-        guard: FileProtection,
+        file_protection: FileProtection,
     ) -> Result<ServiceKeys, KeyError> {
         Ok(match self {
-            KeySource::Master(path) => MasterKey::parse(path, &bytes, guard)?.0.into(),
+            KeySource::Master(path) => MasterKey::parse(path, &bytes, file_protection)?.0.into(),
             KeySource::Credentials(path, warn_before) => {
-                let credentials = Credentials::parse(path, bytes, guard)?;
+                let credentials = Credentials::parse(path, bytes, file_protection)?;
                 ServiceKeys::Credentials(credentials.with_warning(*warn_before))
             }
         })
@@ -120,11 +119,11 @@ impl KeySource {
 }
 
 impl Found {
-    /// Returns the protection of the file.
+    /// Returns how the key file is protected on disk.
     pub fn guard(&self) -> Option<FileProtection> {
         match self {
             Found::Keys(keys) => keys.guard(),
-            Found::Sealed(guard) => Some(*guard),
+            Found::Sealed(file_protection) => Some(*file_protection),
         }
     }
 }
@@ -168,7 +167,7 @@ impl Unlocker {
     /// # Errors
     /// An I/O error, or `InvalidData` if the contents are malformed.
     pub fn with_inherited(self, fd: OwnedFd) -> std::io::Result<Unlocker> {
-        let bytes = memory::shared(&fd)?;
+        let bytes = memory::read_shared(&fd)?;
         let mut rest = &bytes[..];
         while !rest.is_empty() {
             let entry = rest.split_first_chunk::<32>().and_then(|(digest, after)| {
@@ -265,7 +264,7 @@ impl Unlocker {
         Ok(Some(file))
     }
 
-    /// Release the copies of [`Unlocker::hand_over`] that a new process has had time to read.
+    /// Unmap the files from [`Unlocker::hand_over`] that a new process has had time to read.
     #[doc(hidden)]
     pub fn expire_handed_over(&self, now: Instant) {
         lock(&self.handed_over).retain(|(until, _)| now < *until);
@@ -277,7 +276,7 @@ impl Unlocker {
     /// [`KeyError`]; if the error is [locked](KeyError::is_locked), the file itself is valid.
     pub fn load(&self, source: &KeySource) -> Result<Found, KeyError> {
         let path = source.path();
-        let (bytes, guard) =
+        let (bytes, file_protection) =
             file::read(path, source.bytes_max()).map_err(|error| match (error, source) {
                 (KeyError::Missing { path, .. }, KeySource::Credentials(..)) => {
                     KeyError::NoCredentials { path }
@@ -285,12 +284,13 @@ impl Unlocker {
                 (error, _) => error,
             })?;
         if !is_sealed(&bytes) {
-            return Ok(Found::Keys(Arc::new(source.parse(bytes, guard)?)));
+            return Ok(Found::Keys(Arc::new(source.parse(bytes, file_protection)?)));
         }
         let digest: SealedDigest = Sha3_256::digest(&*bytes).into();
         let known = lock(&self.opened).iter().find(|(known, _)| *known == digest).cloned();
         let known = known.and_then(|(_, keys)| keys.upgrade());
-        // After a lock, another component may hold these keys and be about to drop them.
+        // Once the operator has locked the keys, do not reuse them: another component may still
+        // hold them, but is about to drop them.
         if let Some(keys) = known.filter(|_| !self.is_locked.load(Ordering::Relaxed)) {
             return Ok(Found::Keys(keys));
         }
@@ -302,10 +302,10 @@ impl Unlocker {
             Some(contents) => contents,
             None => match self.open(path, &bytes)? {
                 Some(bytes) => bytes,
-                None => return Ok(Found::Sealed(guard)),
+                None => return Ok(Found::Sealed(file_protection)),
             },
         };
-        let keys = Arc::new(source.parse(bytes, guard)?);
+        let keys = Arc::new(source.parse(bytes, file_protection)?);
         self.note_opened(digest, &keys);
         Ok(Found::Keys(keys))
     }
@@ -328,13 +328,13 @@ impl Unlocker {
         path: &Path,
         bytes_max: usize,
     ) -> Result<(Zeroizing<Vec<u8>>, FileProtection), KeyError> {
-        let (bytes, guard) = file::read(path, bytes_max)?;
+        let (bytes, file_protection) = file::read(path, bytes_max)?;
         if !is_sealed(&bytes) {
-            return Ok((bytes, guard));
+            return Ok((bytes, file_protection));
         }
         let source = SealedError::NoTerminal;
         let closed = || KeyError::Sealed { path: path.to_owned(), source };
-        Ok((self.open(path, &bytes)?.ok_or_else(closed)?, guard))
+        Ok((self.open(path, &bytes)?.ok_or_else(closed)?, file_protection))
     }
 
     /// Open a sealed file; `None` if opening is disabled or locked, or the operator cannot be

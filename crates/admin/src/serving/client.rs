@@ -73,7 +73,7 @@ pub enum AskError {
         #[source]
         source: io::Error,
     },
-    /// The service refuses the request.
+    /// The running process refuses the request.
     #[error("RustBalance on {path} refused the request: {text}")]
     Refused {
         /// The socket.
@@ -97,8 +97,8 @@ pub fn status(path: &Path) -> Result<FullStatus, AskError> {
     get(path, "/api/v1/status")
 }
 
-/// Ask for the status with the JSON line that every release answers. Release 23b8155 has no HTTP
-/// API on its socket.
+/// Ask for the status with the JSON line that every release answers. [`status`] does not work with
+/// release 23b8155, which has no HTTP API on its socket.
 pub fn status_of_any_version(path: &Path) -> Result<Value, AskError> {
     let answer = exchange(path, [br#"{"command":"status"}"#, b"\n"], limits::ADMIN_SECONDS_MAX)?;
     serde_json::from_slice(&answer)
@@ -240,14 +240,15 @@ fn post<T: DeserializeOwned>(
     call(path, &format!("POST {target}"), body, limits::ADMIN_SECONDS_MAX)
 }
 
-/// Send an API request with a JSON body, and parse the answer.
+/// Send an API request with a JSON body, and parse the answer. `request` is the method and the
+/// path, and `seconds` is the time limit.
 fn call<T: DeserializeOwned>(
     path: &Path,
     request: &str,
     body: &impl Serialize,
     seconds: u64,
 ) -> Result<T, AskError> {
-    // The body may hold a ticket.
+    // The body may hold a cluster ticket, which is secret.
     let body = serde_json::to_string(body).map(Zeroizing::new);
     let body = body.map_err(|source| AskError::Answer { path: path.to_owned(), source })?;
     ask(path, request, &body, seconds)
@@ -296,7 +297,7 @@ fn unlock(path: &Path, passphrase: &SecretText) -> Result<VaultAnswer, AskError>
     }
 }
 
-/// Send both parts of a request, and return the whole answer.
+/// Send the two byte strings of `request`, such as a head and a body, and return the whole answer.
 pub(super) fn exchange(
     path: &Path,
     request: [&[u8]; 2],

@@ -35,12 +35,12 @@ pub async fn serve_onionbalance(
 
 /// [`http::serve`], without additional host names.
 pub async fn serve_http(
-    place: (SocketAddr, &str),
+    address_and_socket: (SocketAddr, &str),
     state_dir: &Path,
     source: Arc<dyn StatusSource>,
-    drains: impl Future<Output = ()>,
+    drain_begun: impl Future<Output = ()>,
 ) -> Result<(), HttpError> {
-    http::serve(Vec::new(), place, state_dir, source, drains).await
+    http::serve(Vec::new(), address_and_socket, state_dir, source, drain_begun).await
 }
 
 /// [`client::status`], with only the fields of [`ProcessStatus`].

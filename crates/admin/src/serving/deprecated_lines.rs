@@ -3,8 +3,8 @@
 //!
 //! The commands of release 23b8155, and scripts that were written for it, send these in place of
 //! HTTP. Each line is forwarded to the [`StatusSource`] and answered in the form that release
-//! 23b8155 parses. Called by the socket's server. No line is added here: a new request belongs to
-//! the API.
+//! 23b8155 parses. Called by the socket's server. Do not add lines here: a new request belongs in
+//! the HTTP API.
 
 use std::time::Duration;
 
@@ -67,7 +67,7 @@ enum LineRefused {
     /// There is no room for the verdict.
     #[error("the table of circuit verdicts is full")]
     Full,
-    /// The old process of an upgrade may have the circuit.
+    /// The old process of an upgrade, which may have the circuit, was not reached.
     #[error(transparent)]
     Unreached(#[from] Unreached),
 }
@@ -93,7 +93,8 @@ async fn verify(line: &[u8], source: &dyn StatusSource) -> Result<Value, LineRef
     if let Some(name) = service.filter(|_| found.is_empty()) {
         return Err(LineRefused::Service(name));
     }
-    // Release 23b8155 has no `unclaimed`; its `foreign` is any descriptor that we did not publish.
+    // Release 23b8155 does not know the state `unclaimed`: it reports every descriptor that we did
+    // not publish as `foreign`.
     let checks = found.iter_mut().filter_map(|verified| verified.verification.as_mut());
     for held in checks.flat_map(|check| &mut check.hsdirs) {
         if held.state == HeldState::Unclaimed {
@@ -127,12 +128,13 @@ async fn circuit(line: &[u8], source: &dyn StatusSource) -> Result<Value, LineRe
         return Err(LineRefused::Seconds(seconds));
     }
     let request = VerdictRequest { circuit, verdict, lifetime: Duration::from_secs(seconds) };
-    // Release 23b8155 reports success for a verdict on a closed circuit. If no service has ever
-    // lacked room for a verdict, a closed circuit is the only possible reason for a refusal.
-    let has_lacked_room =
+    // Release 23b8155 reports success for a verdict on a closed circuit. A verdict fails only if
+    // the circuit is closed or the table of verdicts is full, so report an error only if a table
+    // has ever been full.
+    let table_was_full =
         || source.status().services.iter().any(|service| service.circuits.not_remembered_total > 0);
     match revocations::set_verdict(source, &request).await? {
-        false if has_lacked_room() => Err(LineRefused::Full),
+        false if table_was_full() => Err(LineRefused::Full),
         _ => Ok(json!({ "said": true })),
     }
 }

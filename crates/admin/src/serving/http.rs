@@ -1,17 +1,19 @@
 //! The admin interface over HTTP: the dashboard, the API and the metrics, at `[admin] listen`.
 //!
-//! ```text
-//!   connections   bounded; the head, the request and the whole connection have a time limit
-//!     -> frame    Host and Origin are ours? the body small enough? headers of every answer
-//!       -> routes
-//!            /healthz /readyz                 for every client, without details
-//!            /login /style.css /script.js     for every client
-//!            / /watch /events /logout         a browser that has logged in
-//!            /actions/..                      the same, with its CSRF token
-//!            /api/v1/..                       the token, or such a browser; parts of it are taken
-//!                                             on the admin socket alone
-//!            /metrics                         these, or the token for metrics alone
-//! ```
+//! A request passes three modules. `connections` bounds the number of connections and their time
+//! limits. `frame` checks `Host`, `Origin` and the body's size, and adds the security headers to
+//! the answer. `routes` selects the handler.
+//!
+//! | paths | access |
+//! |---|---|
+//! | `/healthz`, `/readyz` | every client; the answers have no details |
+//! | `/login`, `/style.css`, `/script.js` | every client |
+//! | `/`, `/watch` | a browser that has logged in |
+//! | `/actions/..`, `/logout` | a browser that has logged in and sends its CSRF token |
+//! | `/api/v1/..`, `/events` | the admin token, or a browser that has logged in |
+//! | `/metrics` | the admin token, the metrics token, or a browser that has logged in |
+//!
+//! Some requests of the API, such as those about keys, are accepted only on the admin socket.
 //!
 //! Runs on the control core, like the admin socket, and uses the same [`StatusSource`]. The data
 //! cores do no work for it. One task renders the status once a second while a page is open, and all
@@ -43,7 +45,7 @@ use rustbalance_types::socket_file::{self, SocketFile};
 use tokio::net::{TcpListener, UnixListener};
 
 use self::connections::{HttpListener, OpenConnections};
-use self::frame::Entrance;
+use self::frame::ListenerKind;
 use self::site::Site;
 use self::token::TokenError;
 use super::StatusSource;
@@ -90,18 +92,18 @@ pub fn check(address: SocketAddr) -> Result<(), HttpError> {
 /// Answer requests until the future is dropped, which closes every connection. `address` is the TCP
 /// address. `socket` is the file name of the unix socket behind the dashboard's onion service;
 /// unlike a TCP port, it cannot be taken by another user while it is briefly free. The socket and
-/// the tokens are in `state_dir`, which this process has to own. The event streams of open pages
-/// end when `drains` completes, since they would keep the process from exiting. `hosts` are
-/// additional names that the `Host` header may have.
+/// the tokens are in `state_dir`, whose lock this process has to hold. The event streams of open
+/// pages end when `drain_begun` completes, since they would keep the process from exiting. `hosts`
+/// are additional names that the `Host` header may have.
 ///
 /// # Errors
-/// [`HttpError`], at the start.
+/// [`HttpError`], if the server cannot start.
 pub async fn serve(
     hosts: Vec<String>,
     (address, socket): (SocketAddr, &str),
     state_dir: &Path,
     source: Arc<dyn StatusSource>,
-    drains: impl Future<Output = ()>,
+    drain_begun: impl Future<Output = ()>,
 ) -> Result<(), HttpError> {
     let failed = |source| HttpError::Listen { address, source };
     let listener = TcpListener::bind(address).await.map_err(failed)?;
@@ -115,7 +117,7 @@ pub async fn serve(
     );
     tokio::select! {
         () = serve_on(&network, &onion, &site) => {}
-        () = async { drains.await; site.live.end(); std::future::pending().await } => {}
+        () = async { drain_begun.await; site.live.end(); std::future::pending().await } => {}
     }
     Ok(())
 }
@@ -137,8 +139,8 @@ fn listen_for_onion(path: &Path) -> Result<HttpListener, HttpError> {
 async fn serve_on(network: &HttpListener, onion: &HttpListener, site: &Arc<Site>) {
     let open = Arc::new(OpenConnections::default());
     tokio::select! {
-        () = connections::serve(network, routes::all(site, Entrance::Network), &open) => {}
-        () = connections::serve(onion, routes::all(site, Entrance::Onion), &open) => {}
+        () = connections::serve(network, routes::all(site, ListenerKind::Network), &open) => {}
+        () = connections::serve(onion, routes::all(site, ListenerKind::Onion), &open) => {}
         () = live::refresh(site) => {}
     }
 }

@@ -1,14 +1,13 @@
 //! `/metrics`: the numbers of the status document, in the formats of Prometheus and OpenMetrics.
 //!
-//! ```text
-//!   scrape --> render --> StatusSource::full_status --> families (process, cores, services,
-//!                                                       instances, backends, cluster) --> text
-//! ```
+//! A scrape calls [`render`]. It takes [`StatusSource::full_status`] and encodes the metric
+//! families that the submodules define for the process, cores, services, instances and so on.
 //!
-//! Nothing is counted here: a scrape takes one status document and encodes its numbers, so both
-//! always agree. The labels are bounded by the configuration: services, instances, cores, ports,
-//! backends, listeners and fixed words; never a client's circuit, a relay or an onion address.
-//! `docs/reference/metrics.md` has a table of all metrics, which a test keeps up to date.
+//! Nothing is counted here: a scrape takes one status document and encodes its numbers, so the
+//! metrics and the status always agree. The configuration bounds the number of label values: they
+//! are services, instances, cores, ports, backends, listeners and fixed words, but never a client's
+//! circuit, a relay or an onion address. `docs/reference/metrics.md` has a table of all metrics,
+//! which a test keeps up to date.
 
 mod backends;
 mod cluster;

@@ -3,8 +3,8 @@
 //!
 //! The keys, their order, the form of the times (UTC) and the white space are OnionBalance's. An
 //! instance whose descriptor was never received has `received` in place of three other keys.
-//! Instances without an onion address of their own, which are in-process or managed by this
-//! process, are not in the list.
+//! In-process instances and managed C tor daemons have no onion address of their own, and are not
+//! listed.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -16,7 +16,7 @@ use tokio::io::AsyncWriteExt as _;
 use tokio::net::UnixStream;
 use tokio::sync::watch;
 
-use super::server::serve_each;
+use super::server::serve_socket;
 use super::status::{DescriptorStatus, InstanceStatus, ProcessStatus, ServiceStatus};
 use super::{AdminError, PathState, StatusSource};
 use crate::limits;
@@ -29,6 +29,7 @@ struct OnionBalanceStatus {
     services: Vec<Frontend>,
 }
 
+/// One service; OnionBalance calls it a frontend.
 #[derive(Serialize)]
 #[serde(rename_all = "camelCase")]
 struct Frontend {
@@ -67,11 +68,12 @@ enum Instance {
 
 /// Serve the status until the future is dropped, which removes the socket.
 ///
-/// `resumed` changes when this process resumes after a failed upgrade. If the socket file is no
-/// longer ours, the socket is then bound again, unless OnionBalance itself listens there by then.
+/// `resumed` changes when this process resumes after a failed upgrade. If the socket file has been
+/// replaced or removed, this process then binds the path again, unless another process, such as
+/// OnionBalance itself, listens there.
 ///
 /// # Errors
-/// [`AdminError`], at the start.
+/// [`AdminError`], if the first attempt to bind the socket fails.
 pub async fn serve(
     path: &Path,
     path_state: PathState,
@@ -87,7 +89,7 @@ pub async fn serve(
         }
     };
     let name = "the socket for OnionBalance's status";
-    serve_each(path, path_state, resumed, PathState::Free, name, send_status).await
+    serve_socket(path, path_state, resumed, PathState::Free, name, send_status).await
 }
 
 async fn write_and_close(mut stream: UnixStream, text: &[u8]) -> std::io::Result<()> {

@@ -1,5 +1,6 @@
-//! Carries revocations from the new process of an upgrade to the old one, which serves clients for
-//! a while after it has lost the admin socket.
+//! Forwards revocations from the new process of an upgrade to the old one, which serves clients for
+//! a while after it has lost the admin socket. A *revocation* is one of three commands: removing
+//! authorized clients, setting a verdict on a circuit, or closing a circuit.
 //!
 //! ```text
 //!   new process                                      old process
@@ -8,7 +9,7 @@
 //!   {"clients":{"onion":"...","update":{...}}} ->    retires points, closes circuits
 //!   {"verdict":{"circuit":"1/7",...}}          ->    sets the verdict
 //!   {"close":{"circuit":"1/7"}}                ->    closes the circuit
-//!                                              <-    {"found":true}, for each line
+//!                                              <-    {"found":true}, after each of these three
 //!                                              <-    (the connection ends with the process)
 //! ```
 //!
@@ -50,6 +51,7 @@ pub enum Unreached {
 /// The old process's first line.
 #[derive(Serialize, Deserialize)]
 struct Greeting {
+    /// The serial number that the old process will give to its next circuit.
     next_serial: u32,
 }
 
@@ -64,7 +66,7 @@ enum Revocation {
 
 /// The old process's answer to a [`Revocation`].
 #[derive(Serialize, Deserialize)]
-struct Receipt {
+struct RevocationAnswer {
     /// Whether the old process has the onion address or the circuit.
     found: bool,
 }
@@ -83,10 +85,10 @@ pub(super) async fn serve(
         if (&mut read).take(limits::REVOCATION_BYTES_MAX).read_line(&mut line).await? == 0 {
             return Ok(());
         }
-        // A later version may send other lines. Keep the connection open: the new process would
-        // take a close for this process's exit.
+        // A later version may send lines that this one does not know. Keep the connection open
+        // then: if it closed, the new process would conclude that this process has exited.
         match apply(&line, source).await {
-            Some(found) => write_line(&mut write, &Receipt { found }).await?,
+            Some(found) => write_line(&mut write, &RevocationAnswer { found }).await?,
             None => write_line(&mut write, &serde_json::json!({ "error": "unknown line" })).await?,
         }
     }
@@ -148,7 +150,8 @@ impl OldProcess {
     /// Whether the old process is known to have the connection still open.
     pub fn is_connected(&self) -> bool {
         let Some(stream) = &self.stream else { return false };
-        // After a failure, late answers may precede the end of the stream: consume them to see it.
+        // After a failure, unread answers may hide the end of the stream. So consume bytes then,
+        // instead of peeking.
         let has_failed = self.failure.try_lock().is_ok_and(|failure| failure.is_some());
         let peek = if has_failed { MsgFlags::empty() } else { MsgFlags::MSG_PEEK };
         let read = recv(stream.as_raw_fd(), &mut [0; 256], MsgFlags::MSG_DONTWAIT | peek);
@@ -176,7 +179,7 @@ impl OldProcess {
                 return Err(failure.clone().unwrap_or(Unreached::EarlierRelease));
             };
             match exchange(stream, &revocation) {
-                Ok(Some(Receipt { found })) => Ok(found),
+                Ok(Some(RevocationAnswer { found })) => Ok(found),
                 Ok(None) => Err(Unreached::EarlierRelease),
                 Err(error) if is_closed_by_peer(&error) => Ok(false),
                 Err(error) => Err(failure.insert(unreached(&error)).clone()),
@@ -191,16 +194,18 @@ impl OldProcess {
 /// it.
 ///
 /// # Errors
-/// [`Unreached`]; a verdict on a listener's circuit is set in this process nevertheless.
+/// [`Unreached`]; a verdict on a circuit that reaches us through a listener is set in this process
+/// nevertheless.
 pub(super) async fn set_verdict(
     source: &dyn StatusSource,
     request: &VerdictRequest,
 ) -> Result<bool, Unreached> {
     let VerdictRequest { circuit, verdict, lifetime } = *request;
     let is_set = source.set_verdict(request) > 0;
-    // A listener's circuit belongs to another program, and may have streams in both processes.
-    let is_ours = is_set && circuit.instance < limits::LISTEN_INSTANCE_FIRST;
-    let Some(old) = source.old_process().filter(|_| !is_ours) else { return Ok(is_set) };
+    // A circuit that reaches us through a listener belongs to another program, such as C tor, and
+    // may have streams in both processes. Any other circuit is in only one process.
+    let is_only_here = is_set && circuit.instance < limits::LISTEN_INSTANCE_FIRST;
+    let Some(old) = source.old_process().filter(|_| !is_only_here) else { return Ok(is_set) };
     let circuit = circuit.to_string();
     let revocation = Revocation::Verdict { circuit, verdict, seconds: lifetime.as_secs() };
     Ok(old.send(revocation).await? || is_set)

@@ -79,8 +79,9 @@ const POLL_INTERVAL: Duration =
 const BACKLOG: i32 = limits::ADMIN_CONNECTIONS_MAX as i32;
 
 /// Check that a socket can be created at `path`, as far as possible without creating it or
-/// connecting to an existing socket. `in_state_dir` means that `path` is in the state directory,
-/// which is created later, and whose lock detects another process.
+/// connecting to an existing socket. `in_state_dir` means that `path` is in the state directory.
+/// That directory may not exist yet, and its lock detects another process, so neither is checked
+/// here.
 ///
 /// # Errors
 /// The error that [`serve`] would return.
@@ -111,19 +112,19 @@ pub fn check(path: &Path, in_state_dir: bool) -> Result<(), AdminError> {
 /// The expected state of the path at which a socket is to be bound.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum PathState {
-    /// Nothing, or the socket of a dead process.
+    /// The path does not exist, or holds the socket of a dead process.
     Free,
-    /// The socket of the process that has handed over to us.
+    /// The path holds the socket of the other process of an upgrade, which may be replaced.
     Predecessor,
 }
 
 /// Answer requests until the future is dropped, which removes the socket.
 ///
-/// `resumed` changes when this process resumes after a failed upgrade. If the other process has
+/// `resumed` changes when this process resumes after a failed upgrade. If the new process has
 /// replaced the socket by then, this process binds the path again.
 ///
 /// # Errors
-/// [`AdminError`], at the start.
+/// [`AdminError`], if the first attempt to bind the socket fails.
 pub async fn serve(
     path: &Path,
     path_state: PathState,
@@ -138,7 +139,7 @@ pub async fn serve(
             }
         }
     };
-    serve_each(path, path_state, resumed, PathState::Predecessor, "admin socket", answer).await
+    serve_socket(path, path_state, resumed, PathState::Predecessor, "admin socket", answer).await
 }
 
 /// Serve one connection, which carries either an HTTP request or a JSON line.
@@ -155,8 +156,8 @@ async fn serve_connection(stream: UnixStream, source: Arc<dyn StatusSource>) -> 
 /// `state_after_upgrade` as the state of its path.
 ///
 /// # Errors
-/// [`AdminError`], at the start.
-pub(super) async fn serve_each<Answered: Future<Output = ()> + Send + 'static>(
+/// [`AdminError`], if the first attempt to bind the socket fails.
+pub(super) async fn serve_socket<Answered: Future<Output = ()> + Send + 'static>(
     path: &Path,
     path_state: PathState,
     mut resumed: watch::Receiver<()>,
@@ -200,7 +201,7 @@ async fn needs_rebind(
     resumed: &mut watch::Receiver<()>,
     state_after_upgrade: PathState,
 ) -> PathState {
-    let is_replaced = async {
+    let replaced = async {
         while resumed.changed().await.is_ok() {
             if !file.is_there() {
                 return;
@@ -209,14 +210,14 @@ async fn needs_rebind(
         std::future::pending().await
     };
     tokio::select! {
-        () = is_lost(path, file) => PathState::Free,
-        () = is_replaced => state_after_upgrade,
+        () = wait_until_lost(path, file) => PathState::Free,
+        () = replaced => state_after_upgrade,
     }
 }
 
 /// Completes once no process listens at the socket's path. Two polls in a row must fail, since a
 /// new process may replace the file in two steps.
-async fn is_lost(path: &Path, file: &SocketFile) {
+async fn wait_until_lost(path: &Path, file: &SocketFile) {
     let mut misses = 0;
     while misses < 2 {
         tokio::time::sleep(POLL_INTERVAL).await;
@@ -228,7 +229,7 @@ async fn is_lost(path: &Path, file: &SocketFile) {
 /// Bind the socket, accessible only to our own user; a socket that a dead process left is replaced.
 fn listen(path: &Path, path_state: PathState) -> Result<(UnixListener, SocketFile), AdminError> {
     // Replace the socket atomically, so that a command always finds one. That needs a temporary
-    // name, which may be too long for a socket.
+    // name; if it is too long for a socket, fall back to removing the old socket first.
     if path_state == PathState::Predecessor
         && matches!(socket_file::is_socket(path), Ok(Some(true)))
     {
@@ -292,7 +293,7 @@ async fn answer_line(stream: UnixStream, source: &dyn StatusSource) -> io::Resul
         }
         Ok(RequestLine::Handover { links }) => match source.succession() {
             Some(old) => {
-                return upgrade::converse(BufReader::new(read), write, old, links).await;
+                return upgrade::serve_handover(BufReader::new(read), write, old, links).await;
             }
             None => error_text("this process does not support upgrades")?,
         },

@@ -9,10 +9,10 @@
 //!   {"command":"inherit_services"}             <-  {"bytes":N}, and N bytes of JSON
 //! ```
 //!
-//! These requests are not part of the HTTP API: they carry master keys, which an HTTP server's
-//! buffers would keep, and to which the dashboard's token must give no access. The server wipes its
-//! buffers. The client wipes its request and the whole answer, but not the smaller buffers that
-//! `exchange` outgrows while it reads.
+//! These requests are not part of the HTTP API: they carry master keys. An HTTP server would leave
+//! copies of them in its buffers, and the dashboard's token must give no access to them. The server
+//! wipes its buffers. The client wipes its request and the whole answer, but not the smaller
+//! buffers that `exchange` outgrows while it reads.
 
 use std::io::{self, Read as _, Write as _};
 use std::os::unix::net::UnixStream;
@@ -68,7 +68,7 @@ pub struct InheritedService {
 #[error("{0}")]
 pub struct ServiceRefused(pub String);
 
-/// The added services of a process.
+/// The commands for the services that are added to a process at run time.
 pub trait ServiceCommands: Send + Sync {
     /// Add a service.
     fn add(&self, request: AddRequest)
@@ -102,7 +102,8 @@ enum ServiceLine {
     Inherit,
 }
 
-/// The fields by which a line is recognized. Parsing them copies no other field.
+/// The fields that identify a request or an answer. Parsing only these avoids copying a key in the
+/// same line.
 #[derive(Deserialize)]
 struct LineHead {
     command: Option<String>,

@@ -1,23 +1,24 @@
 //! One process takes over from another: both sides of their dialogue on the admin socket.
 //!
 //! ```text
-//!   new process                         old process
-//!   {"command":"handover",       ->     serves and publishes
-//!    "links":"..."}              <-     {"handover":"offered","state_dir":"...","links":true,
-//!                                        "creates":25,"rest_ms":0,"services":["main"]}
-//!   {"command":"links"}          ->     on a second connection: `rustbalance_link::handover`
-//!   ... gets a directory and introduction points ...
-//!   {"handover":"take"}          ->     publishes no more, unlocks the state directory
-//!                                <-     {"handover":"yours"}
-//!   ... publishes, takes the links ...
-//!   {"handover":"published"}     ->     serves clients that still come to its points, then ends
-//!                                <-     {"handover":"leaving","links":true}
-//!                                <-     {"handover":"draining"}, once its points close
-//!                                <-     (the connection ends with the process)
+//!   new process                                old process
+//!   {"command":"handover","links":"..."}  ->   keeps serving and publishing
+//!                                         <-   {"handover":"offered", ...}, with HandoverTerms
+//!   {"command":"links"}                   ->   sends its links (on a second connection)
+//!   (gets a Tor directory and introduction points)
+//!   {"handover":"take"}                   ->   stops publishing, unlocks the state directory
+//!                                         <-   {"handover":"yours"}
+//!   (publishes, and takes over the links)
+//!   {"handover":"published"}              ->   serves the clients that still come, then exits
+//!                                         <-   {"handover":"leaving","links":true}
+//!                                         <-   {"handover":"draining"}, once its points close
+//!                                         <-   (the connection ends when the process exits)
 //! ```
 //!
-//! Unless `links` is true, both processes build circuits slowly until the old process exits: a
-//! guard that sees two links from one address refuses circuits that are created quickly. Earlier
+//! The first line's `links` holds the new process's link settings. In `offered` and `leaving`,
+//! `"links":true` means that both processes use the same links to guards (see
+//! `rustbalance_link::handover`). Otherwise both build circuits slowly until the old process exits:
+//! a guard that sees two links from one address refuses circuits that are created quickly. Earlier
 //! releases ignore the field. If the connection ends before `published`, or the dialogue takes too
 //! long, the old process resumes.
 
@@ -36,7 +37,8 @@ use tokio::io::{
 use super::client::AskError;
 use crate::limits;
 
-/// Why the old process refuses a request of its successor, which receives the message.
+/// Why the old process refuses a request of the new process, its successor. The message is sent to
+/// the successor.
 #[derive(Debug, thiserror::Error)]
 pub enum SuccessionError {
     /// The process is shutting down.
@@ -45,11 +47,11 @@ pub enum SuccessionError {
     /// A service is being added, changed or removed.
     #[error("a service is changing; try again in a minute")]
     Changing,
-    /// The process still has a predecessor, and a third process would have links to the same
-    /// guards.
+    /// The old process of the previous upgrade still runs. A further upgrade would give three
+    /// processes links to the same guards.
     #[error("the previous upgrade has not finished; try again once its old process has ended")]
     BesidePredecessor,
-    /// Keys were locked after the successor started, so it may still hold them.
+    /// Keys were locked after the successor started, so the successor may still hold them unlocked.
     #[error("keys were locked after the new process was started; start it again")]
     KeysLocked,
     /// The successor would unlock keys that the operator has locked.
@@ -57,7 +59,7 @@ pub enum SuccessionError {
         "the keys of the running process are locked; unlock them first: rustbalance vault unlock"
     )]
     Locked,
-    /// The process already has a successor.
+    /// Another new process is already taking over.
     #[error("another process is taking over already")]
     Succeeded,
     /// The state directory cannot be released, or cannot be locked again.
@@ -116,12 +118,12 @@ pub trait LinkSuccession: Send + Sync {
 pub struct HandoverTerms {
     /// The state directory, which the old process holds.
     pub state_dir: PathBuf,
-    /// Circuits that the new process may create through each guard at once: a guard sees one
-    /// address with two links, and refuses circuits of both if there are too many.
+    /// How many circuits the new process may create through each guard in one burst. A guard that
+    /// sees two links from one address refuses circuits on both if they are created too quickly.
     #[serde(default)]
     pub creates: u64,
-    /// The new process waits this long before its first link: the guards have just created many
-    /// circuits for this address.
+    /// How long the new process waits before it opens its first link. Above 0 if the old process
+    /// has nearly used up the guards' allowance of new circuits for this address.
     #[serde(default)]
     pub rest_ms: u64,
     /// The names of the services that the old process serves.
@@ -144,7 +146,7 @@ fn is_false(flag: &bool) -> bool {
 /// A request of the new process, after `{"command":"handover"}`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(tag = "handover", rename_all = "lowercase")]
-enum Ask {
+enum SuccessorRequest {
     /// Stop publishing: the new process is about to lock the state directory.
     Take,
     /// The new process's descriptors are on their HSDirs.
@@ -177,14 +179,14 @@ enum Reply {
 
 /// How long the old process waits before it checks again whether the state directory is free.
 const RESUME_POLL: Duration = Duration::from_millis(if cfg!(test) { 1 } else { 200 });
-/// Most checks of the state directory. A successor that holds the directory for that long is taken
-/// to be alive and serving.
+/// Most checks of the state directory. If the successor still holds it after the last check, the
+/// old process assumes that the successor serves, and exits.
 const RESUME_POLLS_MAX: usize = 300;
 
 // ---------- the old process ----------
 
 /// Answer a successor that has sent `{"command":"handover"}`, until the connection ends.
-pub(super) async fn converse(
+pub(super) async fn serve_handover(
     mut read: impl AsyncBufRead + Unpin,
     mut write: impl AsyncWrite + Unpin,
     old: &dyn Succession,
@@ -212,7 +214,8 @@ pub(super) async fn converse(
         // the exit.
         return wait_for_close(&mut read).await;
     }
-    // The successor is exiting; until it has exited, it may still publish.
+    // The upgrade has failed, and the successor is exiting. It may publish until then, so resume
+    // only once it has released the state directory.
     for _ in 0..RESUME_POLLS_MAX {
         match old.go_on() {
             Ok(()) => return Ok(()),
@@ -232,13 +235,13 @@ async fn dialogue(
     offer: HandoverTerms,
 ) -> io::Result<()> {
     write_line(write, &Reply::Offered { terms: offer, links: shares_links(old) }).await?;
-    expect(read, Ask::Take).await?;
+    expect(read, SuccessorRequest::Take).await?;
     if let Err(error) = old.yield_state() {
         refuse(write, &error).await?;
         return Err(io::Error::other(error));
     }
     write_line(write, &Reply::Yours).await?;
-    expect(read, Ask::Published).await
+    expect(read, SuccessorRequest::Published).await
 }
 
 fn shares_links(old: &dyn Succession) -> bool {
@@ -246,10 +249,10 @@ fn shares_links(old: &dyn Succession) -> bool {
 }
 
 /// Read the next request, which has to be `ask`.
-async fn expect(read: &mut (impl AsyncBufRead + Unpin), ask: Ask) -> io::Result<()> {
+async fn expect(read: &mut (impl AsyncBufRead + Unpin), ask: SuccessorRequest) -> io::Result<()> {
     let mut line = String::new();
     read.take(limits::ADMIN_REQUEST_BYTES_MAX as u64).read_line(&mut line).await?;
-    match serde_json::from_str::<Ask>(&line) {
+    match serde_json::from_str::<SuccessorRequest>(&line) {
         Ok(asked) if asked == ask => Ok(()),
         _ => Err(io::ErrorKind::InvalidData.into()),
     }
@@ -281,7 +284,7 @@ async fn refuse(write: &mut (impl AsyncWrite + Unpin), why: &SuccessionError) ->
 
 // ---------- the new process ----------
 
-/// The running service that this process takes over from.
+/// The old process of an upgrade, as the new process sees it before the dialogue moves to tokio.
 #[derive(Debug)]
 pub struct Predecessor {
     /// The old process's admin socket.
@@ -293,7 +296,7 @@ pub struct Predecessor {
 }
 
 impl Predecessor {
-    /// Ask the service behind an admin socket whether it can be taken over. Returns `None` if no
+    /// Ask the process behind an admin socket whether it can be taken over. Returns `None` if no
     /// process answers there. Blocks.
     ///
     /// # Errors
@@ -302,8 +305,8 @@ impl Predecessor {
         Predecessor::find_with_links(path, None)
     }
 
-    /// As [`Predecessor::find`]; also asks for the old process's links, if they have these
-    /// settings.
+    /// As [`Predecessor::find`]; also asks for the old process's links, provided that its link
+    /// settings match `settings`.
     #[doc(hidden)]
     pub fn find_with_links(
         path: &Path,
@@ -378,7 +381,7 @@ pub struct Successor {
 impl Successor {
     /// Make the old process stop publishing and release the state directory.
     pub async fn take(&mut self) -> Result<(), AskError> {
-        match self.ask(Ask::Take).await? {
+        match self.ask(SuccessorRequest::Take).await? {
             Reply::Yours => Ok(()),
             reply => Err(unexpected_reply(&self.path, &reply)),
         }
@@ -386,7 +389,7 @@ impl Successor {
 
     /// Notify the old process that the descriptors are published, so that it can exit.
     pub async fn published(&mut self) -> Result<(), AskError> {
-        match self.ask(Ask::Published).await? {
+        match self.ask(SuccessorRequest::Published).await? {
             Reply::Leaving { links } => self.shares_links = links,
             reply => return Err(unexpected_reply(&self.path, &reply)),
         }
@@ -412,7 +415,7 @@ impl Successor {
         let _ = wait_for_close(&mut self.stream).await;
     }
 
-    async fn ask(&mut self, ask: Ask) -> Result<Reply, AskError> {
+    async fn ask(&mut self, ask: SuccessorRequest) -> Result<Reply, AskError> {
         let timeout = Duration::from_secs(limits::ADMIN_SECONDS_MAX);
         let mut line = String::new();
         let exchange = async {

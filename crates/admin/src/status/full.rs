@@ -1,10 +1,10 @@
 //! The whole status: the released [`ProcessStatus`], and the fields that were added after its
 //! release.
 //!
-//! A program may build a `ProcessStatus` and each type within it as a literal, so none of these
-//! types ever gets a new field or variant. A new field goes into [`StatusExtension`], which mirrors
-//! the JSON document: `extension.services[0].hostname_file_error` is
-//! `services[0].hostname_file_error` in JSON.
+//! An embedding program may construct a `ProcessStatus`, and each type within it, with a struct
+//! literal. So none of these types ever gets a new field or variant. A new field goes into
+//! [`StatusExtension`], which mirrors the JSON document:
+//! `extension.services[0].hostname_file_error` is `services[0].hostname_file_error` in JSON.
 
 use std::ops::Deref;
 
@@ -47,10 +47,10 @@ pub struct StatusExtension {
 pub struct ServiceStatusExtension {
     /// Whether the service was added at run time.
     pub added: bool,
-    /// Why the file that the setting `hostname_file` names does not contain the service's address.
+    /// Why the service's `hostname_file` does not contain its address.
     pub hostname_file_error: Option<String>,
-    /// How many clients a second may now leave the proof-of-work queue; `None` if proof of work is
-    /// off.
+    /// The current limit on clients a second that are taken from the proof-of-work queue; `None` if
+    /// proof of work is off.
     pub pow_queue_rate: Option<u32>,
 }
 

@@ -50,7 +50,8 @@ impl Backend {
         }
     }
 
-    /// UIV+ decryption of each cell. `tweak` is T', which each cell replaces with its left part.
+    /// UIV+ decryption of each cell. `tweak` is T' of proposal 359; after each cell it becomes that
+    /// cell's left part before decryption.
     pub(super) fn uiv_decrypt(self, keys: &UivKeys, tweak: &mut Block, cells: &mut [Cell]) {
         match self.0 {
             _ if cells.is_empty() => {}
@@ -60,7 +61,8 @@ impl Backend {
         }
     }
 
-    /// Returns the instructions for eight states of Keccak at a time, if this back end has them.
+    /// Returns a back end that permutes eight Keccak states at a time, if this processor should use
+    /// one.
     #[cfg(target_arch = "x86_64")]
     pub(super) fn eight_slots(self) -> Option<Avx512F> {
         match self.0 {

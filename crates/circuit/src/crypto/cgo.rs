@@ -1,12 +1,12 @@
-//! One direction of a client's layer of Counter Galois Onion (proposal 359). Names follow the
-//! proposal.
+//! One direction of a relay's layer with Counter Galois Onion (CGO, proposal 359), on the side that
+//! built the circuit. Names follow the proposal, which calls this side the client.
 //!
 //! ```text
-//!   body = left: 16 | right: 493
+//!   body = left part: 16 bytes | right part: 493 bytes
 //! ```
 //!
-//! A client decrypts in both directions. A cell's tweak is the previous cell's left part before
-//! decryption, so the cells of a batch can be processed in parallel.
+//! This side applies UIV+ decryption in both directions. A cell's tweak is the previous cell's left
+//! part before decryption, so the cells of a batch can be processed in parallel.
 
 use std::slice;
 
@@ -16,6 +16,7 @@ use zeroize::{ZeroizeOnDrop, Zeroizing};
 use super::uiv_keys::{LEFT_AT, RIGHT_AT, UivKeys};
 use super::{BLOCK_BYTES, Backend, Block, bytes_at, portable};
 use crate::cell::{CELL_BYTES, Cell};
+
 /// Blocks of the PRF's output that cover the right part; the blocks after them give the new keys.
 pub(super) const RIGHT_BLOCKS: usize = (CELL_BYTES - RIGHT_AT).div_ceil(BLOCK_BYTES);
 /// Bytes of the keys and the nonce of one direction.
@@ -37,16 +38,19 @@ impl Cgo {
         Self { keys, nonce: block(4), tweak: [0; BLOCK_BYTES] }
     }
 
+    /// Authenticates a cell that is addressed to this hop, and applies the layer.
     pub(super) fn originate(&mut self, backend: Backend, cell: &mut Cell) {
         cell[LEFT_AT..RIGHT_AT].copy_from_slice(&self.nonce);
         self.pass(backend, slice::from_mut(cell));
         self.update();
     }
 
+    /// Applies the layer to cells, without authenticating them.
     pub(super) fn pass(&mut self, backend: Backend, cells: &mut [Cell]) {
         backend.uiv_decrypt(&self.keys, &mut self.tweak, cells);
     }
 
+    /// Removes the layer; returns the index of the first cell that this hop has sent, if any.
     pub(super) fn receive(&mut self, backend: Backend, cells: &mut [Cell]) -> Option<usize> {
         self.pass(backend, cells);
         let nonce = u128::from_ne_bytes(self.nonce);

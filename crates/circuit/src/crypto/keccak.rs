@@ -1,5 +1,5 @@
-//! Keccak-f\[1600\] (FIPS 202, section 3, whose names are used), on one state or several side by
-//! side.
+//! Keccak-f\[1600\] (FIPS 202, section 3, whose names are used), on one state, or on several states
+//! in parallel.
 //!
 //! A *lane* is one of a state's 25 words; a *slot* is the position of one state among several.
 
@@ -55,8 +55,8 @@ pub(super) trait Absorb<const SLOTS: usize>: Copy {
     /// Absorbs a block into each state that is in use. The other states become garbage.
     fn absorb(self, states: &mut States<SLOTS>, step: &Step<'_, SLOTS>);
 
-    /// Returns the number of used slots from which [`Self::absorb`] runs in parallel: further slots
-    /// then cost no time, and a slot may start from the state of another slot.
+    /// Returns the smallest number of used slots at which [`Self::absorb`] runs them in parallel.
+    /// Further slots then cost no time, and a slot may start from the state of another slot.
     fn parallel_states_min(self) -> usize;
 }
 

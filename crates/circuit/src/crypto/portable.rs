@@ -30,7 +30,8 @@ pub(crate) fn aes256_ctr(key: &[u8; 32], message: &mut [u8]) {
     add_key_stream(&Aes256Enc::new(key.into()), 0, 0, message);
 }
 
-/// UIV+ decryption of each cell. `tweak` is T', which each cell replaces with its left part.
+/// UIV+ decryption of each cell. `tweak` is T' of proposal 359; after each cell it becomes that
+/// cell's left part before decryption.
 pub(super) fn uiv_decrypt(keys: &UivKeys, tweak: &mut Block, cells: &mut [Cell]) {
     let left_cipher = Aes128Dec::new((&keys.kb).into());
     let right_cipher = Aes128Enc::new((&keys.k).into());
@@ -41,7 +42,8 @@ pub(super) fn uiv_decrypt(keys: &UivKeys, tweak: &mut Block, cells: &mut [Cell])
         let counter = first_counter(counter_hash.clone(), &left);
         add_key_stream(&right_cipher, counter, 0, &mut cell[RIGHT_AT..]);
 
-        // The hash takes the command directly before the right part.
+        // The hash covers the command and then the right part, so copy the command there. It
+        // overwrites a byte of the left part, which is saved in `left`.
         cell[RIGHT_AT - 1] = cell[COMMAND_AT];
         let mut hash = tweak_hash.clone();
         hash.update(&[(*tweak).into()]);

@@ -1,14 +1,14 @@
 //! The running SHA3-256 of the virtual hop, for several circuits at once.
 //!
-//! The bodies of a circuit's cells are one message, so their permutations, 3.74 for a cell, form a
-//! *chain* in which each depends on the previous permutation. The digest after each cell takes one
+//! The bodies of a circuit's cells are one message, so their Keccak permutations (3.74 per cell)
+//! form a *chain*, in which each depends on the previous one. The digest after each cell takes one
 //! more permutation, on a *copy* of the state, and no other permutation depends on it. Up to eight
 //! chains run in parallel, each in a slot (see `keccak`). A copy takes a free slot, or waits in a
 //! second set of states until that set is full.
 //!
 //! ```text
 //!   slot 0   | cell 0         | cell 1         | cell 2 ...     the chain of one circuit
-//!   slot 1                [digest 0]       [digest 1]           copies, at no cost in time
+//!   slot 1                [digest 0]       [digest 1]           copies, permuted in the same steps
 //! ```
 
 use std::array;
@@ -39,7 +39,7 @@ pub(super) struct Chain<'a> {
     at: usize,
 }
 
-/// The seam between two cells: the last [`RATE_BYTES`] bytes of a cell, and as many bytes that
+/// The boundary between two cells: the last [`RATE_BYTES`] bytes of a cell, and as many bytes that
 /// follow them in the message. Both halves are copied with a constant length; the block to absorb
 /// is a window that spans their boundary.
 type Joint = [[u8; RATE_BYTES]; 2];
@@ -62,7 +62,8 @@ struct Slots<'a, const SLOTS: usize> {
     digests: Digests<SLOTS>,
 }
 
-/// Copies that found no free slot, stored from slot 0 on, with their last blocks XORed in.
+/// The second set of states: the copies that found no free slot. They fill it from slot 0 on, and
+/// have their last blocks already XORed in.
 #[derive(Default)]
 struct Waiting<const SLOTS: usize> {
     states: States<SLOTS>,
@@ -149,7 +150,7 @@ impl<'a> Chain<'a> {
         Self { at: BODY_AT + RATE_BYTES - sponge.pending_bytes, sponge, cells, index }
     }
 
-    /// Takes a slot, and chooses the first block.
+    /// Loads the sponge's state into `slot`, and chooses the chain's first block.
     fn begin<const SLOTS: usize>(&self, slots: &mut Slots<'a, SLOTS>, slot: usize) {
         for (lanes, lane) in slots.states.0.iter_mut().zip(&self.sponge.state) {
             lanes[slot] = *lane;
@@ -159,7 +160,8 @@ impl<'a> Chain<'a> {
     }
 
     /// Chooses the next block, and returns whether it is the chain's last block. If a cell ends
-    /// within the block and the chain continues, the slot is added to `to_copy`.
+    /// within the block and the chain continues, the slot is added to `to_copy`: that cell's digest
+    /// needs a copy of the state.
     #[inline(always)]
     fn advance<const SLOTS: usize>(
         &mut self,
@@ -191,6 +193,7 @@ impl<'a> Chain<'a> {
         false
     }
 
+    /// Fills both joints of the current cell, whose end the next block spans.
     #[inline(always)]
     fn write_joints(&self, joints: &mut [Joint; 2]) {
         let end = bytes_at(&self.cells[0], CELL_BYTES - RATE_BYTES);
@@ -206,6 +209,7 @@ impl<'a> Chain<'a> {
         padding[last] = if last == 0 { 0x86 } else { 0x80 };
     }
 
+    /// Stores a slot's state back into the sponge, with `pending` as its incomplete block.
     fn save<const SLOTS: usize>(&mut self, states: &States<SLOTS>, slot: usize, pending: &[u8]) {
         let mut block = [0; RATE_BYTES];
         block[..pending.len()].copy_from_slice(pending);
@@ -230,12 +234,14 @@ impl<'a, const SLOTS: usize> Slots<'a, SLOTS> {
         }
     }
 
+    /// Sets the block that `slot` absorbs in the next step.
     #[inline(always)]
     fn choose(&mut self, slot: usize, block: &'a [u8; RATE_BYTES]) {
         self.blocks[slot] = Some(block);
         self.used |= 1 << slot;
     }
 
+    /// As [`Self::choose`], for the block at `offset` in `joints`.
     #[inline(always)]
     fn choose_joint(&mut self, slot: usize, offset: usize) {
         self.blocks[slot] = None;
@@ -305,6 +311,7 @@ impl<const SLOTS: usize> Digests<SLOTS> {
         Some((slot, *self.cells.get(slot)?))
     }
 
+    /// Passes each digest to `found`, with its cell's index, and empties the set.
     #[inline(always)]
     fn report(&mut self, states: &States<SLOTS>, found: &mut impl FnMut(usize, Tag)) {
         while let Some((slot, index)) = self.pop() {

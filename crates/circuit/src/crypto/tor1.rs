@@ -1,5 +1,6 @@
-//! One direction of a client's layer of tor1: AES-128-CTR and a running SHA-1 (tor-spec, "Routing
-//! relay cells"). The virtual hop uses the same key stream type and cell fields.
+//! One direction of a relay's layer with tor1, on the side that built the circuit: AES-128-CTR and
+//! a running SHA-1 (tor-spec, "Routing relay cells"). The virtual hop uses the same key stream type
+//! and cell fields.
 
 use std::ops::Range;
 use std::{hint, slice};
@@ -50,6 +51,7 @@ impl Tor1 {
         Self { stream: KeyStream::new(key), digest: Sha1::new_with_prefix(digest_seed) }
     }
 
+    /// Authenticates a cell that is addressed to this hop, and applies the layer.
     pub(super) fn originate(&mut self, backend: Backend, cell: &mut Cell) {
         cell[RECOGNIZED].fill(0);
         cell[DIGEST].fill(0);
@@ -58,10 +60,12 @@ impl Tor1 {
         self.pass(backend, slice::from_mut(cell));
     }
 
+    /// Applies the layer to cells, without authenticating them.
     pub(super) fn pass(&mut self, backend: Backend, cells: &mut [Cell]) {
         self.stream.apply(backend, cells);
     }
 
+    /// Removes the layer; returns the index of the first cell that this hop has sent, if any.
     pub(super) fn receive(&mut self, backend: Backend, cells: &mut [Cell]) -> Option<usize> {
         self.pass(backend, cells);
         cells.iter().position(|cell| is_marked_recognized(cell) && self.accept(cell))

@@ -12,7 +12,8 @@ pub(super) const LEFT_AT: usize = BODY_AT;
 /// Offset of the right part in a cell.
 pub(super) const RIGHT_AT: usize = LEFT_AT + BLOCK_BYTES;
 
-/// The bits of the PRF's first counter that are zero, so that counting never carries.
+/// Mask of the low bits that are cleared in the PRF's first counter, so that counting never carries
+/// out of them.
 pub(super) const COUNTER_BITS: u8 = 0x3f;
 
 /// The keys of UIV+.

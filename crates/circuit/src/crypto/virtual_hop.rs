@@ -27,7 +27,7 @@ struct Direction {
 
 /// One circuit's cells in a batch. The ranges of a batch's runs are disjoint and ascending.
 pub struct Run {
-    /// The circuit's hop, lent for the batch.
+    /// The circuit's hop, which is moved here while the batch is processed.
     pub hop: Box<VirtualHop>,
     /// The indices of the run's cells in the batch.
     pub cells: Range<usize>,
@@ -118,9 +118,9 @@ fn digest(
     found: impl FnMut(usize, Tag),
 ) {
     let Some(backend) = runs.first().map(|run| run.hop.backend) else { return };
-    // A step of eight slots takes longer than one of four, and the longest run sets the number of
-    // steps. So eight slots pay only if the batch has more than four times the cells of its longest
-    // run.
+    // Permuting eight Keccak states (slots) at once takes longer than permuting four, and the
+    // longest run sets the number of steps. So eight slots are faster only if the batch has more
+    // than four times as many cells as its longest run.
     #[cfg(target_arch = "x86_64")]
     let eight_slots = backend.eight_slots().filter(|_| {
         let lengths = || runs.iter().map(|run| run.cells.len());

@@ -1,10 +1,11 @@
 //! The back ends for x86-64: one source for each cipher, compiled for three vector widths.
 //!
-//! [`Avx2`], [`Vaes`], [`Avx512F`] and [`Avx512`] are proofs: a value exists only after feature
-//! detection has found the instructions that the type names. The methods of these types are
-//! therefore safe, and so is all code that is written with them. That code is `#[inline(always)]`
-//! and has no closure around a vector operation, so that the compiler emits it within the functions
-//! of this file, for which the instructions are enabled.
+//! [`Avx2`], [`Vaes`], [`Avx512F`] and [`Avx512`] are *proofs*, types without data: a value exists
+//! only after feature detection has found the instructions that the type names. In generic code
+//! such a value is named `v`. The methods of these types are therefore safe, and so is all code
+//! that is written with them. That code is `#[inline(always)]` and has no closure around a vector
+//! operation, so that the compiler emits it within the functions of this file, for which the
+//! instructions are enabled.
 
 #![expect(unsafe_code, reason = "vector instructions that are chosen at run time")]
 
@@ -31,7 +32,7 @@ pub(super) enum Extensions {
     Avx2(Avx2),
     Vaes(Vaes),
     /// For the Xeons of Skylake's family. A vector of 512 bits would lower their clock by a quarter
-    /// for all code, so only Keccak uses AVX-512, on 256 bits.
+    /// for all code, so only Keccak uses AVX-512 instructions, and only on vectors of 256 bits.
     Avx512Vl(Avx2, Avx512F),
     Avx512(Avx512),
 }
@@ -93,9 +94,9 @@ impl Extensions {
     /// Returns the extensions that this processor supports, the fastest last.
     pub(super) fn available() -> impl Iterator<Item = Self> {
         let avx2 = Avx2::detect().map(Self::Avx2);
-        let narrow =
+        let avx512vl =
             Avx2::detect().zip(Avx512F::detect()).map(|(avx2, vl)| Self::Avx512Vl(avx2, vl));
-        [avx2, narrow, Vaes::detect().map(Self::Vaes), Avx512::detect().map(Self::Avx512)]
+        [avx2, avx512vl, Vaes::detect().map(Self::Vaes), Avx512::detect().map(Self::Avx512)]
             .into_iter()
             .flatten()
     }
@@ -127,7 +128,7 @@ impl Extensions {
 
     #[inline(always)]
     pub(super) fn absorb(self, states: &mut States<4>, step: &Step<'_, 4>) {
-        match self.rotations() {
+        match self.avx512f() {
             Some(proof) => {
                 // SAFETY: `proof` stands for AVX-512F and AVX-512VL.
                 unsafe { absorb_avx512(proof, states, step) }
@@ -143,16 +144,17 @@ impl Extensions {
 
     /// Without a vector rotate instruction, general-purpose registers are faster for one state.
     pub(super) fn parallel_states_min(self) -> usize {
-        if self.rotations().is_some() { 1 } else { 2 }
+        if self.avx512f().is_some() { 1 } else { 2 }
     }
 
     /// Returns the proof for eight states at a time on processors where that is faster. Unit tests
     /// run that code on every processor that supports it.
     pub(super) fn eight_slots(self) -> Option<Avx512F> {
-        self.rotations().filter(|_| cfg!(test) || matches!(self, Self::Avx512(_)))
+        self.avx512f().filter(|_| cfg!(test) || matches!(self, Self::Avx512(_)))
     }
 
-    fn rotations(self) -> Option<Avx512F> {
+    /// Returns the proof for AVX-512F and AVX-512VL, which have a vector rotate instruction.
+    fn avx512f(self) -> Option<Avx512F> {
         match self {
             Self::Avx2(_) | Self::Vaes(_) => None,
             Self::Avx512Vl(_, proof) => Some(proof),

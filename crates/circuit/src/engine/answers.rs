@@ -9,7 +9,7 @@ use crate::message::{self, Message, command};
 
 impl Engine {
     /// Handle a cell of a circuit that has no client.
-    pub(super) fn receive_answer(
+    pub(super) fn receive_from_relay(
         &mut self,
         key: CircuitKey,
         cell: &mut Cell,
@@ -26,7 +26,7 @@ impl Engine {
         };
         match (message.command, circuit.extending.take(), circuit.point) {
             (command::EXTENDED2, Some((handshake, sendme_inc)), _) => {
-                let data = message::with_length(message.data).ok_or(CloseCause::Handshake)?;
+                let data = message::length_prefixed(message.data).ok_or(CloseCause::Handshake)?;
                 let finished = handshake.finish(self.backend, data, sendme_inc);
                 let (layer, binding) = finished.map_err(|_| CloseCause::Handshake)?;
                 circuit.layers.push(layer);
@@ -40,7 +40,7 @@ impl Engine {
             (command::INTRODUCE2, _, Some(PointState::Established)) => {
                 self.introductions.push_back((key, message.data.to_vec()));
             }
-            _ => return Err(relay_ends_circuit(Some(message))),
+            _ => return Err(close_cause_of(Some(message))),
         }
         Ok(())
     }
@@ -58,7 +58,7 @@ fn message_of_last_relay<'a>(
         Some(message @ Message { stream: 0, .. }) if sender + 1 == circuit.layers.len() => {
             Ok(message)
         }
-        unexpected => Err(relay_ends_circuit(unexpected)),
+        unexpected => Err(close_cause_of(unexpected)),
     }
 }
 
@@ -68,7 +68,7 @@ pub(super) fn relay_message(cell: &Cell, is_cgo: bool) -> Option<Message<'_>> {
 }
 
 /// Returns the cause for closing a circuit on which a relay has sent an unexpected message.
-pub(super) fn relay_ends_circuit(message: Option<Message<'_>>) -> CloseCause {
+pub(super) fn close_cause_of(message: Option<Message<'_>>) -> CloseCause {
     match message {
         Some(Message { command: command::TRUNCATED, .. }) => CloseCause::Truncated,
         _ => CloseCause::Unexpected,

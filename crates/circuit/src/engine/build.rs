@@ -18,7 +18,7 @@ use crate::handshake::{
 use crate::message::{self, Message, command};
 use crate::parameters::Parameters;
 
-/// The side that has opened a link uses the IDs with the high bit.
+/// Our circuit IDs: the side that has opened a link uses the IDs with the high bit set.
 const IDS: std::ops::RangeInclusive<u32> = 0x8000_0000..=u32::MAX;
 
 /// A relay to add to a circuit.
@@ -34,7 +34,8 @@ pub struct Hop {
     pub sendme_inc: u8,
 }
 
-/// A client that waits at the last relay of a circuit.
+/// The parameters for joining a circuit with a client that waits at its last relay, the rendezvous
+/// point.
 pub struct Rendezvous<'a> {
     /// The client's rendezvous cookie.
     pub cookie: &'a [u8; 20],
@@ -66,7 +67,8 @@ pub enum BuildError {
 }
 
 impl Engine {
-    /// Begin a circuit with the relay of a link. The event `Extended` or `Closed` follows.
+    /// Begin a circuit whose first hop is the relay at the other end of `link`. The event
+    /// `Extended` or `Closed` follows.
     ///
     /// # Errors
     /// [`BuildError`].
@@ -81,7 +83,7 @@ impl Engine {
         let mut cell = cell::empty(id, cell::command::CREATE2);
         cell[BODY_AT..BODY_AT + request.len()].copy_from_slice(&request);
         state.control.push_back(cell);
-        state.list(link, &mut self.sendable);
+        state.mark_sendable(link, &mut self.sendable);
         let extending = Some((Box::new(handshake), hop.sendme_inc));
         let circuit = Circuit {
             link,
@@ -113,7 +115,7 @@ impl Engine {
     ///
     /// # Errors
     /// [`BuildError`]; the circuit is unchanged.
-    pub fn meet(
+    pub fn join_client(
         &mut self,
         key: CircuitKey,
         client: &Rendezvous<'_>,
@@ -128,7 +130,8 @@ impl Engine {
         Ok(())
     }
 
-    /// Returns KH of a circuit's last relay, with which an ESTABLISH_INTRO is authenticated.
+    /// Returns KH of a circuit's last relay: the handshake's output with which an ESTABLISH_INTRO
+    /// is authenticated.
     pub fn binding(&self, key: CircuitKey) -> Option<Binding> {
         Some(self.circuits.get(key.0)?.binding.clone())
     }
@@ -160,7 +163,7 @@ impl Engine {
         }
         let message = Message { command, stream: 0, data };
         link.control.extend(circuit.cell_for_last_relay(&message, &mut self.rng));
-        link.list(circuit.link, &mut self.sendable);
+        link.mark_sendable(circuit.link, &mut self.sendable);
         Ok(circuit)
     }
 }

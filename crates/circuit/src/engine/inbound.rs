@@ -3,7 +3,7 @@
 use std::ops::Range;
 use std::time::{Duration, Instant};
 
-use super::answers::{relay_ends_circuit, relay_message};
+use super::answers::{close_cause_of, relay_message};
 use super::{Batch, Engine, client, note_end, wake_reader, wake_writer};
 use crate::buffer::wipe;
 use crate::cell::{self, CELL_BYTES, COMMAND_AT, Cell};
@@ -25,7 +25,7 @@ impl Engine {
     pub fn receive_together(&mut self, pieces: &[(LinkKey, impl AsRef<[u8]>)], now: Instant) {
         self.received_at = Some(now);
         let mut batch = std::mem::take(&mut self.batch);
-        self.sort(pieces, &mut batch);
+        self.group_by_circuit(pieces, &mut batch);
         let order = std::mem::take(&mut batch.order);
         let mut start = 0;
         for of_circuit in order.chunk_by(|entry, next| entry.0 == next.0) {
@@ -47,20 +47,20 @@ impl Engine {
             let handled = tagged.try_for_each(|(cell, tag)| self.handle(key, cell, tag, now));
             let bad_digest = (recognized < cells.len()).then_some(CloseCause::Digest);
             match handled.err().or(bad_digest).or(close_cause) {
-                Some(cause) => self.close_for(key, cause),
+                Some(cause) => self.close_with(key, cause),
                 None => {
                     self.wake_writers(key, now);
-                    self.list_for_link(key, now);
+                    self.schedule(key, now);
                 }
             }
         }
         wipe(batch.cells.as_flattened_mut());
         self.batch = batch;
-        self.bound_memory();
+        self.enforce_memory_limit();
     }
 
     /// Copy the cells into the batch, grouped by circuit and in their original order.
-    fn sort(&self, pieces: &[(LinkKey, impl AsRef<[u8]>)], batch: &mut Batch) {
+    fn group_by_circuit(&self, pieces: &[(LinkKey, impl AsRef<[u8]>)], batch: &mut Batch) {
         batch.order.clear();
         batch.cells.clear();
         let cells = |piece: usize| pieces[piece].1.as_ref().as_chunks::<CELL_BYTES>().0;
@@ -92,19 +92,20 @@ impl Engine {
         let id = data.peek()?.stream;
         let bytes = data.filter(|message| message.stream == id).map(|message| message.data.len());
         if let Slot::Open(stream) = client(&mut self.circuits, key)?.slots.get(&id)? {
-            self.streams.get_mut(stream.0)?.unread.room(bytes.sum(), &mut self.memory);
+            self.streams.get_mut(stream.0)?.unread.reserve(bytes.sum(), &mut self.memory);
         }
         Some(())
     }
 
-    /// Remove the relays' layers from one circuit's cells, and make a run of the client's cells:
-    /// all cells before the first cell that ends the circuit.
+    /// Remove the relays' layers from one circuit's cells, and add a [`Run`] of the client's cells
+    /// to the batch: all cells before the first cell that ends the circuit. If the circuit has no
+    /// client, handle its cells at once.
     fn remove_layers(&mut self, key: CircuitKey, range: Range<usize>, batch: &mut Batch) {
         let cells = &mut batch.cells[range.clone()];
         let Some(circuit) = self.circuits.get_mut(key.0) else { return };
         let Some(hop) = circuit.client.as_mut().and_then(|client| client.hop.take()) else {
-            let answered = cells.iter_mut().try_for_each(|cell| self.receive_answer(key, cell));
-            return answered.unwrap_or_else(|cause| self.close_for(key, cause));
+            let answered = cells.iter_mut().try_for_each(|cell| self.receive_from_relay(key, cell));
+            return answered.unwrap_or_else(|cause| self.close_with(key, cause));
         };
         let non_relay = cells.iter().position(|cell| cell[COMMAND_AT] != cell::command::RELAY);
         let mut count = non_relay.unwrap_or(cells.len());
@@ -114,7 +115,7 @@ impl Engine {
         });
         for layer in &mut circuit.layers {
             if let Some(at) = layer.decrypt(&mut cells[..count]) {
-                close_cause = Some(relay_ends_circuit(relay_message(&cells[at], layer.is_cgo())));
+                close_cause = Some(close_cause_of(relay_message(&cells[at], layer.is_cgo())));
                 count = at;
             }
         }
@@ -136,11 +137,13 @@ impl Engine {
         }
         let message = Message::of_tor1(cell).ok_or(CloseCause::Unexpected)?;
         match (message.command, message.stream, message.data) {
+            // A circuit's SENDME must have version 1, which carries a tag.
             (command::SENDME, 0, [1, rest @ ..]) => {
-                let tag = message::with_length(rest).ok_or(CloseCause::Sendme)?;
+                let tag = message::length_prefixed(rest).ok_or(CloseCause::Sendme)?;
                 let waited = now.saturating_duration_since(client.served_at);
-                let is_late = waited >= Duration::from_millis(limits::BLOCKED_MS);
-                return client.window.acknowledge(tag, client.is_listed && is_late, now);
+                let has_waited_long = waited >= Duration::from_millis(limits::BLOCKED_MS);
+                let is_blocked = client.is_scheduled && has_waited_long;
+                return client.window.acknowledge(tag, is_blocked, now);
             }
             (command::SENDME, 0, _) => return Err(CloseCause::Sendme),
             (command::BEGIN, 1.., _) => return self.begin(key, &message, now),
@@ -206,17 +209,18 @@ impl Engine {
         match message.command {
             command::DATA => {
                 stream.flow.note_received()?;
-                let unread = stream.unread.room(message.data.len(), &mut self.memory);
+                let unread = stream.unread.reserve(message.data.len(), &mut self.memory);
                 unread.extend_from_slice(message.data);
                 client.queue_signals(stream, &mut self.memory);
                 wake_reader(key, stream, &mut self.events);
             }
             command::END => {
-                // As in arti the stream no longer counts, although the caller may still read it.
+                // As in arti, the stream no longer counts towards `streams_max`, although the
+                // caller may still read it.
                 client.streams -= 1;
                 let reason = message.data.first().copied().unwrap_or(reason::MISC);
                 note_end(key, stream, StreamError::Ended(reason), &mut self.events);
-                client.note_unread(stream, &mut self.memory);
+                client.update_overfull(stream, &mut self.memory);
             }
             _ => {
                 let vegas = client.window.congestion_control();

@@ -40,8 +40,9 @@ impl Engine {
     }
 
     /// Whether sending on these links may be delayed by [`limits::GATHER_MS`] to gather a larger
-    /// batch: true if only a few slow downloads have cells. A short answer, a handshake and a queue
-    /// that is more than half full are never delayed.
+    /// batch: true if only a few circuits have cells, and all of them are downloads with a long
+    /// round trip. A short answer, a handshake and a circuit whose queue is more than half full are
+    /// never delayed.
     pub fn may_gather(&self, links: impl Iterator<Item = LinkKey>) -> bool {
         let may_wait = |key: &CircuitKey| {
             let client = self.circuits.get(key.0).and_then(|circuit| circuit.client.as_ref());
@@ -60,11 +61,11 @@ impl Engine {
         })
     }
 
-    /// Returns a link that has received cells to send since it was last returned, so that the
-    /// caller need not search thousands of links.
+    /// Returns a link for which cells were queued since it was last returned, so that the caller
+    /// need not search thousands of links.
     pub fn poll_link(&mut self) -> Option<LinkKey> {
         let key = self.sendable.pop_front()?;
-        self.links.get_mut(key.0)?.is_listed = false;
+        self.links.get_mut(key.0)?.is_in_sendable = false;
         Some(key)
     }
 
@@ -92,7 +93,8 @@ impl Engine {
         let mut batch = std::mem::take(&mut self.batch);
         for batches in batches.chunks_mut(CIRCUITS_TOGETHER_MAX) {
             for (link, wire) in &mut *batches {
-                // A vector that grew between two turns would leave plaintext behind.
+                // Reserve all space now: a later reallocation would leave a copy of plaintext cells
+                // in freed memory.
                 wire.reserve(self.backlog(*link, room(wire)).cells * CELL_BYTES);
                 self.take_control(*link, room(wire), wire);
             }
@@ -117,7 +119,7 @@ impl Engine {
         link.control.drain(..count).for_each(|cell| wire.extend_from_slice(&cell));
     }
 
-    /// Add all layers to the batch's runs, and return each lent hop to its circuit.
+    /// Add all layers to the batch's runs, and move each run's virtual hop back to its circuit.
     fn encrypt(&mut self, parts: &mut [&mut [Cell]], batch: &mut Batch, now: Instant) {
         batch.tags.resize(batch.is_data.len(), Tag::default());
         crypto::seal_parts(&mut batch.runs, parts, &mut batch.tags);
@@ -132,17 +134,17 @@ impl Engine {
             circuit.layers.iter_mut().rev().for_each(|layer| layer.encrypt(sealed));
             client.hop = Some(run.hop);
             client.served_at = now;
-            client.is_listed = client.queued_cells() > 0;
-            if let (true, Some(link)) = (client.is_listed, self.links.get_mut(circuit.link.0)) {
+            client.is_scheduled = client.queued_cells() > 0;
+            if let (true, Some(link)) = (client.is_scheduled, self.links.get_mut(circuit.link.0)) {
                 link.ready.push_back(key);
-                link.list(circuit.link, &mut self.sendable);
+                link.mark_sendable(circuit.link, &mut self.sendable);
             }
             self.wake_writers(key, now);
         }
     }
 
-    /// Give the circuits with cells one turn each, for at most `room` cells. Sparse circuits go
-    /// first, within half of the room; the remaining circuits get equal shares.
+    /// Give the circuits with cells one turn each, for at most `room` cells. The circuits in
+    /// `sparse` go first, until half of `room` is used; the remaining circuits get equal shares.
     fn take_turns(
         &mut self,
         link: LinkKey,
@@ -170,31 +172,32 @@ impl Engine {
         }
     }
 
-    /// List a circuit for a turn on its link, if it has cells.
-    pub(super) fn list_for_link(&mut self, key: CircuitKey, now: Instant) {
+    /// Queue a circuit for a turn on its link, if it has cells and is not queued yet.
+    pub(super) fn schedule(&mut self, key: CircuitKey, now: Instant) {
         if let Some(circuit) = self.circuits.get_mut(key.0)
             && let Some(client) = &mut circuit.client
-            && !client.is_listed
+            && !client.is_scheduled
             && client.queued_cells() > 0
             && let Some(link) = self.links.get_mut(circuit.link.0)
         {
-            (client.is_listed, client.served_at) = (true, now);
+            (client.is_scheduled, client.served_at) = (true, now);
             match client.queued_cells() <= limits::QUANTUM_CELLS_MIN {
                 true => link.sparse.push_back(key),
                 false => link.ready.push_back(key),
             }
-            link.list(circuit.link, &mut self.sendable);
+            link.mark_sendable(circuit.link, &mut self.sendable);
         }
     }
 
-    /// Share a circuit's room among the streams that wait for it, in their order.
+    /// Divide the cells that a circuit may queue now among its blocked streams, and wake these
+    /// streams in the order in which they blocked.
     pub(super) fn wake_writers(&mut self, key: CircuitKey, now: Instant) {
         let Some(client) = client(&mut self.circuits, key) else { return };
         wait_for_pacing(key, client, &mut self.timers, now);
         let (room, writers) = (client.room(now), client.writers.len());
-        let is_early = client.queued_cells() > limits::QUEUED_DATA_CELLS_LOW
+        let is_too_early = client.queued_cells() > limits::QUEUED_DATA_CELLS_LOW
             || client.window.paced_until(now).is_some();
-        if room == 0 || writers == 0 || is_early {
+        if room == 0 || writers == 0 || is_too_early {
             return;
         }
         let turn = (writers > 1).then(|| (room / writers).max(1));
@@ -205,7 +208,7 @@ impl Engine {
         }
         if !client.writers.is_empty() && !std::mem::replace(&mut client.has_timer, true) {
             let at = now + Duration::from_millis(limits::TURN_MS_MAX);
-            self.timers.insert((at, Timer::Turn(key)));
+            self.timers.insert((at, Timer::Writers(key)));
         }
     }
 }

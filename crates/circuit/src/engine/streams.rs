@@ -42,7 +42,7 @@ impl Engine {
         client.queue_message(&connected, &mut self.memory);
         stream.is_accepted = true;
         client.queue_signals(stream, &mut self.memory);
-        self.list_for_link(circuit, now);
+        self.schedule(circuit, now);
         Ok(())
     }
 
@@ -58,7 +58,7 @@ impl Engine {
         now: Instant,
     ) -> Result<usize, StreamError> {
         let stream = self.streams.get_mut(key.0).ok_or(ENDED_HERE)?;
-        let unread = stream.unread.waiting();
+        let unread = stream.unread.as_slice();
         if unread.is_empty() {
             stream.reader_waits = stream.end.is_none();
             return match stream.end {
@@ -72,11 +72,11 @@ impl Engine {
         Ok(length)
     }
 
-    /// Take all received bytes, without a copy. Returns `None` if there are few bytes or very many;
-    /// call [`Engine::read`] then.
+    /// Take all received bytes, without a copy. Returns `None` if there are few bytes or very many,
+    /// or if some were already read; call [`Engine::read`] then.
     pub fn take_unread(&mut self, key: StreamKey, now: Instant) -> Option<Vec<u8>> {
         let unread = &mut self.streams.get_mut(key.0)?.unread;
-        if !limits::TAKEN_BYTES.contains(&unread.waiting().len()) {
+        if !limits::TAKE_UNREAD_BYTES.contains(&unread.as_slice().len()) {
             return None;
         }
         let bytes = unread.take_whole(&mut self.memory)?;
@@ -91,7 +91,7 @@ impl Engine {
         if let Some(client) = client(&mut self.circuits, circuit) {
             client.queue_signals(stream, &mut self.memory);
         }
-        self.list_for_link(circuit, now);
+        self.schedule(circuit, now);
     }
 
     /// Put bytes into cells, as many as the windows allow, and return how many. Later writes fill
@@ -122,6 +122,7 @@ impl Engine {
         self.queue(key, bytes, Some(bytes), now)
     }
 
+    /// Implements both writes. With `owner`, of which `bytes` is a slice, a copy may be avoided.
     fn queue(
         &mut self,
         key: StreamKey,
@@ -137,7 +138,7 @@ impl Engine {
             return Ok(0);
         }
         stream.writer_waits = true;
-        let (own_cells, length) = match stream.flow.allowance(bytes.len(), now) {
+        let (stream_cells_max, length) = match stream.flow.allowance(bytes.len(), now) {
             Allowance::Now(cells, length) => (cells, length),
             Allowance::Stopped => return Err(StreamError::Blocked),
             Allowance::At(at) => {
@@ -147,9 +148,10 @@ impl Engine {
                 return Err(StreamError::Blocked);
             }
         };
-        // A turn lasts until its cells are sent, which wakes the next writers.
+        // A stream that has used up its turn stays blocked while the circuit has queued cells.
+        // Sending those cells wakes the next writers.
         let turn = stream.turn.filter(|turn| *turn > 0 || client.queued_cells() > 0);
-        let cells_max = client.room(now).min(own_cells).min(turn.unwrap_or(usize::MAX));
+        let cells_max = client.room(now).min(stream_cells_max).min(turn.unwrap_or(usize::MAX));
         client.window.is_limiting = client.window.room() * DATA_BYTES_MAX < length;
         let memory = &mut self.memory;
         let rng = &mut self.rng;
@@ -159,15 +161,15 @@ impl Engine {
         stream.flow.note_sent(cells, length);
         stream.turn = turn.map(|turn| turn - cells);
         if length == 0 {
-            if own_cells > 0 && !std::mem::replace(&mut stream.is_queued, true) {
+            if stream_cells_max > 0 && !std::mem::replace(&mut stream.is_queued, true) {
                 client.writers.push_back(key);
             }
             wait_for_pacing(circuit, client, &mut self.timers, now);
             return Err(StreamError::Blocked);
         }
         stream.writer_waits = false;
-        self.list_for_link(circuit, now);
-        self.bound_memory();
+        self.schedule(circuit, now);
+        self.enforce_memory_limit();
         Ok(length)
     }
 
@@ -177,18 +179,19 @@ impl Engine {
         let Some(mut stream) = self.streams.remove(key.0) else { return };
         stream.unread.clear(&mut self.memory);
         let Some(client) = client(&mut self.circuits, stream.circuit) else { return };
-        client.note_unread(&mut stream, &mut self.memory);
+        client.update_overfull(&mut stream, &mut self.memory);
         if stream.is_queued {
             client.writers.retain(|writer| *writer != key);
         }
         if stream.end.is_none() {
             client.streams -= 1;
             self.send_end(&stream, reason, now);
-            self.list_for_link(stream.circuit, now);
+            self.schedule(stream.circuit, now);
         }
     }
 
-    /// Queue an END, and drop the cells that the client sends on the stream before it sees the END.
+    /// Queue an END, and mark the stream ID as half closed, so that cells that the client sends
+    /// before it sees the END are dropped.
     pub(super) fn send_end(&mut self, stream: &Stream, reason: u8, now: Instant) {
         let Some(client) = client(&mut self.circuits, stream.circuit) else { return };
         let end = Message { command: command::END, stream: stream.id, data: &[reason] };

@@ -23,7 +23,8 @@ const M_HSEXPAND: &[u8] = b":hs_key_expand";
 const PADDED_ANSWER_BYTES: usize = 148;
 
 /// Returns the data that follows the cookie in a RENDEZVOUS1: `answer`, and random bytes up to C
-/// tor's length. Client and rendezvous point see that length, and most services run C tor.
+/// tor's length. The client and the rendezvous point see the length, and most services run C tor,
+/// so another length would stand out.
 pub fn padded_answer(answer: &[u8; 64], rng: &mut impl rand::Rng) -> [u8; PADDED_ANSWER_BYTES] {
     let mut padded = [0; PADDED_ANSWER_BYTES];
     let (start, padding) = padded.split_at_mut(answer.len());
@@ -55,9 +56,9 @@ pub struct Introduced {
 }
 
 impl Introduced {
-    /// Decrypts `X | ENCRYPTED_DATA | MAC`, which has followed `header`, and returns the plaintext.
-    /// Returns `None` if the MAC matches none of the subcredentials. The running time does not
-    /// reveal which subcredential matched.
+    /// Decrypts `X | ENCRYPTED_DATA | MAC`, which follows `header` in an INTRODUCE2, and returns
+    /// the plaintext. Returns `None` if the MAC matches none of the subcredentials. The running
+    /// time does not reveal which subcredential matched.
     pub fn decrypt<'a>(
         point: IntroductionKeys<'_>,
         subcredentials: impl IntoIterator<Item = &'a [u8; 32]>,
@@ -65,7 +66,7 @@ impl Introduced {
         encrypted: &[u8],
     ) -> Option<(Introduced, Vec<u8>)> {
         let (x, rest) = encrypted.split_first_chunk::<32>()?;
-        let (ciphertext, claimed) = rest.split_last_chunk::<32>()?;
+        let (ciphertext, claimed_mac) = rest.split_last_chunk::<32>()?;
         let xb = agree(point.secret, x).ok()?;
         let mut key = Secret::default();
         let mut is_authentic = Choice::from(0);
@@ -75,7 +76,7 @@ impl Introduced {
             let info = [PROTOID, T_HSENC, PROTOID, M_HSEXPAND, subcredential];
             kdf(secret_input.into_iter().chain(info), &mut *keys);
             let (encryption_key, mac_key) = keys.split_at(32);
-            let fits = mac(&[mac_key], &[header, x, ciphertext]).ct_eq(claimed);
+            let fits = mac(&[mac_key], &[header, x, ciphertext]).ct_eq(claimed_mac);
             key.iter_mut().zip(encryption_key).for_each(|(a, b)| a.conditional_assign(b, fits));
             is_authentic |= fits;
         }
@@ -96,6 +97,7 @@ impl Introduced {
         let auth_key = &self.auth_key;
         let b = &self.point_key;
         let x = &self.client_key;
+        // The client's key `X` takes the place of a relay's onion key.
         let exchange = Exchange::new(secret, x).ok()?;
         let xy = &exchange.with_onion_key[..];
         let y = &exchange.public;

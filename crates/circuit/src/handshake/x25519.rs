@@ -12,11 +12,11 @@ use super::error::HandshakeError;
 /// A private key, a shared secret, or a key that is derived from a shared secret.
 pub(super) type Secret = Zeroizing<[u8; 32]>;
 
-/// The client's key for one handshake, and its agreement with the onion key.
+/// Our ephemeral key for one handshake, and its shared secret with the relay's onion key.
 pub(super) struct Exchange {
-    /// `x`: the client's private key.
+    /// `x`: our private key.
     secret: Secret,
-    /// `X`: the client's public key.
+    /// `X`: our public key.
     pub public: [u8; 32],
     /// `B`: the relay's onion key.
     pub onion_key: [u8; 32],

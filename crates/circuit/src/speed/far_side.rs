@@ -18,7 +18,7 @@ use crate::{Engine, Event, Hop, LinkKey, Parameters, Rendezvous, StreamKey, Vega
 const VEGAS: VegasParameters = VegasParameters::PUBLIC_NETWORK;
 /// The client's only stream.
 const STREAM: u16 = 1;
-/// Bytes of `htype | hlen`, before a handshake's data.
+/// The offset of the handshake data in a CREATE2 body, after the fields HTYPE and HLEN.
 pub(super) const HANDSHAKE_AT: usize = 4;
 
 /// The simulated relays and client of a circuit.
@@ -78,7 +78,7 @@ impl FarCircuit {
         let cookie = &[0; 20];
         let answer = &[0; 64];
         let rendezvous = Rendezvous { cookie, answer, keys: &keys, parameters, streams_max: 1 };
-        engine.meet(circuit, &rendezvous, now).ok()?;
+        engine.join_client(circuit, &rendezvous, now).ok()?;
         far.decrypt_at_relay(&mut next_cell(engine)?)?;
 
         let begin = Message { command: command::BEGIN, stream: STREAM, data: b":80\0" };

@@ -1,9 +1,7 @@
 //! Polls the service on a thread of its own, so that a slow answer does not delay key presses.
 //!
-//! ```text
-//!   poller  -- samples, results of commands -->  loop of `top`  <--  signal thread
-//!           <----------- commands ------------
-//! ```
+//! The thread sends status samples to the event loop of `top`. It also passes the loop's backend
+//! commands on to the service, and sends their results back.
 
 use std::path::{Path, PathBuf};
 use std::sync::mpsc::{Receiver, RecvTimeoutError, SyncSender, sync_channel};

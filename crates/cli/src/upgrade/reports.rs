@@ -59,7 +59,7 @@ impl ReportSender {
     }
 
     pub(crate) fn failed(&mut self, reason: &str) {
-        // apt keeps the command's output in its log.
+        // Redact the reason, because apt keeps the command's output in its log.
         self.send(&UpgradeReport::Failed(scrub(reason).into_owned()));
     }
 

@@ -199,7 +199,7 @@ async fn cluster() -> (Process, [Process; 5]) {
     let (_serves, serves) = watch::channel(Arc::default());
     let mut served = original.served();
     tokio::select! {
-        _ = founder.clone().tell(original.id(), reports, serves) => panic!("both stay members"),
+        _ = founder.clone().send_reports(original.id(), reports, serves) => panic!("both stay members"),
         told = served.wait_for(|all| !all.is_empty()) => drop(told),
     }
     (receiver, [unknown, evicted, copy, keyless, member])
@@ -275,7 +275,7 @@ fn a_copy_does_not_draw_a_node_in_rediscovery_away_from_the_original() {
         let there = endpoint(&waiting);
         let (joined, ()) = tokio::join!(
             gather(&waiting, &stored, (&listener, LONGEST)),
-            founders[1].0.tell_address(&there)
+            founders[1].0.send_addresses(&there)
         );
         assert_eq!(joined.expect("the machine is known").whose().0, founders[0].1.whose().0);
     });

@@ -1,9 +1,8 @@
 //! Hands the keys of services to a joining machine whose ticket grants them (`hand_out`).
 //!
-//! ```text
-//!   joiner --KeyRequest{ticket, new public key, nonce, services}--> the ticket's signer
-//!          <------------ each service's keys, sealed to that public key ------------'
-//! ```
+//! The joiner sends a `KeyRequest` to the node that has signed its ticket. The request has the
+//! ticket, a new public key, a nonce and the names of the services. The answer has each service's
+//! keys, sealed to that public key.
 //!
 //! Keys are never in a ticket, in the Raft log or in a snapshot. Only the node that made a ticket
 //! gives keys for it, and only over a link to the machine that the ticket names. So a member
@@ -38,7 +37,7 @@ pub trait Keeper: fmt::Debug + Send + Sync {
     /// Returns the keys of a service that `grant` allows. May take some seconds.
     ///
     /// # Errors
-    /// [`NotGiven`].
+    /// The reason why the keys cannot be given.
     fn give(&self, service: &str, grant: Grant) -> Result<Handed, NotGiven>;
 
     /// Serves a client whose introduction another member has received. Returns whether this member
@@ -55,9 +54,9 @@ pub trait Keeper: fmt::Debug + Send + Sync {
     }
 }
 
-/// Why a machine gets no keys.
+/// Why [`hand_out`] refuses a whole request.
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum NotHanded {
+pub(crate) enum HandOutError {
     #[error(transparent)]
     Ticket(#[from] TicketError),
     #[error("only the node that made this ticket can give the keys")]
@@ -101,15 +100,17 @@ fn purpose<'a>(
 /// The joiner's state for opening the answer to its [`KeyRequest`].
 pub(crate) struct PendingKeyRequest {
     cluster: ClusterId,
-    /// The sender of the keys (the ticket's signer) and their receiver (this machine).
-    between: [Name32; 2],
+    /// The sender of the keys: the ticket's signer.
+    sender: Name32,
+    /// The receiver of the keys: this machine.
+    receiver: Name32,
     nonce: Name32,
     key: ReceiverKey,
 }
 
 impl PendingKeyRequest {
-    /// Creates the request of `machine` for the keys of these services. `text` is the signed
-    /// `ticket`.
+    /// Creates the request of `machine` for the keys of these services. `text` is `ticket` in its
+    /// signed form.
     pub(crate) fn new(
         cluster: ClusterId,
         machine: Name32,
@@ -120,9 +121,9 @@ impl PendingKeyRequest {
         let key = ReceiverKey::generate();
         let nonce = Name32(rand::random());
         let to = Name32(*key.public());
-        let between = [ticket.signer, machine];
+        let sender = ticket.signer;
         let request = KeyRequest { ticket: text.to_owned(), to, nonce, services, asker: None };
-        (PendingKeyRequest { cluster, between, nonce, key }, request)
+        (PendingKeyRequest { cluster, sender, receiver: machine, nonce, key }, request)
     }
 
     /// Open the keys of one service.
@@ -130,9 +131,9 @@ impl PendingKeyRequest {
     /// # Errors
     /// [`TransferError::Refused`].
     pub(crate) fn open(&self, answer: Sealed) -> Result<Handed, TransferError> {
-        let ([sender, receiver], Sealed { service, kind, sealed, .. }) = (&self.between, answer);
+        let Sealed { service, kind, sealed, .. } = answer;
         let sealed = STANDARD.decode(sealed).map_err(|_| TransferError::Refused)?;
-        let purpose = purpose(&self.cluster, sender, receiver, &service, &self.nonce);
+        let purpose = purpose(&self.cluster, &self.sender, &self.receiver, &service, &self.nonce);
         let contents = self.key.open(&purpose, &sealed)?;
         Ok(Handed { service, kind, contents })
     }
@@ -142,7 +143,7 @@ impl PendingKeyRequest {
 /// keys, or the reason for refusing them.
 ///
 /// # Errors
-/// [`NotHanded`] if the whole request is refused.
+/// [`HandOutError`] if the whole request is refused.
 pub(crate) fn hand_out(
     keeper: &dyn Keeper,
     cluster: ClusterId,
@@ -151,17 +152,17 @@ pub(crate) fn hand_out(
     state: &State,
     request: &KeyRequest,
     now: SystemTime,
-) -> Result<Vec<Result<Sealed, NotGiven>>, NotHanded> {
+) -> Result<Vec<Result<Sealed, NotGiven>>, HandOutError> {
     let ticket = Ticket::read(&request.ticket)?;
     ticket.check(cluster, state, machine, now)?;
     if ticket.signer != me {
-        return Err(NotHanded::OtherSigner);
+        return Err(HandOutError::OtherSigner);
     }
     if ticket.grant == Grant::None || ticket.holder != Some(machine) {
-        return Err(NotHanded::NoGrant);
+        return Err(HandOutError::NoGrant);
     }
     if request.services.len() > SERVICES_MAX {
-        return Err(NotHanded::TooMany);
+        return Err(HandOutError::TooMany);
     }
     let give = |service: &String| {
         let given = keeper.give(service, ticket.grant)?;
@@ -180,7 +181,9 @@ pub(crate) mod tests {
 
     use zeroize::Zeroizing;
 
-    use super::{Grant, Keeper, KeysKind, NotHanded, PendingKeyRequest, Sealed, Ticket, hand_out};
+    use super::{
+        Grant, HandOutError, Keeper, KeysKind, PendingKeyRequest, Sealed, Ticket, hand_out,
+    };
     use crate::keys::{Handed, NotGiven};
     use crate::link::tests::identity;
     use crate::services::Configured;
@@ -210,17 +213,17 @@ pub(crate) mod tests {
 
     /// Requests keys from machine 1 as machine `by`, after `later` seconds, with a ticket that
     /// `signer` has signed and that gives `grant` to machine 2.
-    fn ask(signer: u8, grant: Grant, by: u8, later: u64) -> Result<Handed, NotHanded> {
+    fn ask(signer: u8, grant: Grant, by: u8, later: u64) -> Result<Handed, HandOutError> {
         let (cluster, now) = ([7; 16], SystemTime::now());
         let (me, machine) = (identity(1).public(), identity(by).public());
         let mut state = State::default();
         for (index, member) in (1..).zip([1, 2, 3]) {
             apply(&mut state, index, &admit_machine(identity(member).public()));
         }
-        let whose = (cluster, identity(signer).public());
+        let issuer = (cluster, identity(signer).public());
         let holder = Some(identity(2).public());
         let lifetime = Duration::from_secs(60);
-        let ticket = Ticket::new(whose, lifetime, (grant, holder), (Vec::new(), 0), now)?;
+        let ticket = Ticket::new(issuer, lifetime, (grant, holder), (Vec::new(), 0), now)?;
         let text = ticket.sign(&identity(signer)).expect("the key can sign");
         let services = vec!["shop".to_owned(), "blog".to_owned()];
         let (pending, request) = PendingKeyRequest::new(cluster, machine, &text, &ticket, services);
@@ -252,12 +255,12 @@ pub(crate) mod tests {
             Err(error) => error,
         };
         let master = Grant::Master;
-        assert!(matches!(refused(1, Grant::None, 2, 0), NotHanded::NoGrant));
+        assert!(matches!(refused(1, Grant::None, 2, 0), HandOutError::NoGrant));
         // A member that has no keys signs a ticket for itself.
-        assert!(matches!(refused(2, master, 2, 0), NotHanded::OtherSigner));
+        assert!(matches!(refused(2, master, 2, 0), HandOutError::OtherSigner));
         let other = refused(1, master, 3, 0);
-        assert!(matches!(other, NotHanded::Ticket(TicketError::OtherMachine)), "{other}");
+        assert!(matches!(other, HandOutError::Ticket(TicketError::OtherMachine)), "{other}");
         let late = refused(1, master, 2, 61);
-        assert!(matches!(late, NotHanded::Ticket(TicketError::Expired)), "{late}");
+        assert!(matches!(late, HandOutError::Ticket(TicketError::Expired)), "{late}");
     }
 }

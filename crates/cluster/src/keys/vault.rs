@@ -1,20 +1,23 @@
 //! Connects the vaults of a cluster's nodes: unlocking one node unlocks all, and a restarted node
-//! gets its keys from an *open* node, whose keys are unlocked.
+//! gets its keys from another node.
 //!
-//! ```text
-//!   locked node --report, with a request and its grant--> open node
-//!               <-- call to the node's address; report --'   | `record`: may it have the keys?
-//!               <-- keys, sealed to the request ------------'
-//! ```
+//! * An *open* node is one whose keys are unlocked.
+//! * A *report* is a message with the state of a node's vault. In a *call*, two nodes exchange
+//!   their reports.
+//! * A *grant* is a statement, signed by the master key, that a machine at an address may have a
+//!   service's keys.
+//! * A *strict* node has `[vault] rejoin = "approve"`.
 //!
-//! A *report* is the state of a node's vault. A *grant* is a statement, signed by the master key,
-//! that a machine at an address may have a service's keys. A *strict* node has
-//! `[vault] rejoin = "approve"`.
+//! A locked node gets its keys in three steps:
 //!
-//! A report is trusted only as the answer to a call to the address under which the cluster has
-//! admitted the machine, and keys are sent only there. So a copy of the machine's disk can call
-//! other nodes, but is never called back. This module does not use the Raft log: it works without a
-//! majority, and a member cannot obtain keys by writing to the log.
+//! 1. It calls an open node. Its report contains a request for keys, and its grants.
+//! 2. The open node calls back, at the address under which the cluster has admitted the machine.
+//! 3. If the open node's [`record`] allows it, that node sends the keys on the same link, sealed to
+//!    the public key in the request.
+//!
+//! A report is trusted only if it answers a call to that address. So a copy of the machine's disk
+//! can call other nodes from elsewhere, but gets no keys. This module does not use the Raft log: it
+//! works without a majority, and a member cannot obtain keys by writing to the log.
 
 mod commands;
 mod exchange;
@@ -36,7 +39,7 @@ use tokio::sync::{Notify, watch};
 use tokio::task::{AbortHandle, JoinSet};
 
 pub use self::commands::ClosingCommand;
-pub use self::commands::Reached;
+pub use self::commands::CommandResults;
 use self::record::VaultRecord;
 use crate::clock;
 use crate::command::Name32;
@@ -77,7 +80,7 @@ impl LocalService {
 
 /// Access to this node's keys. All methods but `local_services` and `is_strict` may block.
 pub trait LocalKeys: Send + Sync {
-    /// Returns this node's copy of the services that all nodes have.
+    /// Returns the cluster's services, each with this node's keys for it.
     fn local_services(&self) -> Vec<LocalService>;
 
     /// Whether the configuration has `[vault] rejoin = "approve"`.
@@ -121,15 +124,15 @@ pub struct VaultHost {
 /// This node's side of the protocol between the vaults of a cluster.
 pub struct ClusterVault {
     host: VaultHost,
-    /// Never called while `state` is locked.
+    /// Its methods are never called while `state` is locked.
     keys: Arc<dyn LocalKeys>,
     state: Mutex<VaultState>,
-    /// The record as it is on the disk; held while the file is written.
+    /// The record as it is on the disk. The mutex stays locked while the file is written.
     stored: Mutex<VaultRecord>,
-    /// Notified when the keys may have changed.
+    /// Wakes [`ClusterVault::run`] when the keys or the record may have changed.
     poll_again: Notify,
     /// Signals that another node's report has arrived.
-    heard: watch::Sender<()>,
+    report_arrived: watch::Sender<()>,
 }
 
 #[derive(Default)]
@@ -140,7 +143,7 @@ struct VaultState {
     /// This node's request for keys, and the key that decrypts the answer.
     request: Option<(KeysRequest, Arc<ReceiverKey>)>,
     /// The last advice that was logged about a refusal of `request`.
-    advised: Option<String>,
+    logged_advice: Option<String>,
     /// This node's recent hand-overs of keys: the time, and the receiver's name.
     hand_overs: VecDeque<(u64, String)>,
     /// The latest timestamp that this node has issued or another node has reported.
@@ -157,18 +160,18 @@ struct VaultPeer {
     name: String,
     /// The address in the stored membership.
     address: Option<SocketAddr>,
-    /// The machine's last answer at `address`.
+    /// The report with which the machine last answered a call to `address`.
     report: Option<VaultReport>,
     /// Whether the last call has failed.
-    is_silent: bool,
+    is_unreachable: bool,
     /// Why this node refuses the machine's request for keys.
     refusal: Option<KeysRefusal>,
-    /// The code of the machine's request that the operator has approved.
+    /// The approval code that the operator has entered for the machine's request.
     approved: Option<String>,
-    /// The code of the machine's request that was served last, and when.
+    /// The approval code of the last request for which this node sent keys, and when it did.
     served: Option<(String, Duration)>,
-    /// Triggers an immediate call.
-    call: Arc<Notify>,
+    /// Triggers an immediate call to the machine.
+    call_now: Arc<Notify>,
 }
 
 impl VaultState {
@@ -185,7 +188,7 @@ impl VaultState {
         self.peers.values_mut().for_each(|peer| peer.report = None);
     }
 
-    /// Marks this node as informed of all evictions, if every other machine has reported.
+    /// Once every other machine has reported, records that this node knows of all evictions.
     fn note_all_heard(&mut self) {
         let has_heard_all = self.peers.values().all(|peer| peer.report.is_some());
         if has_heard_all && !self.record.known.is_empty() && !self.record.is_informed {
@@ -196,7 +199,7 @@ impl VaultState {
 
     /// Triggers an immediate call to every other machine.
     fn call_all(&self) {
-        self.peers.values().for_each(|peer| peer.call.notify_one());
+        self.peers.values().for_each(|peer| peer.call_now.notify_one());
     }
 
     /// Logs and records that this node sends keys to `machine`, whether or not that machine
@@ -226,8 +229,8 @@ impl ClusterVault {
         let record = VaultRecord { is_informed: false, ..record };
         let state = Mutex::new(VaultState { record, ..VaultState::default() });
         let poll_again = Notify::new();
-        let heard = watch::Sender::default();
-        Ok(ClusterVault { host, keys, state, stored, poll_again, heard })
+        let report_arrived = watch::Sender::default();
+        Ok(ClusterVault { host, keys, state, stored, poll_again, report_arrived })
     }
 
     fn state(&self) -> MutexGuard<'_, VaultState> {
@@ -238,16 +241,17 @@ impl ClusterVault {
         self.host.identity.public()
     }
 
-    /// Exchanges reports with the other machines, for as long as the future is polled. With
-    /// `takes_over`, in an upgrade, this process stays informed of all evictions if its predecessor
-    /// was.
+    /// Exchanges reports with the other machines, for as long as the future is polled.
+    ///
+    /// `takes_over` is set in an upgrade. If the old process knew of all evictions, this process
+    /// then does too, without waiting for a report from every machine.
     pub async fn run(self: &Arc<Self>, takes_over: bool) {
-        self.begin(takes_over);
+        self.reload_record(takes_over);
         let mut tasks = JoinSet::new();
         let mut calls = BTreeMap::<Name32, AbortHandle>::new();
-        let mut reported = None;
+        let mut last_report = None;
         loop {
-            let machines = self.follow_membership();
+            let machines = self.reload_membership();
             let removed = calls.extract_if(.., |machine, _| !machines.contains(machine));
             removed.for_each(|(_, task)| task.abort());
             while tasks.try_join_next().is_some() {}
@@ -255,10 +259,10 @@ impl ClusterVault {
                 let call = || tasks.spawn(Arc::clone(self).keep_calling(machine));
                 calls.entry(machine).or_insert_with(call);
             }
-            self.follow_keys();
+            self.refresh_grants_and_request();
             let report = Some(self.report(self.me()));
-            if reported != report {
-                reported = report;
+            if last_report != report {
+                last_report = report;
                 self.state().call_all();
             }
             self.store_in_background().await;
@@ -267,8 +271,9 @@ impl ClusterVault {
         }
     }
 
-    /// Read the record again: another process of this machine may have been the node until now.
-    fn begin(&self, takes_over: bool) {
+    /// Reads the record again, because the previous process on this machine may have written it
+    /// since [`ClusterVault::new`].
+    fn reload_record(&self, takes_over: bool) {
         let is_open = |service: &LocalService| service.is_sealed && service.master().is_some();
         let was_opened = self.keys.local_services().iter().any(is_open);
         let (record, mut state) = (VaultRecord::load(&self.host.state_dir), self.state());
@@ -276,8 +281,8 @@ impl ClusterVault {
             Ok(record) => state.record = record,
             Err(error) => tracing::warn!("{error}"),
         }
-        // A member from a release without this record has no join time, so all commands apply to
-        // it.
+        // A node that joined under a release without this record has no join time. With time 0,
+        // every lock and wipe applies to it.
         if StoredMembership::load(&self.host.state_dir).is_ok_and(|stored| stored.is_some()) {
             state.record.joined_ms.get_or_insert(0);
         }
@@ -289,8 +294,8 @@ impl ClusterVault {
         }
     }
 
-    /// Read the cluster's machines from the stored membership; returns the peers.
-    fn follow_membership(&self) -> BTreeSet<Name32> {
+    /// Reads the cluster's machines from the stored membership. Returns the other machines.
+    fn reload_membership(&self) -> BTreeSet<Name32> {
         let stored = StoredMembership::load(&self.host.state_dir);
         let me = self.me();
         let state = &mut *self.state();
@@ -307,12 +312,12 @@ impl ClusterVault {
                 }
                 if state.record.known != known {
                     let at_ms = state.stamp();
-                    state.record.follow(known.clone(), at_ms);
+                    state.record.set_known(known.clone(), at_ms);
                 }
                 state.peers.retain(|machine, _| known.contains(machine));
                 state.record.protections.retain(|machine, _| known.contains(machine));
                 for machine in known.into_iter().filter(|machine| *machine != me) {
-                    state.peers.entry(machine).or_default().follow(machine, &membership);
+                    state.peers.entry(machine).or_default().update(machine, &membership);
                 }
                 state.note_all_heard();
             }
@@ -326,14 +331,15 @@ impl ClusterVault {
                 record.grants.retain(|grant| grant.says.machine == me.0);
                 record.protections.clear();
             }
-            // `Membership` reports the error.
+            // `Membership` reads the same file, and reports the error.
             Err(_) => {}
         }
         state.peers.keys().copied().collect()
     }
 
-    /// Sign a grant for each master key that is open here, and ask for the keys that are needed.
-    fn follow_keys(&self) {
+    /// Signs this node's own grant for each master key that is unlocked here, and updates this
+    /// node's request for the keys that it lacks.
+    fn refresh_grants_and_request(&self) {
         let services = self.keys.local_services();
         let is_strict = self.keys.is_strict();
         let (machine, address, state) = (self.me(), self.host.address, &mut *self.state());
@@ -369,16 +375,16 @@ impl ClusterVault {
             (KeysRequest { to: Name32(*key.public()), wanted }, key)
         });
         let advice = self.refusal_advice(state);
-        if let Some(advice) = advice.as_ref().filter(|_| advice != state.advised) {
+        if let Some(advice) = advice.as_ref().filter(|_| advice != state.logged_advice) {
             tracing::warn!("this node gets no keys: {advice}");
         }
-        state.advised = advice;
+        state.logged_advice = advice;
     }
 
     /// Returns advice for the operator, if an open node refuses this node's request for keys.
     fn refusal_advice(&self, state: &VaultState) -> Option<String> {
         let (request, _) = state.request.as_ref()?;
-        let reachable = state.peers.values().filter(|peer| !peer.is_silent);
+        let reachable = state.peers.values().filter(|peer| !peer.is_unreachable);
         let refusals = reachable.filter_map(|peer| peer.report.as_ref()?.refusal);
         let refusal = refusals.max_by_key(|refusal| refusal.yields_to_approval())?;
         Some(match refusal.yields_to_approval() {
@@ -415,7 +421,7 @@ impl ClusterVault {
         Some(self.state().peers.get(&machine)?.report.as_ref()?.is_locked)
     }
 
-    /// Stores another machine's protections, so that they are still known while it is away.
+    /// Stores another machine's [`crate::protections`], so that they are known while it is away.
     pub fn note_protections(&self, machine: Name32, protections: &ServiceProtections) {
         let record = &mut self.state().record;
         if record.known.contains(&machine) && record.protections.get(&machine) != Some(protections)
@@ -425,8 +431,8 @@ impl ClusterVault {
         }
     }
 
-    /// Returns the other machines of the cluster, each with its last reported protections for an
-    /// onion address, and with no supply of introduction points.
+    /// Returns the other machines of the cluster, each with the protections that it last reported
+    /// for an onion address. Each is marked as supplying no introduction points.
     pub fn remembered_nodes(&self, onion: &str) -> BTreeMap<Name32, ComparedNode> {
         let state = self.state();
         let node = |machine: &Name32| {
@@ -476,7 +482,7 @@ impl ClusterVault {
         }
         let has_file = service.is_sealed && kind == KeysKind::Master;
         let sealed_file = has_file.then(|| self.keys.sealed_file(name)).transpose()?;
-        self.follow_membership();
+        self.reload_membership();
         let mut state = self.state();
         let grant = service.master().zip(asker).map(|(master, (address, is_strict))| {
             let at_ms = state.stamp();
@@ -492,14 +498,14 @@ impl ClusterVault {
         Ok(GrantTerms { grant, is_from_sealed, sealed_file, is_informed })
     }
 
-    /// Returns the values for this node's grant: its address, and whether it is strict.
-    pub(crate) fn as_asker(&self) -> (SocketAddr, bool) {
+    /// Returns what a grant for this node has to state: its address, and whether it is strict.
+    pub(crate) fn grant_details(&self) -> (SocketAddr, bool) {
         (self.host.address, self.keys.is_strict())
     }
 
     /// Records the terms of keys that this node has received for its ticket. Blocks.
     pub fn note_granted(&self, terms: &GrantTerms) {
-        self.follow_membership();
+        self.reload_membership();
         let mut state = self.state();
         terms.grant.iter().for_each(|grant| state.record.note_grant(grant));
         state.record.locked_ms = None;
@@ -536,16 +542,17 @@ impl ClusterVault {
 }
 
 impl VaultPeer {
-    /// Take the address from the membership, and the name until the machine has reported its own.
-    fn follow(&mut self, machine: Name32, membership: &StoredMembership) {
+    /// Copies the machine's address from the stored membership. Copies its name too, unless the
+    /// machine has reported one.
+    fn update(&mut self, machine: Name32, membership: &StoredMembership) {
         let endpoint = membership.doors.iter().find(|endpoint| endpoint.machine == machine);
         let address = endpoint.and_then(|endpoint| endpoint.addresses.first()?.parse().ok());
         if std::mem::replace(&mut self.address, address) != address {
-            self.call.notify_one();
+            self.call_now.notify_one();
         }
         if self.report.is_none() {
-            let stored_name = membership.names.iter().find(|away| away.machine == machine);
-            self.name = stored_name.map_or_else(|| String::from(machine), |away| away.name.clone());
+            let entry = membership.names.iter().find(|entry| entry.machine == machine);
+            self.name = entry.map_or_else(|| String::from(machine), |entry| entry.name.clone());
         }
     }
 }

@@ -15,7 +15,9 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::task::JoinSet;
 
-use super::{Member, MemberError, PATIENCE, RETRY, ReceivedReport, STRANGERS_BYTES_MAX, lock};
+use super::{
+    Member, MemberError, NON_MEMBER_BYTES_MAX, REQUEST_TIMEOUT, RETRY_PAUSE, ReceivedReport, lock,
+};
 use crate::access::{Access, Caller, access};
 use crate::clock;
 use crate::command::{Command, MemberId, Name32, Outcome, Rejection, Written};
@@ -47,9 +49,9 @@ const IDLE: Duration = Duration::from_secs(CLUSTER_LINK_IDLE_SECONDS_MAX);
 struct LinkSlots {
     members: Arc<Semaphore>,
     non_members: Arc<Semaphore>,
-    /// The number of slots held without proof of membership, by IP address and by whether they are
-    /// member slots. A cap on each count keeps one address from taking all slots, even if it is a
-    /// member's address that another program uses.
+    /// Counts the slots of links that have not proved a member's key, by IP address and by whether
+    /// they are member slots. Each count is capped, so that one address cannot take all slots, not
+    /// even another program at a member's address.
     by_address: Mutex<BTreeMap<(IpAddr, bool), usize>>,
 }
 
@@ -162,7 +164,7 @@ where
 pub(crate) fn frame_bytes_max(keeper: &dyn Keeper, machine: Name32, is_member: bool) -> u32 {
     match is_member || keeper.vault().is_some_and(|vault| vault.knows(machine)) {
         true => CLUSTER_FRAME_BYTES_MAX,
-        false => STRANGERS_BYTES_MAX,
+        false => NON_MEMBER_BYTES_MAX,
     }
 }
 
@@ -171,10 +173,10 @@ pub(crate) async fn answer_vault(
     keeper: &dyn Keeper,
     call: VaultCall,
     link: &mut Link,
-    back: Route,
+    reply: Route,
 ) -> Result<(), LinkError> {
     let vault = keeper.vault().ok_or(LinkError::Astray)?;
-    link.write(back, &vault.answer(link.peer(), call).await?).await
+    link.write(reply, &vault.answer(link.peer(), call).await?).await
 }
 
 impl Member {
@@ -210,7 +212,7 @@ impl Member {
             let bytes_max = frame_bytes_max(&*self.keeper, peer, is_member_key);
             let read = tokio::time::timeout(IDLE, link.read_up_to(bytes_max)).await;
             let (route, request): (Route, Request) = read.unwrap_or(Err(LinkError::Silent))?;
-            let back = Route { from: route.to, to: route.from, ..route };
+            let reply = Route { from: route.to, to: route.from, ..route };
             let is_ours = route.cluster == self.asker.cluster && route.to == self.asker.id;
             if !is_ours && request.is_for_a_member() {
                 return Err(match is_member_key && route.cluster == self.asker.cluster {
@@ -230,18 +232,18 @@ impl Member {
             match request {
                 Request::Join(arrival) => {
                     let answer = self.answer_join(link.peer(), arrival).await;
-                    link.write(back, &answer).await?;
+                    link.write(reply, &answer).await?;
                 }
                 Request::Meet => {
-                    link.write(back, &self.met(link.peer()).await).await?;
+                    link.write(reply, &self.answer_meet(link.peer()).await).await?;
                     if caller != Caller::Member {
-                        // Free the slot.
+                        // Close the link, to free its slot.
                         return Ok(());
                     }
                 }
-                // The peer reports its addresses again when it joins.
-                Request::Moved(_) => return link.write(back, &()).await,
-                Request::Vault(call) => answer_vault(&*self.keeper, call, &mut link, back).await?,
+                // A member ignores this: the peer sends its addresses again when it joins.
+                Request::Moved(_) => return link.write(reply, &()).await,
+                Request::Vault(call) => answer_vault(&*self.keeper, call, &mut link, reply).await?,
                 Request::Report { report, last, clock_ms, clients, traffic } => {
                     if is_granted {
                         let skew_ms = skew_ms(clock_ms, clock::wall_ms());
@@ -249,24 +251,26 @@ impl Member {
                             ReceivedReport { at: clock::now(), report, skew_ms, clients, traffic };
                         lock(&self.heard).insert(route.from, heard);
                     }
-                    link.write(back, &self.standing(route.from, last, is_granted)).await?;
+                    link.write(reply, &self.standing(route.from, last, is_granted)).await?;
                 }
-                Request::Raft(question) => self.log.answer(question, &mut link, back).await?,
-                Request::Lives => link.write(back, &()).await?,
-                Request::Token => link.write(back, &self.asker.identity.token()).await?,
+                Request::Raft(question) => self.log.answer(question, &mut link, reply).await?,
+                Request::Lives => link.write(reply, &()).await?,
+                Request::Token => link.write(reply, &self.asker.identity.token()).await?,
                 Request::Serves(served) => {
                     self.note_served(route.from, served)?;
-                    link.write(back, &()).await?;
+                    link.write(reply, &()).await?;
                 }
-                Request::Propose(command) => link.write(back, &self.commit(command).await?).await?,
+                Request::Propose(command) => {
+                    link.write(reply, &self.commit(command).await?).await?
+                }
                 Request::Ready { id, peer, passed_on } => {
-                    link.write(back, &self.take_in(id, peer, passed_on).await).await?;
+                    link.write(reply, &self.answer_ready(id, peer, passed_on).await).await?;
                 }
                 Request::Clients { onion, clients } => {
-                    link.write(back, &self.serve_clients(&onion, &clients)).await?;
+                    link.write(reply, &self.serve_clients(&onion, &clients)).await?;
                 }
                 Request::Keys(key_request) => {
-                    link.write(back, &self.hand_out(link.peer(), key_request).await).await?;
+                    link.write(reply, &self.hand_out(link.peer(), key_request).await).await?;
                 }
             }
         }
@@ -287,13 +291,14 @@ impl Member {
         }
     }
 
-    /// Commit another member's command, if this member leads. An entry longer than a frame would
-    /// stop the log's replication.
+    /// Commits another member's command, if this member leads. Refuses a long command, because an
+    /// entry that does not fit into a frame would stop the log's replication.
     async fn commit(&self, command: Written) -> Result<Option<Committed>, LinkError> {
         let length = command.len_bytes();
         if length > CLUSTER_COMMAND_BYTES_MAX {
             return Err(LinkError::TooLong(u32::try_from(length).unwrap_or(u32::MAX)));
         }
+        // Cap the command's revision counter.
         let command = self.log.current().without_leap(command);
         Ok(match self.write(command).await {
             Ok(Wrote::Committed(index, outcome)) => Some((index, outcome)),
@@ -333,8 +338,8 @@ impl Member {
     }
 
     /// Answers `Request::Meet`, by which a former member searches for its cluster.
-    async fn met(&self, machine: Name32) -> Met {
-        // While its own log is behind, its list of members may be incomplete.
+    async fn answer_meet(&self, machine: Name32) -> Met {
+        // While this member's log is behind, its list of members may be incomplete.
         let can_answer =
             self.log.leader().await.is_some() && self.has_quorum() && !self.is_behind();
         let state = self.log.current();
@@ -376,12 +381,12 @@ impl Member {
         Ok(())
     }
 
-    /// Whether any member satisfies `is_match`. Uses the member list from another member while the
-    /// local log is behind that list.
+    /// Whether any member satisfies `is_match`. While the local log is behind `peer_list`, searches
+    /// that list instead.
     pub(super) fn has_member(&self, is_match: impl Fn(MemberId, Name32) -> bool) -> bool {
         let (state, peer_list) = (self.log.current(), lock(&self.peer_list));
         let (peer_list, sender) = &*peer_list;
-        // The list of an evicted member is ignored.
+        // Ignore the list if its sender has been removed since.
         let is_trusted = sender.is_none_or(|sender| !state.has_removed(sender));
         match peer_list.at > state.last() && is_trusted {
             true => peer_list.members.iter().any(|(id, machine)| is_match(*id, *machine)),
@@ -450,21 +455,22 @@ impl Member {
                 break id;
             }
             let is_final = matches!(error, MemberError::Refused(_) | MemberError::Engine(_));
-            if is_final || clock::now().saturating_sub(begun) > PATIENCE {
+            if is_final || clock::now().saturating_sub(begun) > REQUEST_TIMEOUT {
                 return Err(error);
             }
-            tokio::time::sleep(RETRY).await;
+            tokio::time::sleep(RETRY_PAUSE).await;
         };
-        // Wait for the admission, so that the joiner learns of every possible leader.
+        // Wait until the local log has the admission (a member's ID is its log index), so that the
+        // list of members includes every possible leader.
         let mut state = self.state();
-        let now = tokio::time::timeout(PATIENCE, state.wait_for(|now| now.last() >= id));
+        let now = tokio::time::timeout(REQUEST_TIMEOUT, state.wait_for(|now| now.last() >= id));
         let now = now.await.ok().and_then(Result::ok).ok_or(MemberError::NoLeader)?;
         Ok(Welcome { id, cluster, told: MemberList::of(&now) })
     }
 
-    /// Checks that a machine may join and replace its earlier members, which must have ended. A
-    /// machine with a ticket must have the cluster's services. A former member need not, because
-    /// the operator may be reconfiguring node by node.
+    /// Checks that a machine may join. `replaces` are its earlier member IDs, whose processes must
+    /// have ended. A machine with a ticket must have the cluster's services; a returning machine
+    /// need not, because the operator may be reconfiguring node by node.
     async fn check_joiner(
         &self,
         state: &State,
@@ -485,7 +491,8 @@ impl Member {
             let Some(member) = state.members().get(id) else { continue };
             let is_alive = *id == self.asker.id
                 || heard.contains_key(id) && {
-                    let mut client = self.line(*id, super::peer(member.machine, &member.addresses));
+                    let mut client =
+                        self.client_for(*id, super::peer(member.machine, &member.addresses));
                     client.ask::<()>(&Request::Lives, max_age).await.is_ok()
                 };
             if is_alive {
@@ -518,17 +525,17 @@ impl Member {
 
     /// Replicate the log to a new member, and make it a voter if there is room. Only the leader
     /// can, so other members forward the request. Returns whether it succeeded.
-    async fn take_in(&self, id: MemberId, peer: Peer, passed_on: bool) -> bool {
+    async fn answer_ready(&self, id: MemberId, peer: Peer, passed_on: bool) -> bool {
         let Some(leader) = self.log.leader().await else { return false };
         if leader != self.asker.id {
             let known = self.log.current().members().get(&leader).cloned();
             let Some(record) = known.filter(|_| !passed_on) else { return false };
             let leader_peer = super::peer(record.machine, &record.addresses);
-            let mut client = self.line(leader, leader_peer);
+            let mut client = self.client_for(leader, leader_peer);
             let ready = Request::Ready { id, peer, passed_on: true };
-            return client.ask(&ready, PATIENCE).await.unwrap_or(false);
+            return client.ask(&ready, REQUEST_TIMEOUT).await.unwrap_or(false);
         }
-        self.log.take_in(id, peer, PATIENCE).await
+        self.log.take_in(id, peer, REQUEST_TIMEOUT).await
     }
 }
 

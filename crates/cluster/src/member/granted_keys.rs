@@ -2,7 +2,7 @@
 
 use std::net::SocketAddr;
 
-use super::{Member, MemberError, PATIENCE, RETRY, peer};
+use super::{Member, MemberError, REQUEST_TIMEOUT, RETRY_PAUSE, peer};
 use crate::clock;
 use crate::keys::join::{PendingKeyRequest, Sealed};
 use crate::keys::{Handed, NotGiven};
@@ -15,61 +15,64 @@ use crate::ticket::Ticket;
 pub type Granted = Result<(Handed, GrantTerms), NotGiven>;
 
 impl Member {
-    /// Asks the node that made the ticket `text` for the keys of these services. Returns for each
-    /// service its keys, or the reason for refusing them.
+    /// Asks the node that made the ticket for the keys of these services. Returns for each service
+    /// its keys, or the reason for refusing them.
     ///
     /// # Errors
     /// [`MemberError::NoKeys`] or [`MemberError::Link`] if the whole request fails.
     pub async fn ask_for_keys(
         &self,
-        text: &str,
+        ticket_text: &str,
         services: Vec<String>,
     ) -> Result<Vec<Result<Handed, NotGiven>>, MemberError> {
-        let granted = self.request_keys(text, services, None).await?;
+        let granted = self.request_keys(ticket_text, services, None).await?;
         Ok(granted.into_iter().map(|result| result.map(|(handed, _)| handed)).collect())
     }
 
-    /// Like [`Self::ask_for_keys`], but also returns the terms, which the caller must follow. Only
-    /// this request gets keys that come from a sealed file.
+    /// Like [`Self::ask_for_keys`], but also returns the terms for storing the keys, which the
+    /// caller must follow. Keys from a sealed file can be obtained only with this method.
     pub async fn ask_for_grants(
         &self,
-        text: &str,
+        ticket_text: &str,
         services: Vec<String>,
     ) -> Result<Vec<Granted>, MemberError> {
-        self.request_keys(text, services, self.keeper.vault().map(|vault| vault.as_asker())).await
+        let asker = self.keeper.vault().map(|vault| vault.grant_details());
+        self.request_keys(ticket_text, services, asker).await
     }
 
-    /// Sends the request. `asker` has the values for this node's grants: its address, and whether
-    /// it is strict.
+    /// Sends the request. `asker` has what this node's grants will state: its address, and whether
+    /// it has `[vault] rejoin = "approve"`.
     async fn request_keys(
         &self,
-        text: &str,
+        ticket_text: &str,
         services: Vec<String>,
         asker: Option<(SocketAddr, bool)>,
     ) -> Result<Vec<Granted>, MemberError> {
-        let ticket = Ticket::read(text)?;
+        let ticket = Ticket::read(ticket_text)?;
         let mut state = self.state();
         let find = |now: &State| {
             let signer = now.members().iter().find(|(_, member)| member.machine == ticket.signer);
             signer.map(|(id, member)| (*id, peer(member.machine, &member.addresses)))
         };
-        // The log may be behind.
-        let found = tokio::time::timeout(PATIENCE, state.wait_for(|now| find(now).is_some())).await;
+        // Wait for the signer to appear in the local log, which may be behind.
+        let found =
+            tokio::time::timeout(REQUEST_TIMEOUT, state.wait_for(|now| find(now).is_some())).await;
         let found = found.ok().and_then(Result::ok).and_then(|now| find(&now));
         let reason = "the node that made the ticket has left the cluster";
         let (id, peer) = found.ok_or_else(|| MemberError::NoKeys(reason.to_owned()))?;
         let (cluster, me) = self.whose();
-        let (pending, mut request) = PendingKeyRequest::new(cluster, me, text, &ticket, services);
+        let (pending, mut request) =
+            PendingKeyRequest::new(cluster, me, ticket_text, &ticket, services);
         request.asker = asker;
         let request = Request::Keys(request);
-        let mut client = self.line(id, peer);
+        let mut client = self.client_for(id, peer);
         let begun = clock::now();
         let answer: Result<Vec<Result<Sealed, NotGiven>>, NotGiven> = loop {
-            match client.ask(&request, PATIENCE * 6).await {
+            match client.ask(&request, REQUEST_TIMEOUT * 6).await {
                 Ok(answer) => break answer,
                 // The signer may not know yet that this node is a member.
-                Err(_) if clock::now().saturating_sub(begun) < PATIENCE => {
-                    tokio::time::sleep(RETRY).await;
+                Err(_) if clock::now().saturating_sub(begun) < REQUEST_TIMEOUT => {
+                    tokio::time::sleep(RETRY_PAUSE).await;
                 }
                 Err(error) => return Err(error.into()),
             }

@@ -1,4 +1,5 @@
-//! Passes clients whose introductions this member has received on to other members.
+//! Refers clients to other members: this member has received a client's introduction, and another
+//! member serves the client.
 
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
@@ -42,7 +43,7 @@ impl Member {
             let Some(member) = member else { continue };
             let link = links
                 .entry(id)
-                .or_insert_with(|| self.line(id, peer(member.machine, &member.addresses)));
+                .or_insert_with(|| self.client_for(id, peer(member.machine, &member.addresses)));
             let request = Request::Clients { onion: onion.to_owned(), clients: clients.clone() };
             let mut answer = link.ask(&request, ANSWER_TIMEOUT).await;
             if answer.is_err() {

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use tokio::sync::watch;
 
-use super::{Member, PATIENCE, RETRY, Serves, lock, peer};
+use super::{Member, REQUEST_TIMEOUT, RETRY_PAUSE, Serves, lock, peer};
 use crate::clock;
 use crate::command::MemberId;
 use crate::limits::{CLUSTER_POINTS_SILENCE_MS, CLUSTER_REPORT_MS};
@@ -17,8 +17,8 @@ use crate::protocol::{Report, Request, Served, ServedWith, Standing};
 
 impl Member {
     /// Reports this member's status and services to member `id`: at once, on each change, and
-    /// periodically. Returns `true` when this member is removed, and `false` when member `id` is.
-    pub(crate) async fn tell(
+    /// periodically. Ends when either member is removed; returns `true` if it is this member.
+    pub(crate) async fn send_reports(
         self,
         id: MemberId,
         mut report: watch::Receiver<Report>,
@@ -27,7 +27,7 @@ impl Member {
         let mut state = self.log.state().clone();
         let member = state.borrow().members().get(&id).cloned();
         let Some(member) = member else { return false };
-        let mut client = self.line(id, peer(member.machine, &member.addresses));
+        let mut client = self.client_for(id, peer(member.machine, &member.addresses));
         let interval = self.pace.ms(CLUSTER_REPORT_MS);
         let mut sent_serves: Option<Serves> = None;
         loop {
@@ -38,7 +38,7 @@ impl Member {
             let traffic = *lock(&self.traffic);
             let request = Request::Report { report: report_now, last, clock_ms, clients, traffic };
             let answer = client.ask(&request, interval).await;
-            self.note_gone(id, answer.as_ref().err());
+            self.note_outcome(id, answer.as_ref().err());
             let mut pause = match answer {
                 Ok(Standing::Removed) => return true,
                 Ok(Standing::Behind(members)) => {
@@ -48,18 +48,19 @@ impl Member {
                 Ok(Standing::Member) => interval,
                 Err(_) => {
                     sent_serves = None;
-                    RETRY
+                    RETRY_PAUSE
                 }
             };
+            // From here on, `pause == interval` means that no request of this pass has failed.
             if pause == interval {
                 self.confirm_token(id, &mut client).await;
             }
-            let now = Arc::clone(&serves.borrow_and_update());
-            let is_sent = sent_serves.as_ref().is_some_and(|sent| Arc::ptr_eq(sent, &now));
+            let serves_now = Arc::clone(&serves.borrow_and_update());
+            let is_sent = sent_serves.as_ref().is_some_and(|sent| Arc::ptr_eq(sent, &serves_now));
             if pause == interval && !is_sent {
-                match client.ask::<()>(&self.serves_request(&now), PATIENCE).await {
-                    Ok(()) => sent_serves = Some(now),
-                    Err(_) => pause = RETRY,
+                match client.ask::<()>(&self.serves_request(&serves_now), REQUEST_TIMEOUT).await {
+                    Ok(()) => sent_serves = Some(serves_now),
+                    Err(_) => pause = RETRY_PAUSE,
                 }
             }
             if pause == interval {
@@ -89,11 +90,11 @@ impl Member {
 
     /// Records the outcome of a request to a member. A refused connection means that the member's
     /// process has ended.
-    fn note_gone(&self, id: MemberId, error: Option<&LinkError>) {
+    fn note_outcome(&self, id: MemberId, error: Option<&LinkError>) {
         let mut gone = lock(&self.gone);
         match error {
             None => {
-                lock(&self.reached).insert(id, clock::now());
+                lock(&self.answered_at).insert(id, clock::now());
                 gone.remove(&id);
             }
             Some(LinkError::Io(error)) if error.kind() == io::ErrorKind::ConnectionRefused => {
@@ -123,7 +124,7 @@ impl Member {
     /// Returns the time since another member last reported or answered, or `None` if it never has.
     pub fn silence(&self, id: MemberId) -> Option<Duration> {
         let heard = lock(&self.heard).get(&id).map(|received| received.at);
-        let last = heard.or_else(|| lock(&self.reached).get(&id).copied());
+        let last = heard.or_else(|| lock(&self.answered_at).get(&id).copied());
         last.map(|at| clock::now().saturating_sub(at))
     }
 

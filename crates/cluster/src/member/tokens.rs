@@ -4,7 +4,7 @@
 //! that token at the member's address, and from then on refuses the member's ID on any link without
 //! the token. A process of an earlier release presents no token and is never asked.
 
-use super::{Member, PATIENCE, lock};
+use super::{Member, REQUEST_TIMEOUT, lock};
 use crate::access::Caller;
 use crate::command::MemberId;
 use crate::link::{Link, Route};
@@ -58,9 +58,9 @@ impl Member {
         if !matches!(lock(&self.tokens).get(&id), Some(MemberToken::Shown)) {
             return;
         }
-        match client.ask(&Request::Token, PATIENCE).await {
+        match client.ask(&Request::Token, REQUEST_TIMEOUT).await {
             Ok(token) => lock(&self.tokens).insert(id, MemberToken::Confirmed(token)),
-            // The member's next request shows the token again.
+            // The member's next request presents the token again, which leads to a retry.
             Err(_) => lock(&self.tokens).remove(&id),
         };
     }

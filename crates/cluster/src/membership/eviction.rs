@@ -16,26 +16,27 @@ impl Membership {
         let by_number = name.parse().ok().filter(|id| state.members().contains_key(id));
         let by_name = state.members().iter().filter(|(_, member)| member.name == name);
         let by_name: Vec<MemberId> = by_name.map(|(id, _)| *id).collect();
-        let is_match = |away: &&Away| away.name == name || String::from(away.machine) == name;
+        let is_match = |entry: &&Away| entry.name == name || String::from(entry.machine) == name;
         let stored =
             StoredMembership::load(&self.state_dir)?.map(|stored| stored.names).unwrap_or_default();
-        let is_away = |away: &&Away| {
+        let is_away = |entry: &&Away| {
             let mut members = state.members().values();
-            state.is_known(away.machine) && members.all(|member| member.machine != away.machine)
+            state.is_known(entry.machine) && members.all(|member| member.machine != entry.machine)
         };
+        // The matching machines that are not members: those lost at a refounding, else those away.
         let lost = state.lost().iter().filter(is_match);
-        let mut lost: Vec<Name32> = lost.map(|away| away.machine).collect();
-        if by_name.is_empty() && lost.is_empty() {
+        let mut absent: Vec<Name32> = lost.map(|entry| entry.machine).collect();
+        if by_name.is_empty() && absent.is_empty() {
             let away = stored.iter().filter(is_away).filter(is_match);
-            lost = away.map(|away| away.machine).collect();
-            // A machine that another member admitted, and that this member has never seen.
+            absent = away.map(|entry| entry.machine).collect();
+            // `name` may be the identity of a machine that this member has never seen.
             let unseen = Name32::try_from(name.to_owned()).ok();
             let is_member =
                 |machine| state.members().values().any(|member| member.machine == machine);
             let unseen = unseen.filter(|machine| state.is_known(*machine) && !is_member(*machine));
-            lost.extend(unseen.filter(|machine| !lost.contains(machine)));
+            absent.extend(unseen.filter(|machine| !absent.contains(machine)));
         }
-        let command = match (&by_name[..], by_number, &lost[..]) {
+        let command = match (&by_name[..], by_number, &absent[..]) {
             ([id], _, []) => Command::Evict { member: *id },
             ([], Some(id), []) => Command::Evict { member: id },
             ([], _, [machine]) => Command::GiveUp { machine: *machine },
@@ -47,7 +48,7 @@ impl Membership {
         // the stored membership.
         let machine = match command {
             Command::Evict { member } => state.members().get(&member).map(|record| record.machine),
-            _ => lost.first().copied(),
+            _ => absent.first().copied(),
         };
         if let Some((vault, machine)) = self.host.keeper.vault().zip(machine) {
             vault.note_evicted(machine);

@@ -1,5 +1,5 @@
 //! Stores the state that this machine needs after a restart: the membership, and the published
-//! rounds.
+//! rounds of descriptors.
 
 use std::path::Path;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -10,15 +10,17 @@ use crate::command::{Away, Name32};
 use crate::files::{FileError, StoredMembership};
 use crate::ledger::Rounds;
 use crate::link::ClusterId;
-use crate::member::{Member, MemberError, RETRY};
+use crate::member::{Member, MemberError, RETRY_PAUSE};
 use crate::node::Node;
 use crate::state::{MemberRecord, State};
 use crate::ticket::PeerEndpoint;
 
 /// Store the membership. Machines that are away keep their last addresses and names.
-pub(super) fn keep(member: &Member, state_dir: &Path) -> Result<(), FileError> {
+pub(super) fn store_membership(member: &Member, state_dir: &Path) -> Result<(), FileError> {
     let state = member.current();
-    store(member.whose().0, member.doors(), member.voters(), &state, state_dir)
+    let (cluster, _) = member.whose();
+    let endpoints = member.doors();
+    store(cluster, endpoints, member.voters(), &state, state_dir)
 }
 
 fn store(
@@ -29,15 +31,16 @@ fn store(
     state_dir: &Path,
 ) -> Result<(), FileError> {
     let before = StoredMembership::load(state_dir)?;
-    let (before, before_names) =
+    let (old_endpoints, old_names) =
         before.map(|stored| (stored.doors, stored.names)).unwrap_or_default();
     let mut names = Vec::new();
-    for away in state.known() {
-        if endpoints.iter().all(|endpoint| endpoint.machine != away) {
-            endpoints.extend(before.iter().find(|endpoint| endpoint.machine == away).cloned());
-            names.extend(before_names.iter().find(|stored| stored.machine == away).cloned());
+    for machine in state.known() {
+        if endpoints.iter().all(|endpoint| endpoint.machine != machine) {
+            endpoints.extend(old_endpoints.iter().find(|old| old.machine == machine).cloned());
+            names.extend(old_names.iter().find(|old| old.machine == machine).cloned());
         }
     }
+    // `Away` pairs a machine with its name, here also for members.
     let name = |record: &MemberRecord| Away { machine: record.machine, name: record.name.clone() };
     names.extend(state.members().values().map(name));
     let known = state.known().collect();
@@ -50,9 +53,9 @@ fn store(
 /// A cache of the stored machine names, with the log index of the membership change at which they
 /// were read. They are read again when a machine joins or leaves.
 #[derive(Debug, Default)]
-pub(super) struct KeptNames(Mutex<(u64, Vec<Away>)>);
+pub(super) struct NameCache(Mutex<(u64, Vec<Away>)>);
 
-impl KeptNames {
+impl NameCache {
     /// Returns the names of the machines that may rejoin without a ticket, and are neither members
     /// nor lost. A machine whose name is unknown or not unique is listed by its identity.
     pub(super) fn away(&self, state_dir: &Path, state: &State) -> Vec<String> {
@@ -84,32 +87,32 @@ impl KeptNames {
 }
 
 /// Store the membership when this member ends: the voters may have just changed.
-pub(super) fn keep_last(node: &Node, state_dir: &Path) {
+pub(super) fn store_at_end(node: &Node, state_dir: &Path) {
     let member = node.member();
     let should_store = is_worth_storing(member, &member.current());
-    if should_store && let Err(error) = keep(member, state_dir) {
+    if should_store && let Err(error) = store_membership(member, state_dir) {
         tracing::warn!("{error}: this node remembers an earlier state of its cluster");
     }
 }
 
-/// Whether the member's view should be stored. A refounded cluster is stored only after enough
+/// Whether to store this member's state. A refounded cluster is stored only after enough
 /// machines have joined: until then, the stored voters of the previous cluster decide which
 /// machines must join.
 fn is_worth_storing(member: &Member, state: &State) -> bool {
     !state.lacks_members() && !state.has_removed(member.id()) && !member.voters().is_empty()
 }
 
-/// Whether storing has ended. Locked during each write, which may outlast the member on a slow
-/// disk.
-pub type Closed = Arc<Mutex<bool>>;
+/// Whether [`store_on_change`] must write no more. The mutex is held during each write, because on
+/// a slow disk a write may still run when the member ends.
+pub type StoringEnded = Arc<Mutex<bool>>;
 
-/// Store the membership each time it changes, until `closed`. Never returns.
-pub(super) async fn keep_up(node: &Node, state_dir: &Path, closed: &Closed) {
+/// Store the membership each time it changes, until `ended` is set. Never returns.
+pub(super) async fn store_on_change(node: &Node, state_dir: &Path, ended: &StoringEnded) {
     let mut last_stored = None;
     let mut state = node.member().state();
     loop {
         // The set of voters is not part of the state.
-        let _ = tokio::time::timeout(RETRY * 5, state.changed()).await;
+        let _ = tokio::time::timeout(RETRY_PAUSE * 5, state.changed()).await;
         let member = node.member();
         let current = Arc::clone(&state.borrow_and_update());
         let changed = current.changed();
@@ -119,15 +122,15 @@ pub(super) async fn keep_up(node: &Node, state_dir: &Path, closed: &Closed) {
             continue;
         }
         // Write on a blocking thread, so that a slow disk does not delay heartbeats.
-        let cluster = member.whose().0;
+        let (cluster, _) = member.whose();
         let endpoints = member.doors();
         let voters = member.voters();
         let state = member.current();
         let state_dir = state_dir.to_owned();
-        let closed = Arc::clone(closed);
+        let ended = Arc::clone(ended);
         let write = move || {
-            let closed = closed.lock().unwrap_or_else(PoisonError::into_inner);
-            if *closed { Ok(()) } else { store(cluster, endpoints, voters, &state, &state_dir) }
+            let ended = ended.lock().unwrap_or_else(PoisonError::into_inner);
+            if *ended { Ok(()) } else { store(cluster, endpoints, voters, &state, &state_dir) }
         };
         match tokio::task::spawn_blocking(write).await {
             Ok(Ok(())) => last_stored = Some(version),
@@ -140,9 +143,9 @@ pub(super) async fn keep_up(node: &Node, state_dir: &Path, closed: &Closed) {
     }
 }
 
-/// Report the stored rounds that the cluster does not know, then record the cluster's new rounds in
-/// `rounds`. Never returns.
-pub(super) async fn keep_rounds(node: &Node, rounds: &watch::Sender<Rounds>) {
+/// Add to the Raft log the stored rounds of descriptors that the cluster does not know, then record
+/// the cluster's new rounds in `rounds`. Never returns.
+pub(super) async fn sync_rounds(node: &Node, rounds: &watch::Sender<Rounds>) {
     let member = node.member();
     let mut state = node.member().state();
     let _ = state.wait_for(|current| member.is_in(current)).await;
@@ -155,7 +158,7 @@ pub(super) async fn keep_rounds(node: &Node, rounds: &watch::Sender<Rounds>) {
             if matches!(error, MemberError::Refused(_)) {
                 break;
             }
-            tokio::time::sleep(RETRY).await;
+            tokio::time::sleep(RETRY_PAUSE).await;
         }
     }
     node.note_handed_in();

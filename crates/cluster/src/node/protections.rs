@@ -1,5 +1,5 @@
-//! A member reports its protections, and the leader keeps the publish permit with members whose
-//! descriptors include the protections of every member.
+//! Each member reports its protections: anonymity, client authorization and proof of work. The
+//! leader prefers a publisher that can build descriptors with the protections of every member.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -10,22 +10,22 @@ use crate::protections::{ServiceProtections, can_publish};
 use crate::state::State;
 
 impl Node {
-    /// Report this member's protections. Call it before [`Self::note_serves`], so that no point is
-    /// reported without its protections.
+    /// Report this member's protections. Call it before [`Self::note_serves`], so that peers never
+    /// learn of an introduction point before they know the protections.
     pub fn note_protections(&self, protections: ServiceProtections) {
         if self.member.note_protections(self.member.id(), protections) {
             self.resend_serves();
         }
     }
 
-    /// Resend the list of services, with the protections and the accepted points.
+    /// Resend the list of services, which also carries the protections and the accepted points.
     pub(super) fn resend_serves(&self) {
         self.serves.send_modify(|serves| *serves = Arc::new(serves.to_vec()));
     }
 
-    /// Remove from `able`, and return, the members whose descriptors might lack a protection that
-    /// some member has, such as nodes of an earlier release. Removes no member if `able` would
-    /// become empty.
+    /// Remove from `able`, and return, the members that might publish descriptors without another
+    /// member's protection. A node of an earlier release is such a member. Removes no member if
+    /// `able` would become empty.
     pub(super) fn take_lacking_protections(
         &self,
         able: &mut BTreeSet<MemberId>,

@@ -1,4 +1,5 @@
-//! Runs Roulette and swaps of nodes: feeds the [`Scheduler`], and commits its selections.
+//! Runs Roulette and swaps of nodes: feeds the [`Scheduler`], and commits its decisions. Each
+//! decision is a [`Selection`] ([`State::naming`]): the machines whose points the descriptors list.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{MutexGuard, PoisonError};
@@ -39,7 +40,7 @@ pub struct SeenSwap {
 }
 
 impl SeenSelection {
-    fn follow(&mut self, selection: &Selection, at: SystemTime) {
+    fn update(&mut self, selection: &Selection, at: SystemTime) {
         if self.epoch.is_none_or(|(before, _)| before != selection.epoch) {
             self.epoch = Some((selection.epoch, at));
         }
@@ -101,7 +102,7 @@ impl Node {
                 let names: Vec<&str> = drawn.map(|member| member.name.as_str()).collect();
                 tracing::info!("Roulette has drawn {names:?} for epoch {}", selection.epoch);
             }
-            seen.follow(selection, SystemTime::now());
+            seen.update(selection, SystemTime::now());
         }
         *seen
     }
@@ -119,7 +120,7 @@ impl Node {
         self.sisters().into_values().chain([self.serves()]).any(|list| list.iter().any(confirms))
     }
 
-    /// Report which points HSDirs have accepted from this member.
+    /// Report the introduction points in this member's descriptors that HSDirs have accepted.
     #[doc(hidden)]
     pub fn note_accepted_points(&self, names: crate::protocol::AcceptedPointNames) {
         if self.member.note_accepted_points(self.member.id(), names) {
@@ -143,13 +144,14 @@ impl Node {
         state.members().keys().find_map(|id| self.report(*id).kept)
     }
 
-    /// Whether the next epoch waits for members that can be drawn, as the leader reports.
+    /// Whether the leader has postponed the next epoch until enough members can be drawn.
     pub fn is_put_off(&self) -> bool {
         let state = self.member.current();
         state.members().keys().any(|id| self.report(*id).puts_off)
     }
 
-    /// As the leader, report why a flooded member stays published, and whether the epoch waits.
+    /// As the leader, report why a flooded member stays published (`kept`), and whether the next
+    /// epoch is postponed (`puts_off`).
     pub(super) fn note_decision(&self, kept: Option<Kept>, puts_off: bool) {
         self.note(|report| &mut report.kept, kept);
         self.note(|report| &mut report.puts_off, puts_off);
@@ -214,7 +216,7 @@ impl Node {
             .map(|(index, _)| index)
     }
 
-    /// How many members Roulette needs, if there are fewer.
+    /// Returns how many members Roulette needs, or `None` if the cluster has enough.
     pub fn members_needed(&self) -> Option<usize> {
         let needed = MEMBERS_MIN.max(2 * self.waits.naming.draw);
         (self.member.current().members().len() < needed).then_some(needed)
@@ -231,8 +233,9 @@ impl Node {
             .map(drop)
     }
 
-    /// Replace a member with a standby, and return the swap's log index. Waits for a change under
-    /// way, and, without another standby, for the fresh points of the machine replaced last.
+    /// Replace a member with a standby, and return the swap's log index. First waits until HSDirs
+    /// have accepted the last selection. If there is no standby, also waits for the machine that
+    /// was replaced last to set up fresh points.
     ///
     /// # Errors
     /// [`MemberError`]; nothing has changed then.
@@ -248,8 +251,8 @@ impl Node {
         }
     }
 
-    /// Whether member `id` is published, and a machine that was just replaced without a flood may
-    /// soon become a standby.
+    /// Whether a standby for the published member `id` may soon exist: a machine was just replaced,
+    /// and is not flooded.
     fn expects_standby(&self, id: MemberId) -> bool {
         let state = self.member.current();
         let selection = state.naming();
@@ -281,7 +284,7 @@ impl Node {
         self.commit_selection(&state, selection).await
     }
 
-    /// The current level, and the latest time of the next draw, unless the draw is postponed.
+    /// Roulette's current level, and the time by which the next draw is due, if one is scheduled.
     pub fn level(&self) -> (Level, Option<SystemTime>) {
         let state = self.member.current();
         let (level, length) = self.waits.naming.level(state.naming());

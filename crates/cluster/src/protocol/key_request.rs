@@ -10,7 +10,7 @@ use crate::command::Name32;
 #[derive(Serialize, Deserialize)]
 pub(crate) struct KeyRequest {
     pub(crate) ticket: String,
-    /// The public key to which the sender of the keys seals them.
+    /// The public key to which the answering node encrypts the keys.
     pub(crate) to: Name32,
     pub(crate) nonce: Name32,
     pub(crate) services: Vec<String>,

@@ -14,7 +14,8 @@ use crate::command::Name32;
 /// A call from one vault to another.
 #[derive(Serialize, Deserialize)]
 pub(crate) enum VaultCall {
-    /// The caller's report, which only prompts a call back; answered with the receiver's report.
+    /// The caller's report; answered with the receiver's report. The only effect of the caller's
+    /// report is that the receiver calls back.
     Report(Box<VaultReport>),
     /// Keys that the receiver has asked for; answered with `None`.
     Keys(HandOver),
@@ -27,18 +28,18 @@ pub(crate) struct VaultReport {
     pub(crate) address: SocketAddr,
     /// Whether the node has `[vault] rejoin = "approve"`.
     pub(crate) is_strict: bool,
-    /// Whether the keys of a service are locked on the node.
+    /// Whether the node has a service whose keys are locked.
     pub(crate) is_locked: bool,
-    /// Whether the keys of a service are not sealed on the node, so that no lock affects them.
+    /// Whether the node has a service whose keys are not sealed, so that no lock affects them.
     pub(crate) has_plain_keys: bool,
     /// Whether the node's last lock or wipe could not remove a file.
     pub(crate) has_files_left: bool,
-    /// The latest time that the node has recorded, in milliseconds since the Unix epoch.
+    /// The latest timestamp in the node's vault record, in milliseconds since the Unix epoch.
     pub(crate) latest_ms: u64,
     pub(crate) grants: Vec<MasterSigned<NodeGrant>>,
     pub(crate) evicted: BTreeMap<Name32, u64>,
     pub(crate) commands: Commands,
-    /// When a command has locked this node.
+    /// When a command locked the node.
     pub(crate) locked_ms: Option<u64>,
     /// The times and receivers of the node's last hand-overs of keys.
     pub(crate) hand_overs: Vec<(u64, String)>,
@@ -46,7 +47,7 @@ pub(crate) struct VaultReport {
     #[serde(default)]
     pub(crate) clients: BTreeMap<String, ClientEntries>,
     pub(crate) request: Option<KeysRequest>,
-    /// Why the node refuses the key request of the node that receives this report.
+    /// Why the sender of this report refuses the receiver's key request.
     pub(crate) refusal: Option<KeysRefusal>,
 }
 
@@ -73,13 +74,14 @@ pub(crate) struct KeysRequest {
 }
 
 impl KeysRequest {
-    /// The code for an approval: 80 bits of a digest of the request, the node and its address.
+    /// The code that the operator gives to `cluster approve`: 80 bits of a digest of the request,
+    /// the node and its address.
     pub(crate) fn code(&self, machine: Name32, address: SocketAddr) -> String {
         approval_code(&machine.0, &self.to.0, address)
     }
 
-    /// The purpose that binds the keys of one address to this request. The request's public key is
-    /// the nonce, since no two requests have the same key.
+    /// The context that binds the encrypted keys of `onion` to this request. The request's public
+    /// key is the nonce, since no two requests have the same key.
     pub(crate) fn purpose<'a>(
         &'a self,
         sender: &'a Name32,
@@ -107,7 +109,7 @@ pub(crate) enum KeysRefusal {
     /// A node requires approval, and the strictest setting applies to the whole cluster.
     #[error("a node has [vault] rejoin = \"approve\"")]
     Strict,
-    /// The node with the open keys may have missed an eviction.
+    /// The node that would give the keys may have missed an eviction.
     #[error("the open node has not heard all other nodes since it started or was paused")]
     Uninformed,
     /// A reason that only a later version knows.
@@ -147,7 +149,7 @@ pub(crate) struct SealedKeys {
     pub(crate) sealed: String,
 }
 
-/// The terms that come with the keys which a ticket grants.
+/// The data that accompanies the keys granted by a ticket.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct GrantTerms {
     /// The receiver's grant, if the sender has the master key.

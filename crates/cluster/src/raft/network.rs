@@ -92,14 +92,14 @@ enum RaftRequest {
     Raft(RaftQuestion),
 }
 
-/// The sender of requests.
+/// The identity under which this machine sends requests.
 #[derive(Clone)]
 pub struct Asker {
     /// The machine's identity.
     pub identity: Identity,
     /// The machine's cluster.
     pub cluster: ClusterId,
-    /// The member's ID. A machine that is not admitted yet also uses 0.
+    /// The member's ID. 0 is the founder's ID, and is also used by a machine not yet admitted.
     pub id: MemberId,
 }
 
@@ -111,13 +111,13 @@ pub struct MemberClient {
     /// The link, once there is one, and when it was used last.
     link: Option<(Link, Duration)>,
     /// A connection attempt under way. A cancelled request leaves it to the next request.
-    next: Option<JoinHandle<Result<Link, LinkError>>>,
+    connecting: Option<JoinHandle<Result<Link, LinkError>>>,
 }
 
 impl Drop for MemberClient {
     fn drop(&mut self) {
-        if let Some(next) = &self.next {
-            next.abort();
+        if let Some(attempt) = &self.connecting {
+            attempt.abort();
         }
     }
 }
@@ -125,7 +125,7 @@ impl Drop for MemberClient {
 impl MemberClient {
     /// Create a client, which connects at its first request.
     pub fn new(asker: Arc<Asker>, to: MemberId, peer: Peer) -> MemberClient {
-        MemberClient { asker, to, peer, link: None, next: None }
+        MemberClient { asker, to, peer, link: None, connecting: None }
     }
 
     /// Send a request and read its answer, on the existing link or on a new one.
@@ -148,13 +148,13 @@ impl MemberClient {
             let mut link = match cached {
                 Some((link, _)) => link,
                 None => {
-                    let next = self.next.get_or_insert_with(|| {
+                    let attempt = self.connecting.get_or_insert_with(|| {
                         let peer = self.peer.clone();
                         let asker = Arc::clone(&self.asker);
                         tokio::spawn(async move { connect(&peer, &asker).await })
                     });
-                    let connected = next.await;
-                    self.next = None;
+                    let connected = attempt.await;
+                    self.connecting = None;
                     connected.map_err(|error| LinkError::Io(error.into()))??
                 }
             };
@@ -182,12 +182,12 @@ impl MemberClient {
 
 /// Connect to the first address at which the machine answers.
 async fn connect(peer: &Peer, asker: &Asker) -> Result<Link, LinkError> {
-    // Only a member sends its token: other calls may go to an address that a clone of a machine has
-    // reported.
+    // The token, which identifies this process, is sent only on calls between members. Other calls
+    // have the cluster ID zero, and may go to an address that a clone of a machine has reported.
     let token = (asker.cluster != [0; 16]).then(|| asker.identity.token());
     let mut last_error = LinkError::Io(std::io::ErrorKind::AddrNotAvailable.into());
     for address in &peer.addresses {
-        match Link::connect_showing(address, &asker.identity, peer.machine, token).await {
+        match Link::connect_with_token(address, &asker.identity, peer.machine, token).await {
             Ok(link) => return Ok(link),
             Err(error) => last_error = error,
         }

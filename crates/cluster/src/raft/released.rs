@@ -1,5 +1,5 @@
-//! Every kind of frame, as release 17311ff encodes it. Raft's frames are `openraft`'s own serde
-//! types, so an update of that crate can change them while the version of frames stays.
+//! Tests that every kind of frame is encoded as in release 17311ff. Raft's frames are `openraft`'s
+//! own serde types, so an update of that crate can change them without changing our frame version.
 //!
 //! `frames-17311ff.txt` has a line for each frame: its name, its header in hexadecimal, its text.
 //! The lines were generated from the values below, with the `src/cluster` and the `openraft`
@@ -42,11 +42,11 @@ const ROUTE: Route = Route { cluster: *b"0123456789abcdef", from: 3, to: 260 };
 /// Bytes of a frame before its text.
 const HEADER_BYTES: usize = 37;
 
-/// The release's frames of one group.
+/// The release's frames whose names share a prefix, such as `log/`.
 struct StoredFrames {
     /// The frames by name. A frame is removed when it is compared.
     frames: BTreeMap<String, Vec<u8>>,
-    /// The lines of frames that the file lacks.
+    /// The frames that a test encoded but the file lacks, formatted as lines of the file.
     missing: Vec<String>,
 }
 

@@ -11,7 +11,7 @@ use rustbalance_admin::{ClusterAnswer, ClusterCommand, ClusterRefused};
 use rustbalance_admin::{ClusterVaultAnswer, ClusterVaultCommand};
 use rustbalance_cluster::command::{Name32, Rejection};
 #[cfg(feature = "admin")]
-use rustbalance_cluster::keys::vault::{ClosingCommand, Reached};
+use rustbalance_cluster::keys::vault::{ClosingCommand, CommandResults};
 use rustbalance_cluster::member::MemberError;
 use rustbalance_cluster::member::granted_keys::Granted;
 use rustbalance_cluster::membership::CommandError;
@@ -48,9 +48,9 @@ impl Cluster {
                     return Ok(ClusterVaultAnswer { nodes, ..ClusterVaultAnswer::default() });
                 }
             };
-            let Reached { obeyed, unreached, plain, files_left } =
+            let CommandResults { obeyed, unreached, unsealed, files_left } =
                 local_node.vault.command(command).await.map_err(refused)?;
-            Ok(ClusterVaultAnswer { nodes: obeyed, unreached, unsealed: plain, files_left })
+            Ok(ClusterVaultAnswer { nodes: obeyed, unreached, unsealed, files_left })
         })
     }
 
@@ -128,23 +128,25 @@ impl LocalNode {
 
 impl LocalNode {
     /// Join the cluster of a ticket, and get the keys that it grants. A node that is already a
-    /// member only gets the keys. Returns a line for each service on how its keys are stored.
+    /// member only gets the keys. Returns one line per service that says how its keys are stored.
     pub(super) async fn join(&self, ticket: &str) -> Result<Vec<String>, CommandError> {
         let parsed = Ticket::read(ticket)?;
         let ticket = &Ticket::unwrapped(ticket);
         let grants_keys = parsed.grant != Grant::None;
         let mut was_used = false;
         match self.membership.join_cluster(ticket).await {
+            // This node is already a member.
             Err(CommandError::Inside) if grants_keys => {
                 was_used = self.membership.check_ticket(&parsed)?
             }
             joined => joined?,
         }
-        let services = self.keys.names();
+        let services = self.keys.names_for_ticket();
         if !grants_keys || services.is_empty() {
             let used = || CommandError::Member(Rejection::TicketUsed.into());
             return if was_used { Err(used()) } else { Ok(Vec::new()) };
         }
+        // If a command locks this node while it waits for the keys, they are refused.
         let locked_ms = self.vault.locked_ms();
         let granted =
             self.membership.new_node().await?.member().ask_for_grants(ticket, services).await?;
@@ -154,7 +156,7 @@ impl LocalNode {
             let take = |granted: Granted| {
                 let (handed, terms) = granted.map_err(|why| why.0)?;
                 let taken = keys.take(&handed, &terms, &|| vault.locked_ms() <= locked_ms);
-                if matches!(taken, Ok(_) | Err(NotTaken::NotLonger)) {
+                if matches!(taken, Ok(_) | Err(NotTaken::NoLaterExpiry)) {
                     vault.note_granted(&terms);
                 }
                 taken.map_err(|error| format!("service {:?}: {error}", handed.service))

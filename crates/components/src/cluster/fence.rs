@@ -1,5 +1,5 @@
-//! The cluster's side of the publisher's fence: decides whether this node may upload, and checks
-//! the revision counter.
+//! Implements [`Fence`], the check that a publisher passes before each upload: this node must be
+//! allowed to publish, and the revision counter must be new to the cluster.
 
 use std::sync::Arc;
 
@@ -36,6 +36,7 @@ impl Fence for NodeFence {
         self.local_node.membership.node().is_ok_and(may_publish) || self.has_to_publish()
     }
 
+    /// Whether all nodes answer, so that every descriptor of the cluster is known here.
     fn hears_all(&self) -> bool {
         self.local_node.membership.node().is_ok_and(|node| node.hears_all())
     }

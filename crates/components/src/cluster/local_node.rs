@@ -37,10 +37,10 @@ pub(super) struct LocalNode {
     pub(super) takes_over: AtomicBool,
     /// Why the listen address cannot be bound. In an upgrade, it is set only after a grace period.
     pub(super) listen_error: watch::Sender<Option<String>>,
-    /// Whether the warning about a node with other services was logged.
+    /// Whether this node has warned that no other node serves one of its addresses.
     pub(super) warned: AtomicBool,
-    /// Whether swaps are off, manual or automatic.
+    /// Whether swaps of nodes are off, manual or automatic.
     pub(super) hydra_mode: HydraMode,
-    /// The grace period of this node's introduction points after its turn.
+    /// Decides how long this node's introduction points stay open once it is no longer selected.
     pub(super) grace: Grace,
 }

@@ -10,9 +10,9 @@ use super::selection;
 use crate::limits;
 use crate::registry::ServiceShared;
 
-/// This node's points of a service: none while it has no timely directory. With a timely directory,
-/// its cores know the subcredentials of all periods that are published, hours before clients use
-/// them.
+/// The points that this node offers for a service; none while it has no timely Tor directory. A
+/// timely directory is enough: with it, the cores know the subcredential of each published time
+/// period hours before clients use it.
 pub(super) fn offered_points(service: &ServiceShared) -> OwnPoints {
     match unable(service) {
         Some(Unable::Offline) => OwnPoints::default(),

@@ -1,4 +1,5 @@
-//! The other nodes as external instances of a service, whose descriptors list their points.
+//! Represents the other nodes as external instances of a service, so that the service's descriptors
+//! list their introduction points.
 
 use std::collections::BTreeMap;
 use std::num::NonZeroU8;
@@ -25,11 +26,11 @@ pub(super) struct PeerNode {
     external: Arc<ExternalInstance>,
     /// How many instances the node has.
     instances: u16,
-    /// The node's last report that was copied into `external`.
+    /// The report from which `external` was last updated.
     last_report: Serves,
 }
 
-/// Pass to a service the points that HSDirs have accepted from the other nodes.
+/// Tell a service which points are in the descriptors that HSDirs have accepted from other nodes.
 fn follow_accepted_points(
     service: &ServiceShared,
     node: Option<&Node>,
@@ -39,20 +40,20 @@ fn follow_accepted_points(
     let reported = |id: &MemberId| node?.member().accepted_points(*id).get(&service.onion).cloned();
     let lists: Vec<_> =
         peers.iter().filter(|(_, list)| serves(list)).map(|(id, _)| reported(id)).collect();
-    service.peer_state.note_receipts(lists.iter().all(Option::is_some));
+    service.peer_state.note_all_report_points(lists.iter().all(Option::is_some));
     service.service.set_accepted_points_of_peers(lists.into_iter().flatten().flatten().collect());
 }
 
 impl LocalNode {
-    /// Update a service's external instances and terms from the other nodes' reports. Returns how
-    /// the nodes differ in their protections, if they do.
+    /// Update a service from the other nodes' reports: its external instances, and the protections
+    /// that its descriptors need. Returns how the nodes differ in their protections, if they do.
     pub(super) fn follow_peers(
         &self,
         service: &ServiceShared,
         node: Option<&Node>,
         externals: &mut PeerNodes,
     ) -> Option<String> {
-        selection::follow(&service.service, node, None);
+        selection::apply(&service.service, node, None);
         let peers = node.map(Node::sisters).unwrap_or_default();
         let state = node.map(|node| node.member().current());
         let keys = service.publisher.borrow().live_keys.clone();
@@ -89,9 +90,9 @@ impl LocalNode {
             }
             stays
         });
-        let usual = offers.values().map(|(_, served)| served.usual_introductions).max();
-        if let Some(usual) = usual {
-            service.peer_state.note_usual(usual, Instant::now());
+        let baseline = offers.values().map(|(_, served)| served.usual_introductions).max();
+        if let Some(baseline) = baseline {
+            service.peer_state.note_baseline(baseline, Instant::now());
         }
         service.service.referrals.open(offers.values().any(|(_, served)| served.percent > 0));
         for (id, (report, served)) in offers {
@@ -106,12 +107,12 @@ impl LocalNode {
             let external = &peer.external;
             // Apply the selection before the points are set: the points of a node that is not
             // selected must not wake the publisher.
-            selection::follow(&service.service, node, Some((id, external)));
+            selection::apply(&service.service, node, Some((id, external)));
             if Arc::ptr_eq(&peer.last_report, report) {
                 continue;
             }
             let points = served.points.iter().filter_map(|text| point_text::read(text)).collect();
-            // Both nodes take the SENDME increment from the consensus.
+            // Any SENDME increment will do here: both nodes take theirs from the consensus.
             let congestion_control = served.congestion_control.then_some(NonZeroU8::MIN);
             service.service.set_external_points(external, points, congestion_control);
             service.service.set_external_percent(external, served.percent);
@@ -120,7 +121,7 @@ impl LocalNode {
         comparison.difference()
     }
 
-    /// Warn once if other nodes serve addresses, but no other node serves this service's address.
+    /// Warn once if the other nodes report services, but none of them has this service's address.
     fn warn_if_alone<'a>(&self, service: &ServiceShared, peers: impl Iterator<Item = &'a Serves>) {
         let mut reported = peers.flat_map(|serves| serves.iter()).peekable();
         if reported.peek().is_some()

@@ -12,7 +12,7 @@ use rustbalance_onion::table::ClusterTerms;
 
 use super::local_node::LocalNode;
 use super::offer::offered_points;
-use crate::registry::{ServiceShared, is_shared};
+use crate::registry::{ServiceShared, is_cluster_wide};
 
 /// The status text for a node of an earlier release, if other nodes have a protection.
 const UNREPORTED: &str = "does not report its protections; check them there, or upgrade it";
@@ -23,7 +23,7 @@ pub(super) fn own(service: &Service) -> Protections {
         anonymity: service.settings.single_onion.is_none(),
         authorization: service.is_private(),
         pow: service.pow.is_some(),
-        writes_puzzles: ClusterTerms::WRITES_PUZZLES,
+        writes_puzzles: ClusterTerms::CAN_WRITE_POW_PARAMS,
     }
 }
 
@@ -32,8 +32,8 @@ pub(super) fn of_member(node: &Node, id: MemberId, service: &ServiceShared) -> O
     node.member().protections(id).get(&service.onion).copied()
 }
 
-/// The terms of this node's descriptors. `effort` is the highest proof-of-work effort that another
-/// node asks for.
+/// The requirements that the other nodes' protections put on this node's descriptors. `effort` is
+/// the highest proof-of-work effort that another node asks for.
 pub(super) fn terms(service: &Service, comparison: &Comparison, effort: u32) -> ClusterTerms {
     // A node of an earlier release shows its proof of work only by its effort.
     let needs_puzzle = service.pow.is_none() && (comparison.requires_pow() || effort > 0);
@@ -89,11 +89,12 @@ impl LocalNode {
         Comparison(nodes.into_values().chain([this_node]).collect())
     }
 
-    /// Store the protections of the live members, for the time in which they are away.
+    /// Store the protections of the live peers, so that they still count while a peer is away.
     pub(super) fn remember_protections(&self, node: &Node) {
         let state = node.member().current();
         // A process that has just started reports no service yet.
-        for (id, _) in node.sisters().iter().filter(|(_, serves)| !serves.is_empty()) {
+        let peers = node.sisters();
+        for (id, _) in peers.iter().filter(|(_, serves)| !serves.is_empty()) {
             if let Some(member) = state.members().get(id) {
                 self.vault.note_protections(member.machine, &node.member().protections(*id));
             }
@@ -107,12 +108,13 @@ impl LocalNode {
         self.compare(service, node.as_deref(), &peers).difference()
     }
 
-    /// A sentence on each member that lacks a protection of some service, or may lack one.
+    /// Returns a status sentence for each member that lacks, or may lack, a protection which
+    /// another node has for some service.
     pub(super) fn shortfalls(&self, node: &Node) -> BTreeMap<MemberId, String> {
         let mut peers = node.sisters();
         let mut sentences = BTreeMap::new();
         let services = self.keys.served();
-        let services = services.iter().filter(|service| is_shared(service));
+        let services = services.iter().filter(|service| is_cluster_wide(service));
         let compared: Vec<_> =
             services.map(|service| (service, self.compare(service, Some(node), &peers))).collect();
         peers.insert(node.member().id(), node.serves());

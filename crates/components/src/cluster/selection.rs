@@ -1,4 +1,6 @@
 //! Applies the cluster's selection: the nodes whose introduction points are published.
+//!
+//! [`State::naming`] returns the selection, and `named` in a name means selected.
 
 use std::time::{Duration, Instant};
 
@@ -13,7 +15,7 @@ use rustbalance_cluster::state::State;
 use rustbalance_config::{Cluster as Config, HydraMode, RouletteLevel as Configured};
 use rustbalance_onion::status::DescriptorStatus;
 use rustbalance_onion::{ExternalInstance, Service};
-use rustbalance_policy::hydra::peers::NodeTurn;
+use rustbalance_policy::hydra::peers::NodeStanding;
 use rustbalance_policy::roulette::grace::{Grace, Visibility};
 use rustbalance_policy::roulette::{Kept, Level, Rules};
 use rustbalance_types::clock::rfc3339;
@@ -62,7 +64,7 @@ pub(super) fn level_of(level: RouletteLevel) -> Level {
 
 /// Set whether a service publishes the points of `external`. With `None`, set whether it publishes
 /// this node's own points.
-pub(super) fn follow(
+pub(super) fn apply(
     service: &Service,
     node: Option<&Node>,
     external: Option<(MemberId, &ExternalInstance)>,
@@ -75,17 +77,21 @@ pub(super) fn follow(
     }
 }
 
-/// This node's place in the selection, under its `[cluster.hydra] mode`.
-pub(super) fn turn(cluster: Option<(&Node, &State)>, mode: HydraMode) -> NodeTurn {
-    let Some((node, state)) = cluster else { return NodeTurn::Found };
+/// Whether this node is selected, waiting, or replaced; [`NodeStanding::Independent`] if it is not
+/// a member.
+/// `mode` is the node's `[cluster.hydra] mode`.
+pub(super) fn turn(cluster: Option<(&Node, &State)>, mode: HydraMode) -> NodeStanding {
+    let Some((node, state)) = cluster else { return NodeStanding::Independent };
     let member = state.members().get(&node.member().id());
     let selection = state.naming();
     let is_auto = mode == HydraMode::Auto;
     match member.map(|member| member.machine) {
-        None => NodeTurn::Found,
-        Some(machine) if selection.names(machine) => NodeTurn::Named,
-        Some(machine) if selection.replaced.contains(&machine) => NodeTurn::Replaced { is_auto },
-        Some(_) => NodeTurn::Waits { is_auto },
+        None => NodeStanding::Independent,
+        Some(machine) if selection.names(machine) => NodeStanding::Selected,
+        Some(machine) if selection.replaced.contains(&machine) => {
+            NodeStanding::Replaced { is_auto }
+        }
+        Some(_) => NodeStanding::Standby { is_auto },
     }
 }
 
@@ -97,7 +103,7 @@ pub(super) fn is_closing(service: &ServiceShared) -> bool {
 }
 
 /// Record whether the descriptors at the HSDirs still list this node, and retire this node's points
-/// after its turn.
+/// once it is no longer selected.
 pub(super) fn follow_hsdirs(
     service: &ServiceShared,
     cluster: Option<(&Node, &State)>,
@@ -110,16 +116,16 @@ pub(super) fn follow_hsdirs(
         last_round > selection.named_since && node.is_accepted(&service.onion, selection.changed)
     };
     let visibility = match is_selected(state, node.member().id()) {
-        true => Visibility::Named,
-        // If the selected nodes have no points, descriptors list this node's.
+        true => Visibility::Selected,
+        // Descriptors still list this node (`is_found_here`) if the selected nodes have no points.
         false if is_accepted() && !service.service.is_found_here() => Visibility::Left,
         false => Visibility::Leaving,
     };
     let accepted = has_uploaded(service, state).then_some(selection.changed);
     service.peer_state.note_hsdirs(accepted, visibility == Visibility::Left);
-    let delay = grace.look(visibility, selection, state.members().len());
-    // After a swap there is no grace: Hydra closes the points.
-    if let Some(delay) = delay.filter(|_| !service.peer_state.turn().is_replaced()) {
+    let delay = grace.poll(visibility, selection, state.members().len());
+    // After a swap there is no grace period: Hydra closes the points.
+    if let Some(delay) = delay.filter(|_| !service.peer_state.standing().is_replaced()) {
         tracing::info!(
             service = service.name(),
             "this node's turn is over: its published introduction points close in {} s",
@@ -129,8 +135,8 @@ pub(super) fn follow_hsdirs(
     }
 }
 
-/// Whether the cluster's last descriptors of a service are this node's, list only selected nodes,
-/// and are at half of the HSDirs that clients ask, in each live time period.
+/// Whether, in each live time period, this node built the cluster's last descriptor of a service,
+/// that descriptor lists only selected nodes, and half of the HSDirs that clients ask have it.
 fn has_uploaded(service: &ServiceShared, state: &State) -> bool {
     let publisher = service.publisher.borrow();
     let ours = &publisher.descriptors;

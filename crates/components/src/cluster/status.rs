@@ -29,10 +29,11 @@ pub(super) fn publisher(node: &Node) -> Option<String> {
     member.map(|member| member.name.clone())
 }
 
-/// How many instances of a service are on selected members that do not answer.
+/// How many instances of a service run on members that are selected for the descriptors, but do not
+/// answer.
 pub(super) fn silent_instances(node: &Node, service: &ServiceShared) -> usize {
     let state = node.member().current();
-    let heard = node.sisters();
+    let live_peers = node.sisters();
     let reports = node.member().served().borrow().clone();
     let externals = service.service.external_instances();
     // Until the next poll, a silent member still counts as an external instance.
@@ -40,7 +41,8 @@ pub(super) fn silent_instances(node: &Node, service: &ServiceShared) -> usize {
         externals.iter().all(|external| external.config.label != member.name)
     };
     let is_selected_and_silent = |id: &MemberId| {
-        let is_silent = !heard.contains_key(id) && state.members().get(id).is_some_and(has_left);
+        let is_silent =
+            !live_peers.contains_key(id) && state.members().get(id).is_some_and(has_left);
         is_silent && selection::is_selected(&state, *id)
     };
     let silent = reports.iter().filter(|(id, _)| is_selected_and_silent(id));
@@ -91,11 +93,12 @@ impl LocalNode {
             MembershipStage::Member(node) => Arc::clone(node),
         };
         let state = node.member().current();
-        let (next, takeovers_total) = node.turns();
+        let (next_draw, takeovers_total) = node.turns();
         let members = self.members(&node, &state);
+        let (cluster_id, _) = node.member().whose();
         ClusterStatus {
             hydra: self.hydra(&node, &members),
-            id: Some(node.member().whose().0.iter().map(|byte| format!("{byte:02x}")).collect()),
+            id: Some(cluster_id.iter().map(|byte| format!("{byte:02x}")).collect()),
             member: Some(node.member().id()),
             role: match (node.leads(), node.votes()) {
                 _ if !node.has_quorum() => NodeRole::Island,
@@ -106,7 +109,7 @@ impl LocalNode {
             quorum: node.has_quorum(),
             publisher: publisher(&node),
             token: state.publisher().map(|grant| grant.token),
-            next_draw_at: next.map(rfc3339),
+            next_draw_at: next_draw.map(rfc3339),
             members,
             takeovers_total,
             lost: state.lost_names(),
@@ -118,6 +121,7 @@ impl LocalNode {
 
     fn members(&self, node: &Node, state: &State) -> Vec<NodeStatus> {
         let member = node.member();
+        // The services of the live peers, and of this node.
         let mut serves = node.sisters();
         serves.insert(member.id(), node.serves());
         let clocks = member.clocks();

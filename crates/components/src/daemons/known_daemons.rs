@@ -13,14 +13,14 @@ use crate::limits;
 #[derive(Default)]
 pub(super) struct KnownDaemons {
     guards: Mutex<Guards>,
-    /// The queue of each running daemon.
+    /// For each running daemon, the queue of circuits that it should close.
     closes: Arc<Mutex<BTreeMap<u16, mpsc::Sender<Close>>>>,
 }
 
 /// The guards to which the daemons have links.
 #[derive(Debug, Default)]
 struct Guards {
-    /// The numbers of each daemon's guards, by daemon number.
+    /// For each daemon's number, its guards, identified as in `numbers`.
     linked: BTreeMap<u16, Vec<u64>>,
     /// The number of each guard, assigned in the order in which guards are first seen.
     numbers: BTreeMap<String, u64>,

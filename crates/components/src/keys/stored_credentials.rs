@@ -1,10 +1,9 @@
 //! Credentials that are stored on disk for sealed keys (`[vault] stored_periods`), so that a
 //! process can publish even if it starts without those keys.
 //!
-//! ```text
-//!   keys are open:                   credentials for `stored_periods` --> state directory
-//!   keys are locked, or stay sealed: publisher <-- state directory (empty after `lock --all`)
-//! ```
+//! While the keys are open, credentials for that many time periods are written to the state
+//! directory. While the keys are locked or still sealed, the publisher uses those files.
+//! `vault lock --all` removes them.
 
 use std::io;
 use std::path::{Path, PathBuf};

@@ -1,10 +1,8 @@
 //! Sends services' keys to a node whose ticket grants them, and starts the services whose keys have
 //! arrived from another node (`key = "cluster"`).
 //!
-//! ```text
-//!   cluster join TICKET --> member --request--> the node that has made the ticket: `Keeper`
-//!          services of this node <-- files in the state directory <-- keys --'
-//! ```
+//! After `cluster join TICKET`, the new member requests the keys from the node that made the
+//! ticket, whose [`Keeper`] answers. The new member writes them to its state directory, and serves.
 //!
 //! Received keys are stored like keys that were copied by hand: a start, a reload and an upgrade
 //! read them from their files. A key that is sealed at its source is stored sealed, and credentials
@@ -39,7 +37,7 @@ use crate::keys::from_cluster::FromCluster;
 use crate::keys::vault::{Vault, VaultError, VaultObserver};
 use crate::limits::{CLUSTER_CREDENTIALS_PERIODS, CLUSTER_RENEWAL_PERIODS};
 use crate::listeners::Listeners;
-use crate::registry::{ServiceOptions, ServiceRegistry, ServiceShared, is_shared};
+use crate::registry::{ServiceOptions, ServiceRegistry, ServiceShared, is_cluster_wide};
 
 /// How long a request for keys waits for this node's first Tor directory.
 const DIRECTORY_WAIT: Duration = Duration::from_secs(15);
@@ -48,7 +46,7 @@ const DIRECTORY_WAIT: Duration = Duration::from_secs(15);
 pub(crate) struct Keys {
     registry: Arc<ServiceRegistry>,
     change_lock: Arc<ChangeLock>,
-    /// A new service needs listeners for the C tor daemons.
+    /// Used to open the C tor daemons' listeners for a service whose keys have arrived.
     listeners: Arc<Listeners>,
     /// The services with `key = "cluster"`, including services whose keys have arrived.
     wanted: Mutex<Vec<FromCluster>>,
@@ -73,8 +71,8 @@ impl std::fmt::Debug for Keys {
     }
 }
 
-/// Wait for the live time periods of a service, for at most [`DIRECTORY_WAIT`]. A new process gets
-/// its directory within seconds, and the requesting node's timeout is longer than this wait.
+/// Wait until the live time periods of a service are known, for at most [`DIRECTORY_WAIT`]. A new
+/// process gets its Tor directory within seconds, and the requesting node waits longer than this.
 fn wait_for_periods(service: &ServiceShared) -> Option<Window> {
     let begun = Instant::now();
     loop {
@@ -86,7 +84,7 @@ fn wait_for_periods(service: &ServiceShared) -> Option<Window> {
     }
 }
 
-/// The settings of a service that must be the same on all nodes.
+/// Returns those settings of a service that must be the same on all nodes.
 fn configured(settings: &ServiceSettings, onion: Option<&str>) -> Configured {
     let pairs = [
         ("intro_points_per_instance", settings.intro_points_per_instance.to_string()),
@@ -125,7 +123,7 @@ impl LocalKeys for Keys {
             let clients = form.service.client_entries();
             LocalService { name, onion, keys, is_sealed, needs_keys, clients }
         };
-        self.registry.served().iter().filter(|form| is_shared(form)).map(local).collect()
+        self.registry.served().iter().filter(|form| is_cluster_wide(form)).map(local).collect()
     }
 
     fn is_strict(&self) -> bool {
@@ -182,7 +180,7 @@ impl Keeper for Keys {
 
     fn services(&self) -> Vec<Configured> {
         let served = self.registry.served();
-        let served = served.iter().filter(|form| is_shared(form));
+        let served = served.iter().filter(|form| is_cluster_wide(form));
         let mut services: Vec<Configured> =
             served.map(|form| configured(&form.service.settings, Some(&form.onion))).collect();
         for wanted in lock(&self.wanted).iter() {
@@ -195,7 +193,7 @@ impl Keeper for Keys {
 
     fn give(&self, service: &str, grant: Grant) -> Result<Handed, NotGiven> {
         let served = self.registry.served();
-        let found = served.iter().find(|form| form.name() == service && is_shared(form));
+        let found = served.iter().find(|form| form.name() == service && is_cluster_wide(form));
         let found =
             found.ok_or_else(|| NotGiven(format!("the other node has no service {service:?}")))?;
         let keys = Arc::clone(&found.keys.borrow());
@@ -275,7 +273,7 @@ impl Keys {
     }
 
     /// Replace the list of services with `key = "cluster"`.
-    pub(crate) fn follow(&self, wanted: Vec<FromCluster>) {
+    pub(crate) fn set_wanted(&self, wanted: Vec<FromCluster>) {
         *lock(&self.wanted) = wanted;
     }
 
@@ -286,14 +284,15 @@ impl Keys {
     /// The onion address of each service, and the blinded keys under which it is published now.
     pub(crate) fn live_keys(&self) -> Vec<(String, Vec<[u8; 32]>)> {
         let served = self.registry.served();
-        let served = served.iter().filter(|form| is_shared(form));
+        let served = served.iter().filter(|form| is_cluster_wide(form));
         served.map(|form| (form.onion.clone(), form.publisher.borrow().live_keys.clone())).collect()
     }
 
-    /// The grant of a new ticket. Fails if this node lacks the key to grant.
+    /// Convert the grant that the operator wants for a new ticket. Fails if it is the master key,
+    /// and this node has none.
     pub(crate) fn grant(&self, wanted: ClusterGrant) -> Result<Grant, CommandError> {
         let has_master = |form: &Arc<ServiceShared>| {
-            is_shared(form) && form.keys.borrow().kind() == KeysKind::Master
+            is_cluster_wide(form) && form.keys.borrow().kind() == KeysKind::Master
         };
         match wanted {
             ClusterGrant::None => Ok(Grant::None),
@@ -318,7 +317,7 @@ impl Keys {
     /// The names of the services that can get keys through a ticket: services with
     /// `key = "cluster"` and no open master key, and services whose own sealed master key is
     /// locked.
-    pub(crate) fn names(&self) -> Vec<String> {
+    pub(crate) fn names_for_ticket(&self) -> Vec<String> {
         let lacks_keys = |local: &LocalService| match &*local.keys {
             ServiceKeys::Master(_) => false,
             ServiceKeys::Locked(locked) if locked.kind == KeysKind::Master && local.needs_keys => {
@@ -339,9 +338,9 @@ impl Keys {
         terms: &GrantTerms,
         is_wanted: &dyn Fn() -> bool,
     ) -> Result<Option<String>, NotTaken> {
-        // A new process that takes over has already read the key files, so nothing is written then.
+        // Write nothing during an upgrade: the new process has already read the key files.
         let _change_guard = self.change_lock.begin()?;
-        let _vault_guard = self.vault.locks();
+        let _vault_guard = self.vault.lock_count();
         if !is_wanted() {
             return Err(VaultError::LockedMeanwhile.into());
         }
@@ -368,7 +367,7 @@ impl Keys {
             Some(before @ ServiceKeys::Credentials(_))
                 if sent.until().is_some_and(|until| Some(until) <= before.until()) =>
             {
-                return Err(NotTaken::NotLonger);
+                return Err(NotTaken::NoLaterExpiry);
             }
             _ => {}
         }
@@ -400,7 +399,7 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 /// is ending accepts none.
 fn serve(registry: &ServiceRegistry, change_lock: &ChangeLock, onion: &str, client: &str) -> bool {
     let served = registry.served();
-    let mut services = served.iter().filter(|form| is_shared(form) && form.onion == onion);
+    let mut services = served.iter().filter(|form| is_cluster_wide(form) && form.onion == onion);
     let service = services.next().filter(|_| !change_lock.is_ending());
     service.is_some_and(|form| form.service.take_referral(client) != Taken::Unable)
 }

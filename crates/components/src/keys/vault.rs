@@ -1,10 +1,8 @@
 //! The keys of the running services. Sealed keys can be locked, opened again, and wiped.
 //!
-//! ```text
-//!   configuration --sources--> Vault --Unlocker--> keys --> ServiceShared --> publisher
-//!                               ^ lock, unlock, wipe
-//!                  admin handler, `Running` (an embedding program)
-//! ```
+//! The configuration names the key files. The [`Vault`] opens them with its [`Unlocker`], and puts
+//! the keys into each [`ServiceShared`], from which the publisher reads them. The commands to lock,
+//! unlock and wipe come from the admin handler, or from an embedding program through `Running`.
 //!
 //! A service that starts locked needs its address, for introduction points and status. So the
 //! address is stored in the state directory when the keys are first open.
@@ -98,12 +96,12 @@ pub struct Vault {
     sources: Mutex<Vec<(String, KeySource)>>,
     /// When passphrases were tried.
     tries: Mutex<Vec<Instant>>,
-    /// For how many time periods credentials are stored beside sealed keys.
+    /// The number of time periods for which a service with sealed keys stores credentials.
     pub stored_periods: watch::Sender<u32>,
     /// The number of times that keys were locked. The mutex is held while open keys are put in use,
     /// and while credentials derived from them are written.
-    locks: Mutex<u64>,
-    /// The value of `locks` when open keys were given to a new process.
+    lock_count: Mutex<u64>,
+    /// The value of `lock_count` when open keys were given to a new process.
     pub locks_at_hand_over: Mutex<Option<u64>>,
     change_lock: Arc<ChangeLock>,
     registry: Arc<ServiceRegistry>,
@@ -149,16 +147,16 @@ pub fn address_file(state_dir: &Path, service: &str) -> PathBuf {
     state_dir.join(format!("address-{service}"))
 }
 
-/// The files that may have the address of sealed keys: beside the keys, as `rustbalance key seal`
-/// writes it, and in the state directory.
+/// The two files that may hold the onion address of sealed keys: the one that `rustbalance key
+/// seal` writes next to the keys, and the one in the state directory.
 fn address_files(config: &Config, service: &Service) -> [PathBuf; 2] {
     let beside = sealed_address_file(source(config, service).path());
     [beside, address_file(&config.state_dir, &service.settings.name)]
 }
 
-/// Store the address of the keys in `sealed`, for a start that cannot open them. A different
-/// address beside the keys belongs to earlier keys, and is overwritten.
-fn remember(state_dir: &Path, service: &str, sealed: &Path, address: OnionAddress) {
+/// Store the onion address of the key file `sealed`, for a later start that cannot open it. If the
+/// file next to the keys has a different address, that is left from earlier keys, and overwritten.
+fn save_address(state_dir: &Path, service: &str, sealed: &Path, address: OnionAddress) {
     let text = format!("{address}\n");
     let beside = Some(sealed_address_file(sealed)).filter(|file| file.exists());
     let files = beside.into_iter().chain([address_file(state_dir, service)]);
@@ -172,19 +170,20 @@ fn remember(state_dir: &Path, service: &str, sealed: &Path, address: OnionAddres
 }
 
 /// The context in which a start or a reload handles sealed keys that it cannot open.
-pub struct ClosedKeys<'a> {
+pub struct SealedKeysContext<'a> {
     /// The unlocker that opens sealed files.
     pub unlocker: &'a Unlocker,
     /// The running services.
     pub served: Vec<Arc<ServiceShared>>,
-    /// In an upgrade, the old process's services, which the new one must be able to publish.
+    /// In an upgrade, the names of the old process's services. The new process must be able to
+    /// publish them.
     pub predecessors: Option<&'a [String]>,
 }
 
-impl ClosedKeys<'_> {
-    /// Whether the old process serves this service. With keys from a cluster, it may do so under a
-    /// name that the configuration no longer has.
-    pub fn has_served_it(&self, config: &Config, service: &Service) -> bool {
+impl SealedKeysContext<'_> {
+    /// Whether the old process of an upgrade serves this service. A service with keys from a
+    /// cluster may run there under a name that is no longer in the configuration.
+    pub fn old_process_serves(&self, config: &Config, service: &Service) -> bool {
         let is_gone =
             |name: &String| config.services.iter().all(|service| service.settings.name != *name);
         let served = self.predecessors.unwrap_or_default();
@@ -207,7 +206,7 @@ impl ClosedKeys<'_> {
         if let Found::Keys(keys) = found {
             if self.unlocker.has_opened(&keys) {
                 let sealed = source(config, service);
-                remember(&config.state_dir, name, sealed.path(), keys.onion_address());
+                save_address(&config.state_dir, name, sealed.path(), keys.onion_address());
             }
             return Ok(keys);
         }
@@ -281,7 +280,7 @@ impl Vault {
             sources: Mutex::new(sources),
             tries: Mutex::default(),
             stored_periods: watch::channel(stored_periods).0,
-            locks: Mutex::default(),
+            lock_count: Mutex::default(),
             locks_at_hand_over: Mutex::default(),
             change_lock: Arc::clone(change_lock),
             registry: Arc::clone(registry),
@@ -292,8 +291,8 @@ impl Vault {
 
     /// The number of times that keys were locked. While the guard lives, no keys are put in use or
     /// locked.
-    pub fn locks(&self) -> MutexGuard<'_, u64> {
-        self.locks.lock().unwrap_or_else(PoisonError::into_inner)
+    pub fn lock_count(&self) -> MutexGuard<'_, u64> {
+        self.lock_count.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Returns the file descriptor that a new process needs to open the keys that are open here;
@@ -302,15 +301,15 @@ impl Vault {
     /// # Errors
     /// The I/O error of [`Unlocker::hand_over`].
     pub fn hand_over(&self) -> std::io::Result<Option<OwnedFd>> {
-        let locks = self.locks();
+        let locks = self.lock_count();
         *self.locks_at_hand_over.lock().unwrap_or_else(PoisonError::into_inner) = Some(*locks);
         self.unlocker.hand_over()
     }
 
-    /// Drop the sealed keys of a process that will publish no more. The new process may be of a
-    /// release that locks and wipes without regard for this process.
+    /// After a hand-over, drop the opened sealed keys: this process will publish no more, and the
+    /// new process may run a release whose lock and wipe commands ignore this process.
     pub fn drop_handed_over(&self) {
-        let _locks = self.locks();
+        let _guard = self.lock_count();
         for form in self.registry.all() {
             let keys = Arc::clone(&form.keys.borrow());
             if self.unlocker.has_opened(&keys) {
@@ -345,8 +344,8 @@ impl Vault {
         &self.unlocker
     }
 
-    /// Use the key files of a reloaded configuration. The caller holds [`Self::locks`].
-    pub fn follow(&self, config: &Config) {
+    /// Use the key files of a reloaded configuration. The caller holds [`Self::lock_count`].
+    pub fn reconfigure(&self, config: &Config) {
         *self.sources.lock().unwrap_or_else(PoisonError::into_inner) = sources(config);
         self.stored_periods.send_replace(config.vault.stored_periods);
         self.requires_approval.store(config.vault.requires_approval, Ordering::Relaxed);
@@ -365,8 +364,8 @@ impl Vault {
         matches!(*keys, ServiceKeys::Locked(_)) || self.unlocker.has_opened(&keys)
     }
 
-    /// Drop the keys that are sealed; with `all`, also the credentials of the time periods that are
-    /// published now, and all stored credentials. Returns the names of their services.
+    /// Drop from memory the keys that come from sealed files. With `all`, also drop the credentials
+    /// of the live time periods, and all stored credentials. Returns the locked services' names.
     ///
     /// # Errors
     /// [`VaultError::NothingSealed`], [`VaultError::HandingOver`]; with [`VaultError::Left`] the
@@ -389,7 +388,7 @@ impl Vault {
 
     /// Lock the keys in memory, and leave the files alone.
     fn close(&self, all: bool, notify: &dyn Fn()) -> Result<Vec<String>, VaultError> {
-        let mut locks = self.locks();
+        let mut locks = self.lock_count();
         if self.change_lock.is_upgrading() {
             return Err(VaultError::HandingOver);
         }
@@ -435,14 +434,14 @@ impl Vault {
     /// # Errors
     /// [`VaultError`], if no service's keys were opened.
     pub fn unlock(&self, passphrase: Option<&Passphrase>) -> Result<Vec<String>, VaultError> {
-        let locks = *self.locks();
+        let locks = *self.lock_count();
         let is_locked =
             |form: &Arc<ServiceShared>| matches!(**form.keys.borrow(), ServiceKeys::Locked(_));
         let locked: Vec<_> = self.registry.all().into_iter().filter(is_locked).collect();
         // If the keys were locked again meanwhile, that lock wins, and the observer is not
         // notified.
         let notify = || {
-            let now = self.locks();
+            let now = self.lock_count();
             *now == locks && self.observer.get().is_some_and(|observer| observer.unlocked())
         };
         if locked.is_empty() {
@@ -474,7 +473,7 @@ impl Vault {
         }
     }
 
-    /// Open one service's keys, unless the count of locks is no longer `before`.
+    /// Open one service's keys. Fails if keys were locked since [`Self::lock_count`] was `before`.
     fn open(
         &self,
         service: &ServiceShared,
@@ -487,11 +486,12 @@ impl Vault {
         let failed = |source| VaultError::Key { service: name(), source };
         match found.map_err(failed)? {
             Found::Keys(keys) if keys.onion_address().to_string() == service.onion => {
-                let locks = self.locks();
+                let locks = self.lock_count();
                 if *locks != before {
                     return Err(VaultError::LockedMeanwhile);
                 }
-                remember(self.state_dir(), service.name(), source.path(), keys.onion_address());
+                let address = keys.onion_address();
+                save_address(self.state_dir(), service.name(), source.path(), address);
                 service.set_keys(keys);
                 tracing::info!(service = service.name(), "its keys are open");
                 Ok(())

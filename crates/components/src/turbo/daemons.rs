@@ -1,9 +1,9 @@
 //! Changes the number of C tor daemons at run time.
 //!
 //! A new daemon is published once it has introduction points. A daemon that is no longer wanted
-//! leaves its share to the other daemons, serves until clients get descriptors without it, and ends
-//! when it has no stream: C tor has no other way to close its points and keep its clients. Until it
-//! ends, raising the number again puts it back into service.
+//! leaves its share to the other daemons. C tor cannot close its points and keep its clients, so
+//! the daemon serves until clients get descriptors without it, and ends when it has no stream.
+//! Until then, raising the number again puts it back into service.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
@@ -40,7 +40,7 @@ impl Turbo {
     /// on the control core.
     pub async fn follow_daemons(&self, listeners: &Listeners) {
         let mut wanted = self.daemons.wanted();
-        let failed = Repeats::new();
+        let error_log = Repeats::new();
         let mut leaving = AllLeaving::new();
         loop {
             let count = *wanted.borrow_and_update();
@@ -60,7 +60,7 @@ impl Turbo {
                 if numbers != existing
                     && let Err(error) = self.set_numbers(numbers, listeners)
                 {
-                    if let Some(more) = failed.say() {
+                    if let Some(more) = error_log.say() {
                         tracing::error!("the number of daemons cannot change: {error}{more}");
                     }
                     pause = Duration::from_secs(limits::TURBO_RETRY_SECONDS);

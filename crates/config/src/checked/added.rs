@@ -15,8 +15,8 @@ use crate::settings::{DASHBOARD_SERVICE, Service};
 const KEYS_REFUSED: [&str; 4] = ["key", "credentials", "hostname_file", "remote"];
 
 impl FullConfig {
-    /// Check `table` for a process with this configuration. Relative paths start at `base`. Unless
-    /// the table says otherwise, one instance keeps the service's points.
+    /// Check `table`, a service to be added to a process with this configuration. Relative paths
+    /// start at `base`. By default, only one instance keeps the service's introduction points.
     ///
     /// # Errors
     /// [`ConfigError::Wrong`] with every problem.

@@ -144,7 +144,7 @@ pub(super) fn socket_problem(
 }
 
 /// Refuse services whose backend is the dashboard. The dashboard must have its own onion address,
-/// which no client of a site learns.
+/// unknown to the clients of other services.
 pub(super) fn check_backends(admin: &Admin, services: &[Service], checker: &mut Checker<'_>) {
     let Some(listen) = admin.listen else { return };
     let ip = listen.ip();

@@ -6,7 +6,8 @@ use rustbalance_tor::config::without_effect;
 use crate::problem::Problem;
 use crate::settings::{Config, Service};
 
-/// A warning for each key of `[arti]` without effect, and each parameter of the circuit timeout.
+/// Returns a warning for each `[arti]` key that has no effect, and for each override of a circuit
+/// build timeout parameter (`cbt*`).
 pub(super) fn warnings(arti: &toml::Table) -> impl Iterator<Item = String> {
     let params = arti.get("override_net_params").and_then(toml::Value::as_table);
     let names = params.into_iter().flat_map(toml::Table::keys);
@@ -20,7 +21,7 @@ pub(super) fn warnings(arti: &toml::Table) -> impl Iterator<Item = String> {
 }
 
 /// Returns a problem if a backend is an onion service although `[arti]` forbids onion addresses.
-/// That key would not block the streams to the backend.
+/// The operator might expect the ban to block streams to that backend, but it would not.
 pub(super) fn onion_backend_problem(arti: &toml::Table, services: &[Service]) -> Option<Problem> {
     let is_allowed = arti.get("address_filter")?.get("allow_onion_addrs")?.as_bool()?;
     let mut ports = services.iter().flat_map(|service| &service.ports);

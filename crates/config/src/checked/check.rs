@@ -13,7 +13,7 @@ use super::checker::{Checker, has_instances};
 use super::cluster::check_cluster;
 use super::control::check_control;
 use super::defence::check_defence;
-use super::hydra::{check_hydra, join_thresholds};
+use super::hydra::{check_hydra, merge_thresholds};
 use super::listen;
 use super::service::check_service;
 use super::single_onion::check_single_onion;
@@ -74,10 +74,10 @@ pub(super) fn check(
     let served = services.as_deref().unwrap_or_default();
     let ctor = super::ctor::check_ctor(&raw.ctor, &state_dir, served, &mut checker);
     super::pow::check_verifiers(&raw, ctor.instances, &mut checker);
-    let remotes = raw.services.iter().all(|service| !service.remotes.is_empty());
-    let has_externals = ctor.instances > 0 || remotes;
+    let all_have_remotes = raw.services.iter().all(|service| !service.remotes.is_empty());
+    let has_externals = ctor.instances > 0 || all_have_remotes;
     let turbo = check_turbo(&raw.turbo, !raw.services.is_empty(), has_externals, &mut checker);
-    join_thresholds(&mut raw, &mut checker);
+    merge_thresholds(&mut raw, &mut checker);
     let hydra = check_hydra(&raw.hydra, turbo.as_ref(), &mut checker);
     let vault = check_vault(&raw.vault, &mut checker);
     let cluster = check_cluster(&raw.cluster, &mut checker);
@@ -128,7 +128,7 @@ fn set_shared_settings(
     }
 }
 
-/// Whether the process expects services at run time, so that its file needs no service.
+/// Whether services may be added at run time, so that the configuration file needs none.
 fn expects_added_services(raw: &RawConfig) -> bool {
     let has_control_port = !raw.control.listen().value().is_empty();
     raw.added_services_max.as_ref().map_or(has_control_port, |typed| typed.value > 0)
@@ -156,7 +156,7 @@ fn refuse_cluster_keys(raw: &RawConfig, checker: &mut Checker<'_>) {
     }
 }
 
-/// Whether there is an instance on this machine, or a listener.
+/// Whether this machine serves clients: it has an instance or a listener.
 fn serves(raw: &RawConfig) -> bool {
     has_instances(raw) || !raw.listens.is_empty()
 }

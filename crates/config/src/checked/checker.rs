@@ -1,4 +1,4 @@
-//! The state and the small checks that the checks of all tables share.
+//! [`Checker`] collects problems, and has the small checks that all tables need.
 
 use std::ops::RangeInclusive;
 use std::path::PathBuf;
@@ -34,7 +34,7 @@ impl Checker<'_> {
     where
         T: Copy + PartialOrd + TryFrom<i64> + std::fmt::Display,
     {
-        // After a problem the check goes on with the default, which causes no further problem.
+        // Checking continues with the default, so that one bad value causes only one problem.
         let default = T::try_from(key.default).unwrap_or(*range.start());
         self.number(Some(&key.at), range, default)
     }

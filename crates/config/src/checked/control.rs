@@ -30,12 +30,12 @@ pub(super) fn check_control(
     }
     let sockets = [&admin.socket, Path::new(DASHBOARD_SOCKET)].into_iter();
     let mut sockets = sockets.chain(admin.onionbalance_socket.as_deref());
-    let is_taken = match &listen {
+    let is_used_by_admin = match &listen {
         Some(ControlAddress::Tcp(address)) => admin.listen == Some(*address),
         Some(ControlAddress::Unix(path)) => sockets.any(|taken| state_dir.join(taken) == *path),
         None => false,
     };
-    if is_taken {
+    if is_used_by_admin {
         let fix = "give the control port an address of its own";
         checker.problems.push(typed.problem("[admin] has this address", fix));
     }

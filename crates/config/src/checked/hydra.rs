@@ -33,7 +33,7 @@ pub(super) fn check_mode(typed: &At<String>, checker: &mut Checker<'_>) -> Hydra
 /// Moves the flood thresholds from `[cluster.hydra]` to `[hydra]`, and reports a threshold that has
 /// different values in the two tables. A process uses the same flood detection for its instances
 /// and for itself as a cluster node.
-pub(super) fn join_thresholds(raw: &mut RawConfig, checker: &mut Checker<'_>) {
+pub(super) fn merge_thresholds(raw: &mut RawConfig, checker: &mut Checker<'_>) {
     let local = &mut raw.hydra;
     let cluster = &mut raw.cluster.hydra;
     for (local, cluster) in [
@@ -54,7 +54,7 @@ pub(super) fn join_thresholds(raw: &mut RawConfig, checker: &mut Checker<'_>) {
     }
 }
 
-/// Checks `[hydra]`. If `turbo` is given, also checks that not all instances are standbys.
+/// Checks `[hydra]`. If `turbo` is given, also checks that at least one instance is not a standby.
 pub(super) fn check_hydra(
     raw: &RawHydra,
     turbo: Option<&Turbo>,
@@ -87,13 +87,14 @@ pub(super) fn check_hydra(
     let hold = checker.within(raw.hold_s(), 1..=HYDRA_HOLD_SECONDS_MAX);
     let half_life = HYDRA_HALF_LIFE_SECONDS_MIN..=HYDRA_HALF_LIFE_SECONDS_MAX;
     let half_life = checker.within(raw.half_life_s(), half_life);
-    // The baseline follows a flood until it is detected, which may take twice `hold_s`.
-    let least = 2 * hold * u64::from(rate_factor);
-    if let Some(typed) = raw.rate_factor.as_ref().filter(|_| half_life < least) {
+    // An undetected flood raises the baseline rate, and detection may take twice `hold_s`. With a
+    // shorter half-life, the baseline would catch up with the flood first.
+    let half_life_min = 2 * hold * u64::from(rate_factor);
+    if let Some(typed) = raw.rate_factor.as_ref().filter(|_| half_life < half_life_min) {
         let reason = format!(
             "with half_life_s = {half_life}, a flood becomes the baseline before it is detected"
         );
-        let fix = format!("write a smaller number, or half_life_s = {least} or more");
+        let fix = format!("write a smaller number, or half_life_s = {half_life_min} or more");
         checker.problems.push(typed.problem(reason, fix));
     }
     Hydra {

@@ -116,7 +116,7 @@ fn check_allowed(typed: Option<&At<Vec<At<String>>>>, checker: &mut Checker<'_>)
     names
 }
 
-/// Warn of backends that are allowed but cost privacy or speed.
+/// Warns of backends that are allowed but cost privacy or speed: host names and onion services.
 fn warn_of_names_and_onions(target: &PortTarget, place: &At<()>, checker: &mut Checker<'_>) {
     if target.any(|address| matches!(address, BackendAddress::Name { .. })) {
         checker.warnings.push(format!(
@@ -125,8 +125,9 @@ fn warn_of_names_and_onions(target: &PortTarget, place: &At<()>, checker: &mut C
             place.key
         ));
     }
-    if target.is_far() {
-        // Without the address: warnings are in the log.
+    let has_onion_backend = target.is_far();
+    if has_onion_backend {
+        // The warning omits the onion address, because warnings are logged.
         checker.warnings.push(format!(
             "{}.backends: another onion service: each stream goes through Tor a second time, and \
              all clients of this service share one circuit to it on each core",
@@ -135,7 +136,8 @@ fn warn_of_names_and_onions(target: &PortTarget, place: &At<()>, checker: &mut C
     }
 }
 
-/// Checks the list of backends, in which no address may occur twice.
+/// Checks the list of backends, in which no address may occur twice. `allowed` has the names of
+/// `allow_hostnames`.
 fn check_backends(
     list: &At<Vec<RawBackend>>,
     allowed: &[String],
@@ -154,11 +156,11 @@ fn check_backends(
         checker.problems.push(list.problem(reason, format!("keep {BACKENDS_PER_PORT_MAX}")));
         return None;
     }
-    let mut complete = true;
+    let mut all_valid = true;
     let mut backends: Vec<BackendConfig> = Vec::new();
     for raw in &list.value {
         let Some(backend) = check_backend(raw, allowed, checker) else {
-            complete = false;
+            all_valid = false;
             continue;
         };
         if backends.iter().any(|earlier| earlier.address == backend.address) {
@@ -168,15 +170,15 @@ fn check_backends(
         }
         backends.push(backend);
     }
-    if complete && backends.iter().all(|backend| backend.backup) {
+    if all_valid && backends.iter().all(|backend| backend.backup) {
         let reason = "every backend is a backup";
         checker.problems.push(list.problem(reason, "remove backup = true from one of them"));
     }
-    if complete && backends.iter().all(|backend| backend.lane != Verdict::Normal) {
+    if all_valid && backends.iter().all(|backend| backend.lane != Verdict::Normal) {
         let reason = "no backend has the lane \"normal\", which circuits without a verdict use";
         checker.problems.push(list.problem(reason, "remove lane from one of them"));
     }
-    complete.then_some(backends)
+    all_valid.then_some(backends)
 }
 
 fn check_backend(
@@ -242,7 +244,7 @@ pub(super) fn check_port(
     }
 }
 
-/// Returns the value that `choices` has for the typed word, or reports an unknown word.
+/// Looks up a key's word in `choices` and returns its value, or reports an unknown word.
 pub(super) fn check_choice<T: Copy>(
     typed: &At<String>,
     choices: &[(&str, T)],

@@ -31,8 +31,8 @@ pub(super) fn is_rate_auto(raw: &RawService) -> bool {
     matches!(raw.pow.queue_rate().value(), Scalar::Text(text) if text == "auto")
 }
 
-/// Refuses proof of work if an instance could not verify the solutions: in a build without the
-/// feature, with C tor daemons, or with remote instances.
+/// Reports a problem if proof of work is enabled and some instance cannot verify solutions: in a
+/// build without the feature `pow`, with C tor daemons, or with remote instances.
 pub(super) fn check_verifiers(raw: &RawConfig, daemons: u16, checker: &mut Checker<'_>) {
     for service in &raw.services {
         let Some(typed) = service.pow.enabled.as_ref().filter(|typed| typed.value) else {

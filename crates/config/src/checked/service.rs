@@ -11,7 +11,7 @@ use super::checker::Checker;
 use super::port::{self, check_choice};
 use super::remote::{check_interval, check_remotes};
 use crate::full::ServiceExtension;
-use crate::keys::{CLUSTERS_KEY, OVER_LIMIT, RawService, TOR_LINE};
+use crate::keys::{CLUSTERS_KEY, OVER_LIMIT, PROXY_PROTOCOL_TOR, RawService};
 use crate::limits::{
     CIRCUIT_RATE_MAX, INSTANCES_MAX, INTRO_DOS_BURST_DEFAULT, INTRO_DOS_MAX, INTRO_POINTS_MAX,
     PORTS_PER_SERVICE_MAX, SERVICE_NAME_CHARS_MAX, STREAMS_PER_CIRCUIT_MAX,
@@ -50,8 +50,8 @@ pub(super) fn check_service(raw: &RawService, checker: &mut Checker<'_>) -> Opti
     let streams_per_circuit_max =
         checker.within(raw.streams_per_circuit_max(), 1..=STREAMS_PER_CIRCUIT_MAX);
     let circuit_limits = CircuitLimits {
-        // Set only if the key is written. By default the instance's own limit for each circuit is
-        // enough, although it does not apply to a listener's clients.
+        // The proxy enforces this limit only if the file sets the key. Otherwise only the instance
+        // limits a circuit's streams, and the clients of a `[[listen]]` have no such limit.
         streams_max: raw.streams_per_circuit_max.as_ref().map(|_| streams_per_circuit_max),
         streams: check_rate(
             raw.streams_per_circuit_per_second.as_ref(),
@@ -105,7 +105,8 @@ pub(super) fn check_service(raw: &RawService, checker: &mut Checker<'_>) -> Opti
     })
 }
 
-/// Check the ports, and store the keys for which [`Service`] has no field.
+/// Checks the ports. Also checks the keys for which [`Service`] has no field, and stores them in
+/// `checker.extension`.
 fn check_ports_and_extension(
     raw: &RawService,
     name: &str,
@@ -115,7 +116,7 @@ fn check_ports_and_extension(
     let ports = check_ports(raw, checker);
     let tor_line_ports = raw.ports.iter().zip(ports.iter().flatten());
     let tor_line_ports = tor_line_ports
-        .filter(|(raw, _)| raw.proxy_protocol().at.value == TOR_LINE)
+        .filter(|(raw, _)| raw.proxy_protocol().at.value == PROXY_PROTOCOL_TOR)
         .map(|(_, port)| port.virtual_first)
         .collect();
     let is_queue_rate_auto = super::pow::is_rate_auto(raw);
@@ -235,6 +236,7 @@ fn check_intro_dos(raw: &RawService, checker: &mut Checker<'_>) -> Option<IntroD
 /// Checks the ports of a service. No two ranges may overlap.
 fn check_ports(raw: &RawService, checker: &mut Checker<'_>) -> Option<Vec<PortConfig>> {
     if raw.ports.is_empty() {
+        // A machine that serves no clients itself needs no port.
         if !checker.serves {
             return Some(Vec::new());
         }
@@ -249,8 +251,9 @@ fn check_ports(raw: &RawService, checker: &mut Checker<'_>) -> Option<Vec<PortCo
         checker.problems.push(excess.place.problem("there are too many ports", fix));
         return None;
     }
-    let mut complete = true;
+    let mut all_valid = true;
     let mut ports: Vec<PortConfig> = Vec::new();
+    // The first port, the last port and the line number of each earlier range.
     let mut taken: Vec<(u16, u16, usize)> = Vec::new();
     for raw in &raw.ports {
         let range = port::check_virtual(raw, checker);
@@ -274,8 +277,8 @@ fn check_ports(raw: &RawService, checker: &mut Checker<'_>) -> Option<Vec<PortCo
             (Some(range), Some(target)) => {
                 ports.push(port::check_port(raw, range, target, checker))
             }
-            _ => complete = false,
+            _ => all_valid = false,
         }
     }
-    complete.then_some(ports)
+    all_valid.then_some(ports)
 }

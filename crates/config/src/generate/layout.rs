@@ -16,8 +16,8 @@ pub(super) struct Layout {
 }
 
 impl Layout {
-    /// The name of daemon `number`, counted from 1. Debian's `tor@NAME` allows only letters and
-    /// digits.
+    /// The name of daemon `number`, counted from 1. It has no separator, because Debian's unit
+    /// `tor@NAME` allows only letters and digits.
     pub fn daemon(number: usize) -> String {
         format!("rustbalance{number}")
     }

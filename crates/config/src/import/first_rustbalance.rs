@@ -5,11 +5,11 @@
 //! | old table | converted to |
 //! |---|---|
 //! | `[master]` | the service and its key |
-//! | `[target]` | a port with an onion service as its backend; with `use_tls`, a gap to fill in |
+//! | `[target]` | a port with an onion backend; with `use_tls`, the operator must add a backend |
 //! | `[[backends]]`, in early versions | remote instances |
 //! | `[publish] max_intro_points` | `intro_points_max` |
 //! | `[health] http_probe_*` | `[service.port.check]` |
-//! | every other key | a warning with what to do, see `fates`; no value is shown |
+//! | every other key | a warning with advice (module `fates`), which never shows the value |
 
 use std::fmt::Write as _;
 use std::path::{Path, PathBuf};
@@ -19,8 +19,8 @@ use rustbalance_onion::limits::INTRO_POINTS_PER_INSTANCE_DEFAULT;
 use rustbalance_proxy::config::BackendAddress;
 use toml::{Table, Value};
 
-use super::beside;
 use super::escape::{shell_word, shown_path};
+use super::resolve_path;
 use crate::address::{onion_alone, parse_backend_argument};
 use crate::limits::{BACKEND_CONNECT_SECONDS_MAX, INTRO_POINTS_MAX, REMOTES_MAX};
 use crate::load::read_file;
@@ -99,7 +99,8 @@ impl FirstRustBalance {
         })?;
         let mut reader = Reader { tables, problems: Vec::new() };
         let mut warnings = Vec::new();
-        let key = reader.text("master", "identity_key_path").map(|typed| beside(file, &typed));
+        let key =
+            reader.text("master", "identity_key_path").map(|typed| resolve_path(file, &typed));
         if key.is_none() && reader.problems.is_empty() {
             let reason = "it is missing, so there is no service to import";
             let fix = "give the config.toml of the first RustBalance";
@@ -107,14 +108,14 @@ impl FirstRustBalance {
         }
         let onion = reader.text("master", "onion_address").map(|typed| typed.to_lowercase());
         let intro_points_max = reader.integer("publish", "max_intro_points").map(|number| {
-            let most = i64::from(INTRO_POINTS_MAX);
-            if number > most {
+            let max = i64::from(INTRO_POINTS_MAX);
+            if number > max {
                 warnings.push(format!(
                     "publish.max_intro_points: C tor clients refuse a descriptor with more than \
-                     {most}, so {most} it is"
+                     {max}, so {max} it is"
                 ));
             }
-            u8::try_from(number.clamp(1, most)).expect("INTRO_POINTS_MAX is a u8")
+            u8::try_from(number.clamp(1, max)).expect("INTRO_POINTS_MAX is a u8")
         });
         let check = reader.health_check();
         let remotes = reader.remotes();
@@ -188,8 +189,8 @@ impl FirstRustBalance {
         }
         let Some((path, seconds)) = &self.check else { return Ok(()) };
         writeln!(out, "\n[service.port.check]\nkind = \"http\"\npath = {}", quoted(path))?;
-        let most = i64::try_from(BACKEND_CONNECT_SECONDS_MAX).expect("the limit fits an i64");
-        let seconds = (*seconds).clamp(1, most);
+        let max = i64::try_from(BACKEND_CONNECT_SECONDS_MAX).expect("the limit fits an i64");
+        let seconds = (*seconds).clamp(1, max);
         match target {
             // The old timeout is too short to build a circuit, so the default is kept.
             OldBackend::Onion(_) => {

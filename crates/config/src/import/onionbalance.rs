@@ -17,7 +17,7 @@ use std::path::{Path, PathBuf};
 use rustbalance_onion::config::RemoteConfig;
 use rustbalance_proxy::config::BackendAddress;
 
-use super::beside;
+use super::resolve_path;
 use super::yaml::{self, MapEntry, YamlNode, YamlValue};
 use crate::address::onion_alone;
 use crate::checked;
@@ -74,7 +74,8 @@ pub struct InProcess {
     pub target: LocalPorts,
 }
 
-/// Reads the YAML document, and collects all problems.
+/// Reads the YAML document, and collects all problems. In its methods, the parameter `key` is the
+/// dotted path of the enclosing map, as in `services[0]`, for messages.
 struct Reader<'a> {
     file: &'a Path,
     problems: Vec<Problem>,
@@ -105,7 +106,7 @@ impl OnionBalance {
         if let Some(top) = reader.map(&document, "", &keys) {
             services = reader.services(&document, top);
             let typed = reader.text(top, "", "status-socket-location", false);
-            status_socket = typed.map(|(_, typed)| beside(Path::new(""), typed));
+            status_socket = typed.map(|(_, typed)| resolve_path(Path::new(""), typed));
         }
         let Reader { problems, warnings, .. } = reader;
         match problems.is_empty() {
@@ -114,9 +115,9 @@ impl OnionBalance {
         }
     }
 
-    /// Converts to an equivalent RustBalance configuration. All settings but the services come from
-    /// the RustBalance configuration file `base`, if given. Otherwise they have their defaults, and
-    /// only `in_process` adds in-process instances.
+    /// Converts to an equivalent RustBalance configuration. The services come from OnionBalance's
+    /// file. The other settings come from the RustBalance configuration file `base`, or have their
+    /// defaults. Without `base`, there are in-process instances only if `in_process` is given.
     ///
     /// # Errors
     /// `base` has problems, or conflicts with the imported services.
@@ -205,19 +206,19 @@ impl Reader<'_> {
         Some(entries)
     }
 
-    /// Returns the line and the text of the entry `name`. An empty value is a problem only if the
-    /// entry is `needed`; a missing entry is for the caller to report.
+    /// Returns the line and the text of the entry `name`. An empty value is a problem only if
+    /// `is_required`. The caller has to report a missing entry.
     fn text<'n>(
         &mut self,
         entries: &'n [MapEntry],
         key: &str,
         name: &str,
-        needed: bool,
+        is_required: bool,
     ) -> Option<(usize, &'n str)> {
         let entry = entries.iter().find(|entry| entry.key == name)?;
         match &entry.value.value {
             YamlValue::Text(text) if !text.is_empty() => return Some((entry.line, text)),
-            YamlValue::Null | YamlValue::Text(_) if !needed => return None,
+            YamlValue::Null | YamlValue::Text(_) if !is_required => return None,
             other => {
                 let kind = match other {
                     YamlValue::Text(_) => "an empty text",
@@ -279,7 +280,7 @@ impl Reader<'_> {
                 self.problems.push(Problem::at(node.line, &key, "it is missing", fix));
             }
             let Some((line, key)) = key else { continue };
-            let file = beside(self.file, key);
+            let file = resolve_path(self.file, key);
             if services.iter().any(|service| service.key == file) {
                 let reason = "another service has this key as well";
                 let fix = "give all the instances to one service";
@@ -364,8 +365,8 @@ fn is_instance_name(name: &str) -> bool {
     fits && !name.chars().any(char::is_control) && !name.starts_with("remote-")
 }
 
-/// Names a service after its key file, or `service-N` if that name is invalid or taken, or could
-/// put an onion address into logs and file names.
+/// Names a service after its key file. Falls back to `service-N` if the file's name is invalid, is
+/// taken, or could put an onion address into logs and file names.
 fn service_name(key: &Path, number: usize, taken: impl Fn(&str) -> bool) -> String {
     let stem = key.file_stem().and_then(|stem| stem.to_str()).unwrap_or_default();
     let is_name_char = |c: char| c.is_ascii_alphanumeric() || c == '_' || c == '-';

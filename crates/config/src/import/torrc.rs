@@ -1,9 +1,8 @@
 //! Converts the onion services of a C tor's torrc into a RustBalance configuration.
 //!
-//! ```text
-//!   files --include, syntax, names--> options --+-- service, ports --> [[service]], comments
-//!                                               '-- process, links --> proxy, source, errors
-//! ```
+//! 1. `include`, `syntax` and `names` read the files into one list of options.
+//! 2. `service` and `ports` convert the options of each service to a `[[service]]`.
+//! 3. `process` and `links` convert or refuse the options of the whole process, such as its proxy.
 //!
 //! Called by the commands `import` and `check`. Writes no file and reads no secret key. tor's
 //! directories belong to tor's user, so the configuration refers to the copies of the keys that
@@ -132,8 +131,8 @@ fn report_unknown(line: &TorrcLine, report: &mut TorrcReport) {
     report.refuse(line, format_args!("{problem}, or {without}"));
 }
 
-/// Returns a clause for messages about leaving `line` out. The clause is empty unless the line is a
-/// `HiddenServiceDir`, possibly misspelt.
+/// Returns the consequence of leaving `line` out, as the end of a message. Only a
+/// `HiddenServiceDir`, possibly misspelt, has one; for other lines the text is empty.
 fn omission_note(line: &TorrcLine) -> &'static str {
     let meant = line.option.or_else(|| names::misspelled(&line.name, process::is_critical));
     match meant == Some(DIRECTORY) {
@@ -143,7 +142,7 @@ fn omission_note(line: &TorrcLine) -> &'static str {
 }
 
 /// Whether `file` is a torrc, judged by option names that only a torrc has.
-pub fn is_one(file: &Path) -> bool {
+pub fn is_torrc(file: &Path) -> bool {
     const BEGINNINGS: [&str; 5] =
         ["hiddenservice", "%include", "socksport", "controlport", "datadirectory"];
     let is_option = |line: &str| {

@@ -18,7 +18,7 @@ table! {
     /// Several machines with one onion address. Each has this table, and the same `[[service]]`
     /// with the same key. `rustbalance cluster init` founds the cluster on one of them; `cluster
     /// ticket` there admits another.
-    RawCluster "[cluster]", Open, of FullConfig {
+    RawCluster "[cluster]", Uncommented, of FullConfig {
         /// `true`: this process is a node of a cluster. One of its nodes publishes at a time, and
         /// the descriptor lists the introduction points of all.
         ///
@@ -77,7 +77,7 @@ table! {
 
 table! {
     /// Standby nodes. The same on all nodes.
-    RawClusterHydra "[cluster.hydra]", Open, of FullConfig {
+    RawClusterHydra "[cluster.hydra]", Uncommented, of FullConfig {
         /// Standby nodes, 0 to 63: their introduction points are not published. A standby replaces
         /// a node that dies, or one that `rustbalance cluster swap` takes out.
         ///
@@ -121,7 +121,7 @@ table! {
 
 table! {
     /// Roulette: the descriptors list different nodes every few minutes. The same on all nodes.
-    RawRoulette "[cluster.roulette]", Open, of FullConfig {
+    RawRoulette "[cluster.roulette]", Uncommented, of FullConfig {
         /// `"off"`; `"calm"`: a new selection of nodes after each epoch; `"panic"`: every five
         /// minutes. `rustbalance cluster roulette` overrides this key.
         ///

@@ -9,7 +9,7 @@ use crate::schema::{text, unset};
 
 table! {
     /// The part of tor's control protocol that adds services and closes circuits.
-    RawControl "[control]", Open, of FullConfig {
+    RawControl "[control]", Uncommented, of FullConfig {
         /// A loopback address, as in `"127.0.0.1:9051"`, or `unix:/path`, a file that is made with
         /// mode 0600. Empty: off. Needs one of the other two keys, or both.
         ///

@@ -11,7 +11,7 @@ use crate::schema::{number, switch};
 
 table! {
     /// The checks of the vanguards add-on, for every service. A value of 0 switches a check off.
-    RawDefence "[defence]", Open, of FullConfig {
+    RawDefence "[defence]", Uncommented, of FullConfig {
         /// A rendezvous point is overused when clients choose it more than this many times as often
         /// as its share of the consensus weight predicts, 0 to 1000.
         ///

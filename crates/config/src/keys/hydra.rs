@@ -16,7 +16,7 @@ use crate::shown::word;
 table! {
     /// Hydra: an instance whose introduction points are flooded leaves the descriptor, and a
     /// standby takes its place. `rustbalance hydra status` shows the state.
-    RawHydra "[hydra]", Open, of FullConfig {
+    RawHydra "[hydra]", Uncommented, of FullConfig {
         /// `"auto"`: a flooded instance is replaced at once. `"manual"`: the log reports the flood,
         /// and `rustbalance hydra swap` replaces an instance. `"off"`: no flood detection.
         ///

@@ -19,7 +19,7 @@ use crate::shown::{Shown, quoted, word};
 
 table! {
     /// A virtual port is one that clients ask for: `http://<address>.onion:80`.
-    RawPort [place] "[[service.port]]", Open, of FullPort {
+    RawPort [place] "[[service.port]]", Uncommented, of FullPort {
         /// A port, `80`, or a range, `"8000-8010"`, which all goes to the same backends.
         virtual_ports as "virtual": PortOrRange = needed("needed", "80"), Reload,
             |port| match port.virtual_first == port.virtual_last {
@@ -108,8 +108,8 @@ table! {
         ///
         /// A backend gets it before the client's first byte, see below.
         proxy_protocol: Text = text(""), Reload,
-            |port| match port.has_tor_line {
-                true => TOR_LINE,
+            |port| match port.has_tor_header {
+                true => PROXY_PROTOCOL_TOR,
                 false => word(&PROXY_PROTOCOLS, &port.proxy_protocol),
             };
 
@@ -254,14 +254,14 @@ fn host_names(port: &PortConfig) -> Shown {
 pub(crate) const LANES: [(&str, Verdict); 3] =
     [("normal", Verdict::Normal), ("preferred", Verdict::Preferred), ("banned", Verdict::Banned)];
 
-/// The value of `proxy_protocol` for C tor's variant of version 1. `PortConfig` stores it as `V1`,
-/// like `"v1"`.
-pub(crate) const TOR_LINE: &str = "tor";
+/// The value of `proxy_protocol` for C tor's variant of the PROXY v1 header. `PortConfig` stores it
+/// as `V1`, like `"v1"`.
+pub(crate) const PROXY_PROTOCOL_TOR: &str = "tor";
 
 /// The values of `proxy_protocol`, each with the version of the PROXY header.
 pub(crate) const PROXY_PROTOCOLS: [(&str, Option<ProxyProtocol>); 4] = [
     ("v1", Some(ProxyProtocol::V1)),
     ("v2", Some(ProxyProtocol::V2)),
-    (TOR_LINE, Some(ProxyProtocol::V1)),
+    (PROXY_PROTOCOL_TOR, Some(ProxyProtocol::V1)),
     ("", None),
 ];

@@ -9,7 +9,7 @@ use crate::shown::Shown;
 
 table! {
     /// Proof of work: under a flood of introductions, clients that solve a puzzle are served first.
-    RawPow "[service.pow]", Open, of FullService {
+    RawPow "[service.pow]", Uncommented, of FullService {
         /// `true`: descriptors have a puzzle, whose effort is 0 until introductions queue up.
         /// Cannot be combined with `[ctor]` or `[[service.remote]]`.
         enabled: Switch = switch(false), Reload, |service| service.settings.pow.enabled;

@@ -22,7 +22,7 @@ use crate::settings::{
 use crate::shown::{Shown, word};
 
 table! {
-    RawConfig "", Open, of FullConfig {
+    RawConfig "", Uncommented, of FullConfig {
         /// Directory of keys, admin socket and Tor's state. One process at a time uses it. By
         /// default `/var/lib/rustbalance` for root and for a user who may write there, else
         /// `rustbalance` in the user's XDG state directory (`$XDG_STATE_HOME`, `~/.local/state`).
@@ -84,7 +84,7 @@ table! {
 
 table! {
     /// Keys and credentials, of all services.
-    RawVault "[vault]", Open, of FullConfig {
+    RawVault "[vault]", Uncommented, of FullConfig {
         /// The log warns daily from this many days before a service's `credentials` expire, 0 to
         /// 366. With less than two days left the service is `degraded`, whatever is written here.
         warn_days: Number = number(CREDENTIALS_WARN_DAYS_DEFAULT), Reload,
@@ -123,7 +123,7 @@ table! {
 
 table! {
     /// Tor instances in this process, each with a core of its own.
-    RawTurbo "[turbo]", Open, of FullConfig {
+    RawTurbo "[turbo]", Uncommented, of FullConfig {
         /// `false`: one instance, as a single tor would be, whatever else is written here.
         ///
         /// `rustbalance turbo` changes this and `instances` while the service runs. That choice is
@@ -188,7 +188,7 @@ table! {
 table! {
     /// C tor daemons beside the in-process instances. Each has its own guards, so each adds a set
     /// of relays that know this machine.
-    RawCtor "[ctor]", Open, of FullConfig {
+    RawCtor "[ctor]", Uncommented, of FullConfig {
         /// Daemons, at most 64. With some, `instances` in `[turbo]` may be 0; then
         /// `rustbalance turbo` and the dashboard change the number of daemons.
         instances: Number = number(0), Reload, |config| config.ctor.instances;
@@ -242,7 +242,7 @@ table! {
 
 table! {
     /// The admin socket, the dashboard and the metrics.
-    RawAdmin "[admin]", Open, of FullConfig {
+    RawAdmin "[admin]", Uncommented, of FullConfig {
         /// Unix socket that `rustbalance status` asks, below `state_dir` where it is relative; the
         /// whole path has at most 107 bytes. Always on, with mode 0600.
         socket: Text = text(ADMIN_SOCKET_DEFAULT), "always on", Restart,
@@ -276,7 +276,7 @@ table! {
 
 table! {
     /// The log, on standard error.
-    RawLog "[log]", Open, of FullConfig {
+    RawLog "[log]", Uncommented, of FullConfig {
         /// tracing's directives, as in `"warn,rustbalance=debug"`. SIGHUP reads this again; the
         /// environment variable `RUSTBALANCE_LOG` overrides it.
         level: Text = text(LOG_LEVEL_DEFAULT).in_words(

@@ -17,7 +17,7 @@ use crate::shown::{Shown, word};
 
 table! {
     /// One service is one onion address. There may be several of them.
-    RawService [place] "[[service]]", Open, of FullService {
+    RawService [place] "[[service]]", Uncommented, of FullService {
         /// Name in log and status, and in file names: 1 to 64 of a-z, A-Z, 0-9, `-` and `_`, not
         /// starting with `-`. Each service has its own.
         name: Text = text(SERVICE_NAME_DEFAULT), Reload, |service| service.settings.name.as_str();
@@ -169,7 +169,7 @@ table! {
 
 table! {
     /// Who may reach the service: without `directory`, everybody who knows the address.
-    RawClients "[service.clients]", Open, of FullService {
+    RawClients "[service.clients]", Uncommented, of FullService {
         /// Makes the service private: only clients with a file `NAME.auth` in this directory, as C
         /// tor has them, can read its descriptor. With an empty directory no client can.
         /// `rustbalance client` adds and removes clients.
@@ -221,7 +221,7 @@ fn remote_interval(service: &Service, interval: std::time::Duration) -> Shown {
     Shown::if_some((!service.settings.remotes.is_empty()).then_some(interval))
 }
 
-/// The value of `key` for a key that comes from another node of the cluster.
+/// `key = "cluster"`: the service's key comes from another node of the cluster.
 pub(crate) const CLUSTERS_KEY: &str = "cluster";
 
 /// The values of `over_limit`, each with the action on a circuit that exceeds a limit.

@@ -10,7 +10,7 @@ table! {
     /// Single onion mode: circuits to clients have one hop, so no guard limits the rate. **Any
     /// relay, and any client that runs one, learns this machine's address.** Clients stay
     /// anonymous.
-    RawSingleOnion "[single_onion]", Open, of FullConfig {
+    RawSingleOnion "[single_onion]", Uncommented, of FullConfig {
         /// For all services of the process and all nodes of a cluster. Needs `location_is_public`.
         ///
         /// See [Single onion mode](docs/single-onion.md).

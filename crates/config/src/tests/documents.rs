@@ -167,9 +167,9 @@ fn write_keys(table: &Table, out: &mut String) {
             write_inline(RawBackend::TABLE, out);
         }
         match key.default.line {
-            ExampleLine::Holds => out.push_str(&format!("#{}\n", pair(key))),
+            ExampleLine::Default => out.push_str(&format!("#{}\n", pair(key))),
             ExampleLine::Sample => out.push_str(&format!("# {}\n", pair(key))),
-            ExampleLine::Written => out.push_str(&format!("{}\n", pair(key))),
+            ExampleLine::Uncommented => out.push_str(&format!("{}\n", pair(key))),
             ExampleLine::Foreign => out.push_str(&key.default.value.to_string()),
             ExampleLine::None => {}
         }
@@ -181,10 +181,10 @@ fn pair(key: &Key) -> String {
     let pair = format!("{} = {}", key.name, key.default.value);
     let words = key.default.words.replace('`', "");
     let said = match key.default.line {
-        ExampleLine::Holds => format!("{pair}  # by default: {words}"),
+        ExampleLine::Default => format!("{pair}  # by default: {words}"),
         _ => format!("{pair}  # not set: {words}"),
     };
-    let said_elsewhere = words.is_empty() || key.default.line == ExampleLine::Written;
+    let said_elsewhere = words.is_empty() || key.default.line == ExampleLine::Uncommented;
     if said_elsewhere || said.len() > 90 { pair } else { said }
 }
 
@@ -192,7 +192,7 @@ fn pair(key: &Key) -> String {
 fn write_table(table: &Table, out: &mut String) {
     out.push('\n');
     comment(&lines(table.about), out);
-    if table.form == Form::Open {
+    if table.form == Form::Uncommented {
         out.push_str(&format!("{}\n", table.heading));
         return write_keys(table, out);
     }
@@ -271,7 +271,7 @@ fn rows(table: &Table) -> String {
             continue;
         }
         let default = match (key.default.words, key.default.line) {
-            ("", ExampleLine::Holds) => format!("`{}` ", key.default.value),
+            ("", ExampleLine::Default) => format!("`{}` ", key.default.value),
             ("", _) => String::new(),
             (words, _) => format!("{words} "),
         };

@@ -86,11 +86,11 @@ pub(super) fn of(setting: &Setting, machine: &Machine) -> Vec<Wanted> {
         SettingKind::Irqbalance => {
             let serving: BTreeSet<u16> =
                 machine.cards().into_iter().flat_map(|card| card.cpus).collect();
-            let banned = &machine.ours - &serving;
-            let is_wanted = machine.has_others() && !banned.is_empty();
+            let banned = &machine.own_cpus - &serving;
+            let is_wanted = machine.has_spare_cpus() && !banned.is_empty();
             (is_wanted && machine.runs(IRQBALANCE_NAME)).then_some(Value::Set(banned))
         }
-        SettingKind::Boot => machine.has_others().then(|| Value::Set(machine.ours.clone())),
+        SettingKind::Boot => machine.has_spare_cpus().then(|| Value::Set(machine.own_cpus.clone())),
         SettingKind::Channels => {
             let queues = |card: Card| Value::Numbers(vec![card.cpus.len() as u64]);
             let all = every(setting, machine).into_iter().zip(machine.cards());
@@ -113,7 +113,7 @@ fn of_cards(kind: SettingKind, machine: &Machine) -> Vec<Wanted> {
     if kind == SettingKind::Interrupts && machine.runs(IRQBALANCE_NAME) {
         return Vec::new();
     }
-    let nodes = machine.nodes_of_ours();
+    let nodes = machine.own_numa_nodes();
     // Of `count` files of a card, that with the number `turn`.
     let value = |card: &Card, turn: usize, count: usize| match kind {
         SettingKind::Interrupts => Some([card.cpus[turn.checked_rem(card.cpus.len())?]].into()),

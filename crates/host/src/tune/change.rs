@@ -114,7 +114,7 @@ fn restore(
     if now == before {
         return line(TuneStep::Ok, String::new());
     }
-    if let Some(shared) = machine.shared.filter(|_| !attribute.is_namespaced()) {
+    if let Some(shared) = machine.skip_reason.filter(|_| !attribute.is_namespaced()) {
         return line(TuneStep::Left, shared.to_owned());
     }
     if !force && !original.after.contains(&now) {

@@ -40,7 +40,7 @@ pub(crate) struct Programs {
 #[derive(Clone, Debug)]
 pub struct Machine {
     root: PathBuf,
-    /// `None` if the root is not `/`, because the programs would change the running machine.
+    /// `None` if the root is not `/`: the programs would change the running machine, not the copy.
     pub(crate) programs: Option<Programs>,
     /// The online CPUs.
     pub cpus: BTreeSet<u16>,
@@ -48,11 +48,11 @@ pub struct Machine {
     order: Vec<u16>,
     /// The CPUs to which RustBalance pins its threads and daemons; without pinning, all allowed
     /// CPUs.
-    pub(crate) ours: BTreeSet<u16>,
+    pub(crate) own_cpus: BTreeSet<u16>,
     /// The TCP ports of RustBalance's listeners, and of backends on this machine.
     pub listeners: BTreeSet<u16>,
-    /// In a container or a network namespace: the reason not to write machine-wide settings.
-    pub shared: Option<&'static str>,
+    /// Why machine-wide settings are skipped. Set only in a container or a network namespace.
+    pub skip_reason: Option<&'static str>,
     /// The lines of sysctl.d that set sysctls at boot.
     pub(crate) setters: Setters,
     /// A sentence for each file of sysctl.d or systemd that cannot be read.
@@ -79,26 +79,27 @@ impl Machine {
             Programs { ethtool: PathBuf::from("ethtool"), systemctl: PathBuf::from("systemctl") };
         let mut files = DropIns::below(root);
         let setters = Setters::read(&mut files);
-        let unit = UnitCpus::read(&mut files, config.and_then(|config| config.file.as_deref()));
+        let systemd_unit =
+            UnitCpus::read(&mut files, config.and_then(|config| config.file.as_deref()));
         let mut machine = Machine {
             root: root.to_owned(),
             programs: (root == Path::new("/")).then_some(programs),
             cpus: BTreeSet::new(),
             order: Vec::new(),
-            ours: BTreeSet::new(),
+            own_cpus: BTreeSet::new(),
             listeners: config.map(listeners).unwrap_or_default(),
-            shared: None,
+            skip_reason: None,
             setters,
             warnings: files.warnings,
         };
-        machine.shared = machine.why_shared();
+        machine.skip_reason = machine.find_skip_reason();
         let online = machine.text("/sys/devices/system/cpu/online").unwrap_or_default();
         machine.cpus = value::list(&online).unwrap_or_default();
         machine.order = numbers(topology(root, &machine.cpus).order().iter().copied()).collect();
-        let allowed = unit.allowed(&machine.cpus);
+        let allowed = systemd_unit.allowed(&machine.cpus);
         let pinned =
-            config.and_then(|config| pinned(config, &topology(root, &allowed), unit.quota));
-        machine.ours = pinned.unwrap_or(allowed);
+            config.and_then(|config| pinned(config, &topology(root, &allowed), systemd_unit.quota));
+        machine.own_cpus = pinned.unwrap_or(allowed);
         machine
     }
 
@@ -134,11 +135,11 @@ impl Machine {
     }
 
     /// Whether the machine has CPUs that RustBalance does not use.
-    pub(crate) fn has_others(&self) -> bool {
-        !self.cpus.is_subset(&self.ours)
+    pub(crate) fn has_spare_cpus(&self) -> bool {
+        !self.cpus.is_subset(&self.own_cpus)
     }
 
-    /// Returns the network cards, without virtual interfaces that have no device.
+    /// Returns the network cards. Virtual interfaces, which have no device, are left out.
     pub(crate) fn cards(&self) -> Vec<Card> {
         let names = self.names("/sys/class/net").into_iter();
         let card = |name: String| {
@@ -162,10 +163,10 @@ impl Machine {
     }
 
     /// Returns the NUMA nodes of RustBalance's CPUs; `None` if the machine has only one node.
-    pub(crate) fn nodes_of_ours(&self) -> Option<BTreeSet<u16>> {
+    pub(crate) fn own_numa_nodes(&self) -> Option<BTreeSet<u16>> {
         let online = value::list(&self.text("/sys/devices/system/node/online")?)?;
-        let is_ours = |node: &u16| !self.cpus_of_node(*node).is_disjoint(&self.ours);
-        (online.len() > 1).then(|| online.into_iter().filter(is_ours).collect())
+        let has_own_cpu = |node: &u16| !self.cpus_of_node(*node).is_disjoint(&self.own_cpus);
+        (online.len() > 1).then(|| online.into_iter().filter(has_own_cpu).collect())
     }
 
     /// Whether a process with this name is running.
@@ -189,7 +190,7 @@ impl Machine {
     }
 
     /// Returns the CPUs of the card's NUMA node that RustBalance does not use. If these are too
-    /// few, RustBalance's CPUs on that node follow.
+    /// few, RustBalance's own CPUs on that node are appended.
     fn cpus_for(&self, card: &Card) -> Vec<u16> {
         // With virtio, the node belongs to the parent device. -1 means no node.
         let node = ["device/numa_node", "device/../numa_node"].into_iter().find_map(|place| {
@@ -198,11 +199,12 @@ impl Machine {
         let local = node.map(|node| self.cpus_of_node(node));
         let local = local.filter(|local| !local.is_disjoint(&self.cpus));
         let is_local = |cpu: &u16| local.as_ref().is_none_or(|local| local.contains(cpu));
-        let (ours, mut cpus): (Vec<u16>, Vec<u16>) =
-            self.order.iter().copied().filter(is_local).partition(|cpu| self.ours.contains(cpu));
-        let needed = self.ours.len().div_ceil(limits::CPUS_PER_INTERRUPT_CPU_MAX);
+        let local_cpus = self.order.iter().copied().filter(is_local);
+        let (own, mut cpus): (Vec<u16>, Vec<u16>) =
+            local_cpus.partition(|cpu| self.own_cpus.contains(cpu));
+        let needed = self.own_cpus.len().div_ceil(limits::CPUS_PER_INTERRUPT_CPU_MAX);
         if cpus.len() < needed.max(limits::INTERRUPT_CPUS_MIN) {
-            cpus.extend(ours);
+            cpus.extend(own);
         }
         cpus
     }
@@ -218,7 +220,7 @@ impl Machine {
     /// Returns the reason not to write machine-wide settings, if this process is in a namespace.
     /// The settings of fs, vm, kernel and devices are then the host's, although a container's root
     /// may be allowed to write them.
-    fn why_shared(&self) -> Option<&'static str> {
+    fn find_skip_reason(&self) -> Option<&'static str> {
         if !self.is_live() {
             return None;
         }

@@ -168,7 +168,7 @@ impl Survey<'_> {
         line.now = Some(shown(form, &now));
         let aim = |now: &Value| {
             let is_range = setting.is_range();
-            setting.direction.aim(form, now, &bounded(&wanted.value, most), is_range)
+            setting.direction.target_value(form, now, &bounded(&wanted.value, most), is_range)
         };
         let aimed = aim(&now);
         line.wanted = shown(form, &aimed);
@@ -203,7 +203,7 @@ impl Survey<'_> {
         if setting.direction == AllowedChange::Report {
             return (TuneStep::Advice, advice(setting));
         }
-        if let Some(shared) = self.machine.shared.filter(|_| !attribute.is_namespaced()) {
+        if let Some(shared) = self.machine.skip_reason.filter(|_| !attribute.is_namespaced()) {
             return (TuneStep::Skipped, shared.to_owned());
         }
         if let Some(setter) = setter {

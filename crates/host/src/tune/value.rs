@@ -21,7 +21,7 @@ pub enum Value {
 pub(crate) enum Notation {
     /// Numbers with blanks between them.
     Numbers,
-    /// A word. If the file lists all choices, the word in brackets.
+    /// A word. If the file lists all choices, as in `always [never]`, the value is in brackets.
     Word,
     /// `0-2,5`.
     List,
@@ -80,10 +80,11 @@ impl Notation {
 
 impl AllowedChange {
     /// Returns the value that the setting should get, given its `current` and its `wanted` value.
-    /// `is_range` marks two numbers as the ends of a range, whose lower end moves the opposite way.
-    pub(super) fn aim(
+    /// If `is_range`, the two numbers are the ends of a range: `Raise` then lowers the first number
+    /// and raises the second, and `Lower` does the opposite.
+    pub(super) fn target_value(
         self,
-        form: Notation,
+        notation: Notation,
         current: &Value,
         wanted: &Value,
         is_range: bool,
@@ -96,13 +97,13 @@ impl AllowedChange {
         match (current, wanted) {
             (Value::Numbers(current), Value::Numbers(wanted)) if current.len() == wanted.len() => {
                 let pairs = current.iter().zip(wanted).enumerate();
-                let aimed = pairs.map(|(index, (current, wanted))| {
+                let targets = pairs.map(|(index, (current, wanted))| {
                     let upwards = upwards != (is_range && index == 0);
                     if upwards { *current.max(wanted) } else { *current.min(wanted) }
                 });
-                Value::Numbers(aimed.collect())
+                Value::Numbers(targets.collect())
             }
-            (Value::Set(current), Value::Set(wanted)) => match form {
+            (Value::Set(current), Value::Set(wanted)) => match notation {
                 Notation::Mask if !current.is_empty() => Value::Set(current.clone()),
                 _ => Value::Set(current | wanted),
             },
@@ -165,7 +166,7 @@ mod tests {
     fn aim(direction: AllowedChange, form: Notation, current: &str, wanted: &str) -> String {
         let read = |text| form.read(text).unwrap_or_else(|| panic!("{text:?} is no {form:?}"));
         let is_range = wanted == "15000 64000";
-        form.text(&direction.aim(form, &read(current), &read(wanted), is_range))
+        form.text(&direction.target_value(form, &read(current), &read(wanted), is_range))
     }
 
     /// Proves that a value that is already better than the profile's is never made worse.

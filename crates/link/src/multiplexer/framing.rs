@@ -1,4 +1,4 @@
-//! Splits one direction of a link into cells, wherever the reads end (tor-spec, "Cell format").
+//! Splits one direction of a link into cells (tor-spec, "Cell format"). A cell may span reads.
 
 use rustbalance_circuit::cell::{self, CELL_BYTES, COMMAND_AT, command};
 
@@ -19,14 +19,14 @@ pub(crate) struct Framer {
     /// Whether VERSIONS has been read. It is the first cell, and the only cell with a two-byte ID.
     has_versions: bool,
     /// The received part of an incomplete cell: less than 65,542 bytes.
-    pub(super) start: Vec<u8>,
+    pub(super) partial: Vec<u8>,
 }
 
 impl<'a> LinkCell<'a> {
     /// Reads the header of any cell but the first.
     pub(crate) fn new(bytes: &'a [u8]) -> LinkCell<'a> {
         let command = bytes[COMMAND_AT];
-        let circuit = if has_length(command) { 0 } else { cell::circuit_id(bytes) };
+        let circuit = if is_variable_length(command) { 0 } else { cell::circuit_id(bytes) };
         LinkCell { circuit, command, bytes }
     }
 }
@@ -34,7 +34,7 @@ impl<'a> LinkCell<'a> {
 impl Framer {
     /// Creates a framer for a stream that does not begin with VERSIONS.
     pub(crate) fn after_versions() -> Framer {
-        Framer { has_versions: true, start: Vec::new() }
+        Framer { has_versions: true, partial: Vec::new() }
     }
 
     /// Calls `on_cell` for each cell that `bytes` complete, in order. Only a cell that began in an
@@ -42,17 +42,17 @@ impl Framer {
     pub(crate) fn read(&mut self, mut bytes: &[u8], mut on_cell: impl FnMut(LinkCell<'_>)) {
         while !bytes.is_empty() {
             let piece;
-            if self.start.is_empty() && bytes.len() >= self.needed(bytes) {
-                (piece, bytes) = bytes.split_at(self.needed(bytes));
+            if self.partial.is_empty() && bytes.len() >= self.bytes_needed(bytes) {
+                (piece, bytes) = bytes.split_at(self.bytes_needed(bytes));
                 on_cell(self.complete(piece));
                 continue;
             }
-            let missing = self.needed(&self.start) - self.start.len();
+            let missing = self.bytes_needed(&self.partial) - self.partial.len();
             (piece, bytes) = bytes.split_at(bytes.len().min(missing));
-            self.start.reserve(missing.max(CELL_BYTES.saturating_sub(self.start.len())));
-            self.start.extend_from_slice(piece);
-            if self.start.len() == self.needed(&self.start) {
-                let whole = std::mem::take(&mut self.start);
+            self.partial.reserve(missing.max(CELL_BYTES.saturating_sub(self.partial.len())));
+            self.partial.extend_from_slice(piece);
+            if self.partial.len() == self.bytes_needed(&self.partial) {
+                let whole = std::mem::take(&mut self.partial);
                 on_cell(self.complete(&whole));
             }
         }
@@ -60,10 +60,12 @@ impl Framer {
 
     /// Returns the length of the cell that begins with `start`, or the length of a header if
     /// `start` is too short to determine it.
-    fn needed(&self, start: &[u8]) -> usize {
+    fn bytes_needed(&self, start: &[u8]) -> usize {
         let id_bytes = if self.has_versions { COMMAND_AT } else { 2 };
         match start.get(id_bytes..id_bytes + 3) {
-            Some(&[command, _, _]) if self.has_versions && !has_length(command) => CELL_BYTES,
+            Some(&[command, _, _]) if self.has_versions && !is_variable_length(command) => {
+                CELL_BYTES
+            }
             Some(&[_, high, low]) => id_bytes + 3 + usize::from(u16::from_be_bytes([high, low])),
             _ => id_bytes + 3,
         }
@@ -77,6 +79,6 @@ impl Framer {
     }
 }
 
-fn has_length(command: u8) -> bool {
+fn is_variable_length(command: u8) -> bool {
     matches!(command, command::VERSIONS | command::VARIABLE..)
 }

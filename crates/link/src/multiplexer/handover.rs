@@ -1,8 +1,10 @@
 //! The state of a [`Multiplexer`] that passes to another process with the link's socket:
 //!
 //! ```text
-//!   count: 4 | IDs in use | count: 4 | IDs that are held | the start of the relay's next cell
+//!   count | IDs in use | count | IDs held back from reuse | the relay's incomplete last cell
 //! ```
+//!
+//! Each count and each circuit ID has four bytes.
 
 use std::time::Instant;
 
@@ -26,7 +28,7 @@ impl Multiplexer {
             state.extend((ids.clone().count() as u32).to_be_bytes());
             state.extend(ids.flat_map(|(id, _)| id.to_be_bytes()));
         }
-        state.append(&mut self.inward.start);
+        state.append(&mut self.inward.partial);
         state
     }
 

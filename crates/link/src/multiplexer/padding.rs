@@ -1,6 +1,6 @@
 //! The timer of a link's padding (padding-spec, "Connection-level padding").
 //!
-//! arti decides whether a link is padded; its PADDING cells show that decision. But arti's timer
+//! arti decides whether a link is padded: it is if arti writes PADDING cells. But arti's timer
 //! does not see the engines' cells, so it would pad a busy link, which neither arti nor C tor
 //! normally does. Therefore arti's PADDING cells are dropped, and this timer sends a PADDING after
 //! a random time without any outgoing cell.
@@ -9,8 +9,8 @@ use std::time::{Duration, Instant};
 
 use rand::{Rng, RngExt as _};
 
-/// The maximum number of timer checks per longest timeout. It applies if the shortest timeout is
-/// near zero.
+/// The timer is checked at intervals of the shortest timeout. If that is near zero, the interval is
+/// the longest timeout divided by this number.
 const CHECKS_MAX: u32 = 16;
 
 /// The padding of one link.

@@ -15,7 +15,7 @@ use rustbalance_runtime::time;
 
 use self::forwarding::Forwarding;
 use super::parties::{LinkParties, PortState};
-use crate::creates::Creates;
+use crate::creates::FirstHopObserver;
 use crate::limits;
 use crate::multiplexer::Multiplexer;
 use crate::tls::{Plaintext, SealedBytes, TlsSession};
@@ -43,8 +43,9 @@ impl LinkConnection {
         session: Option<TlsSession>,
         certificate: Vec<u8>,
     ) -> LinkConnection {
+        let observer = FirstHopObserver::new(stream.record());
         LinkConnection {
-            parties: LinkParties::new(Creates::new(stream.record()), Transcript::new(certificate)),
+            parties: LinkParties::new(observer, Transcript::new(certificate)),
             stream,
             session,
             forwarding: Forwarding::default(),
@@ -91,11 +92,11 @@ impl LinkConnection {
         self.send(wire, limits::RECORD_DATA_BYTES_MAX);
     }
 
-    /// Send a PADDING if one is due. Returns when to call again, at the latest.
+    /// Sends a PADDING if one is due. Returns the deadline for the next call.
     pub(super) fn pad(&mut self) -> Option<Instant> {
         let mut wire = Vec::new();
         let due = self.multiplexer.pad(&mut wire, time::now(), &mut rand::rng());
-        if !self.is_passing() {
+        if !self.is_handing_over() {
             self.send(wire, limits::RECORD_DATA_BYTES_MAX);
         }
         due
@@ -111,7 +112,7 @@ impl LinkConnection {
         self.send_sealed();
         let Plaintext { copied, in_place } = &mut self.plaintext;
         if !copied.is_empty() || in_place.iter().any(|data| !data.is_empty()) {
-            self.parties.creates.note_alive();
+            self.parties.observer.note_alive();
         }
         let now = time::now();
         let copied = Bytes::from(std::mem::take(copied));
@@ -126,7 +127,8 @@ impl LinkConnection {
         opened
     }
 
-    /// Encrypts cells in place and sends them. A record ends after every `write_bytes` bytes.
+    /// Encrypts cells in place and sends them. After every `write_bytes` bytes, a new TLS record
+    /// begins. A guest in an upgrade has no TLS session, and sends the cells as they are.
     fn send(&mut self, cells: Vec<u8>, write_bytes: usize) {
         let length = cells.len();
         self.sealed.vector = cells;

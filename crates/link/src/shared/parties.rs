@@ -11,13 +11,14 @@ use crossbeam_queue::SegQueue;
 use rustbalance_circuit::cell::command;
 use rustbalance_runtime::time;
 
-use crate::creates::Creates;
+use crate::creates::FirstHopObserver;
 use crate::late_destroy::LateDestroys;
 use crate::limits;
 use crate::multiplexer::{CellSink, LinkCell, LinkParty};
 use crate::transcript::Transcript;
 
-/// The other process of an upgrade counts as the engine with this number, which no port has.
+/// The engine number under which the other process of an upgrade (the guest) owns circuits. Real
+/// ports are numbered from 1.
 pub(super) const GUEST_PORT: u32 = 0;
 
 /// The state that a link and one engine share.
@@ -28,6 +29,7 @@ pub(super) struct PortState {
     pub(super) inward_bytes: AtomicUsize,
     /// The number of batches that the engine may send. The engine subtracts, and the link adds.
     pub(super) credits: AtomicUsize,
+    /// Wakes the engine.
     pub(super) engine: Waker,
 }
 
@@ -36,23 +38,23 @@ pub(super) struct PortState {
 pub(super) struct LinkParties {
     pub(super) ports: BTreeMap<u32, Arc<PortState>>,
     /// The ports that have new cells and have not been woken yet, or whose queue is full.
-    filled: Vec<u32>,
+    ports_to_wake: Vec<u32>,
     /// The received bytes that are being routed.
     piece: Bytes,
     /// The current run, not yet queued: a port, and a range of consecutive cells in `piece` for it.
     run: Option<(u32, Range<usize>)>,
     /// Cells that are not in arti's pipe yet.
-    pub(super) arti: Vec<u8>,
+    pub(super) for_arti: Vec<u8>,
     /// Cells that are not in the guest's socket yet.
-    pub(super) guest: Vec<u8>,
+    pub(super) for_guest: Vec<u8>,
     pub(super) transcript: Transcript,
     pub(super) destroys: LateDestroys,
-    pub(super) creates: Creates,
+    pub(super) observer: FirstHopObserver,
 }
 
 impl LinkParties {
-    pub(super) fn new(creates: Creates, transcript: Transcript) -> LinkParties {
-        LinkParties { creates, transcript, ..LinkParties::default() }
+    pub(super) fn new(observer: FirstHopObserver, transcript: Transcript) -> LinkParties {
+        LinkParties { observer, transcript, ..LinkParties::default() }
     }
 
     /// Runs `route`. Meanwhile, cells that lie in `piece` are queued by reference, without a copy.
@@ -64,19 +66,19 @@ impl LinkParties {
     }
 
     /// Whether [`Self::wake_engines`] has something to do.
-    pub(super) fn has_filled_ports(&self) -> bool {
-        !self.filled.is_empty()
+    pub(super) fn has_ports_to_wake(&self) -> bool {
+        !self.ports_to_wake.is_empty()
     }
 
     /// Wakes the engines that have cells. Returns whether all have room for more. An engine whose
     /// queue is full wakes the link's task after it has emptied the queue.
     pub(super) fn wake_engines(&mut self) -> bool {
-        self.filled.retain(|port| {
+        self.ports_to_wake.retain(|port| {
             let Some(port) = self.ports.get(port) else { return false };
             port.engine.wake_by_ref();
             port.inward_bytes.load(Ordering::SeqCst) >= limits::UNDELIVERED_BYTES_MAX
         });
-        self.filled.is_empty()
+        self.ports_to_wake.is_empty()
     }
 
     /// Let a port send one more batch.
@@ -90,14 +92,14 @@ impl LinkParties {
 
     fn deliver(&mut self, party: LinkParty, cell: LinkCell<'_>) {
         match party {
-            LinkParty::Engine(GUEST_PORT) => self.guest.extend_from_slice(cell.bytes),
+            LinkParty::Engine(GUEST_PORT) => self.for_guest.extend_from_slice(cell.bytes),
             LinkParty::Engine(port) => self.add_to_run(port, cell.bytes),
             LinkParty::Arti if cell.command == command::DESTROY => {
                 self.destroys.hold(cell.bytes, time::now())
             }
             LinkParty::Arti => {
                 self.transcript.note(cell);
-                self.arti.extend_from_slice(cell.bytes);
+                self.for_arti.extend_from_slice(cell.bytes);
             }
         }
     }
@@ -130,15 +132,15 @@ impl LinkParties {
         }
         port.inward_bytes.fetch_add(cells.len(), Ordering::SeqCst);
         port.inward.push(cells);
-        if !self.filled.contains(&number) {
-            self.filled.push(number);
+        if !self.ports_to_wake.contains(&number) {
+            self.ports_to_wake.push(number);
         }
     }
 }
 
 impl CellSink for LinkParties {
     fn received(&mut self, party: LinkParty, cell: LinkCell<'_>) {
-        self.creates.received(cell);
+        self.observer.received(cell);
         self.deliver(party, cell);
     }
 
@@ -147,6 +149,6 @@ impl CellSink for LinkParties {
     }
 
     fn sent(&mut self, cell: LinkCell<'_>) {
-        self.creates.sent(cell);
+        self.observer.sent(cell);
     }
 }

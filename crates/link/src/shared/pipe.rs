@@ -16,14 +16,14 @@ use crate::limits;
 
 thread_local! {
     /// The core of the link that arti last flushed on this thread.
-    static FLUSHED: Cell<Option<CoreId>> = const { Cell::new(None) };
+    static LAST_FLUSHED_CORE: Cell<Option<CoreId>> = const { Cell::new(None) };
 }
 
-/// Returns the core of the link whose reactor arti is spawning. arti spawns the reactor right after
-/// it has flushed its NETINFO, in the same poll. The reactor has to live as long as the link's
-/// task, so both run on the same core.
-pub(crate) fn take_flushed_owner() -> Option<CoreId> {
-    FLUSHED.take()
+/// Returns the core of the link whose reactor arti is spawning. That is the link last flushed on
+/// this thread, because arti spawns the reactor in the same poll in which it flushes its NETINFO.
+/// The reactor has to live as long as the link's task, so both run on the same core.
+pub(crate) fn take_last_flushed_core() -> Option<CoreId> {
+    LAST_FLUSHED_CORE.take()
 }
 
 /// The buffers between arti and the link's task.
@@ -121,7 +121,7 @@ impl AsyncWrite for LinkPipe {
     }
 
     fn poll_flush(self: Pin<&mut Self>, _: &mut Context<'_>) -> Poll<io::Result<()>> {
-        FLUSHED.set(Some(self.0.owner));
+        LAST_FLUSHED_CORE.set(Some(self.0.owner));
         Poll::Ready(Ok(()))
     }
 

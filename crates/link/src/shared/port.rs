@@ -74,12 +74,13 @@ impl LinkPort {
     pub fn send(&self, batch: Vec<u8>) {
         let message = if self.is_local
             && let Some(connection) = &mut *self.link.connection()
-            && !connection.is_passing()
+            && !connection.is_handing_over()
         {
             connection.send_for_engine(self.number, batch);
             let task_has_work = !self.link.messages.is_empty()
                 || self.link.pipe_changed.load(Ordering::SeqCst)
-                || connection.parties.has_filled_ports();
+                || connection.parties.has_ports_to_wake();
+            // Keep the credit, unless the socket is full or the task needs a turn first.
             if connection.stream.has_room() && !task_has_work {
                 return;
             }

@@ -13,7 +13,7 @@ use rustbalance_runtime::time::{self, Sleep};
 
 use super::connection::LinkConnection;
 use super::parties::LinkParties;
-use super::{LostLink, PortMessage, SharedLink};
+use super::{LostGuardLink, PortMessage, SharedLink};
 use crate::limits;
 
 /// Carries cells between the socket and the parties, until the link closes.
@@ -29,12 +29,12 @@ pub(super) struct LinkTask {
     destroys: Option<Sleep>,
     /// How the link ended. It is reported to arti when the task is dropped.
     end: Result<(), io::ErrorKind>,
-    /// Set if the link ends while this process is its guest.
-    lost: Weak<LostLink>,
+    /// The task sets this if the link closes while the old process of an upgrade has its socket.
+    lost: Weak<LostGuardLink>,
 }
 
 impl LinkTask {
-    pub(super) fn new(link: Arc<SharedLink>, lost: Weak<LostLink>) -> LinkTask {
+    pub(super) fn new(link: Arc<SharedLink>, lost: Weak<LostGuardLink>) -> LinkTask {
         LinkTask {
             link,
             is_pipe_full: false,
@@ -56,18 +56,18 @@ impl LinkTask {
             return Poll::Ready(Ok(()));
         }
         connection.stop_when_flushed(cx)?;
-        let was_passing = connection.is_passing();
+        let was_handing_over = connection.is_handing_over();
         if self.poll_receive(connection, cx)?.is_ready() {
             return Poll::Ready(Ok(()));
         }
-        let has_passed = was_passing && !connection.is_passing();
+        let handover_ended = was_handing_over && !connection.is_handing_over();
         poll_timer(&mut self.padding, cx, || connection.pad());
-        let LinkParties { destroys, arti, .. } = &mut connection.parties;
+        let LinkParties { destroys, for_arti, .. } = &mut connection.parties;
         poll_timer(&mut self.destroys, cx, || {
-            destroys.release(arti, time::now());
+            destroys.release(for_arti, time::now());
             destroys.due()
         });
-        if !arti.is_empty() || has_passed {
+        if !for_arti.is_empty() || handover_ended {
             cx.waker().wake_by_ref();
         }
         // If the socket is not on an I/O ring, only this poll writes a queued PADDING.
@@ -75,7 +75,8 @@ impl LinkTask {
         Poll::Pending
     }
 
-    /// Send for the guest, arti and the ports in turns. Ready when arti has dropped its end.
+    /// Sends the cells of the guest, arti and the ports, in turns. Returns `Ready` when arti has
+    /// dropped its end.
     fn poll_send(
         &mut self,
         connection: &mut LinkConnection,
@@ -84,10 +85,10 @@ impl LinkTask {
         for _ in 0..limits::TURNS_MAX {
             let has_room = connection.stream.poll_room(cx)?.is_ready();
             let has_guest_sent = has_room && connection.poll_guest(cx)?.is_ready();
-            let has_room = has_room && !connection.is_passing();
+            let has_room = has_room && !connection.is_handing_over();
             if self.link.pipe_changed.load(Ordering::SeqCst) {
-                let is_next = !self.was_arti_last || self.link.messages.is_empty();
-                if has_room && is_next && self.send_for_arti(connection) {
+                let is_artis_turn = !self.was_arti_last || self.link.messages.is_empty();
+                if has_room && is_artis_turn && self.send_for_arti(connection) {
                     continue;
                 }
                 if self.link.pipe().is_dropped && !connection.stays_for_guest() {
@@ -125,7 +126,7 @@ impl LinkTask {
         !bytes.is_empty()
     }
 
-    /// Read while the parties have room. Ready when the relay has closed the link.
+    /// Reads while the parties have room. Returns `Ready` when the relay has closed the link.
     fn poll_receive(
         &mut self,
         connection: &mut LinkConnection,
@@ -138,7 +139,8 @@ impl LinkTask {
             }
             let piece = ready!(connection.stream.poll_take(cx))?;
             if piece.is_empty() {
-                connection.pass_state().ok_or(io::ErrorKind::UnexpectedEof)?;
+                // End of file, unless receiving was stopped for a hand-over.
+                connection.send_state().ok_or(io::ErrorKind::UnexpectedEof)?;
             } else if !connection.receive(piece)? {
                 return Poll::Ready(Ok(()));
             }
@@ -150,10 +152,10 @@ impl LinkTask {
     /// Wake the parties that have cells. Returns whether the link may be read; if not, a party
     /// wakes the task later.
     fn deliver(&mut self, parties: &mut LinkParties) -> bool {
-        parties.destroys.release(&mut parties.arti, time::now());
-        if !parties.arti.is_empty() || self.is_pipe_full {
+        parties.destroys.release(&mut parties.for_arti, time::now());
+        if !parties.for_arti.is_empty() || self.is_pipe_full {
             let mut pipe = self.link.pipe();
-            pipe.inward.extend(std::mem::take(&mut parties.arti));
+            pipe.inward.extend(std::mem::take(&mut parties.for_arti));
             if pipe.is_dropped {
                 pipe.inward.clear();
             }
@@ -167,8 +169,8 @@ impl LinkTask {
     }
 }
 
-/// Calls `run` unless the timer is pending, and sets the timer to the time that `run` returns. That
-/// time never moves earlier, so a pending timer needs no update.
+/// Calls `run` if the timer is unset or has expired, and sets the timer to the deadline that `run`
+/// returns. A deadline never moves earlier, so a running timer needs no update.
 fn poll_timer(
     timer: &mut Option<Sleep>,
     cx: &mut Context<'_>,

@@ -1,9 +1,9 @@
 //! The TLS handshake with a relay. It uses rustls with arti's settings, so the ClientHello is the
 //! same as arti's.
 //!
-//! rustls's interface for kernel TLS provides the sequence numbers, but not the traffic secrets,
-//! which another process needs to follow a KeyUpdate. The secrets are therefore taken from rustls's
-//! key log.
+//! After the handshake, the record layer needs the sequence numbers and the traffic secrets; with
+//! the secrets, the new process of an upgrade can follow a KeyUpdate too. rustls's interface for
+//! kernel TLS provides only the numbers, so the secrets are taken from rustls's key log.
 
 use std::io;
 use std::sync::{Arc, Mutex, PoisonError};

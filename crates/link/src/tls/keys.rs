@@ -79,8 +79,9 @@ impl TrafficKeys {
         *self = TrafficKeys::new(self.suite, secret, 0);
     }
 
-    /// Whether the next record has to be a KeyUpdate. ChaCha20 has no limit that a link reaches.
-    pub(super) fn is_worn_out(&self) -> bool {
+    /// Whether the key has reached its limit of records, so that the next record has to be a
+    /// KeyUpdate. No link reaches the limit of ChaCha20.
+    pub(super) fn needs_update(&self) -> bool {
         self.sequence >= limits::RECORDS_PER_KEY_MAX - 1
             && self.suite.aead != &aead::CHACHA20_POLY1305
     }

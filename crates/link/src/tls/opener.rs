@@ -1,6 +1,6 @@
-//! Reassembles and decrypts the TLS records from a relay, which may be split at any byte: data,
-//! alerts, tickets and key updates (RFC 8446, sections 4.6, 5 and 6). Session tickets are skipped,
-//! since no link is resumed.
+//! Reassembles and decrypts the TLS records from a relay: data, alerts, tickets and key updates
+//! (RFC 8446, sections 4.6, 5 and 6). A record may be split at any byte between two receives.
+//! Session tickets are skipped, since no link is resumed.
 
 use tor_bytes::Reader;
 
@@ -42,8 +42,8 @@ impl RecordOpener {
         }
     }
 
-    /// Decrypt the records that the received bytes in `piece` complete, and buffer the start of the
-    /// next record.
+    /// Decrypt every record that ends in `piece`, the next received bytes. An incomplete last
+    /// record is buffered.
     pub(super) fn open(
         &mut self,
         piece: &mut [u8],

@@ -24,11 +24,11 @@ pub(super) const KEY_UPDATE: u8 = 24;
 #[derive(Default)]
 pub(crate) struct SealedBytes {
     pub(crate) vector: Vec<u8>,
-    /// The ranges of `vector`, in the order in which they have to be sent.
+    /// The ranges of `vector` to send, in the order of sending.
     pub(crate) parts: Vec<Range<usize>>,
 }
 
-/// The decrypted data of the records that one receive buffer (a piece) has completed.
+/// The decrypted data of the records that end in one receive buffer (a piece).
 #[derive(Default)]
 pub(crate) struct Plaintext {
     /// The data of the first record, if that record began in an earlier piece.
@@ -57,7 +57,7 @@ pub(crate) enum RecordError {
 }
 
 impl SealedBytes {
-    /// Append bytes that are sent next.
+    /// Append `bytes` to `vector`, as the next part to send.
     pub(super) fn append(&mut self, bytes: &[u8]) {
         self.parts.push(self.vector.len()..self.vector.len() + bytes.len());
         self.vector.extend_from_slice(bytes);

@@ -31,8 +31,8 @@ impl TlsSession {
         }
     }
 
-    /// Decrypt the records that the received bytes in `piece` complete. Returns whether the relay
-    /// may send more.
+    /// Decrypt every record that ends in `piece`, the next received bytes. Returns whether the
+    /// relay may send more.
     ///
     /// # Errors
     /// `InvalidData` for an invalid record. `plaintext` then holds the data before that record, and

@@ -29,7 +29,7 @@ pub struct AddedService {
     onion: String,
     pub(super) new_key: Option<MasterKey>,
     publisher: watch::Receiver<PublisherStatus>,
-    /// The commands to the service and to the process.
+    /// The current command to the service, and to the whole process. Either can end the service.
     commands: [watch::Receiver<RunCommand>; 2],
 }
 

@@ -14,12 +14,12 @@ use crate::limits;
 
 impl AdminHandler {
     /// Serve the dashboard, once `owner` says that this process holds the state directory. Never
-    /// returns: an address that cannot be bound does not stop the service, and is retried. The old
-    /// process keeps the dashboard's port until the new one is ready.
+    /// returns: an address that cannot be bound does not stop the service, and is retried. In an
+    /// upgrade, the old process keeps the dashboard's port until the new one is ready.
     pub(crate) async fn serve_dashboard(
         self: &Arc<AdminHandler>,
         mut owner: watch::Receiver<bool>,
-        replace: bool,
+        is_upgrade: bool,
     ) {
         let Some((address, hosts)) = self.dashboard.clone() else {
             return std::future::pending().await;
@@ -41,7 +41,7 @@ impl AdminHandler {
                 let error = ended.err().map(|error| error.to_string()).unwrap_or_default();
                 // An error that is expected while the old process runs is logged again, at error
                 // level, once that process has ended.
-                let old_process_runs = replace && self.is_beside_predecessor();
+                let old_process_runs = is_upgrade && self.is_beside_predecessor();
                 if logged != (error.clone(), old_process_runs) {
                     match old_process_runs {
                         true => tracing::debug!("the old process has the dashboard: {error}"),
@@ -53,11 +53,11 @@ impl AdminHandler {
             }
         };
         let mut command = self.command.subscribe();
-        let is_upgrade = || self.components.change_lock.is_handing_over();
+        let hands_over = || self.components.change_lock.is_handing_over();
         tokio::select! {
             () = served => {}
             // Stop serving: the new process is waiting to bind the address.
-            _ = command.wait_for(|command| *command >= RunCommand::HandedOver && is_upgrade()) => {}
+            _ = command.wait_for(|command| *command >= RunCommand::HandedOver && hands_over()) => {}
         }
         std::future::pending().await
     }

@@ -26,7 +26,7 @@ pub(super) struct UpgradeLinks {
     settings: Option<String>,
     /// In the old process: whether all of its links to guards are shared with the new process.
     are_shared: AtomicBool,
-    /// In the old process: stops its own dialling of guards once the new process has taken over.
+    /// In the old process: keeps it from dialling guards. Set once the new process has taken over.
     dial_hold: OnceLock<Option<DialHold>>,
     /// In the new process: the old process's links, until this process has taken their sockets.
     inherited: Mutex<Option<InheritedLinks>>,
@@ -42,7 +42,8 @@ impl UpgradeLinks {
         }
     }
 
-    /// Decide whether a new process with these settings gets the links. The error says why not.
+    /// Decide whether the new process, whose link settings are `theirs`, gets the links. The error
+    /// says why not.
     pub(super) fn offer(&self, theirs: Option<&str>) -> Result<(), &'static str> {
         let offered = match (self.settings.as_deref(), theirs) {
             (None, _) => Err("they go through a proxy"),
@@ -73,9 +74,9 @@ impl UpgradeLinks {
         handover::remove_guests();
     }
 
-    /// Stop dialling guards, after the new process has taken over. The error says why the links are
-    /// not shared any more.
-    pub(super) fn leave(&self) -> Result<(), &'static str> {
+    /// Stop dialling guards, after the new process has taken over. Fails with the reason if a link
+    /// to a guard is not shared with that process.
+    pub(super) fn stop_dialling(&self) -> Result<(), &'static str> {
         if !self.are_shared() {
             return Ok(());
         }
@@ -95,7 +96,7 @@ impl UpgradeLinks {
 
     /// Wait until an inherited link to a guard has ended while the old process runs. That process
     /// dials the guard again, so a link from this process would be a second link to that guard.
-    pub(super) async fn lost_guard(&self, old_process_runs: impl Fn() -> bool) {
+    pub(super) async fn wait_for_lost_guard(&self, old_process_runs: impl Fn() -> bool) {
         while self.inherited().is_some() {
             if self.has_lost_guard() {
                 sleep(Duration::from_millis(limits::HANDOVER_END_MS_MAX)).await;
@@ -109,16 +110,17 @@ impl UpgradeLinks {
         std::future::pending().await
     }
 
-    /// Wait for as long as [`Self::lost_guard`] may be about to end the upgrade.
-    pub(super) async fn settled(&self) {
+    /// If an inherited link to a guard has ended, wait until [`Self::wait_for_lost_guard`] has
+    /// decided whether the upgrade continues.
+    pub(super) async fn wait_while_guard_lost(&self) {
         while self.has_lost_guard() {
             sleep(POLL).await;
         }
     }
 
     /// Take the sockets of the inherited links.
-    pub(super) async fn take(&self) {
-        self.settled().await;
+    pub(super) async fn take_sockets(&self) {
+        self.wait_while_guard_lost().await;
         let Some(links) = self.inherited().take() else { return };
         links.take();
         let taken = async {

@@ -12,14 +12,15 @@ use rustbalance_tor::{GuardShare, TorStack};
 
 use crate::limits;
 
-/// Split the circuits that are `left` of a guard's allowance, after subtracting the reserve.
-/// Returns the old process's share, the new process's, and the milliseconds until the reserve has
-/// refilled.
-pub(super) fn shares(left: u64) -> (u64, u64, u64) {
-    // The net refill, in thousandths of a circuit, between two circuits of the old process.
-    let per_pause = limits::GUARD_CREATES_PER_SECOND * limits::SHARE_PAUSE_MS_OLD - 1_000;
+/// Divide the `left` circuits that a guard would still accept, less a reserve that neither process
+/// uses. Returns the old process's share, the new process's share, and the milliseconds until the
+/// reserve has refilled.
+pub(super) fn split_allowance(left: u64) -> (u64, u64, u64) {
+    // How much the allowance grows from one circuit of the old process to the next, in thousandths
+    // of a circuit.
+    let net_refill = limits::GUARD_CREATES_PER_SECOND * limits::SHARE_PAUSE_MS_OLD - 1_000;
     let reserve_missing = limits::GUARD_CREATES_RESERVE.saturating_sub(left);
-    let rest_ms = reserve_missing * 1_000 * limits::SHARE_PAUSE_MS_OLD / per_pause;
+    let rest_ms = reserve_missing * 1_000 * limits::SHARE_PAUSE_MS_OLD / net_refill;
     let free = left.saturating_sub(limits::GUARD_CREATES_RESERVE);
     // The new process builds circuits for points and uploads; the old one only for clients.
     (free / 3, free - free / 3, rest_ms)
@@ -30,10 +31,10 @@ pub(super) fn running_stacks(stacks: &Stacks) -> impl Iterator<Item = Arc<TorSta
 }
 
 /// Limit every stack to this share of the guards' allowance; `None` lifts the limit.
-pub(super) fn share_guards(stacks: &Stacks, share: Option<GuardShare>) {
+pub(super) fn set_guard_share(stacks: &Stacks, share: Option<GuardShare>) {
     // The lock is held until every stack has the limit, so a stack that starts meanwhile gets the
     // new value.
-    let mut in_force = stacks.share_in_force();
+    let mut in_force = stacks.lock_share();
     *in_force = share;
     running_stacks(stacks).for_each(|stack| stack.share_guards(share));
 }
@@ -42,7 +43,7 @@ pub(super) fn share_guards(stacks: &Stacks, share: Option<GuardShare>) {
 pub(super) async fn lift_limit_later(stacks: &Stacks, change_lock: &ChangeLock) {
     tokio::time::sleep(Duration::from_millis(limits::SHARE_AFTER_MS)).await;
     if !change_lock.is_handing_over() {
-        share_guards(stacks, None);
+        set_guard_share(stacks, None);
     }
 }
 
@@ -60,7 +61,7 @@ pub(super) fn extended_timeout(registry: &ServiceRegistry, seconds: u64) -> Dura
 }
 
 /// Whether the rate limit is delaying circuits for introduction points or uploads.
-pub(super) fn is_behind(stacks: &Stacks) -> bool {
+pub(super) fn is_throttled(stacks: &Stacks) -> bool {
     running_stacks(stacks).any(|stack| stack.is_behind())
 }
 
@@ -72,18 +73,18 @@ pub(super) fn creates_left(stacks: &Stacks) -> u64 {
 
 #[cfg(test)]
 mod tests {
-    use super::shares;
+    use super::split_allowance;
     use crate::limits;
 
     #[test]
     fn the_reserve_is_left_alone_and_waited_for_where_it_is_gone() {
         let burst = limits::GUARD_CREATES_BURST;
         for left in 0..=burst {
-            let (old, new, rest_ms) = shares(left);
+            let (old, new, rest_ms) = split_allowance(left);
             assert!(old <= new && rest_ms <= limits::HANDOVER_REST_MS_MAX, "{left}");
             assert_eq!(old + new, left.saturating_sub(limits::GUARD_CREATES_RESERVE));
             assert_eq!(rest_ms == 0, left >= limits::GUARD_CREATES_RESERVE, "{left}");
         }
-        assert!(shares(burst).1 >= 28, "an instance or four, two periods: at once");
+        assert!(split_allowance(burst).1 >= 28, "an instance or four, two periods: at once");
     }
 }

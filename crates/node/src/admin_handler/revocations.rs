@@ -2,7 +2,7 @@
 //! one process has ended.
 //!
 //! * The new process sends each revocation to the old process, and awaits the acknowledgement.
-//!   This covers revocations by a command, at its start, by a reload and by other nodes.
+//!   A revocation may come from a command, a reload or another node, or be found at the start.
 //! * The old process also polls the stored client lists. This covers a new process of an earlier
 //!   release, which sends nothing.
 

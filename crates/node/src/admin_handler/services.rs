@@ -61,8 +61,8 @@ impl ServiceCommands for AdminHandler {
 }
 
 impl AdminHandler {
-    /// Warn if the new process has not asked for the added services, as an earlier release does
-    /// not.
+    /// Warn if the new process has not asked for the added services. A process of an earlier
+    /// release does not ask.
     pub(super) fn warn_of_unsent_services(&self) {
         let count = self.components.added.for_successor().len();
         if count > 0 && !self.has_sent_services.load(Ordering::Relaxed) {
@@ -72,8 +72,8 @@ impl AdminHandler {
         }
     }
 
-    /// Wait until the inherited services are published, at most until `deadline`. Returns `false`
-    /// if the process has only such services and none is published. A single late service does not
+    /// Wait until the added services are published, at most until `deadline`. Returns `false` if
+    /// the process has only added services and none is published. A single late service does not
     /// fail the upgrade, since its earlier descriptors and introduction points still work.
     pub(super) async fn wait_for_added_services(&self, deadline: Instant) -> bool {
         let services = self.components.added.list();

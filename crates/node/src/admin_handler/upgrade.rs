@@ -1,4 +1,8 @@
 //! Both sides of an upgrade: handing over to a new process, and taking over from an old one.
+//!
+//! The old process answers through the traits [`Succession`] and [`LinkSuccession`]. The control
+//! core of the new process calls `connect_to_old_process`, `begin_upgrade`, `take_over` and
+//! `finish_upgrade`, in this order.
 
 use std::io;
 use std::os::unix::net::UnixStream;
@@ -22,8 +26,8 @@ use rustbalance_vault::ServiceKeys;
 use tokio::sync::watch;
 
 use super::ration::{
-    creates_left, extended_timeout, is_behind, lift_limit_later, running_stacks, share_guards,
-    shares,
+    creates_left, extended_timeout, is_throttled, lift_limit_later, running_stacks,
+    set_guard_share, split_allowance,
 };
 use super::{AdminHandler, Predecessor, Successor, revocations};
 use crate::components::Components;
@@ -45,11 +49,12 @@ impl LinkSuccession for AdminHandler {
         }
         self.begin_hand_over()?;
         tracing::info!("a new process starts, to take over");
-        let (own_creates, creates, rest_ms) = shares(creates_left(&self.components.stacks));
+        let (own_creates, creates, rest_ms) =
+            split_allowance(creates_left(&self.components.stacks));
         match self.links.offer(settings) {
             // Lift a circuit limit that may remain from an upgrade that has just failed.
-            Ok(()) => share_guards(&self.components.stacks, None),
-            Err(reason) => self.ration(own_creates, reason),
+            Ok(()) => set_guard_share(&self.components.stacks, None),
+            Err(reason) => self.limit_circuits(own_creates, reason),
         }
         // The new process reads its guards from the disk, where arti writes them once a minute.
         running_stacks(&self.components.stacks).for_each(|stack| stack.store_state());
@@ -88,7 +93,8 @@ impl Succession for AdminHandler {
 
     fn yield_state(&self) -> Result<(), SuccessionError> {
         self.state_dir.give_up()?;
-        self.components.cluster.make_room();
+        // End this process's membership, so that the new process can join the cluster.
+        self.components.cluster.stop_membership();
         self.components.control_port.is_yielded.send_replace(true);
         set_handed_over(&self.components.registry, true);
         runtime::spawn(revocations::poll_client_lists(Arc::clone(&self.components.registry)));
@@ -99,8 +105,8 @@ impl Succession for AdminHandler {
         tracing::info!("the new process has published: this process ends soon");
         self.warn_of_unsent_services();
         self.components.vault.drop_handed_over();
-        if let Err(reason) = self.links.leave() {
-            self.ration(0, reason);
+        if let Err(reason) = self.links.stop_dialling() {
+            self.limit_circuits(0, reason);
         }
         self.command.send_modify(|command| *command = (*command).max(RunCommand::HandedOver));
     }
@@ -111,7 +117,7 @@ impl Succession for AdminHandler {
         let share = (!self.links.are_shared()).then_some(GuardShare::Leaving);
         async move {
             let _ = command.wait_for(|command| *command >= RunCommand::Drain).await;
-            share_guards(&stacks, share);
+            set_guard_share(&stacks, share);
         }
         .boxed()
     }
@@ -124,7 +130,7 @@ impl Succession for AdminHandler {
         // descriptor is built.
         clients::read_all(&self.components.registry);
         set_handed_over(&self.components.registry, false);
-        self.components.cluster.go_on();
+        self.components.cluster.resume();
         self.components.control_port.is_yielded.send_replace(false);
         let stacks = Arc::clone(&self.components.stacks);
         let change_lock = Arc::clone(&self.components.change_lock);
@@ -147,9 +153,10 @@ impl AdminHandler {
     /// until the hand-over ends.
     fn begin_hand_over(&self) -> Result<(), SuccessionError> {
         let Components { vault, registry, change_lock, .. } = &self.components;
-        let locks = vault.locks();
-        // The count is taken out, so only this attempt is refused: the next new process gets the
-        // keys that are unlocked at that time.
+        let locks = vault.lock_count();
+        // Refuse if the vault was locked after the new process got its keys. `take` clears the
+        // stored count, so only this attempt is refused: the next attempt gets the keys that are
+        // unlocked then.
         let locks_at_hand_over =
             vault.locks_at_hand_over.lock().unwrap_or_else(PoisonError::into_inner).take();
         if locks_at_hand_over.is_some_and(|locks_then| locks_then != *locks) {
@@ -167,31 +174,31 @@ impl AdminHandler {
     }
 
     /// Limit this (old) process to a burst of `creates` circuits, and to a slow rate afterwards.
-    fn ration(&self, creates: u64, reason: &str) {
+    fn limit_circuits(&self, creates: u64, reason: &str) {
         tracing::warn!("circuits are rationed, since the links cannot pass: {reason}");
-        share_guards(&self.components.stacks, Some(GuardShare::Old(creates)));
+        set_guard_share(&self.components.stacks, Some(GuardShare::Old(creates)));
     }
 
     /// Connect to the old process, before this process accepts a command or a client. No key can be
     /// locked until the old process has ended. Blocks.
-    pub(crate) fn connect(&self, _: &Predecessor) {
-        self.components.change_lock.beside_predecessor.store(true, Ordering::Relaxed);
+    pub(crate) fn connect_to_old_process(&self, _: &Predecessor) {
+        self.components.change_lock.predecessor_runs.store(true, Ordering::Relaxed);
         if let Some(path) = &self.admin_socket {
             let old_process = self.old_process.get_or_init(|| OldProcess::connect(path));
             circuit_number::begin_apart_from(old_process.next_serial());
         }
     }
 
-    /// Use the old process's links, or else limit this process's share of the guards, which will
-    /// see two links from one address. Call it before the first link opens.
-    pub(crate) async fn begin(&self, predecessor: &Predecessor) -> Result<(), String> {
+    /// Use the old process's links. If it offers none, the guards will see two links from one
+    /// address, so limit this process's rate of new circuits. Call it before the first link opens.
+    pub(crate) async fn begin_upgrade(&self, predecessor: &Predecessor) -> Result<(), String> {
         let failed = |error| format!("cannot get the links of the old process: {error}");
         if let Some(stream) = predecessor.ask_for_links().map_err(failed)? {
             return self.links.inherit(stream).await.map_err(failed);
         }
         let HandoverTerms { creates, rest_ms, .. } = predecessor.offer;
         let share = GuardShare::New(creates.min(limits::GUARD_CREATES_BURST));
-        share_guards(&self.components.stacks, Some(share));
+        set_guard_share(&self.components.stacks, Some(share));
         if rest_ms > 0 {
             tracing::info!("waiting, to stay below the guards' rate limit for new circuits");
             let rest_ms = rest_ms.min(limits::HANDOVER_REST_MS_MAX);
@@ -203,17 +210,18 @@ impl AdminHandler {
     /// Watch the inherited links. Returns only with an error, when a link to a guard has closed and
     /// this process has to abandon the upgrade.
     pub(crate) async fn watch_inherited_links(&self) -> String {
-        self.links.lost_guard(|| self.old_process_runs()).await;
+        self.links.wait_for_lost_guard(|| self.old_process_runs()).await;
         "a link to a guard has closed during the upgrade: the old process goes on; try again".into()
     }
 
+    /// Whether the connection to the old process is still open.
     fn old_process_runs(&self) -> bool {
         self.old_process.get().is_some_and(|old_process| old_process.is_connected())
     }
 
-    /// Wait, with a timeout, until every instance that fits into one descriptor has an introduction
-    /// point, and no circuit for a further point is queued: each late point would cause another
-    /// round of uploads. Then have the old process release the state directory, and lock it.
+    /// Make the old process release the state directory, and lock it. First wait, with a timeout,
+    /// until the instances have an introduction point each (as many as fit into one descriptor) and
+    /// no circuit for a point is queued: each late point would cause another round of uploads.
     ///
     /// # Errors
     /// When the old process still holds the directory.
@@ -222,7 +230,7 @@ impl AdminHandler {
         let has_points =
             || registry.all().iter().all(|shared| shared.service.has_essential_points());
         let points_ready = async {
-            while !has_points() || is_behind(stacks) {
+            while !has_points() || is_throttled(stacks) {
                 tokio::time::sleep(Duration::from_millis(20)).await;
             }
         };
@@ -230,7 +238,7 @@ impl AdminHandler {
         if tokio::time::timeout(wait_max, points_ready).await.is_err() {
             tracing::warn!("introduction points are still missing; taking over anyway");
         }
-        self.links.settled().await;
+        self.links.wait_while_guard_lost().await;
         let mut successor =
             predecessor.wake().map_err(|error| format!("cannot take over: {error}"))?;
         if let Err(error) = successor.take().await {
@@ -238,20 +246,21 @@ impl AdminHandler {
             tracing::warn!("the old process did not release the state directory: {error}");
         }
         self.state_dir.lock_soon().await.map_err(|error| format!("cannot take over: {error}"))?;
-        // If this process fails before it is ready, the old one still has its points.
+        // Leave the introduction points to the old process for now: it needs them if this process
+        // fails before it is ready.
         defer_points(registry, true);
         Ok(successor)
     }
 
     /// Command the old process to end once this process has published its descriptors, and wait for
     /// that end. Returns only with an error.
-    pub(crate) async fn settle(
+    pub(crate) async fn finish_upgrade(
         &self,
         successor: Successor,
         progress: &watch::Sender<Progress>,
     ) -> String {
         let Components { registry, stacks, change_lock, .. } = &self.components;
-        let revoke = async {
+        let send_revocations = async {
             match self.old_process.get() {
                 Some(old_process) => revocations::send_changes(old_process, registry).await,
                 None => std::future::pending().await,
@@ -259,21 +268,21 @@ impl AdminHandler {
         };
         tokio::select! {
             biased;
-            () = revoke => {}
-            replaced = self.replace(successor, progress) => {
+            () = send_revocations => {}
+            replaced = self.replace_old_process(successor, progress) => {
                 if let Err(error) = replaced {
                     return error;
                 }
             }
         }
-        change_lock.beside_predecessor.store(false, Ordering::Relaxed);
+        change_lock.predecessor_runs.store(false, Ordering::Relaxed);
         lift_limit_later(stacks, change_lock).await;
         tracing::info!("the old process has ended");
         std::future::pending().await
     }
 
-    /// The part of [`Self::settle`] until the old process has ended.
-    async fn replace(
+    /// The part of [`Self::finish_upgrade`] until the old process has ended.
+    async fn replace_old_process(
         &self,
         mut successor: Successor,
         progress: &watch::Sender<Progress>,
@@ -294,7 +303,7 @@ impl AdminHandler {
         // While uploads still wait for circuits, the old process serves the clients that hold its
         // descriptor.
         let uploads_caught_up = async {
-            while is_behind(stacks) {
+            while is_throttled(stacks) {
                 tokio::time::sleep(Duration::from_millis(100)).await;
             }
         };
@@ -307,11 +316,11 @@ impl AdminHandler {
             // points.
             return std::future::pending().await;
         }
-        self.links.take().await;
+        self.links.take_sockets().await;
         let notified = successor.published().await;
         let is_rationed = !successor.shares_links();
         if is_rationed && stacks.share().is_none() {
-            share_guards(stacks, Some(GuardShare::New(0)));
+            set_guard_share(stacks, Some(GuardShare::New(0)));
         }
         defer_points(registry, false);
         registry.erase_unused_points();
@@ -322,7 +331,7 @@ impl AdminHandler {
                 tracing::info!("took over: the old process ends soon");
                 // Until it drains, the old process serves the clients that hold its descriptor.
                 successor.drains().await;
-                share_guards(stacks, is_rationed.then_some(GuardShare::Serving));
+                set_guard_share(stacks, is_rationed.then_some(GuardShare::Serving));
                 tracing::info!("the old process takes no new clients, and drains");
             }
             Err(error) => tracing::warn!("the old process does not answer: {error}"),
@@ -337,7 +346,7 @@ impl AdminHandler {
     }
 }
 
-/// Withhold or return the publish permit of every service.
+/// Withhold the publish permit of every service if `handed_over`; otherwise give it back.
 fn set_handed_over(registry: &ServiceRegistry, handed_over: bool) {
     for shared in registry.all().iter().filter(|shared| shared.command() == RunCommand::Serve) {
         let permit = &shared.service.publish_right;
@@ -354,7 +363,8 @@ fn defer_points(registry: &ServiceRegistry, is_deferred: bool) {
     registry.all().iter().for_each(|shared| shared.service.set_points_deferred(is_deferred));
 }
 
-/// Whether a service waits for its cluster, or has never been reachable.
+/// Whether a configured service waits for its cluster or has never been reachable, or none is
+/// configured. The new process then need not publish before this one exits.
 fn stands_by(registry: &ServiceRegistry) -> bool {
     let served = registry.configured();
     let waits = |shared: &Arc<ServiceShared>| {
@@ -390,7 +400,7 @@ mod tests {
         registry.add(vec![new]);
         assert!(is_changing(&registry));
         old.service.publish_right.withhold(Reason::Replaced);
-        old.tell(RunCommand::HandedOver);
+        old.advance_to(RunCommand::HandedOver);
         assert!(!is_changing(&registry));
     }
 }

@@ -1,8 +1,9 @@
 //! Serves the control port while this process holds the state directory.
 //!
 //! In an upgrade the new process opens the port when it gets the directory, and the old one stops
-//! accepting a moment later. The old process keeps its connections, and the services that end with
-//! them, until the new process has published, so a failed upgrade does not affect controllers.
+//! accepting a moment later. The old process keeps its open connections until the new process has
+//! published, and with them the services that end when their connection closes. So a failed upgrade
+//! does not affect controllers.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -21,8 +22,8 @@ use crate::limits;
 
 type Server = Arc<ControlServer<ControlledProcess>>;
 
-/// Serve the port of the configuration, if it has one, once `owner` says that this process holds
-/// the state directory. Never returns.
+/// Serve the control port, if one is configured, once `owner` says that this process holds the
+/// state directory. Never returns.
 pub(super) async fn serve(
     process: ControlledProcess,
     keys: ControlKeys,
@@ -44,6 +45,7 @@ pub(super) async fn serve(
             () = accept(&server, address, &keys, is_upgrade) => {}
             () = yielded => {}
         }
+        // The new process has the port now. Open it again if the upgrade fails.
         tokio::select! {
             biased;
             _ = is_yielded.wait_for(|is_yielded| !*is_yielded) => is_upgrade = true,

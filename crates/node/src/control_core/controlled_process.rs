@@ -139,7 +139,7 @@ fn ports(request: &OnionRequest) -> impl Iterator<Item = PortBuilder> {
     for (port, target) in &request.ports {
         let backend = match target {
             OnionTarget::Tcp(address) => BackendAddress::Tcp(*address),
-            // The prefix keeps a path that begins with @ from naming an abstract socket.
+            // The prefix `./` keeps a path that begins with @ from naming an abstract socket.
             OnionTarget::Unix(path) => BackendAddress::Unix(Path::new(".").join(path)),
         };
         ports.entry(*port).or_default().insert(backend.to_string());

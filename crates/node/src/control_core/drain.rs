@@ -1,13 +1,12 @@
 //! The orderly end of a process.
 //!
-//! ```text
-//!   SIGTERM -----------------------------------------------------> Drain, for drain_s --> end
-//!   SIGTERM with drain_serves_new --> Stopping, for drain_s -----> last clients, 2 s ---> end
-//!   an upgrade ---------------------> HandedOver, for drain_s ---> Drain, for drain_s --> end
-//! ```
+//! | cause | first step: still accept new clients | last step: accept no new client |
+//! |---|---|---|
+//! | SIGTERM | skipped | `Drain`, up to `drain_s` |
+//! | SIGTERM with `drain_serves_new` | `Stopping`, up to `drain_s` | up to 2 s |
+//! | an upgrade | `HandedOver`, up to `drain_s` | `Drain`, up to `drain_s` |
 //!
-//! The diagram shows the steps for each cause, with their time limits. The last step accepts no new
-//! client. Each step ends early once it has nothing to wait for.
+//! The names are values of [`RunCommand`]. Each step ends early once it has nothing to wait for.
 
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
@@ -64,10 +63,10 @@ impl ControlCore {
         }
     }
 
-    /// A cluster node closes its introduction points, so that clients use other nodes. A single
-    /// process keeps them open and drops introductions: a C tor client repeats an unanswered
-    /// introduction and then reaches the restarted process, but avoids a closed point for two
-    /// minutes.
+    /// Accept no new client. A cluster node closes its introduction points, so that clients use
+    /// other nodes. A process outside a cluster keeps them open and drops introductions: a C tor
+    /// client repeats an unanswered introduction and then reaches the restarted process, but avoids
+    /// a closed point for two minutes.
     fn refuse_new_clients(&self) {
         match self.components.cluster.status() {
             Some(_) => self.close_points(),
@@ -116,8 +115,9 @@ impl ControlCore {
         }
     }
 
-    /// Wait until the new process has taken over every introduction point. Clients that hold an
-    /// older descriptor still use the remaining points, and the points of C tor daemons.
+    /// Wait until the new process has taken over every introduction point. Until then, clients with
+    /// an older descriptor use the points that remain here. Does not return while there are C tor
+    /// daemons, since clients use their points too.
     async fn wait_for_points_taken(&self) {
         let registry = &self.components.registry;
         while self.has_daemons()
@@ -127,8 +127,9 @@ impl ControlCore {
         }
     }
 
-    /// Wait until no client is left and the links have been quiet for a moment. No SENDME follows a
-    /// stream's last few cells, and arti's circuits do not report their queued cells.
+    /// Wait until no client is left and the links have been quiet for a moment. The quiet shows
+    /// that the last cells were sent: no SENDME follows a stream's last few cells, and arti's
+    /// circuits do not report their queued cells.
     async fn wait_for_clients_gone(&self) {
         let group = &self.components.cores.group;
         let mut quiet_since = Instant::now();
@@ -158,7 +159,7 @@ impl ControlCore {
     /// Whether the old process of an upgrade drains. Its streams use this process's links, and
     /// would be cut if this process ended.
     fn is_old_process_draining(&self) -> bool {
-        self.components.change_lock.beside_predecessor.load(Ordering::Relaxed)
+        self.components.change_lock.predecessor_runs.load(Ordering::Relaxed)
             && !self.progress.borrow().takes_over
     }
 }

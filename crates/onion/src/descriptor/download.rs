@@ -25,11 +25,12 @@ pub(crate) async fn download(
     hsdir: OwnedCircTarget,
     blinded: HsBlindId,
 ) -> Result<Option<String>, RequestError> {
+    // Wait for the rate limit on new circuits, at the lowest priority.
     pool.turn(Purpose::Look).await?;
     let request = HsDescDownloadRequest::new(blinded);
     let answer = pool.ask_hsdir(hsdir, DirCircuit::Client, &request).await;
     let is_too_large = match &answer {
-        Ok(response) => is_padded(response.output_unchecked(), &blinded, bytes_max),
+        Ok(response) => is_oversized(response.output_unchecked(), &blinded, bytes_max),
         Err(RequestError::Failed(error)) => matches!(
             &**error,
             tor_dirclient::Error::RequestFailed(failed)
@@ -50,7 +51,7 @@ pub(crate) async fn download(
 
 /// Whether an answer exceeds `bytes_max` and is not a descriptor signed under the blinded key. A
 /// signed descriptor is exempt, since the service chooses its size, not the HSDir.
-pub(crate) fn is_padded(answer: &[u8], blinded: &HsBlindId, bytes_max: u64) -> bool {
+pub(crate) fn is_oversized(answer: &[u8], blinded: &HsBlindId, bytes_max: u64) -> bool {
     let is_signed = |text: &str| {
         text.starts_with("hs-descriptor ")
             && HsDesc::parse(text, blinded).is_ok_and(|parsed| parsed.check_signature().is_ok())

@@ -1,14 +1,14 @@
 //! The ring of HSDirs of one time period (rend-spec-v3, sections 2.2.1 to 2.2.3).
 //!
 //! arti provides the current period, and neighbouring periods for which the consensus has a shared
-//! random value. A service always publishes for one neighbouring period too: where the authorities
-//! made no value, C tor (client and service) uses the *disaster value* instead, and so do we
-//! (`live_rings`). Otherwise clients that see a period begin earlier than we do would find no
-//! descriptor.
+//! random value. A service always publishes for one neighbouring period too. If the authorities
+//! made no value for that period, C tor (client and service) uses the *disaster value* instead, and
+//! so do we (`live_rings`). Otherwise clients that see a period begin earlier than we do would find
+//! no descriptor.
 //!
 //! arti's own rings are not used: it computes them once, from the microdescriptors that it has when
-//! a consensus becomes usable, and so leaves out HSDirs that clients ask. Here a ring is computed
-//! from each state of the directory, once for all services.
+//! a consensus becomes usable, and so leaves out HSDirs that clients ask. This module computes a
+//! ring again whenever the directory has changed, once for all services.
 
 use std::cell::RefCell;
 use std::sync::{Arc, Weak};
@@ -22,7 +22,8 @@ use tor_llcrypto::d::Sha3_256;
 use tor_llcrypto::pk::rsa::RsaIdentity;
 use tor_netdir::{HsDirParams, NetDir, Relay};
 
-/// Rounds of one run of the shared random protocol (srv-spec): a run lasts as long as a period.
+/// The number of voting rounds in one run of the shared random protocol (srv-spec). A run lasts as
+/// long as a time period.
 const ROUNDS_PER_RUN: u32 = 24;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -74,8 +75,8 @@ impl HashRing {
         }
     }
 
-    /// Seconds from the start of the period's shared random run to `now`, from which revision
-    /// counters are made. `None` before the run has begun.
+    /// Returns the seconds from the start of the period's shared random run to `now`; `None` before
+    /// the run has begun. Revision counters are derived from this number.
     pub(crate) fn seconds_into_run(&self, now: SystemTime) -> Option<u32> {
         let began = match self {
             HashRing::Directory(params) => params.start_of_shard_rand_period(),
@@ -117,8 +118,8 @@ pub(crate) fn asked_hsdirs(
 
 /// The shared random value that arti has chosen for a period.
 ///
-/// arti 0.47 shows it only in the `Debug` text of [`HsDirParams`], and gives out neither the
-/// consensus nor its text. The version is pinned, and the tests that compare rings fail if the text
+/// arti 0.47 shows it only in the `Debug` text of [`HsDirParams`], and does not expose the
+/// consensus. arti's version is pinned, and the tests that compare rings fail if the `Debug` text
 /// changes.
 fn shared_random(netdir: &NetDir, period: TimePeriod) -> Option<[u8; 32]> {
     let params =
@@ -152,7 +153,8 @@ thread_local! {
 pub(crate) struct RingPosition {
     /// The replica, from 1.
     pub(crate) replica: u8,
-    /// The HSDir's rank after the replica's index on the ring, from 1.
+    /// The HSDir's position within its replica: 1 is the first HSDir after the replica's ring
+    /// index.
     pub(crate) position: u8,
     /// Whether clients fetch from this HSDir. (Where the HSDirs of two replicas overlap, as in a
     /// network of a few relays, clients may ask the first replica's last HSDir instead.)
@@ -196,7 +198,8 @@ fn relays_by_index(netdir: &Arc<NetDir>, key: RingKey) -> SortedHsDirs {
     })
 }
 
-/// The first `spread` HSDirs from each replica's index on, none of them twice.
+/// Returns, for each replica, the first `spread` HSDirs from its ring index on. An HSDir that an
+/// earlier replica has is skipped.
 fn responsible(
     netdir: &Arc<NetDir>,
     key: RingKey,

@@ -40,7 +40,7 @@ pub struct PeriodKeys {
     pub(crate) public: PublicPeriod,
     /// The keys that sign the period's descriptors, or why there are none.
     pub(crate) credentials: Result<PeriodCredentials, NoCredentials>,
-    /// The puzzle that its descriptors name, where the service has proof of work.
+    /// The puzzle that the period's descriptors announce, if the service uses proof of work.
     pub(crate) puzzle: Option<Puzzle>,
 }
 

@@ -57,12 +57,12 @@ pub fn read(text: &str) -> Option<IntroPointDesc> {
         .kp_hss_ntor(HsSvcNtorKey::from(service))
         .build()
         .ok()
-        .filter(is_small)
+        .filter(has_usual_size)
 }
 
 /// Whether a point's link specifiers are no longer than those of real relays: longer ones would
 /// take room from other points in our descriptor.
-pub(crate) fn is_small(point: &IntroPointDesc) -> bool {
+pub(crate) fn has_usual_size(point: &IntroPointDesc) -> bool {
     let mut encoded = Vec::new();
     let specifiers = point.link_specifiers();
     specifiers.len() <= limits::LINK_SPECIFIERS_MAX

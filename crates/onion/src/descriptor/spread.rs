@@ -1,22 +1,22 @@
 //! Distributes introduction points over descriptors. The points of one descriptor are a *set*.
 //!
-//! While all points fit into one descriptor, every HSDir gets the same one. When they do not, the
-//! HSDirs that clients ask get different ones: on the public network three positions of each of two
-//! replicas, so six documents of 16 points, 96 in all. A client asks one of these HSDirs at random,
-//! and chooses one of the points at random.
+//! While all points fit into one descriptor, every HSDir gets the same one. Otherwise each HSDir
+//! that clients ask gets a different descriptor. On the public network these are three HSDirs
+//! (positions) in each of two replicas, so six descriptors of 16 points list 96 points in all. A
+//! client asks one of these HSDirs at random, and chooses one of the points at random.
 //!
-//! ```text
-//!   replica 1:  [set 0] [set 1] [set 2] (spare)      replica 2:  [set 3] [set 4] [set 5] (spare)
-//!                  '----- every instance, in turns -----'           '----- every instance again
-//! ```
+//! | | position 1 | position 2 | position 3 | position 4 (a spare: clients do not ask it) |
+//! |---|---|---|---|---|
+//! | replica 1 | set 0 | set 1 | set 2 | a copy of set 5 |
+//! | replica 2 | set 3 | set 4 | set 5 | a copy of set 3 |
 //!
 //! Points are dealt round-robin, separately for each replica, until its sets are full. Each pass
 //! takes one point of every instance; an instance with half a share skips every second pass. So
-//! * an instance appears in both replicas if the instances do not outnumber the places in one
-//!   replica's sets, and in at least one set if they do not outnumber the places in all sets;
+//! * every instance appears in both replicas if one replica has room for a point of each instance,
+//!   and in at least one set if all sets together have that room;
 //! * clients choose instances in proportion to their shares, as far as they have enough points;
-//! * an instance's places depend on its own number, and little on other instances: sets stay the
-//!   same while the points do, and change a little when a few points change.
+//! * the sets that an instance gets depend on its own number, and little on other instances: sets
+//!   stay the same while the points do, and change a little when a few points change.
 //!
 //! No set names a point or a relay twice. C tor's client finds a point by its relay (`hs_client.c`,
 //! `find_desc_intro_point_by_legacy_id`), so it uses only the first of two points at one relay.
@@ -38,10 +38,10 @@ pub(crate) struct InstancePoints<T> {
 
 /// The size and the number of the sets that clients can fetch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Board {
+pub(crate) struct SetLayout {
     /// Replicas of a descriptor (`hsdir_n_replicas`).
     pub(crate) replicas: usize,
-    /// Positions of each replica that clients ask (`hsdir_spread_fetch`).
+    /// How many HSDirs of each replica clients ask (`hsdir_spread_fetch`).
     pub(crate) asked: usize,
     pub(crate) points_max: usize,
     /// Whether sets may differ.
@@ -53,7 +53,7 @@ pub(crate) struct Board {
 pub(crate) struct Spread<T> {
     /// The different sets; none is empty, unless there are no points.
     pub(crate) sets: Vec<Vec<(usize, T)>>,
-    /// How many positions of a replica have a set of their own.
+    /// How many positions of a replica have a set of their own; 0 if all HSDirs get one set.
     asked: usize,
 }
 
@@ -78,10 +78,11 @@ impl<T> Spread<T> {
     }
 }
 
-/// Deal the points. `same_relay` returns whether two points must not be in one set.
+/// Distribute the points of the instances in `owners` over sets. `same_relay` returns whether two
+/// points must not be in one set.
 pub(crate) fn spread<T: Clone>(
     owners: &[InstancePoints<T>],
-    board: Board,
+    layout: SetLayout,
     same_relay: impl Fn(&T, &T) -> bool,
 ) -> Spread<T> {
     let has_points = |owner: &&InstancePoints<T>| !owner.points.is_empty();
@@ -93,20 +94,20 @@ pub(crate) fn spread<T: Clone>(
         .collect();
     let trimmed: Vec<InstancePoints<T>> = owners.iter().map(|owner| trim(owner, &owners)).collect();
     let point_count: usize = trimmed.iter().map(|owner| owner.points.len()).sum();
-    let differ = board.may_differ && board.replicas * board.asked > 1;
-    if point_count <= board.points_max || !differ {
+    let differ = layout.may_differ && layout.replicas * layout.asked > 1;
+    if point_count <= layout.points_max || !differ {
         let trimmed: Vec<&InstancePoints<T>> = trimmed.iter().collect();
-        let single = Replica::deal(&trimmed, 0, 0, 1, board.points_max, &same_relay);
+        let single = Replica::deal(&trimmed, 0, 0, 1, layout.points_max, &same_relay);
         return Spread { sets: single.sets, asked: 0 };
     }
-    let sets = (0..board.replicas).flat_map(|replica| {
+    let sets = (0..layout.replicas).flat_map(|replica| {
         // Each replica begins with another instance, so that the places left over at the end go to
         // different instances.
-        let first = owners.get(replica * owners.len() / board.replicas);
+        let first = owners.get(replica * owners.len() / layout.replicas);
         let first = first.map_or(0, |owner| owner.instance);
-        Replica::deal(&owners, replica, first, board.asked, board.points_max, &same_relay).sets
+        Replica::deal(&owners, replica, first, layout.asked, layout.points_max, &same_relay).sets
     });
-    Spread { sets: sets.collect(), asked: board.asked }
+    Spread { sets: sets.collect(), asked: layout.asked }
 }
 
 /// Returns the points that an instance contributes when all instances share one set. Their number
@@ -127,7 +128,7 @@ fn trim<T: Clone>(owner: &InstancePoints<T>, owners: &[&InstancePoints<T>]) -> I
 /// The sets of one replica, as they fill.
 struct Replica<'relay, T> {
     sets: Vec<Vec<(usize, T)>>,
-    /// For each set: instance, and index of the point among the instance's points.
+    /// The points of each set, as the instance's number and an index into that instance's points.
     dealt: Vec<Vec<(usize, usize)>>,
     points_max: usize,
     /// The replica's number, from 0. Each replica begins with different points of an instance.
@@ -141,13 +142,13 @@ struct Contributor<'points, T> {
     owner: &'points InstancePoints<T>,
     /// How many of its points were dealt.
     given: usize,
-    /// Its credit: one point is dealt each time that this reaches the largest share.
+    /// Grows by the instance's share in each pass. Dealing a point costs the largest share.
     credit: i64,
 }
 
 impl<'relay, T: Clone> Replica<'relay, T> {
-    /// Deal to the `count` sets of a replica, beginning with the first instance whose number is at
-    /// least `first`.
+    /// Deal points to the `count` sets of replica `number`, beginning with the first instance whose
+    /// number is at least `first`.
     fn deal<'points>(
         owners: &[&'points InstancePoints<T>],
         number: usize,
@@ -179,7 +180,7 @@ impl<'relay, T: Clone> Replica<'relay, T> {
                 match contributor.credit >= share_max {
                     true => {
                         contributor.credit -= share_max;
-                        replica.take_from(contributor)
+                        replica.place_next(contributor)
                     }
                     false => true,
                 }
@@ -195,7 +196,7 @@ impl<'relay, T: Clone> Replica<'relay, T> {
     /// Put one more point of an instance into a set: the search starts at the set given by the
     /// instance's number plus the number of points it has placed. Returns whether a set took a
     /// point.
-    fn take_from(&mut self, contributor: &mut Contributor<'_, T>) -> bool {
+    fn place_next(&mut self, contributor: &mut Contributor<'_, T>) -> bool {
         let Contributor { owner, given, .. } = contributor;
         let sets = self.sets.len();
         let points = owner.points.len();
@@ -206,7 +207,7 @@ impl<'relay, T: Clone> Replica<'relay, T> {
             }
             for try_point in 0..points {
                 let index = (self.number + *given + *given / sets + try_point) % points;
-                if self.takes(set, owner, index) {
+                if self.accepts(set, owner, index) {
                     self.sets[set].push((owner.instance, owner.points[index].clone()));
                     self.dealt[set].push((owner.instance, index));
                     *given += 1;
@@ -217,8 +218,8 @@ impl<'relay, T: Clone> Replica<'relay, T> {
         false
     }
 
-    /// Whether a set takes this point: the set has neither the point nor its relay.
-    fn takes(&self, set: usize, owner: &InstancePoints<T>, index: usize) -> bool {
+    /// Whether a set can take this point: the set has neither the point nor its relay.
+    fn accepts(&self, set: usize, owner: &InstancePoints<T>, index: usize) -> bool {
         let point = &owner.points[index];
         !self.dealt[set].contains(&(owner.instance, index))
             && !self.sets[set].iter().any(|(_, other)| (self.same_relay)(other, point))

@@ -14,7 +14,7 @@ use tor_netdir::params::NetParameters;
 use tor_netdoc::doc::hsdesc::{HsDesc, IntroPointDesc};
 
 use super::period::PeriodKeys;
-use super::{DescriptorError, Offer, at_same_relay, build, point_name};
+use super::{DescriptorError, Offer, at_same_relay, build, point_id};
 use crate::limits;
 
 /// Congestion control with the `cc_sendme_inc` of the public network.
@@ -74,8 +74,8 @@ fn arti_reads_what_we_publish_and_finds_every_point() {
     .dangerously_assume_timely();
     let (_, increment) = read.flow_control().expect("it is offered");
     assert_eq!(Some(increment.get()), OFFER.congestion_control);
-    let mut expected: Vec<_> = ours.iter().map(|(_, point)| point_name(point)).collect();
-    let mut found: Vec<_> = read.intro_points().iter().map(point_name).collect();
+    let mut expected: Vec<_> = ours.iter().map(|(_, point)| point_id(point)).collect();
+    let mut found: Vec<_> = read.intro_points().iter().map(point_id).collect();
     expected.sort();
     found.sort();
     assert_eq!(found, expected);

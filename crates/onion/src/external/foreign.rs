@@ -1,7 +1,7 @@
 //! Descriptors of other onion services: derives the keys of a period from an address, and reads a
 //! document once its signatures are verified.
 //!
-//! The author of the document may be hostile, for instance an instance that an attacker took over.
+//! The author of the document may be hostile, for example an instance that an attacker took over.
 //! Its introduction points go into the descriptor that we sign, so they are bounded in number and
 //! size, and points that no client could use are left out.
 
@@ -17,7 +17,7 @@ use tor_netdir::NetDir;
 use tor_netdoc::doc::hsdesc::{HsDesc, IntroPointDesc};
 
 use crate::descriptor::offered_congestion_control;
-use crate::descriptor::point_text::is_small;
+use crate::descriptor::point_text::has_usual_size;
 use crate::limits;
 
 /// Why a descriptor cannot be used.
@@ -131,7 +131,7 @@ fn usable(
     let mut usable: Vec<IntroPointDesc> = Vec::new();
     for point in points {
         let is_duplicate = usable.iter().any(|other| other.ipt_sid_key() == point.ipt_sid_key());
-        if !is_duplicate && is_small(point) && leads_to_a_relay(point) {
+        if !is_duplicate && has_usual_size(point) && leads_to_a_relay(point) {
             usable.push(point.clone());
         }
     }

@@ -1,9 +1,9 @@
-//! Reads the introduction points of a managed C tor daemon from the text of its descriptor, which
-//! the daemon does not publish, so that the publisher can merge them.
+//! Reads the introduction points of a managed C tor daemon from the text of its descriptor, so that
+//! the publisher can merge them into ours. The daemon does not publish that descriptor.
 //!
 //! The daemon's descriptor belongs to a live time period, or to a neighbouring period while the
-//! daemon's consensus differs from ours. So neighbouring periods are tried, too. `components` calls
-//! this.
+//! daemon's consensus differs from ours. So neighbouring periods are tried, too. The crate
+//! `components` calls this module.
 
 use std::num::NonZeroU8;
 use std::time::SystemTime;
@@ -78,7 +78,7 @@ impl ManagedReader {
         self.find(address, text, &periods(&netdir), SystemTime::now())
     }
 
-    /// Try the keys of each of `periods` until one set decrypts the descriptor.
+    /// Try the keys of each of `periods` until they decrypt the descriptor.
     pub(crate) fn find(
         &mut self,
         address: OnionAddress,

@@ -2,17 +2,11 @@
 //! `HiddenServiceOnionBalanceInstance 1`). Their descriptors are fetched over Tor, and the points
 //! in them are merged into ours.
 //!
-//! ```text
-//!                       every `interval_min`: probe its introduction points
-//!              .-----------------------------------------------------------.
-//!   descriptor |                                                           | a point is lost,
-//!   known -----'   every `interval_min` to `interval_max`: fetch again     | or a fetch is due
-//!      ^                                                                   v
-//!      '------------------------- fetch from its HSDirs <------------------'
-//!                                     | repeated failures
-//!                                     v
-//!                             out of the descriptor
-//! ```
+//! | when | action |
+//! |---|---|
+//! | every `interval_min` | probe the instance's known introduction points |
+//! | every `interval_min` to `interval_max`, or when a point is lost | fetch its descriptor again |
+//! | after repeated failures to fetch | take the instance out of our descriptor |
 //!
 //! The descriptor of a dead instance stays on its HSDirs for three hours, so only its introduction
 //! points show whether the instance is alive: `probe` asks their relays. Lost points leave our
@@ -138,8 +132,8 @@ impl Remote {
         let answers = join_all(points.iter().map(|point| async {
             // The semaphore is never closed.
             let _slot = self.slots.acquire().await;
-            // The relay's rate limit is unknown, so a refusal is retried, unless the point was
-            // already gone.
+            // A refusal may be due to the relay's rate limit, which we do not know. So the probe is
+            // repeated, unless the point was already gone.
             probe::probe(&self.pool, point, view.is_there(point)).await
         }));
         let answers = answers.await;
@@ -226,8 +220,8 @@ fn hsdirs(netdir: &Arc<NetDir>, keys: &ForeignKeys) -> Result<Vec<OwnedCircTarge
     Ok(hsdirs)
 }
 
-/// The later of two failures, unless the earlier is [`FetchError::Stale`]: an HSDir with an older
-/// copy is no failure.
+/// Returns `later`, unless `earlier` is [`FetchError::Stale`]. That error is kept because the
+/// caller does not count it as a failed fetch.
 fn error_to_report(earlier: FetchError, later: FetchError) -> FetchError {
     match earlier {
         FetchError::Stale => earlier,

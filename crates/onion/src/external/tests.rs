@@ -7,7 +7,7 @@ use futures::FutureExt as _;
 use tor_netdir::params::NetParameters;
 use tor_netdoc::doc::hsdesc::IntroPointDesc;
 
-use crate::descriptor::spread::{Board, spread};
+use crate::descriptor::spread::{SetLayout, spread};
 use crate::descriptor::tests::point;
 use crate::status::{Engine, ExternalState};
 use crate::table::external_instance::ExternalConfig;
@@ -80,11 +80,11 @@ fn of_two_points_at_one_relay_one_goes() {
     };
     let (there, here) = (node(&service), node(&other));
     let goes = |service: &Service, point: &IntroPointDesc| {
-        service.gives_way(point).now_or_never().is_some()
+        service.wait_for_relay_conflict(point).now_or_never().is_some()
     };
     let (ours, theirs) = (point(1), point(1));
     assert!(!goes(&service, &ours));
-    let waits = service.gives_way(&ours);
+    let waits = service.wait_for_relay_conflict(&ours);
     service.set_external_points(&there, vec![point(2), theirs.clone()], None);
     other.set_external_points(&here, vec![ours.clone()], None);
     // Both nodes decide alike, whichever hears of the other first.
@@ -124,8 +124,8 @@ fn external_instances_are_merged_under_numbers_that_no_local_one_can_have() {
     let shares: Vec<u32> = instance_points.iter().map(|one| one.share).collect();
     assert_eq!(shares, [100, 100, 100, 150]);
     let owners = |service: &Service| {
-        let board = Board { replicas: 2, asked: 3, points_max: 20, may_differ: true };
-        let dealt = spread(&service.instance_points(), board, |_, _| false);
+        let layout = SetLayout { replicas: 2, asked: 3, points_max: 20, may_differ: true };
+        let dealt = spread(&service.instance_points(), layout, |_, _| false);
         let mut owners: Vec<usize> = dealt.sets[0].iter().map(|(owner, _)| *owner).collect();
         owners.sort_unstable();
         owners

@@ -2,7 +2,7 @@
 //! the certificates, encryption and signature, which need the author's keys (rend-spec-v3, sections
 //! 2.4 and 2.5).
 //!
-//! The fuzzer's input has this layout:
+//! The byte 0xff separates the parts of the fuzzer's input. Parts in brackets are optional:
 //!
 //! ```text
 //!   second layer [ 0xff first layer [ 0xff outer layer [ 0xff text after the signature ] ] ]

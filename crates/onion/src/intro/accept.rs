@@ -2,20 +2,20 @@
 //! and the rendezvous point, and hands the request to a core.
 //!
 //! A message enters the replay cache, and counts towards its point's limit of introductions, only
-//! when its rendezvous begins. The point's relay can resend a refused message, and the service then
-//! serves it at most once.
+//! when its rendezvous begins. So the point's relay can resend a refused message, but the service
+//! serves each message at most once.
 //!
-//! Runs on the core whose point received the message. It costs about a twentieth of what serving
-//! the rendezvous costs (proposal 327: 0.26 ms against 5.3 ms in C tor), so only the rendezvous is
-//! balanced over cores, and over the nodes of a cluster when this node cannot serve it
-//! ([`crate::rendezvous::referral`]). With proof of work the cores share the decryption too, and
-//! requests wait by effort (`intro::pow`).
+//! Runs on the core whose point received the message. Verifying costs about a twentieth of serving
+//! the rendezvous (proposal 327: 0.26 ms against 5.3 ms in C tor), so only the rendezvous is
+//! balanced over cores. If this node cannot serve the rendezvous, the request goes to another node
+//! of the cluster ([`crate::rendezvous::referral`]). With proof of work the cores share the
+//! decryption too, and requests wait by effort (`intro::pow`).
 //!
 //! This module decrypts and parses untrusted input from clients, one message at a time; a panic on
-//! one message loses that message alone. Only the header, which is not encrypted and which the
-//! point's relay has parsed before, is parsed by tor-proto in the circuit's reactor: tor-proto 0.47
-//! gives a handler no undecoded message. A panic there would close the introduction point, which is
-//! then established again.
+//! one message loses that message alone. The exception is the unencrypted header, which the point's
+//! relay has parsed before. tor-proto 0.47 parses it in the circuit's reactor, since it passes only
+//! decoded messages to a handler. A panic there would close the introduction point, which is then
+//! established again.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -57,6 +57,7 @@ pub(crate) async fn run(
     let check = |point: &RendezvousPoint| {
         check_point(point, pool.directory().as_ref(), pool.allows_local_addrs())
     };
+    // `from` is the instance whose point received the message.
     let accept = |from: usize, introduction: &Introduction| {
         if local.drops_introductions.load(Ordering::Relaxed) {
             return Ok(());
@@ -72,11 +73,12 @@ pub(crate) async fn run(
         pow.backlogs.take_all(instance, introductions, |from, counters, introduction| {
             count_failure(counters, || accept(from, introduction));
         });
-    let guard_turns = || match acceptor.dispatcher.is_single_onion {
+    // How many more clients could soon get a circuit under the guards' rate limit.
+    let circuits_allowed = || match acceptor.dispatcher.is_single_onion {
         true => usize::MAX,
         false => pool.client_turns_free(),
     };
-    tokio::join!(decrypting, pow.serve(acceptor.dispatcher, &check, guard_turns));
+    tokio::join!(decrypting, pow.serve(acceptor.dispatcher, &check, circuits_allowed));
 }
 
 async fn take_all(
@@ -104,6 +106,7 @@ pub(crate) fn accept(
 ) -> Result<(), IntroductionError> {
     use IntroductionError as E;
     let Introduction { keys, message, arrived } = introduction;
+    // When memory is short, refuse at once, unless another node could take the client.
     if !dispatcher.referrals.is_open() && dispatcher.overload.refuses() {
         return Err(E::NoMemory);
     }

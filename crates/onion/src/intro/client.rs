@@ -17,8 +17,8 @@ use crate::rendezvous_request::point::RendezvousPoint;
 /// Refused introductions are logged under the `accept` module, even after a wait in the queue.
 const LOG_TARGET: &str = "rustbalance_onion::intro::accept";
 
-/// Why an INTRODUCE2 was not served. All of these are counted. None but a panic is logged above
-/// debug, since any client of an introduction point can cause them at will.
+/// Why an INTRODUCE2 was not served. All of these are counted. Only a panic is logged above debug
+/// level, since any client can cause the other errors at will.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum IntroductionError {
     #[error("replayed INTRODUCE2")]
@@ -45,7 +45,7 @@ pub(crate) enum IntroductionError {
     Panicked,
 }
 
-/// Refuses a rendezvous point at which no circuit can end.
+/// A function that refuses a rendezvous point to which no circuit can be built.
 pub(crate) type PointCheck<'a> =
     &'a (dyn Fn(&RendezvousPoint) -> Result<(), IntroductionError> + Sync);
 
@@ -58,7 +58,7 @@ pub(crate) struct DecryptedClient {
     pub(super) mac: MessageMac,
 }
 
-/// Accept one introduction, and count a failure or a panic.
+/// Call `accept`, which handles one introduction, and count its error or panic.
 pub(crate) fn count_failure(
     counters: &InstanceCounters,
     accept: impl FnOnce() -> Result<(), IntroductionError>,

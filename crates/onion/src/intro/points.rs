@@ -1,20 +1,21 @@
 //! The introduction points of one instance. The instance has a fixed number of slots, and each slot
 //! keeps one point established.
 //!
-//! ```text
-//!            choose a relay         establish          lifetime or INTRODUCE2 used up,
-//!   empty ------------------> held -----------> up ---- or another's point at the relay -.
-//!     ^                        |  ^              |                                       v
-//!     |   failed 3 times       |  '- backoff ----'  circuit lost: same relay,       lingers until
-//!     '------------------------'                    same keys (cached descriptors   clients have
-//!                                                   stay good)                      forgotten it
-//! ```
+//! A slot chooses a relay, generates keys, and establishes the point there. Then:
 //!
-//! A point that is lost soon after it came up counts as a failed attempt: a relay that establishes
-//! points and closes them again and again is given up. A point's lifetime begins with the choice of
-//! its relay.
+//! | event | the slot's reaction |
+//! |---|---|
+//! | an attempt fails | backs off and tries again; after three failures, chooses another relay |
+//! | the circuit is lost | keeps the relay and the keys, so that cached descriptors stay valid |
+//! | the point has used up its lifetime or its INTRODUCE2 messages | replaces the point |
+//! | the relay has left the consensus | replaces the point, as C tor does |
+//! | an external instance has a point at the same relay | may have to replace the point |
 //!
-//! A point is also replaced when its relay has left the consensus, as in C tor.
+//! A replaced point *lingers*: it stays open for clients that have an older descriptor.
+//!
+//! A point that is lost soon after it came up counts as a failed attempt, so the slot gives up a
+//! relay that closes its points again and again. A point's lifetime begins with the choice of its
+//! relay.
 //!
 //! Roulette may retire the published points, which then linger only for its grace period. After a
 //! flood the points may be superseded: each slot then keeps its relay and its lifetime, and
@@ -46,12 +47,12 @@ use tor_netdir::Timeliness;
 use tor_netdoc::doc::hsdesc::IntroPointDesc;
 
 use self::lingering_points::LingeringPoints;
-use self::relays::{Relays, Reserved};
+use self::relays::{Relays, ReservedRelay};
 use self::retry::{PointEvent, RetryState};
 use self::shown_points::ShownPoints;
 use super::reservations::RelayReservations;
 use crate::config::{IntroDos, ServiceSettings};
-use crate::descriptor::short_name;
+use crate::descriptor::short_point_id;
 use crate::intro_point::backlog::Backlog;
 use crate::intro_point::store::{FormPhase, FormPoints, KnownPoint, PointClaim, PointPlace};
 use crate::intro_point::{EstablishedPoint, PointKeys};
@@ -71,16 +72,18 @@ pub(crate) struct Points {
     introductions: Arc<Backlog>,
     /// The points that the slots have reported for publishing.
     shown: ShownPoints,
+    /// The paths of the circuits to the points.
     paths: PointPaths,
     relays: Arc<Relays>,
     lingering: LingeringPoints<LingeringCircuit>,
+    /// The stored points, from which this form of the service claims its own.
     store: FormPoints,
 }
 
 /// The point of a slot, with its relay.
 pub(crate) struct SlotPoint {
     claim: PointClaim,
-    _reserved: Reserved,
+    _reserved: ReservedRelay,
     /// The relay as the directory last had it.
     relay: Option<OwnedCircTarget>,
 }
@@ -123,29 +126,30 @@ impl Points {
         })
     }
 
-    /// Claim the point that a slot had in an earlier form, process or run of the core.
+    /// Claim the point that a slot had before a reload, an upgrade, or a restart of the process or
+    /// of this core.
     pub(crate) fn inherit(&self, slot: u8) -> Option<SlotPoint> {
         let instance = self.local.entry.number;
         let claim =
             self.store.claim(|place| place.instance == instance && place.slot == Some(slot))?;
-        let reserved = self.relays.reserve_this(claim.relay.clone(), true)?;
+        let reserved = self.relays.reserve_relay(claim.relay.clone(), true)?;
         Some(SlotPoint { claim, _reserved: reserved, relay: None })
     }
 
-    /// Keep one slot's point established, for as long as the future is polled. `held` is the point
-    /// to begin with, if any.
-    pub(crate) async fn keep_slot(&self, slot: u8, mut held: Option<SlotPoint>) {
+    /// Keep one slot's point established, for as long as the future is polled. `current` is the
+    /// point to begin with, if any.
+    pub(crate) async fn maintain_slot(&self, slot: u8, mut current: Option<SlotPoint>) {
         let mut retry = RetryState::new();
         loop {
             self.store.until(|| self.store.phase() != FormPhase::Yielded).await;
             if retry.gives_up() {
-                held.iter().for_each(|given_up| given_up.claim.end());
+                current.iter().for_each(|given_up| given_up.claim.end());
                 // Chosen while the old relay is still reserved, so that it is not drawn again.
-                held = self.choose(slot);
+                current = self.new_point(slot);
                 self.withdraw(slot);
             }
             let event;
-            (event, held) = match held.or_else(|| self.choose(slot)) {
+            (event, current) = match current.or_else(|| self.new_point(slot)) {
                 None => (PointEvent::NoRelay, None),
                 Some(chosen) => self.attempt(slot, chosen).await,
             };
@@ -166,17 +170,17 @@ impl Points {
     /// replacement. Returns the outcome, and the point for the next attempt, or `None` if the slot
     /// must choose a new relay.
     async fn attempt(&self, slot: u8, mut chosen: SlotPoint) -> (PointEvent, Option<SlotPoint>) {
-        let SlotPoint { claim, relay: last, .. } = &mut chosen;
+        let SlotPoint { claim, relay: last_known, .. } = &mut chosen;
         let established = async {
-            let relay = self.relay_of(claim).or_else(|event| last.clone().ok_or(event))?;
-            *last = Some(relay.clone());
+            let relay = self.relay_of(claim).or_else(|event| last_known.clone().ok_or(event))?;
+            *last_known = Some(relay.clone());
             Ok((self.establish(Some(slot), claim, &relay).await?, relay))
         };
         let (point, relay) = match established.await {
             Ok(established) => established,
             Err(PointEvent::Spent) => {
                 self.withdraw(slot);
-                return (PointEvent::Spent, self.successor(slot, chosen, drop));
+                return (PointEvent::Spent, self.release_spent(slot, chosen, drop));
             }
             Err(event) => {
                 self.withdraw(slot);
@@ -200,7 +204,7 @@ impl Points {
                 self.shown.announce(slot.into(), None);
             }
             let linger = |claim| self.linger(claim, point);
-            return (PointEvent::Spent, self.successor(slot, chosen, linger));
+            return (PointEvent::Spent, self.release_spent(slot, chosen, linger));
         }
         if self.store.phase() == FormPhase::Yielded {
             return (PointEvent::Yielded, Some(chosen));
@@ -209,8 +213,8 @@ impl Points {
         (PointEvent::Lost(up_since.elapsed()), Some(chosen))
     }
 
-    /// Wait until a point is due for replacement, and this form has not yielded its points to a
-    /// successor.
+    /// Wait until a point is due for replacement. Does not return while a newer form or process is
+    /// taking this form's points over.
     async fn wait_until_spent(
         &self,
         claim: &PointClaim,
@@ -224,7 +228,7 @@ impl Points {
             () = relays::unlisted(self.pool.directory().as_ref(), relay) => {
                 tracing::debug!("the relay of an introduction point has left the consensus");
             }
-            () = self.gives_way(point) => {
+            () = self.wait_until_displaced(point) => {
                 tracing::debug!("an external instance has a point at the same relay");
             }
         }
@@ -233,7 +237,7 @@ impl Points {
 
     /// Pass the `spent` point to `release`. If it was superseded, returns a point with new keys at
     /// the same relay.
-    fn successor(
+    fn release_spent(
         &self,
         slot: u8,
         spent: SlotPoint,
@@ -261,9 +265,9 @@ impl Points {
 
     /// Wait until this point has to give up its relay to an external instance, and another relay is
     /// free.
-    async fn gives_way(&self, point: &IntroPointDesc) {
+    async fn wait_until_displaced(&self, point: &IntroPointDesc) {
         loop {
-            self.table.gives_way(point).await;
+            self.table.wait_for_relay_conflict(point).await;
             let netdir = self.pool.directory().netdir(Timeliness::Timely);
             if netdir.is_ok_and(|netdir| self.relays.select_free(&netdir).is_some()) {
                 return;
@@ -282,7 +286,7 @@ impl Points {
             () = runtime::sleep(Duration::from_millis(backoff_ms + jitter)) => {
                 retry.apply(PointEvent::Waited);
             }
-            () = self.table.point_is_up(), if retry.has_waited() => {
+            () = self.table.wait_for_point_up(), if retry.has_backed_off() => {
                 retry.apply(PointEvent::NetworkBack);
                 let jitter = rand::rng().random_range(0..=limits::POINT_BACKOFF_MS_MIN);
                 runtime::sleep(Duration::from_millis(jitter)).await;
@@ -298,7 +302,7 @@ impl Points {
             let poll = Duration::from_millis(limits::POINTS_LINGERING_POLL_MS);
             let _ = runtime::timeout(poll, changes.changed()).await;
             let mut useless_max = 0;
-            while let useless @ 1.. = self.lingering.useless(Instant::now()) {
+            while let useless @ 1.. = self.lingering.useless_count(Instant::now()) {
                 useless_max = useless_max.max(useless as u64);
                 let gap_ms = (limits::POINTS_USELESS_CLOSE_MS_MAX / useless_max)
                     .clamp(2 * limits::POINT_CLOSE_GAP_MS, limits::POINT_LEAVE_GAP_MS_MAX);
@@ -316,7 +320,7 @@ impl Points {
     }
 
     /// Choose a relay, and generate keys for a new point there; `None` when no relay is left.
-    fn choose(&self, slot: u8) -> Option<SlotPoint> {
+    fn new_point(&self, slot: u8) -> Option<SlotPoint> {
         let netdir = self.pool.directory().netdir(Timeliness::Timely).ok()?;
         let reserved = self.relays.reserve(&netdir)?;
         let ends = Instant::now() + lifetime();
@@ -325,14 +329,14 @@ impl Points {
         Some(SlotPoint { claim: self.store.add(point), _reserved: reserved, relay: None })
     }
 
-    /// Take a slot's point out of the descriptor, unless it was replaced and still answers. A
+    /// Take a slot's point out of the descriptor, unless it lingers and clients can still use it. A
     /// superseded point is always taken out: while it is listed, the other superseded points cannot
     /// close.
     fn withdraw(&self, slot: u8) {
         let now = Instant::now();
-        self.shown.withdraw(slot.into(), |name| {
-            self.lingering.answers(name, now)
-                && !self.store.superseded().contains(&short_name(name))
+        self.shown.withdraw(slot.into(), |key| {
+            self.lingering.has_usable(key, now)
+                && !self.store.superseded().contains(&short_point_id(key))
         });
     }
 }

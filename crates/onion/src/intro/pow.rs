@@ -1,16 +1,14 @@
 //! Proof of work (hspow-spec): under a flood, clients that have solved a puzzle are served first.
 //!
-//! ```text
-//!   any data core:  decrypt --> verify, note the nonce --> queue by effort --turn--> a core
-//!                                  ^            |               |
-//!                            seeds |     nonces |          load |
-//!                                  |            v               v
-//!   control core:   period's credentials      files      effort --> descriptors, other nodes
-//! ```
+//! 1. A data core decrypts an introduction, verifies its solution, records the solution's nonce
+//!    against replays, and queues the client by effort.
+//! 2. Clients leave the queue at a limited rate, the highest effort first, and go to a core.
+//! 3. The control core derives the seeds from each time period's credentials, and keeps the nonces
+//!    in files. From the queue's load it computes the effort for descriptors and other nodes.
 //!
 //! | shared | written by | read by |
 //! |---|---|---|
-//! | seeds | control core, before the upload that names them | every core |
+//! | seeds | control core, before it uploads a descriptor that lists them | every core |
 //! | nonces, queue | every core | every core, control core |
 //! | efforts | control core | every core |
 //!
@@ -49,7 +47,8 @@ use self::seeds::LiveSeed;
 use super::client::{DecryptedClient, IntroductionError, PointCheck, count_failure};
 use crate::config::PowSettings;
 use crate::limits::{
-    POW_EFFORT_MAX, POW_HANDED_MAX, POW_QUEUE_TURNS_MAX, POW_RENEWAL_CLOSING_SECONDS, POW_RETRY_MS,
+    POW_CORE_QUEUE_MAX, POW_EFFORT_MAX, POW_QUEUE_TURNS_MAX, POW_RENEWAL_CLOSING_SECONDS,
+    POW_RETRY_MS,
 };
 use crate::puzzle::v1;
 use crate::puzzle::v1::ClaimedProof;
@@ -83,6 +82,7 @@ pub struct PowDefence {
     /// Whether the queue's rate adapts to the rate of completed rendezvous. Written and read by the
     /// control core.
     is_rate_auto: AtomicBool,
+    /// Wakes a task that hands queued clients to the cores.
     queued: Notify,
     /// The introductions that wait for their decryption, on every core.
     pub(crate) backlogs: SharedBacklogs,
@@ -98,7 +98,7 @@ pub struct PowDefence {
     replayed: AtomicU64,
     /// Clients that left the queue, and that no core or node took.
     dropped: AtomicU64,
-    /// When the old points of a renewal were last seen open.
+    /// When points that were replaced because of a flood (`renewal`) were last seen open.
     renewing_at: Mutex<Option<Instant>>,
 }
 
@@ -295,8 +295,8 @@ impl PowDefence {
         Ok(effort)
     }
 
-    /// Begins the rendezvous of a client that has left the queue. A failure also counts against the
-    /// rate, which bounds how many forged low-effort solutions are verified.
+    /// Begins the rendezvous of a client that has left the queue. A client with a wrong solution
+    /// has used up its turn too, so the rate bounds how many forged solutions are verified here.
     fn begin(
         &self,
         dispatcher: &Dispatcher,
@@ -310,8 +310,8 @@ impl PowDefence {
             self.queue.with(|queue| queue.note_unpaid(*proved.as_ref().unwrap_or(&0)));
             proved?;
         }
-        let is_shut_out = dispatcher.may_be_shut_out(client.request.received, now);
-        if is_shut_out || !client.begin(dispatcher, check, now)? {
+        let may_be_revoked = dispatcher.may_be_revoked(client.request.received, now);
+        if may_be_revoked || !client.begin(dispatcher, check, now)? {
             self.dropped.fetch_add(1, Relaxed);
         }
         Ok(())
@@ -325,11 +325,11 @@ impl PowDefence {
 /// Whether a core or another node would begin a further rendezvous soon.
 fn has_capacity(dispatcher: &Dispatcher) -> bool {
     let is_free = |local: &Arc<LocalInstance>| {
-        local.has_room() && local.rendezvous_waiting() < POW_HANDED_MAX
+        local.has_room() && local.rendezvous_waiting() < POW_CORE_QUEUE_MAX
     };
     let (locals, referrals) = (dispatcher.table.local_instances(), &dispatcher.referrals);
-    let is_referred = referrals.is_open() && !locals.iter().any(|local| local.has_room());
-    referrals.waiting() < POW_HANDED_MAX && (is_referred || locals.iter().any(is_free))
+    let would_refer = referrals.is_open() && !locals.iter().any(|local| local.has_room());
+    referrals.waiting() < POW_CORE_QUEUE_MAX && (would_refer || locals.iter().any(is_free))
 }
 
 #[cfg(all(test, feature = "pow"))]

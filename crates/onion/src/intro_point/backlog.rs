@@ -1,10 +1,8 @@
 //! The queue of introductions that wait for decryption on one instance.
 //!
-//! | the oldest has waited for | the backlog |
-//! |---|---|
-//! | up to [`limits::INTRODUCTIONS_IN_ORDER_MS`] | returns the oldest |
-//! | longer | returns the newest |
-//! | longer than [`limits::RENDEZVOUS_WAIT_MS_MAX`] | drops the oldest |
+//! The backlog returns the oldest introduction first, unless that one has waited for longer than
+//! [`limits::INTRODUCTIONS_IN_ORDER_MS`]: then it returns the newest first. An introduction that
+//! has waited for longer than [`limits::RENDEZVOUS_WAIT_MS_MAX`] is dropped.
 //!
 //! A full backlog drops the oldest as well. Each drop is counted in `queue_full_total`.
 //!
@@ -33,10 +31,10 @@ pub(crate) struct Backlog {
 
 impl Backlog {
     pub(crate) fn new(counters: &Arc<InstanceCounters>) -> Arc<Backlog> {
-        Backlog::holding(limits::INTRODUCTIONS_WAITING_MAX, counters)
+        Backlog::with_limit(limits::INTRODUCTIONS_WAITING_MAX, counters)
     }
 
-    pub(crate) fn holding(waiting_max: usize, counters: &Arc<InstanceCounters>) -> Arc<Backlog> {
+    pub(crate) fn with_limit(waiting_max: usize, counters: &Arc<InstanceCounters>) -> Arc<Backlog> {
         // Reset the gauge: after a restart of the core, it still counts the previous backlog.
         counters.set_introductions_waiting(0);
         let counters = Arc::clone(counters);
@@ -130,7 +128,7 @@ mod tests {
 
     impl Timed {
         fn new() -> Timed {
-            let keys = PointKeys::lasting(1);
+            let keys = PointKeys::with_limit(1);
             let message = parsed(&introduce2(&keys, [1; 32].into(), b"")).expect("it is whole");
             let first = Introduction { keys, message, arrived: Instant::now() };
             Timed { backlog: Backlog::new(&Arc::default()), first }

@@ -3,7 +3,7 @@
 //!
 //! * [`SeenMessages`] belongs to one introduction point and lives as long as its keys: a message
 //!   that is replayed to other keys does not decrypt, so nothing is kept longer than the point. A
-//!   stored point also has a `log` of its messages in its file.
+//!   point that is stored on disk also has a `log` of its messages in its file.
 //! * [`SeenCookies`] is shared by all cores: C tor sends a cookie again through another point when
 //!   the first does not answer, and a second circuit to the same rendezvous point with the same
 //!   cookie is useless.
@@ -64,8 +64,8 @@ impl SeenMessages {
     /// Records a message whose rendezvous begins. Returns `false` if the message is a replay or
     /// cannot be recorded.
     ///
-    /// If the log cannot be written, the point goes on without its file. If the file cannot be
-    /// invalidated either, the point accepts nothing more.
+    /// If the log cannot be written, the file is emptied and the point goes on without it. If the
+    /// file cannot be emptied either, the point accepts nothing more.
     pub(crate) fn insert(&self, encrypted_body: &[u8]) -> bool {
         let Some(tag) = self.tag(encrypted_body) else { return false };
         let SeenTags { tags, log } = &mut *self.lock();
@@ -73,9 +73,9 @@ impl SeenMessages {
             return false;
         }
         let failed = log.take_if(|log| log.append(&[tag], tags).is_err());
-        let is_kept = failed.is_none_or(|log| log.invalidate(tags));
-        let is_accepted = is_kept && tags.insert(tag);
-        if !is_kept || tags.len() >= limits::INTRODUCTIONS_SEEN_MAX {
+        let may_continue = failed.is_none_or(|log| log.invalidate(tags));
+        let is_accepted = may_continue && tags.insert(tag);
+        if !may_continue || tags.len() >= limits::INTRODUCTIONS_SEEN_MAX {
             self.is_full.send_replace(true);
         }
         is_accepted
@@ -120,7 +120,7 @@ impl SeenMessages {
 
     /// Runs `write`, unless the log has failed. A failed log's file was emptied, and writing the
     /// point's record would make that file valid again.
-    pub(crate) fn with_whole_log(&self, write: impl FnOnce() -> io::Result<()>) -> io::Result<()> {
+    pub(crate) fn with_intact_log(&self, write: impl FnOnce() -> io::Result<()>) -> io::Result<()> {
         let SeenTags { tags, log } = &mut *self.lock();
         log.as_mut().ok_or_else(|| io::Error::other("a replay log has failed"))?.read(tags)?;
         write()

@@ -3,16 +3,15 @@
 //! can be taken over because a relay moves a point to the newest circuit that proves the point's
 //! key.
 //!
-//! ```text
-//!   slots of every form --add, claim, end--> PointStore <--read, write--> points/*/  (`files`)
-//!                                               ^
-//!   Hydra, Turbo, floods, revocations --end-----'      the publisher runs the `writer`
-//! ```
+//! The point slots of every form add, claim and end points in the store. Hydra, Turbo, floods and
+//! the removal of a client end points too. The publisher runs the `writer`, which keeps the points
+//! in `files`.
 //!
-//! A point is *inheritable* from its first descriptor until it ends. Only an inheritable point has
-//! a file, and stays in the store without a [`PointClaim`]. Only one form of one process is
-//! *active* and sends ESTABLISH_INTRO for published points, so two forms never compete for a point.
-//! A point *lingers* when it has left its slot but still answers clients with older descriptors.
+//! A point is *inheritable*, so that a later form or process may take it over, from its first
+//! descriptor until it ends. Only an inheritable point has a file, and stays in the store without a
+//! [`PointClaim`]. Only one form of one process is *active* and sends ESTABLISH_INTRO for published
+//! points, so two forms never compete for a point. A point *lingers* when it has left its slot but
+//! still answers clients with older descriptors.
 //!
 //! Data cores take the store's lock, which is never held during I/O.
 
@@ -39,7 +38,7 @@ pub(crate) use self::files::{PointFiles, points_directory};
 pub(crate) use self::known_point::{KnownPoint, PointPlace};
 use self::mutex::lock;
 pub(crate) use self::writer::{PointOwner, PointWriter};
-use crate::descriptor::short_name;
+use crate::descriptor::short_point_id;
 use crate::limits;
 
 /// A form's phase, which decides what it may do with published points.
@@ -58,12 +57,12 @@ pub(crate) enum FormPhase {
 #[derive(Default)]
 struct PointStore {
     points: Mutex<Vec<Arc<KnownPoint>>>,
-    /// The newest form whose publisher has begun; 0 for none. The control core writes this field,
-    /// `is_owner` and `is_deferred`.
+    /// The number of the newest form whose publisher has started; 0 for none. Written by the
+    /// control core, as are `is_owner` and `is_deferred`.
     active_form: AtomicU64,
-    /// Whether this process holds the state directory, and has read the files since it took it.
+    /// Whether this process holds the state directory, and has read the files since it took over.
     is_owner: Arc<AtomicBool>,
-    /// Whether the old process of an upgrade keeps the points until this one has published.
+    /// Whether the old process of an upgrade keeps the points until this process has published.
     is_deferred: AtomicBool,
     /// Wakes the tasks of the point slots.
     changed: watch::Sender<()>,
@@ -77,7 +76,7 @@ struct PointStore {
 #[derive(Clone)]
 pub(crate) struct FormPoints {
     store: Arc<PointStore>,
-    /// A later form has a higher number.
+    /// The form's number. A later form has a higher one.
     form: u64,
     /// The number of points of each instance.
     slots: u8,
@@ -106,7 +105,7 @@ impl FormPoints {
             () if self.store.active_form.load(Ordering::Acquire) < self.form => {
                 FormPhase::Preparing
             }
-            () if !self.is_in_charge() => FormPhase::Yielded,
+            () if !self.owns_files() => FormPhase::Yielded,
             () if self.store.is_deferred.load(Ordering::Relaxed) => FormPhase::Preparing,
             () => FormPhase::Active,
         }
@@ -119,8 +118,8 @@ impl FormPoints {
         self.store.is_owner.store(true, Ordering::Relaxed);
     }
 
-    /// With `is_deferred`, leaves the points to the old process of an upgrade, if that process has
-    /// any. Without it, takes the points over.
+    /// If `is_deferred`, leaves the points to the old process of an upgrade, provided that it has
+    /// any. Otherwise takes the points over.
     pub(crate) fn set_deferred(&self, is_deferred: bool) {
         let has_any = self.all().iter().any(|point| point.state().is_of_old_process);
         self.store.is_deferred.store(is_deferred && has_any, Ordering::Relaxed);
@@ -198,11 +197,11 @@ impl FormPoints {
         self.note_change();
     }
 
-    /// Returns the short names of the superseded points that have not ended.
+    /// Returns the [`short_point_id`] of each superseded point that has not ended.
     pub(crate) fn superseded(&self) -> Vec<u32> {
         let points = self.all().into_iter();
         let open = points.filter(|point| point.is_superseded() && point.is_inheritable());
-        open.map(|point| short_name(&point.keys.session_id())).collect()
+        open.map(|point| short_point_id(&point.keys.session_id())).collect()
     }
 
     pub(crate) fn end_superseded(&self, now: Instant) {
@@ -213,10 +212,10 @@ impl FormPoints {
         self.note_change();
     }
 
-    /// Applies an instance's new role to its points. The points of a replaced instance do not end,
-    /// because the instance may be published again.
+    /// Applies an instance's new role to its points. The points of an instance that Hydra has
+    /// replaced do not end, because the instance may be published again.
     pub(crate) fn follow_role(&self, instance: u16, role: Role) {
-        // Unlike `is_in_charge`, this check lets a yielded form through: the upgrade may fail.
+        // Unlike `owns_files`, this passes after a hand-over too: the upgrade may fail.
         if self.store.active_form.load(Ordering::Acquire) != self.form {
             return;
         }
@@ -228,11 +227,11 @@ impl FormPoints {
         self.note_change();
     }
 
-    /// Handles a gap, a time in which an instance's points were down. C tor's client avoids a
+    /// Handles an outage of an instance's points, as in a restart. C tor's client avoids a
     /// failed point for two minutes, so it cannot use a descriptor that has only such points.
     /// Therefore one point of the instance lingers, and its slot gets a new point. The slot depends
     /// on the instance, so that each descriptor gets some new points.
-    pub(crate) fn note_gap(&self, instance: u16) {
+    pub(crate) fn note_outage(&self, instance: u16) {
         let renewed = u8::try_from(instance % u16::from(self.slots.max(1))).ok();
         let mut points = self.all();
         points.retain(|point| point.place().instance == instance && !point.is_open());
@@ -241,7 +240,7 @@ impl FormPoints {
         }
         points.retain(|point| point.place().slot.is_none());
         points.sort_by_key(|point| std::cmp::Reverse(point.place().ends));
-        for point in points.iter().skip(limits::POINTS_LINGERING_AFTER_GAP_MAX) {
+        for point in points.iter().skip(limits::POINTS_LINGERING_AFTER_OUTAGE_MAX) {
             point.state().has_ended = true;
         }
         self.note_change();
@@ -259,7 +258,7 @@ impl FormPoints {
     }
 
     /// Whether this form writes the files.
-    fn is_in_charge(&self) -> bool {
+    fn owns_files(&self) -> bool {
         self.store.active_form.load(Ordering::Acquire) == self.form
             && self.store.is_owner.load(Ordering::Relaxed)
     }

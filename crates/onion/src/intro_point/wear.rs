@@ -1,9 +1,9 @@
 //! Decides when to replace a point that wears out, that is, nears its limit of introductions.
 //!
 //! A flood wears out all points of a descriptor within minutes, and publishing a new descriptor
-//! takes up to a minute. So a point that will soon reach its limit is replaced early, and the
-//! points of a service take turns for that. A point that gets no turn, or wears slowly, is replaced
-//! at its limit, as in C tor.
+//! takes up to a minute. So a point that will soon reach its limit is replaced early, and a
+//! service's early replacements are spaced out: each takes a *turn*. A point that gets no turn, or
+//! wears slowly, is replaced at its limit, as in C tor.
 
 use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
@@ -45,10 +45,10 @@ impl WearTurns {
     /// reached before the next free turn.
     fn take(&self, before: u32, left: u32, now: Instant) -> Option<Instant> {
         let lasts = (Duration::from_secs(WEAR_POLL_SECONDS) * left).checked_div(before - left)?;
-        let mut free = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        let at = free.map_or(now, |free| free.max(now));
+        let mut next_turn = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let at = next_turn.map_or(now, |turn| turn.max(now));
         (lasts <= Duration::from_secs(WEAR_AHEAD_SECONDS) && at < now + lasts).then(|| {
-            *free = Some(at + Duration::from_secs(WEAR_GAP_SECONDS));
+            *next_turn = Some(at + Duration::from_secs(WEAR_GAP_SECONDS));
             at
         })
     }

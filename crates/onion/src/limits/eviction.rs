@@ -19,7 +19,7 @@ pub(crate) const NATIVE_CIRCUIT_BYTES: u64 = 4_000;
 /// Memory that is planned for a native circuit with a stream, when the budget is divided.
 pub(crate) const USED_CIRCUIT_BYTES: u64 = 12_000;
 
-/// Native circuits on one core, regardless of memory: eviction checks each of them once a second.
+/// The most native circuits on one core, regardless of memory: eviction checks each once a second.
 pub(crate) const NATIVE_CIRCUITS_MAX: u64 = 250_000;
 
 /// A circuit that never had a stream may be closed after this long.
@@ -30,8 +30,8 @@ pub const CIRCUIT_UNUSED_MS: u64 = 10_000;
 pub const CIRCUIT_UNUSED_MS_MIN: u64 = RENDEZVOUS_FIRST_STREAM_SECONDS * 1000;
 
 /// The last bytes of a circuit's last stream may be on their way to the client for this long: 64 kB
-/// wait in tor-proto's queue, for a client that takes 13 kB/s. Only full memory, or a core that is
-/// full of circuits, closes it earlier.
+/// wait in tor-proto's queue, for a client that takes 13 kB/s. Eviction closes the circuit earlier
+/// only if memory is full, or its core is at the limit of circuits.
 pub const CIRCUIT_ENDED_MS: u64 = 5_000;
 
 /// How often a circuit on which a stream has ended checks for the client's acknowledgements.
@@ -62,10 +62,10 @@ pub const STREAM_STUCK_BYTES: u64 =
     128 * 498 + (RELAY_BUFFER_BYTES + SOCKET_RECEIVED_BYTES_MAX) as u64;
 
 /// INTRODUCE2 that wait for decryption on one instance: five seconds of work at 5.3 ms for each
-/// rendezvous (proposal 327), and more on a core that carries bytes. One more drops the oldest.
+/// rendezvous (proposal 327), and more on a core that carries bytes. A full queue drops the oldest.
 pub const INTRODUCTIONS_WAITING_MAX: usize = 1024;
 
-/// Once the oldest INTRODUCE2 has waited for longer, the newest is decrypted first.
+/// Once the oldest INTRODUCE2 has waited for longer than this, the newest is decrypted first.
 pub const INTRODUCTIONS_IN_ORDER_MS: u64 = 2_000;
 
 /// When all build slots of a core are taken and a newer rendezvous waits, a build that has run for

@@ -1,4 +1,5 @@
-//! Bounds of proof of work (hspow-spec).
+//! Bounds of proof of work (hspow-spec). A client *pays* if its solution has at least the suggested
+//! effort.
 
 use super::RENDEZVOUS_WAIT_MS_MAX;
 
@@ -14,7 +15,8 @@ pub const POW_QUEUE_BURST_SECONDS: u32 = 10;
 pub(crate) const POW_AUTO_RATE_MIN: u32 = POW_QUEUE_RATE_DEFAULT;
 pub(crate) const POW_AUTO_RATE_MAX: u32 = 1_000;
 
-/// The automatic rate falls when circuits take longer: C tor's client waits for about 4 s.
+/// The automatic rate falls when circuits take longer than this to build: C tor's client waits for
+/// about 4 s.
 pub(crate) const POW_AUTO_BUILD_SECONDS_MAX: u64 = 3;
 
 /// In a flood, clients below the suggested effort get the rate divided by this number.
@@ -36,13 +38,13 @@ pub(crate) const POW_CONGESTED_MS: u64 = 1_000;
 
 /// A core gets no introduction from the effort queue while this many wait in its own queue, which
 /// is not ordered by effort.
-pub(crate) const POW_HANDED_MAX: usize = 16;
+pub(crate) const POW_CORE_QUEUE_MAX: usize = 16;
 
-/// How soon the queue is polled again when every core is at [`POW_HANDED_MAX`].
+/// How soon the queue is polled again when every core is at [`POW_CORE_QUEUE_MAX`].
 pub(crate) const POW_RETRY_MS: u64 = 5;
 
 /// Introductions that a core decrypts before it yields. Other cores help a core with a longer
-/// backlog. With 16, a download on a flooded core kept just under half of its rate.
+/// backlog. With a batch of 16, a download on a flooded core fell just below half of its rate.
 pub(crate) const POW_BATCH: usize = 8;
 
 /// Introductions that wait for their decryption on one instance: half a second of work, and 5 MB. A
@@ -79,11 +81,11 @@ pub(crate) const POW_HOLD_PAID_FACTOR: u32 = 4;
 pub(crate) const POW_EFFORT_CHEAP_MAX: u32 = 200;
 pub(crate) const POW_HOLD_CHEAP_SECONDS: u64 = 3600;
 
-/// The effort falls only until a flood that grows as the effort falls would use this share of the
-/// rate.
+/// A lower effort lets an attacker pay for more introductions. The effort falls only so far that
+/// paying clients would then use this percentage of the rate.
 pub(crate) const POW_PAYING_PERCENT_MAX: u64 = 80;
 
-/// The longest hold time.
+/// The longest time from a rise of the effort to its first fall.
 pub(crate) const POW_HOLD_SECONDS_MAX: u64 = 16 * 60;
 
 /// A new process ignores a stored effort that is older than this.
@@ -95,7 +97,8 @@ pub(crate) const POW_SEED_SECONDS: u64 = 105 * 60;
 /// A seed expires this long after descriptors have begun to list the next seed.
 pub(crate) const POW_SEED_OVERLAP_SECONDS: u64 = 15 * 60;
 
-/// Nonces of one seed that are remembered exactly: 1 MB with the table. More go into a filter.
+/// Nonces of one seed that are remembered exactly: 1 MB with the hash table. More go into a Bloom
+/// filter.
 pub(crate) const POW_NONCES_EXACT_MAX: usize = 1 << 16;
 
 /// The size of the nonce filter in 64-bit words: 16 MiB.

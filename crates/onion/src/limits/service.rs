@@ -13,9 +13,8 @@ pub const INTRO_POINTS_DEFAULT: u8 = 16;
 /// descriptor.
 pub const DESCRIPTOR_BYTES_GOOD_MAX: usize = 30_000;
 
-/// Served INTRODUCE2 that one introduction point takes at least and at most before it is replaced;
-/// the limit of each point is drawn at random between them (C tor:
-/// `INTRO_POINT_MIN_LIFETIME_INTRODUCTIONS`, `..MAX..`).
+/// An introduction point is replaced after it has served a random number of INTRODUCE2. This is the
+/// lower end of that range (C tor: `INTRO_POINT_MIN_LIFETIME_INTRODUCTIONS`).
 pub const INTRODUCTIONS_PER_POINT_MIN: u32 = 16_384;
 /// The upper end of the range that begins at [`INTRODUCTIONS_PER_POINT_MIN`].
 pub const INTRODUCTIONS_PER_POINT_MAX: u32 = 32_768;
@@ -41,14 +40,14 @@ pub const MEMORY_REFUSE_PERCENT: u64 = 90;
 /// detect a replay then. 2 MB with the hash table.
 pub const INTRODUCTIONS_SEEN_MAX: usize = 2 * INTRODUCTIONS_PER_POINT_MAX as usize;
 
-/// Points of one core that linger at the same time; more of them means a flood, and the oldest
-/// closes.
+/// The most points of one core that *linger*: no longer published, but open for clients with older
+/// descriptors. More mean a flood, and the oldest closes.
 pub const POINTS_LINGERING_MAX: usize = 40;
 
 /// Lingering points of one instance that are re-established after a restart or a panic; older
 /// points end. Each outage adds a lingering point, so this bounds the circuits of a process that
 /// crashes repeatedly.
-pub(crate) const POINTS_LINGERING_AFTER_GAP_MAX: usize = 6;
+pub(crate) const POINTS_LINGERING_AFTER_OUTAGE_MAX: usize = 6;
 
 /// How often the files of points are compared with the points, so that a failed write is retried.
 pub(crate) const POINT_FILES_POLL_SECONDS: u64 = 30;
@@ -69,7 +68,7 @@ pub const POINT_BACKOFF_MS_MIN: u64 = 500;
 /// The upper end of the range that begins at [`POINT_BACKOFF_MS_MIN`].
 pub const POINT_BACKOFF_MS_MAX: u64 = 60_000;
 
-/// When the service leaves, its points close this far apart: longer than a relay needs to write
+/// When the service shuts down, its points close this far apart: longer than a relay needs to write
 /// one cell.
 pub const POINT_CLOSE_GAP_MS: u64 = 30;
 
@@ -77,8 +76,8 @@ pub const POINT_CLOSE_GAP_MS: u64 = 30;
 /// fetches a new descriptor only when all points of its cached descriptor have closed.
 pub(crate) const POINTS_USELESS_CLOSE_MS_MAX: u64 = 3_000;
 
-/// After new points are published, a flood defence waits this long for all HSDirs that clients ask
-/// to have the descriptor. After that, half of them are enough.
+/// After new points are published, a flood defence waits this long until the descriptor is on all
+/// HSDirs that clients fetch from. After that, half of them are enough.
 pub(crate) const ACCEPTED_BY_ALL_SECONDS_MAX: u64 = 5;
 
 /// Rendezvous that wait for a core; one more is refused.
@@ -89,8 +88,8 @@ pub const RENDEZVOUS_WAITING_MAX: usize = 512;
 /// to `RENDEZVOUS_BUILD_MS_MAX`, or for `RENDEZVOUS_SLOT_MS` while newer ones wait.
 pub const RENDEZVOUS_BUILDING_MAX: usize = 512;
 
-/// A client is served on the core of its link until that core reaches its limit of building or of
-/// open circuits, divided by this number.
+/// A client is served on the core of its link (its *home*) while that core uses less than one part
+/// in this many of its build slots, and of its limit of open circuits.
 pub(crate) const HOME_SHARE_DIVISOR: usize = 8;
 
 /// Rendezvous circuits open on one core with arti's engine: 42 kB each, so about 340 MB. The native
@@ -126,8 +125,8 @@ pub const COOKIE_MEMORY_SECONDS: u64 = 300;
 /// Cookies in each of the two generations: 20 bytes each, about 3 MB with the table.
 pub const COOKIES_PER_GENERATION_MAX: usize = 65_536;
 
-/// A descriptor is published again at a random time between these, as C tor does; each period has
-/// its own.
+/// A descriptor is published again after a random time of at least this, as in C tor. Each period
+/// draws its own time.
 pub const REPUBLISH_SECONDS_MIN: u64 = 60 * 60;
 /// The upper end of the range that begins at [`REPUBLISH_SECONDS_MIN`].
 pub const REPUBLISH_SECONDS_MAX: u64 = 120 * 60;
@@ -165,8 +164,8 @@ pub const UPLOAD_BACKOFF_MS_MIN: u64 = 1_000;
 /// The upper end of the range that begins at [`UPLOAD_BACKOFF_MS_MIN`].
 pub const UPLOAD_BACKOFF_MS_MAX: u64 = 300_000;
 
-/// First and longest wait for another round after an HSDir has refused a descriptor, as an HSDir
-/// does that holds a higher revision counter: the new round's counter is higher in turn.
+/// First and longest wait for another round after an HSDir has refused a descriptor. The HSDir may
+/// hold a higher revision counter, which the new round's counter then exceeds.
 pub const REFUSED_WAIT_SECONDS_MIN: u64 = 5;
 /// The upper end of the range that begins at [`REFUSED_WAIT_SECONDS_MIN`].
 pub const REFUSED_WAIT_SECONDS_MAX: u64 = 3600;
@@ -185,7 +184,7 @@ pub(crate) const CLIENT_GRACE_SECONDS: u64 = 12;
 /// other nodes, after it last received a client list.
 pub(crate) const OTHERS_CLIENTS_SECONDS: u64 = 3600;
 
-const _: () = assert!(POINTS_LINGERING_AFTER_GAP_MAX <= POINTS_LINGERING_MAX);
+const _: () = assert!(POINTS_LINGERING_AFTER_OUTAGE_MAX <= POINTS_LINGERING_MAX);
 const _: () = assert!(INTRO_POINTS_DEFAULT <= INTRO_POINTS_MAX);
 const _: () = assert!(INTRODUCTIONS_PER_POINT_MIN < INTRODUCTIONS_PER_POINT_MAX);
 const _: () = assert!(REPUBLISH_SECONDS_MAX < DESCRIPTOR_LIFETIME_MINUTES as u64 * 60);

@@ -33,12 +33,12 @@ fn turns(
     shortage: Shortage,
 ) -> Vec<(EvictionRank, u32)> {
     let mut all = list.candidates(now_ms, shortage);
-    all.sort_by_key(|candidate| (candidate.turn, candidate.order));
+    all.sort_by_key(|candidate| (candidate.rank, candidate.order));
     let serial = |candidate: &super::Candidate| {
         let place = places.iter().find(|place| Arc::ptr_eq(&place.circuit, &candidate.circuit));
         place.expect("it is one of them").serial
     };
-    all.iter().map(|candidate| (candidate.turn, serial(candidate))).collect()
+    all.iter().map(|candidate| (candidate.rank, serial(candidate))).collect()
 }
 
 /// A stream whose client takes what is sent, after a wait.
@@ -145,11 +145,12 @@ fn streams_that_wait_for_a_backend_keep_no_circuit_for_ever() {
 fn a_circuit_is_told_once_and_leaves_the_list_when_it_ends() {
     let list = OpenCircuits::default();
     let places = [enter(&list, 0, 1, 0), enter(&list, 1, 1, 0)];
-    let closing = |place: &ListedCircuit<'_>| place.circuit.close_wanted().now_or_never().is_some();
+    let closing =
+        |place: &ListedCircuit<'_>| place.circuit.close_requested().now_or_never().is_some();
     assert!(list.has(0) && !list.has(4));
     assert!(list.close(0) && !list.close(4));
     assert!(closing(&places[0]) && !closing(&places[1]));
-    assert!(!places[0].circuit.tell_to_close());
+    assert!(!places[0].circuit.request_close());
     let left = turns(&list, &places, 100_000, Shortage::Full);
     assert_eq!(left, [(EvictionRank::Unused, 1)]);
     list.close_all();
@@ -174,7 +175,7 @@ fn native_circuits_are_bounded_by_the_cores_share_of_the_memory() {
     let circuits = super::OpenCircuits::default();
     let most = |bytes| {
         circuits.set_memory_share(bytes);
-        circuits.most()
+        circuits.circuits_max()
     };
     assert_eq!(most(1_200_000_000), 8192);
     circuits.set_native();

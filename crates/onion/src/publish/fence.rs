@@ -1,5 +1,6 @@
 //! The publisher's interface to the other machines that have the key of an address. One machine has
-//! the publish permit, and announces each round to all others before it uploads.
+//! the publish permit, and announces each round (a time period's new descriptors) to all others
+//! before it uploads.
 //!
 //! ```text
 //!   a round is built --> announce its documents and counter --> upload to the HSDirs
@@ -8,7 +9,8 @@
 //!                        nothing is uploaded
 //! ```
 //!
-//! In a cluster the publisher has a [`Fence`], which `components` implements.
+//! In a cluster the publisher has a [`Fence`], which stops a machine that has lost the permit from
+//! uploading. The crate `components` implements it.
 
 use futures::future::BoxFuture;
 

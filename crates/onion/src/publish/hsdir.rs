@@ -44,7 +44,7 @@ impl From<RequestError> for UploadError {
     }
 }
 
-/// Wait until an [`upload`] may build its circuit.
+/// Waits until the rate limit of circuits allows an [`upload`] to build one.
 ///
 /// # Errors
 /// [`UploadError::NotSent`], if too many circuit requests wait.
@@ -74,8 +74,8 @@ pub enum Held {
     Nothing,
     /// The HSDir could not be asked.
     Unreachable(String),
-    /// A document that the blinded key did not sign, or whose signature has expired: the HSDir's
-    /// fault.
+    /// A document that the blinded key did not sign, or whose signature has expired. An HSDir
+    /// should never serve one.
     Unreadable(String),
     /// A descriptor that is signed by the blinded key.
     Descriptor(HeldDescriptor),

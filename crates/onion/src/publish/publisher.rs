@@ -1,13 +1,10 @@
 //! The publisher: merges the points of all instances into one descriptor for each live time
 //! period, and keeps it on every responsible HSDir.
 //!
-//! ```text
-//!              points of every instance, or 5 s after the first
-//!   starting ---------------------------------------------------> publishing
-//!      ^                                                              | half of every period's
-//!      | no point, no directory, clock off                            v HSDirs have it
-//!   degraded <--------------------------------------------------->  ready
-//! ```
+//! The first descriptors are published when every instance has a point, or 5 s after the first
+//! point. Until then the service is *starting*. It is *publishing* until half of every period's
+//! HSDirs have a descriptor, and then *ready*. A service that was ready is *degraded* while it has
+//! a problem, such as no point, no directory or a wrong clock.
 //!
 //! A *round* builds a descriptor for one live period and uploads it to every HSDir of the period.
 //! If the points do not fit into one descriptor, the round builds several (`super::spread`). Rounds
@@ -60,7 +57,7 @@ use tokio::sync::{Semaphore, watch};
 use self::action::PublisherAction;
 use self::announcement::AnnouncementDone;
 use self::live_periods::Periods;
-use self::network_view::{NetworkView, in_words};
+use self::network_view::{NetworkView, format_skew};
 use self::now::Now;
 use self::partition_probe::PartitionProbe;
 use self::probe_request::ProbeResult;
@@ -94,9 +91,9 @@ pub struct Publisher {
     periods: Periods,
     /// Seeds and effort, if the service has proof of work.
     pow: PowControl,
-    /// When the puzzle's seed changes, if only other nodes have proof of work.
+    /// When the puzzle's seed changes. Set only if other nodes have proof of work and this has not.
     seed_ends_at: Option<Instant>,
-    /// The protections of the descriptors when the points last changed.
+    /// The protections that descriptors stated when the points last changed.
     protections: Option<StatedProtections>,
     /// When the first point came up.
     first_point: Option<Instant>,
@@ -113,7 +110,7 @@ pub struct Publisher {
     queued: QueuedUploads,
     published: Published,
     verifier: Verifier,
-    /// Asks HSDirs while the cluster does not answer.
+    /// Checks whether other nodes still publish, while most of the cluster does not answer.
     partition_probe: PartitionProbe,
     /// Bounds how many HSDirs are asked at the same time.
     questions: Arc<Semaphore>,
@@ -122,11 +119,16 @@ pub struct Publisher {
 }
 
 enum Event {
+    /// The introduction points have changed.
     Points,
+    /// Tor's directory has changed.
     Directory,
+    /// The service's keys have changed.
     Keys,
     Announced(AnnouncementDone),
+    /// An upload has ended.
     Done(UploadDone),
+    /// An HSDir has answered the verifier.
     Answer(HsdirAnswer),
     /// A relay has answered the partition probe.
     ProbeResult(ProbeResult),
@@ -173,7 +175,8 @@ impl Publisher {
         (publisher, reader)
     }
 
-    /// Sets the fence that approves each upload when other machines have the key as well.
+    /// Makes the publisher run beside other machines that have the key: `fence` approves each
+    /// upload.
     #[must_use]
     pub fn beside(self, fence: Option<Arc<dyn Fence>>) -> Publisher {
         Publisher { fence, ..self }
@@ -186,12 +189,13 @@ impl Publisher {
         Publisher { observer: Some(observer), ..self }
     }
 
-    /// Pass `true` if descriptors were published with the key that are not in this publisher's
-    /// list. An unknown descriptor then raises the theft alarm only if it is not older than ours.
+    /// Pass `true` if the key may have been used before, so that HSDirs may hold descriptors of
+    /// which this publisher has no record. Such a descriptor then raises the alarm about a stolen
+    /// key only if its revision counter is at least as high as ours.
     #[doc(hidden)]
     #[must_use]
-    pub fn without_history(mut self, is_unknown: bool) -> Publisher {
-        self.verifier.has_unknown_history = is_unknown;
+    pub fn without_history(mut self, has_unknown_history: bool) -> Publisher {
+        self.verifier.has_unknown_history = has_unknown_history;
         self
     }
 
@@ -202,7 +206,7 @@ impl Publisher {
         if let Some(skew) = off
             && !self.warned_of_clock
         {
-            let off = in_words(skew);
+            let off = format_skew(skew);
             tracing::warn!(
                 "relays report that this machine's clock is {off}; set it, preferably by NTP"
             );
@@ -213,18 +217,18 @@ impl Publisher {
     /// The next time at which something is due without an event, if any.
     fn next_due(&self, now: Instant, view: &NetworkView) -> Option<Instant> {
         // While there is an obstacle, rounds set no timer: an event signals its end.
-        let free = self.obstacle.is_none();
-        let may_upload = self.slots.available_permits() > 0 && !self.is_elsewhere();
+        let is_unobstructed = self.obstacle.is_none();
+        let may_upload = self.slots.available_permits() > 0 && !self.has_other_publisher();
         let first_wait = Duration::from_millis(limits::FIRST_PUBLISH_WAIT_MS);
-        let waited =
+        let first_wait_ends =
             self.first_point.filter(|_| !self.periods.has_published()).map(|at| at + first_wait);
         let times = [
-            self.periods.next_round().filter(|_| free),
+            self.periods.next_round().filter(|_| is_unobstructed),
             self.periods.next_attempt().filter(|_| may_upload),
             self.periods.republish_at(),
             self.pow.poll_at(),
             self.seed_ends_at,
-            waited.filter(|at| *at > now),
+            first_wait_ends.filter(|at| *at > now),
             self.verifier.next_check().filter(|_| self.can_verify(view)),
             self.partition_probe.next_due().filter(|_| view.netdir.is_some()),
         ];
@@ -272,33 +276,36 @@ impl Publisher {
         actions
     }
 
-    fn is_elsewhere(&self) -> bool {
+    /// Whether another process, form or node has the publish permit.
+    fn has_other_publisher(&self) -> bool {
         self.service.publish_right.is_elsewhere()
     }
 
-    /// Sets the permit's reasons that the publisher detects itself. When the permit returns from
-    /// another publisher, reloads the revision counters that it may have used, and publishes again.
+    /// Sets or clears the reasons against publishing that the publisher detects itself. When the
+    /// permit returns from another publisher, reloads the revision counters, which that publisher
+    /// may have raised, and publishes again.
     fn watch_permit(&mut self, view: &NetworkView, now: Instant) {
         let permit = &self.service.publish_right;
         permit.note(Reason::Clock, view.fast_clock());
         let offline = view.netdir.is_none();
-        permit.note(Reason::Offline, offline.then(|| view.explained("no timely Tor directory")));
-        let lacks = self.periods.lacks().filter(|_| self.periods.has_none());
-        permit.note(Reason::NoKeys, lacks.map(ToString::to_string));
+        permit.note(Reason::Offline, offline.then(|| view.with_cause("no timely Tor directory")));
+        let missing =
+            self.periods.missing_credentials().filter(|_| self.periods.lacks_all_credentials());
+        permit.note(Reason::NoKeys, missing.map(ToString::to_string));
         let refusal = self.periods.rounds().find_map(|round| round.why_refused(now));
         permit.note(Reason::Fenced, refusal);
         let is_unpublished = permit.is_unpublished();
-        if permit.comes_back() {
+        if permit.take_returned() {
             if let Err(error) = self.revisions.reload() {
                 tracing::warn!("{error}");
             }
             self.published.reload();
             if self.fence.is_none() {
                 // The other process may have published points that closed when it exited.
-                self.periods.want(Urgency::Now, now);
+                self.periods.want(Urgency::Unpaced, now);
             } else if self.give_up_replaced() || is_unpublished {
                 // The previous publisher may have died, or clients find no usable descriptor.
-                self.periods.want(Urgency::AtOnce, now);
+                self.periods.want(Urgency::Takeover, now);
             }
         }
     }
@@ -329,20 +336,22 @@ impl Publisher {
         let have_clients_changed = self.service.clients.take_change();
         let have_protections_changed = self.take_protections_change();
         let urgency = match () {
-            // When no point that clients know is left, the rate bound is skipped.
-            () if self.periods.rounds().any(|round| self.is_gone(round)) => Urgency::Now,
-            () if self.periods.rounds().any(|round| self.has_lost_an_instance(round)) => {
-                Urgency::Soon
+            // No point that clients know is left.
+            () if self.periods.rounds().any(|round| self.has_lost_all_points(round)) => {
+                Urgency::Unpaced
             }
-            () if have_clients_changed || have_protections_changed => Urgency::Access,
-            () if self.asks_for_work() => Urgency::Access,
-            () => Urgency::Turn,
+            () if self.periods.rounds().any(|round| self.has_lost_an_instance(round)) => {
+                Urgency::InstanceLost
+            }
+            () if have_clients_changed || have_protections_changed => Urgency::AccessChange,
+            () if self.is_effort_suggested() => Urgency::AccessChange,
+            () => Urgency::Paced,
         };
         self.periods.want(urgency, now);
     }
 
     /// Whether no point of `round` is left.
-    fn is_gone(&self, round: &Round) -> bool {
+    fn has_lost_all_points(&self, round: &Round) -> bool {
         let instance_points = self.service.instance_points();
         !instance_points.iter().any(|entry| entry.points.iter().any(|point| round.contains(point)))
     }
@@ -350,8 +359,8 @@ impl Publisher {
     /// Whether an instance in `round` now has no point, or no share of the next round.
     fn has_lost_an_instance(&self, round: &Round) -> bool {
         let instance_points = self.service.instance_points();
-        let mut before = round.instances();
-        before.any(|instance| {
+        let mut instances = round.instances();
+        instances.any(|instance| {
             let entry = instance_points.iter().find(|entry| entry.instance == instance);
             entry.is_none_or(|entry| entry.share == 0 || entry.points.is_empty())
         })
@@ -361,14 +370,14 @@ impl Publisher {
     fn find_obstacle(&self, view: &NetworkView, now: Instant) -> Option<String> {
         let permit = &self.service.publish_right;
         let withheld = permit.why_no_round();
-        // If another node publishes, the lack of points is the more useful reason.
+        // If another node publishes (`NotDrawn`), the lack of points is the more useful reason.
         if withheld.is_some()
             && (self.service.has_points() || !permit.is_withheld(Reason::NotDrawn))
         {
             return withheld;
         }
         if !self.service.has_points() {
-            return Some(view.explained("no introduction point is up"));
+            return Some(view.with_cause("no introduction point is up"));
         }
         let waited = self.first_point.is_some_and(|first| {
             now.saturating_duration_since(first)
@@ -393,7 +402,8 @@ impl Publisher {
     /// at most HSDirs count: HSDirs still have the previous descriptors, and on the public network
     /// most rounds have some failed upload.
     fn have_uploads_failed(&self) -> bool {
-        let has_failed = if self.was_ready { Round::has_failed } else { Round::has_failures };
+        let has_failed =
+            if self.was_ready { Round::has_mostly_failed } else { Round::has_failures };
         self.periods.rounds().any(has_failed)
     }
 
@@ -410,11 +420,11 @@ impl Publisher {
                 .iter()
                 .all(|round| round.hsdirs_total > 0 && round.hsdirs_ok * 2 >= round.hsdirs_total);
         self.was_ready |= published || by_another;
-        let waiting = self.obstacle.clone().or_else(|| self.periods.failed());
-        let (state, reason) = match (published, waiting) {
+        let problem = self.obstacle.clone().or_else(|| self.periods.failed());
+        let (state, reason) = match (published, problem) {
             _ if by_another => (ServiceState::Ready, None),
             // The publishing node is about to announce a new time period, or its first descriptors.
-            _ if self.was_ready && self.is_not_drawn() => (ServiceState::Ready, None),
+            _ if self.was_ready && self.defers_to_other_node() => (ServiceState::Ready, None),
             (true, None) if view.is_refused_circuits => {
                 let why = "a guard refuses circuits: requests are slowed, so clients wait longer";
                 (ServiceState::Degraded, Some(why.to_owned()))
@@ -442,7 +452,7 @@ impl Publisher {
         };
         let keys = self.check_keys(now);
         let (state, reason) = self.with_keys(state, reason, &keys);
-        let (looks_total, looked_at) = self.verifier.partial_checks();
+        let (partial_checks_total, partial_check_ended_at) = self.verifier.partial_checks();
         let status = PublisherStatus {
             state,
             reason,
@@ -450,7 +460,7 @@ impl Publisher {
             by_another,
             stands_by: self.stands_by(),
             keys,
-            lacks_a_period: self.periods.lacks().is_some(),
+            lacks_a_period: self.periods.missing_credentials().is_some(),
             live: self.periods.window(),
             live_keys: self.periods.keys(),
             descriptors,
@@ -458,8 +468,8 @@ impl Publisher {
             verification: self.verifier.last().cloned(),
             alarm,
             foreign_total: self.verifier.foreign_total(),
-            looks_total,
-            looked_at,
+            looks_total: partial_checks_total,
+            looked_at: partial_check_ended_at,
             uploads: self.uploads,
             republish_at: self.periods.republish_at(),
             unwritten_at: self.unwritten_at,

@@ -1,9 +1,7 @@
 //! The attempts to build one circuit to a rendezvous point.
 //!
-//! ```text
-//!   turn --> attempt 1 ------------------------------> the first that is built wins,
-//!                '-- fails, or is late --> turn --> attempt 2 -->  and the other closes
-//! ```
+//! The next attempt begins when one fails or is late. The first circuit that is built wins, and the
+//! others close.
 //!
 //! C tor makes one attempt more than `hs_service_max_rdv_failures`, and begins the next attempt
 //! when its circuit build timeout and a second have passed (`hs_circuit.c`, `circuituse.c`). This

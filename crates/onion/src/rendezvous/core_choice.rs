@@ -11,7 +11,8 @@ use rand::seq::IndexedRandom as _;
 use crate::limits;
 use crate::table::LocalInstance;
 
-/// Returns the instance on `core`. Its index is the core's number, unless Turbo has left gaps.
+/// Returns the instance on `core`. Its index is the core's number, unless Turbo has removed
+/// instances.
 pub(super) fn on_core(locals: &[Arc<LocalInstance>], core: u16) -> Option<&Arc<LocalInstance>> {
     let likely = locals.get(usize::from(core));
     likely.into_iter().chain(locals).find(|local| local.entry.core == core)
@@ -36,11 +37,11 @@ pub(super) fn choose<'a>(
 }
 
 /// Whether `home` uses only a small part of its limits. A core has only its share of the build
-/// slots, the stems and the memory, and keeps most of that share for its existing clients.
+/// slots, the prebuilt circuits and the memory, and keeps most of it for its existing clients.
 fn is_far_from_full(home: &LocalInstance, building_max: usize) -> bool {
     let building = home.rendezvous_waiting() + home.counters.rendezvous_building() as usize;
     building * limits::HOME_SHARE_DIVISOR < building_max
-        && home.load() * (limits::HOME_SHARE_DIVISOR as u64) < home.circuits.most()
+        && home.load() * (limits::HOME_SHARE_DIVISOR as u64) < home.circuits.circuits_max()
 }
 
 #[cfg(test)]

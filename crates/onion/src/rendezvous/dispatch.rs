@@ -38,6 +38,7 @@ pub(crate) struct Dispatcher {
     disconnected_until: Mutex<Option<Instant>>,
 }
 
+/// Why no instance can take a client.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum NoInstance {
     QueuesFull,
@@ -67,21 +68,22 @@ impl Dispatcher {
         self.is_private.store(is_private, Ordering::Relaxed);
     }
 
-    /// Close all circuits, and those still to be built for clients that arrived before `until`.
+    /// Closes all open circuits. Clients that arrived before `until` get no new circuit either.
     pub(crate) fn disconnect(&self, until: Instant) {
         *self.disconnected_until.lock().unwrap_or_else(PoisonError::into_inner) = Some(until);
         self.table.close_circuits();
     }
 
-    /// Whether a disconnect covers a client that arrived at `arrived` and has no open circuit yet.
+    /// Whether [`Self::disconnect`] applies to a client that arrived at `arrived` and has no open
+    /// circuit yet.
     pub(crate) fn is_disconnected(&self, arrived: Instant) -> bool {
         let until = *self.disconnected_until.lock().unwrap_or_else(PoisonError::into_inner);
         until.is_some_and(|until| arrived <= until)
     }
 
-    /// Whether a queued introduction may be from a removed client: the grace period of retired
-    /// points has ended between `arrived` and `now`.
-    pub(crate) fn may_be_shut_out(&self, arrived: Instant, now: Instant) -> bool {
+    /// Whether a queued introduction may be from a revoked client. A revocation retires the points,
+    /// and this is true if their grace period has ended between `arrived` and `now`.
+    pub(crate) fn may_be_revoked(&self, arrived: Instant, now: Instant) -> bool {
         self.is_private.load(Ordering::Relaxed) && self.table.has_grace_ended_in(arrived, now)
     }
 
@@ -97,7 +99,7 @@ impl Dispatcher {
     /// another node if this node lacks backends, memory or room. Returns whether a queue has taken
     /// the request; if not, the caller counts the loss.
     pub(crate) fn place(&self, from: usize, request: RendezvousRequest, has_memory: bool) -> bool {
-        let has_backend = !self.referrals.is_preferred();
+        let has_backend = !self.referrals.lacks_backend();
         let tries_here = has_memory && has_backend;
         let request = match tries_here {
             true => match self.dispatch(from, request) {
@@ -191,7 +193,8 @@ impl Dispatcher {
         }
     }
 
-    /// Serve a client here that no other node has taken.
+    /// Serves a referred client on this node, because no other node has taken it. `text` is its
+    /// encoded request.
     pub(crate) fn take_back(&self, text: &str) {
         if let Some(request) = read(text, Instant::now()) {
             self.serve_here(request);
@@ -218,7 +221,7 @@ impl Dispatcher {
         let is_free = |local: &Arc<LocalInstance>| {
             local.has_room() && !local.is_draining() && local.rendezvous.len() < REFERRALS_AT_ONCE
         };
-        let has_backend = !self.referrals.is_preferred();
+        let has_backend = !self.referrals.lacks_backend();
         let is_able = has_backend
             && !self.overload.is_short()
             && self.table.local_instances().iter().any(is_free);

@@ -1,16 +1,21 @@
 //! Refers clients to another node of the cluster, when this node has decrypted their INTRODUCE2 but
 //! has no backend, no memory or no core for them.
 //!
-//! ```text
-//!   introduction --Referrals--> cluster --a text--> another node: Dispatcher::take_referral
-//!                                  '-- no node takes it --> the same, here
+//! A client waits in [`Referrals`] until the cluster sends its request to another node, where
+//! `Dispatcher::take_referral` accepts it. If no node takes the client, this node serves it. A
+//! request is sent as the base64 of these fields:
 //!
-//!   base64( cookie 20 | congestion control 1 | age in ms 4 | keys of the virtual hop 148 |
-//!           what RENDEZVOUS1 carries 64 | ntor key 32 | link specifiers as in EXTEND2 )
-//! ```
+//! | bytes | field |
+//! |---|---|
+//! | 20 | the rendezvous cookie |
+//! | 1 | whether the client asks for congestion control |
+//! | 4 | the request's age in milliseconds |
+//! | 148 | the keys of the virtual hop |
+//! | 64 | the handshake reply for RENDEZVOUS1 |
+//! | 32 | the rendezvous point's ntor key |
+//! | the rest | the rendezvous point's link specifiers, as in EXTEND2 |
 //!
-//! The numbers are lengths in bytes. The other node gets the keys of this one client, and no key of
-//! the service.
+//! The other node gets the keys of this one client, and no key of the service.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -34,9 +39,10 @@ use crate::rendezvous_request::point::RendezvousPoint;
 pub struct Referrals {
     /// Every core pushes; the control core pops.
     pub(super) waiting: Mailbox<RendezvousRequest>,
+    /// Whether another node can serve clients.
     is_open: Arc<AtomicBool>,
     /// Whether this node has no backend, so that others serve its clients if they can.
-    is_preferred: Arc<AtomicBool>,
+    lacks_backend: Arc<AtomicBool>,
 }
 
 impl Referrals {
@@ -44,7 +50,7 @@ impl Referrals {
         Referrals {
             waiting: Mailbox::new(REFERRALS_WAITING_MAX),
             is_open: Arc::default(),
-            is_preferred: Arc::default(),
+            lacks_backend: Arc::default(),
         }
     }
 
@@ -54,16 +60,16 @@ impl Referrals {
     }
 
     /// Sets whether this node has no backend, so that other nodes serve its clients if they can.
-    pub fn prefer(&self, is_preferred: bool) {
-        self.is_preferred.store(is_preferred, Ordering::Relaxed);
+    pub fn prefer(&self, lacks_backend: bool) {
+        self.lacks_backend.store(lacks_backend, Ordering::Relaxed);
     }
 
     pub(crate) fn is_open(&self) -> bool {
         self.is_open.load(Ordering::Relaxed)
     }
 
-    pub(super) fn is_preferred(&self) -> bool {
-        self.is_preferred.load(Ordering::Relaxed)
+    pub(super) fn lacks_backend(&self) -> bool {
+        self.lacks_backend.load(Ordering::Relaxed)
     }
 
     /// Queues a client for another node.

@@ -27,7 +27,7 @@ use self::carrier::{AcceptedStream, BegunStream, BegunStreams, ClientCircuit};
 pub(crate) use self::rendezvous_circuit::client::{introduce2, parsed};
 #[cfg(test)]
 pub(crate) use self::rendezvous_circuit::tests::handshake;
-pub(crate) use self::rendezvous_circuit::{MeetingError, RendezvousCircuit};
+pub(crate) use self::rendezvous_circuit::{ClientCircuitError, RendezvousCircuit};
 use crate::config::DefenceSettings;
 use crate::defence::{CircuitBudget, Defence, DefenceFinding};
 use crate::limits;
@@ -59,17 +59,18 @@ impl<S: ServeStream> Drop for Closing<'_, S> {
 pub(crate) struct Session {
     /// The circuit; open streams hold it as well.
     tunnel: ClientCircuit,
+    /// Yields the streams for which the client has sent BEGIN.
     begun: BegunStreams,
     /// Permits for the streams that may still be served. The circuit's own stream count is not
     /// enough: it falls when a client ends a stream, possibly long before the backend has finished.
-    served: Arc<Semaphore>,
+    stream_permits: Arc<Semaphore>,
     streams_max: usize,
 }
 
 impl Session {
     /// Serves the client's streams until the circuit closes, has had no stream for a long time, or
-    /// is asked to close. The guard `young` counts the client as new until its first stream has
-    /// ended, or until the time for a first stream has passed.
+    /// is asked to close. While `young` is held, a gauge counts the client as new: until its first
+    /// stream has ended, or the time for a first stream has passed.
     pub(crate) async fn run(
         mut self,
         local: &LocalInstance,
@@ -82,43 +83,43 @@ impl Session {
         let budget = CircuitBudget::new(checks.circuit_bytes_max, defence);
         let age_max = Some(checks.circuit_age_max).filter(|age| !age.is_zero());
         let too_old_at = age_max.map(|age| Instant::now() + age);
-        let serial = circuit_number::draw();
+        let serial = circuit_number::allocate();
         let circuit = CircuitId { instance: u16::try_from(instance).unwrap_or(u16::MAX), serial };
-        let idle = Duration::from_secs(limits::RENDEZVOUS_IDLE_SECONDS);
-        let first = Duration::from_secs(limits::RENDEZVOUS_FIRST_STREAM_SECONDS);
+        let idle_wait = Duration::from_secs(limits::RENDEZVOUS_IDLE_SECONDS);
+        let first_stream_wait = Duration::from_secs(limits::RENDEZVOUS_FIRST_STREAM_SECONDS);
         // Declared before `listed`, so dropped after it: reports the close when the circuit is no
         // longer in the list.
         let _closing = Closing(serve, circuit);
-        let free = Arc::clone(&self.served);
-        let listed = local.circuits.enter(serial, free, self.streams_max, now_ms());
+        let permits = Arc::clone(&self.stream_permits);
+        let listed = local.circuits.enter(serial, permits, self.streams_max, now_ms());
         let mut young = Some(young);
         let mut closed = std::pin::pin!(self.tunnel.closed());
         loop {
-            let patience = if young.is_some() { first } else { idle };
-            let left =
-                too_old_at.map_or(patience, |at| at.saturating_duration_since(Instant::now()));
+            let wait = if young.is_some() { first_stream_wait } else { idle_wait };
+            let lifetime_left =
+                too_old_at.map_or(wait, |at| at.saturating_duration_since(Instant::now()));
             let next = tokio::select! {
                 () = &mut closed => return,
                 // Evicted, or closed on request. The streams end with the circuit.
-                () = listed.circuit.close_wanted() => return self.tunnel.close(),
-                next = runtime::timeout(patience.min(left), self.begun.next()) => next,
+                () = listed.circuit.close_requested() => return self.tunnel.close(),
+                next = runtime::timeout(wait.min(lifetime_left), self.begun.next()) => next,
             };
-            let wire = match next {
-                Ok(Some(wire)) => wire,
+            let unanswered = match next {
+                Ok(Some(unanswered)) => unanswered,
                 Ok(None) => return,
-                Err(_) if left < patience => {
+                Err(_) if lifetime_left < wait => {
                     defence.note(DefenceFinding::CircuitAge);
                     return self.tunnel.close();
                 }
                 Err(_) if young.take().is_some() => continue,
-                Err(_) if self.served.available_permits() == self.streams_max => {
+                Err(_) if self.stream_permits.available_permits() == self.streams_max => {
                     local.counters.note_rendezvous_idle_closed();
                     return;
                 }
                 Err(_) => continue,
             };
-            let stream = self.stream(wire, circuit, &listed.circuit, budget.clone());
-            let Ok(permit) = Arc::clone(&self.served).try_acquire_owned() else {
+            let stream = self.stream(unanswered, circuit, &listed.circuit, budget.clone());
+            let Ok(permit) = Arc::clone(&self.stream_permits).try_acquire_owned() else {
                 // Rejecting a stream fails only when the circuit has failed.
                 drop(stream.reject(EndReason::ResourceLimit).await);
                 continue;
@@ -134,13 +135,14 @@ impl Session {
     /// Wraps a stream that the client has just begun.
     fn stream(
         &self,
-        wire: BegunStream,
+        unanswered: BegunStream,
         circuit: CircuitId,
         open: &Arc<Circuit>,
         budget: Option<Arc<CircuitBudget>>,
     ) -> SessionStream {
         open.note_used(now_ms());
-        SessionStream { wire, tunnel: self.tunnel.clone(), circuit, open: Arc::clone(open), budget }
+        let tunnel = self.tunnel.clone();
+        SessionStream { unanswered, tunnel, circuit, open: Arc::clone(open), budget }
     }
 
     /// Serves a stream in its own task, and drops `held` when the stream ends.
@@ -173,7 +175,7 @@ async fn linger(tunnel: &ClientCircuit) {
 
 /// A stream that a client has begun and that is not accepted yet.
 pub struct SessionStream {
-    wire: BegunStream,
+    unanswered: BegunStream,
     /// Keeps the circuit open.
     tunnel: ClientCircuit,
     circuit: CircuitId,
@@ -187,7 +189,7 @@ impl IncomingStream for SessionStream {
     type Stream = OpenStream;
 
     fn virtual_port(&self) -> u16 {
-        self.wire.port()
+        self.unanswered.port()
     }
 
     fn circuit_id(&self) -> CircuitId {
@@ -195,7 +197,7 @@ impl IncomingStream for SessionStream {
     }
 
     async fn accept(self) -> io::Result<OpenStream> {
-        let data = self.wire.accept().await?;
+        let data = self.unanswered.accept().await?;
         Ok(OpenStream {
             data,
             tunnel: self.tunnel,
@@ -205,7 +207,7 @@ impl IncomingStream for SessionStream {
     }
 
     async fn reject(self, reason: EndReason) -> io::Result<()> {
-        self.wire.reject(reason).await
+        self.unanswered.reject(reason).await
     }
 
     fn close_circuit(self) {

@@ -1,11 +1,9 @@
 //! Client authorization: the clients that may read a service's descriptor.
 //!
-//! ```text
-//!   directory of *.auth --start, reload--> ClientBook <--> clients-NAME.json
-//!   client add, remove --------------------^   |    ^----> the books of other nodes
-//!                                              v
-//!                            descriptor lines; after a removal, new introduction points
-//! ```
+//! Clients come from a directory of `*.auth` files, which is read at a start or reload, from the
+//! commands `client add` and `client remove`, and from other nodes. They are stored in
+//! `clients-NAME.json`. Descriptors are encrypted for them, and after a removal the service gets
+//! new introduction points.
 //!
 //! The client list ([`ClientBook`]) is authoritative, and the directory is updated to match if it
 //! is writable. Of two entries with the same name the later one wins, so nodes that exchange their
@@ -105,6 +103,8 @@ impl ClientBook {
         self.entries.iter().filter_map(|(name, entry)| Some((name, entry.key?)))
     }
 
+    /// Authorizes `name` with `key`, or removes it for `None`. With `disconnects`, a removal also
+    /// closes all circuits.
     fn set(&mut self, name: &str, key: Option<ClientKey>, disconnects: bool) {
         let now = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default().as_millis();
         let after = self.entries.get(name).map_or(0, |entry| entry.at_ms.saturating_add(1));
@@ -112,8 +112,8 @@ impl ClientBook {
         self.entries.insert(name.to_owned(), ClientEntry { at_ms, disconnects, key });
     }
 
-    /// Applies the directory's changes since the last read. If the list `is_new`, its files get the
-    /// time 0, so any entry of another node wins: the files may be an old copy.
+    /// Applies the directory's changes since the last read. If the list `is_new`, the entries from
+    /// files get the time 0, so any entry of another node wins: the files may be an old copy.
     fn follow(&mut self, files: BTreeMap<String, ClientKey>, is_new: bool) {
         let before = std::mem::replace(&mut self.files, files.clone());
         for name in before.keys().filter(|name| !files.contains_key(*name)) {

@@ -1,6 +1,6 @@
 //! The publish permit: whether this process may publish a service now, and why not.
 //!
-//! | reason | while | withheld by |
+//! | reason | applies while | set by |
 //! |---|---|---|
 //! | [`Reason::HandedOver`] | another process takes over | `node::admin_handler` |
 //! | [`Reason::Replaced`] | a reconfigured copy of the service takes over | `components` |
@@ -10,7 +10,7 @@
 //! | [`Reason::Clock`] | our clock is proven to be fast | the publisher |
 //! | [`Reason::Offline`] | there is no timely directory | the publisher |
 //! | [`Reason::NoKeys`] | keys for the live time periods are locked or expired | the publisher |
-//! | [`Reason::Fenced`] | the cluster refuses a round of its chosen publisher | the publisher |
+//! | [`Reason::Fenced`] | the cluster refuses this node's descriptors | the publisher |
 //!
 //! Each reason is set and cleared independently of the others; the process has the permit while
 //! none is set. To add a reason, add a variant of [`Reason`], and set it where the condition is
@@ -34,7 +34,7 @@ pub enum Reason {
     NotJoined,
     /// More than half of the cluster's nodes do not answer: they may publish without this one.
     Alone,
-    /// Another node of the cluster publishes.
+    /// The cluster has chosen (*drawn*) another node to publish.
     NotDrawn,
     /// This machine's clock is proven to be fast.
     Clock,
@@ -48,8 +48,9 @@ pub enum Reason {
 }
 
 impl Reason {
-    /// Whether another publisher has the permit instead. Then even finished descriptors are not
-    /// uploaded, and this process reads the other publisher's records before it publishes again.
+    /// Whether this reason means that another publisher has the permit. Then even finished
+    /// descriptors are not uploaded, and this process reads the other publisher's records before it
+    /// publishes again.
     fn is_elsewhere(self) -> bool {
         match self {
             Reason::HandedOver
@@ -62,7 +63,7 @@ impl Reason {
     }
 
     /// Returns the default message for this reason.
-    fn words(self) -> &'static str {
+    fn message(self) -> &'static str {
         match self {
             Reason::HandedOver => "another process takes over, and publishes from now on",
             Reason::Replaced => "a reconfigured copy of the service publishes from now on",
@@ -91,7 +92,7 @@ pub struct PublishPermit {
     /// Whether a node that is [`Reason::Alone`] has found at the HSDirs that no node publishes.
     /// `components` then gives that node the permit for one round.
     is_unpublished: AtomicBool,
-    /// Whether another publisher has had the permit since [`Self::comes_back`] last returned true.
+    /// Whether another publisher has had the permit since [`Self::take_returned`] was last true.
     was_elsewhere: AtomicBool,
     /// Wakes the publisher when a reason is gone.
     given_back: Notify,
@@ -108,12 +109,12 @@ impl PublishPermit {
     /// permit, and the caller is on the control core, no descriptor is built after this returns.
     pub fn withhold(&self, reason: Reason) {
         let mut reasons = self.reasons();
-        reasons.insert(reason, reason.words().to_owned());
+        reasons.insert(reason, reason.message().to_owned());
         self.was_elsewhere.fetch_or(reason.is_elsewhere(), Ordering::Relaxed);
         self.hand_overs.send_if_modified(|()| reason == Reason::HandedOver);
     }
 
-    /// Clear this reason.
+    /// Clears this reason. The process has the permit again once no reason is left.
     pub fn give_back(&self, reason: Reason) {
         if self.reasons().remove(&reason).is_some() {
             self.given_back.notify_one();
@@ -130,10 +131,10 @@ impl PublishPermit {
         self.given_back.notified().await;
     }
 
-    /// Sets `reason` with the message `words`; `None` clears the reason.
-    pub(crate) fn note(&self, reason: Reason, words: Option<String>) {
-        match words {
-            Some(words) => drop(self.reasons().insert(reason, words)),
+    /// Withholds the permit for `reason`, with `message` for the operator; `None` clears `reason`.
+    pub(crate) fn note(&self, reason: Reason, message: Option<String>) {
+        match message {
+            Some(message) => drop(self.reasons().insert(reason, message)),
             None => self.give_back(reason),
         }
     }
@@ -147,7 +148,8 @@ impl PublishPermit {
         self.reasons().len()
     }
 
-    /// Whether this node has to publish although most of its cluster does not answer.
+    /// Whether the HSDirs show that no node publishes the service, so that this node has to publish
+    /// although most of its cluster does not answer.
     pub fn is_unpublished(&self) -> bool {
         self.is_unpublished.load(Ordering::Relaxed)
     }
@@ -164,7 +166,7 @@ impl PublishPermit {
 
     /// Whether the permit has returned from another publisher, however briefly that publisher had
     /// it. Returns true once for each return. Only the publisher may call this.
-    pub(crate) fn comes_back(&self) -> bool {
+    pub(crate) fn take_returned(&self) -> bool {
         let reasons = self.reasons();
         let is_elsewhere = reasons.keys().any(|reason| reason.is_elsewhere());
         !is_elsewhere && self.was_elsewhere.swap(false, Ordering::Relaxed)
@@ -173,14 +175,14 @@ impl PublishPermit {
     /// Why nothing may be published, as a message for the operator; `None` if publishing is
     /// allowed.
     pub fn why_not(&self) -> Option<String> {
-        self.reasons().first_key_value().map(|(_, words)| words.clone())
+        self.reasons().first_key_value().map(|(_, message)| message.clone())
     }
 
     /// Why no round may begin. [`Reason::Fenced`] does not prevent a new round.
     pub(crate) fn why_no_round(&self) -> Option<String> {
         let reasons = self.reasons();
         let first = reasons.iter().find(|(reason, _)| **reason != Reason::Fenced);
-        first.map(|(_, words)| words.clone())
+        first.map(|(_, message)| message.clone())
     }
 }
 
@@ -202,9 +204,9 @@ mod tests {
         // The other process fails. The reason `Replaced` stays set.
         permit.give_back(Reason::HandedOver);
         assert!(permit.is_elsewhere() && permit.is_withheld(Reason::Replaced));
-        assert!(!permit.comes_back(), "it is elsewhere still");
+        assert!(!permit.take_returned(), "it is elsewhere still");
         permit.give_back(Reason::Replaced);
-        assert!(permit.comes_back() && !permit.comes_back(), "once");
+        assert!(permit.take_returned() && !permit.take_returned(), "once");
         assert!(!permit.is_elsewhere() && permit.why_not().is_some(), "there is no directory yet");
         permit.note(Reason::Offline, None);
         assert!(permit.why_not().is_none());

@@ -26,7 +26,8 @@ impl Service {
             let files = PointFiles::new(directory, self.settings.single_onion.is_some());
             self.form_points().open(files, keys, self.clients.digest());
         }
-        // An instance with published points must not become one of Hydra's standbys.
+        // An instance whose points clients know must stay published (`Named`), and not become one
+        // of Hydra's standbys.
         for number in self.form_points().published_instances() {
             let local = self.local_instance(number.into());
             if let Some(local) = local.filter(|local| local.role() == Role::Standby) {
@@ -40,8 +41,8 @@ impl Service {
         !self.form_points().published_instances().is_empty()
     }
 
-    /// With `is_deferred`, publishes the points of an upgrade's old process, but lets that process
-    /// serve them. Without it, takes the points over.
+    /// If `is_deferred`, publishes the points of an upgrade's old process, but lets that process
+    /// serve them. Otherwise takes the points over.
     pub fn set_points_deferred(&self, is_deferred: bool) {
         self.form_points().set_deferred(is_deferred);
     }
@@ -67,9 +68,9 @@ impl Service {
     pub(crate) fn begin_point_writer(
         self: &Arc<Self>,
         keys: watch::Receiver<Arc<ServiceKeys>>,
-        is_node: bool,
+        is_in_cluster: bool,
     ) -> PointWriter {
-        PointWriter::begin(Arc::<Service>::clone(self), self.form_points(), keys, is_node)
+        PointWriter::begin(Arc::<Service>::clone(self), self.form_points(), keys, is_in_cluster)
     }
 }
 

@@ -9,16 +9,19 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use tor_netdoc::doc::hsdesc::IntroPointDesc;
 
 use super::{InstanceTable, LocalInstance};
-use crate::descriptor::short_name;
+use crate::descriptor::short_point_id;
 
-/// The short names of the points in the latest descriptors that HSDirs have accepted. A list is
-/// empty during an upload, and while its node does not publish. Only the control core uses this.
+/// The points in the latest descriptors that HSDirs have accepted, each as its short name: the
+/// first four bytes of its key. A list is empty during an upload, and while its node does not
+/// publish. Only the control core uses this.
 #[derive(Debug, Default)]
 pub(super) struct AcceptedPoints(Mutex<AcceptedLists>);
 
 #[derive(Debug, Default)]
 struct AcceptedLists {
+    /// The points that this process has published.
     own: Vec<u32>,
+    /// The points that other nodes have published.
     of_peers: Vec<u32>,
 }
 
@@ -45,7 +48,7 @@ impl InstanceTable {
         self.accepted.lock().of_peers = names;
     }
 
-    /// Whether HSDirs have the latest descriptors, and their publisher can build further ones.
+    /// Whether HSDirs have accepted the latest descriptors of a node that still publishes.
     pub(crate) fn is_accepted(&self) -> bool {
         let lists = self.accepted.lock();
         !lists.own.is_empty() || !lists.of_peers.is_empty()
@@ -57,9 +60,9 @@ impl InstanceTable {
         self.have_hsdirs_replaced(&short_names(&local.points()))
     }
 
-    /// Whether HSDirs have descriptors without the points in `names`. If this node has a share and
-    /// the lists contain none of its current points, the lists are outdated and the result is
-    /// `false`.
+    /// Whether HSDirs have descriptors without the points whose short names are in `names`. Returns
+    /// `false` if the accepted points are outdated: local instances have a share, but none of their
+    /// current points was accepted.
     pub(crate) fn have_hsdirs_replaced(&self, names: &[u32]) -> bool {
         let mut shares = self.instance_points();
         shares.retain(|local| local.share > 0 && self.local_instance(local.instance).is_some());
@@ -75,12 +78,12 @@ impl InstanceTable {
 }
 
 fn short_names(points: &[IntroPointDesc]) -> Vec<u32> {
-    points.iter().map(|point| short_name(point.ipt_sid_key())).collect()
+    points.iter().map(|point| short_point_id(point.ipt_sid_key())).collect()
 }
 
 #[cfg(test)]
 mod tests {
-    use crate::descriptor::short_name;
+    use crate::descriptor::short_point_id;
     use crate::descriptor::tests::point;
     use crate::service::tests::service;
 
@@ -88,7 +91,8 @@ mod tests {
     fn points_are_replaced_only_when_hsdirs_list_a_successor_and_none_of_them() {
         let service = service(1);
         let points = [0, 1, 2].map(point);
-        let [old, new, foreign] = points.each_ref().map(|point| short_name(point.ipt_sid_key()));
+        let [old, new, foreign] =
+            points.each_ref().map(|point| short_point_id(point.ipt_sid_key()));
         service.set_points(&service.local_instances()[0], vec![points[1].clone()]);
         let is_replaced = |listed: &[u32]| {
             service.set_accepted_points_of_peers(listed.to_vec());

@@ -1,6 +1,7 @@
 //! The requirements that the other nodes of a cluster place on this process's descriptors.
 
-/// The protections that descriptors get beyond this node's own settings. The default adds none.
+/// The protections (proof of work, client authorization, anonymity) that the cluster requires in
+/// addition to this node's own settings. The default requires none.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct ClusterTerms {
     /// Whether only the points of other nodes are published, since this node lacks a protection.
@@ -15,5 +16,5 @@ pub struct ClusterTerms {
 
 impl ClusterTerms {
     /// Whether this build can write proof-of-work parameters into a descriptor.
-    pub const WRITES_PUZZLES: bool = cfg!(feature = "pow");
+    pub const CAN_WRITE_POW_PARAMS: bool = cfg!(feature = "pow");
 }

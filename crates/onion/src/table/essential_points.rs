@@ -1,8 +1,8 @@
-//! The points that a service needs first: as many as one descriptor holds.
+//! The *essential* points, which a service sets up first: as many as fit into one descriptor.
 //!
-//! Every instance serves the clients that other instances hand to it, so these points are enough
-//! for all cores. This matters while circuit builds are rate-limited: in an upgrade a point takes
-//! 1.4 s, and 127 instances have 381 points.
+//! Every instance serves the clients that other instances hand to it, so these points can keep
+//! all cores busy. The order matters while circuit builds are rate-limited: in an upgrade a point
+//! takes 1.4 s, and 127 instances have 381 points.
 
 use std::sync::Arc;
 
@@ -19,8 +19,8 @@ impl InstanceTable {
         locals
     }
 
-    /// Whether the point in this slot is essential. Points are counted up to one descriptor's
-    /// maximum: the first point of each instance, then the second of each, and so on.
+    /// Whether the instance's point with the index `slot` is essential. The first point of each
+    /// instance is taken, then the second of each, and so on, until a descriptor is full.
     pub(crate) fn is_essential(&self, local: &LocalInstance, slot: usize) -> bool {
         let locals = self.instances_by_need();
         let rank = locals.iter().position(|other| other.number() == local.number());

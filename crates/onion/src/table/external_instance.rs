@@ -1,5 +1,5 @@
-//! One instance outside this process, as the table of its service lists it. [`crate::external`] has
-//! its states, and the sources of its points.
+//! One instance outside this process, as the table of its service lists it. [`crate::external`]
+//! describes the instance's states, and where its points come from.
 
 use std::num::NonZeroU8;
 use std::sync::atomic::{AtomicBool, AtomicU8, Ordering};
@@ -31,7 +31,7 @@ pub struct ExternalInstance {
     /// The instance's settings.
     pub config: ExternalConfig,
     /// Whether the instance is about to end, so that other instances take over its share.
-    leaves: AtomicBool,
+    is_leaving: AtomicBool,
     /// The percentage of its share that the instance gets: lower while it is unhealthy.
     percent: AtomicU8,
     /// Whether the instance is selected for the descriptors; `false` for a node on standby.
@@ -60,20 +60,21 @@ pub struct ExternalReport {
 impl ExternalInstance {
     /// Creates an instance without a report.
     pub fn new(number: usize, config: ExternalConfig) -> ExternalInstance {
-        let leaves = AtomicBool::new(false);
+        let is_leaving = AtomicBool::new(false);
         let percent = AtomicU8::new(100);
         let is_selected = AtomicBool::new(true);
-        ExternalInstance { number, config, leaves, percent, is_selected, report: Mutex::default() }
+        let report = Mutex::default();
+        ExternalInstance { number, config, is_leaving, percent, is_selected, report }
     }
 
     /// Whether the instance is about to end, so that other instances take over its share.
     pub fn leaves(&self) -> bool {
-        self.leaves.load(Ordering::Relaxed)
+        self.is_leaving.load(Ordering::Relaxed)
     }
 
     /// Returns whether the value has changed.
-    pub(crate) fn set_leaves(&self, leaves: bool) -> bool {
-        self.leaves.swap(leaves, Ordering::Relaxed) != leaves
+    pub(crate) fn set_leaving(&self, is_leaving: bool) -> bool {
+        self.is_leaving.swap(is_leaving, Ordering::Relaxed) != is_leaving
     }
 
     /// Whether the instance is selected for the descriptors.
@@ -82,7 +83,7 @@ impl ExternalInstance {
     }
 
     /// Returns whether the value has changed.
-    pub(crate) fn set_named(&self, is_selected: bool) -> bool {
+    pub(crate) fn set_selected(&self, is_selected: bool) -> bool {
         self.is_selected.swap(is_selected, Ordering::Relaxed) != is_selected
     }
 

@@ -7,7 +7,7 @@ use tor_netdoc::doc::hsdesc::IntroPointDesc;
 
 use super::external_instance::{ExternalConfig, ExternalInstance};
 use super::{InstanceTable, LocalInstance};
-use crate::descriptor::{at_same_relay, point_name};
+use crate::descriptor::{at_same_relay, point_id};
 use crate::limits;
 use crate::status::{Engine, ExternalState};
 
@@ -20,7 +20,7 @@ pub struct OwnPoints {
     pub percent: u8,
     /// Whether all these instances do congestion control, with the consensus's `cc_sendme_inc`.
     pub congestion_control: bool,
-    /// Whether too many points are still being set up for Roulette to draw this machine.
+    /// Whether so many points are still being set up that Roulette must not draw this machine.
     pub lacks_points: bool,
     /// The points of these instances.
     pub points: Vec<IntroPointDesc>,
@@ -65,9 +65,9 @@ impl InstanceTable {
         let mut lists: Vec<_> =
             locals.chain(daemons.iter().map(|daemon| daemon.points())).collect();
         let per_instance = self.points_per_instance;
-        let up: usize = lists.iter().map(|points| points.len().min(per_instance)).sum();
+        let points_up: usize = lists.iter().map(|points| points.len().min(per_instance)).sum();
         let lacks_points =
-            100 * up < lists.len() * per_instance * limits::ROULETTE_POINTS_PERCENT_MIN;
+            100 * points_up < lists.len() * per_instance * limits::ROULETTE_POINTS_PERCENT_MIN;
         lists.retain(|points| !points.is_empty());
         // Another node is about to publish these points.
         if self.is_found_here() {
@@ -81,27 +81,27 @@ impl InstanceTable {
                 report.points.is_empty() || report.congestion_control.is_some()
             }),
             lacks_points,
-            // Interleave the instances, because the end of the list may be cut off.
+            // Interleave the instances, so that a truncated list has points of each.
             points: (0..lists.iter().map(|points| points.len()).max().unwrap_or(0))
                 .flat_map(|at| lists.iter().filter_map(move |points| points.get(at).cloned()))
                 .collect(),
         }
     }
 
-    /// Wait until an external instance has a point at `point`'s relay, and `point` must move.
-    /// Between two nodes the point with the greater key moves. Other programs do not know our
-    /// points, so against them our point always moves.
-    pub(crate) async fn gives_way(&self, point: &IntroPointDesc) {
-        let precedes = |external: &Arc<ExternalInstance>| {
+    /// Wait until `point` must move, because an external instance has a point at the same relay. If
+    /// that instance is another node, the point with the greater key moves. Other programs do not
+    /// know our points, so in a conflict with them `point` always moves.
+    pub(crate) async fn wait_for_relay_conflict(&self, point: &IntroPointDesc) {
+        let has_priority = |external: &Arc<ExternalInstance>| {
             let is_node = external.config.engine == Engine::Node;
             external.points().iter().any(|other| {
-                at_same_relay(point, other) && (!is_node || point_name(other) < point_name(point))
+                at_same_relay(point, other) && (!is_node || point_id(other) < point_id(point))
             })
         };
         loop {
             // Created before the check, so that no change is missed.
             let changed = self.externals_changed.notified();
-            if self.external_instances().iter().any(precedes) {
+            if self.external_instances().iter().any(has_priority) {
                 return;
             }
             changed.await;
@@ -119,8 +119,8 @@ impl InstanceTable {
 
     /// Set whether an external instance is about to end, so that other instances take over its
     /// share. Its points stay until other points replace them.
-    pub fn set_external_leaves(&self, external: &ExternalInstance, leaves: bool) {
-        if external.set_leaves(leaves) {
+    pub fn set_external_leaves(&self, external: &ExternalInstance, is_leaving: bool) {
+        if external.set_leaving(is_leaving) {
             self.note_external(external);
         }
     }
@@ -135,6 +135,7 @@ impl InstanceTable {
     ) {
         if external.set_points(points, congestion_control) {
             self.externals_changed.notify_waiters();
+            // Called to record the relays of the new points.
             self.relays_today();
             self.note_external(external);
         }

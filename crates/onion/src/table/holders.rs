@@ -2,7 +2,7 @@
 //! holders, unless `intro_instances` limits their number.
 //!
 //! Any other instance has the role `Closed`, and serves the clients that the holders hand to it. An
-//! instance stays a holder until it is removed; a holder that drains gets a successor.
+//! instance stays a holder until it is removed; when it drains, another becomes a holder too.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -13,7 +13,7 @@ use tor_llcrypto::d::Sha3_256;
 
 use super::LocalInstance;
 
-/// The bound on the holders of one service.
+/// The number of holders that one service should have, and where their choice starts.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct HolderLimit {
     instances: usize,
@@ -29,7 +29,7 @@ impl HolderLimit {
         HolderLimit { instances: instances.into(), first }
     }
 
-    /// Make instances of `locals` holders until there are enough; the new holders get `role`.
+    /// If `locals` has too few holders that do not drain, choose more and give them `role`.
     pub(super) fn choose(self, locals: &[Arc<LocalInstance>], role: Role) {
         let mut serving = locals.to_vec();
         serving.retain(|local| !local.is_draining());

@@ -33,8 +33,8 @@ pub struct LocalInstance {
     pub(super) is_point_holder: AtomicBool,
     /// Whether introductions are dropped unread. Written by the control core.
     pub(crate) drops_introductions: AtomicBool,
-    /// Why other instances take over this instance's share of the points, if they do. Used by the
-    /// control core.
+    /// The reason, if this instance has given up its share of the points to the other instances.
+    /// Used by the control core.
     pub(super) given_up: Mutex<Option<&'static str>>,
     /// Whether descriptors list the instance's points. Written by the control core.
     pub(super) role: watch::Sender<Role>,
@@ -103,8 +103,9 @@ impl LocalInstance {
         self.rendezvous.len() as u64
     }
 
+    /// Whether the instance runs and may take another client circuit.
     pub(crate) fn has_room(&self) -> bool {
-        self.is_alive() && self.circuits_now() < self.circuits.most()
+        self.is_alive() && self.circuits_now() < self.circuits.circuits_max()
     }
 
     /// Client circuits of this core: open, being built and waiting.
@@ -132,9 +133,9 @@ impl LocalInstance {
         *self.role.borrow()
     }
 
-    /// Wait until the role is `Closed` (if `close`), or any other role (if not).
-    pub(crate) async fn is_to_close(&self, close: bool) {
-        let wanted = |role: &Role| (*role == Role::Closed) == close;
+    /// Wait until the role is `Closed` or, if `is_closed` is `false`, until it is any other role.
+    pub(crate) async fn wait_for_closed_state(&self, is_closed: bool) {
+        let wanted = |role: &Role| (*role == Role::Closed) == is_closed;
         // `self` holds the sender, so the wait cannot fail.
         let _ = self.role.subscribe().wait_for(wanted).await;
     }
@@ -154,7 +155,7 @@ impl LocalInstance {
         self.alive.load(Ordering::Relaxed)
     }
 
-    /// Why other instances take over this instance's share of the points, if they do.
+    /// Returns the reason, if this instance has given up its share of the points to the others.
     pub fn given_up(&self) -> Option<&'static str> {
         *self.given_up.lock().unwrap_or_else(PoisonError::into_inner)
     }

@@ -1,4 +1,6 @@
 //! Which points are published: the roles of the instances, and the retirement of points.
+//!
+//! In names, *named* means selected for the descriptors, and *here* means on this machine.
 
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex, PoisonError, Weak};
@@ -80,7 +82,7 @@ impl InstanceTable {
         self.form_points().retire(grace_ends);
     }
 
-    /// Whether this machine is out of the descriptors, and its retired points still answer.
+    /// Whether this machine is no longer selected, and its retired points still answer.
     pub fn is_in_grace(&self, now: Instant) -> bool {
         !self.is_named_here() && now < *self.grace_ends.borrow()
     }
@@ -98,7 +100,7 @@ impl InstanceTable {
 
     /// Select an external instance for the descriptors, or have it stand by.
     pub fn set_external_named(&self, external: &ExternalInstance, is_selected: bool) {
-        if external.set_named(is_selected) {
+        if external.set_selected(is_selected) {
             self.points_changed.notify_one();
         }
     }
@@ -138,6 +140,7 @@ impl InstanceTable {
         }
     }
 
+    /// Mark the keys of `points` as published, and stop tracking them.
     pub(crate) fn note_published_points<'a>(
         &self,
         points: impl Iterator<Item = &'a IntroPointDesc> + Clone,

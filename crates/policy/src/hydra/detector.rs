@@ -1,6 +1,6 @@
 //! Detects a flood: an instance gets far more introductions than usual, *and* they do harm. Many
-//! clients alone are not a flood, and `components::health` handles faults without many
-//! introductions.
+//! clients alone are not a flood. Harm at a usual rate is a fault, which `components::health`
+//! handles.
 
 use std::time::{Duration, Instant};
 
@@ -18,14 +18,14 @@ pub struct Counts {
     pub rendezvous: u64,
     /// Rendezvous that were tried and could not be built.
     pub failed: u64,
-    /// Introductions that were dropped because a queue was full, or had held them for 30 s.
+    /// Introductions that were dropped because a queue was full, or after 30 s in a queue.
     pub dropped: u64,
     /// Introductions that are queued now.
     pub waiting: u64,
     /// CPU time of the instance's core.
     pub busy: Duration,
-    /// The proof-of-work effort that this process asks for. The proof-of-work queue keeps the other
-    /// queues short.
+    /// The proof-of-work effort that this process asks for. Above zero it is a sign of harm: with
+    /// proof of work, the other queues stay short even in a flood.
     pub pow_effort: u32,
 }
 
@@ -41,14 +41,14 @@ pub struct Detector {
     last: Option<FloodSample>,
     /// The usual rate, in introductions per second.
     baseline: f64,
-    /// The sample at which the rate became high, ignoring short pauses, and the last time at which
-    /// the rate was high.
+    /// The current period of a high rate: its first sample, and the last time at which the rate was
+    /// high. A short pause does not end the period.
     high: Option<(FloodSample, Instant)>,
     /// How long the rate has been high, minus a fraction of the pauses, so that an intermittent
     /// flood counts. At most [`Hydra::hold`].
     high_for: Duration,
     /// The first sample of the window in which harm is measured.
-    harm: Option<FloodSample>,
+    harm_window_start: Option<FloodSample>,
     /// Since when no harm was measured.
     harmless_since: Option<Instant>,
     flooded: bool,
@@ -62,7 +62,7 @@ impl Detector {
             baseline,
             high: None,
             high_for: Duration::ZERO,
-            harm: None,
+            harm_window_start: None,
             harmless_since: None,
             flooded: false,
         }
@@ -78,18 +78,18 @@ impl Detector {
         self.flooded
     }
 
-    /// Raise the baseline to that of the instance which this instance replaces.
-    pub fn expect(&mut self, baseline: f64) {
+    /// Raise the baseline to at least `baseline`, when this instance takes over another's clients.
+    pub fn raise_baseline(&mut self, baseline: f64) {
         self.baseline = self.baseline.max(baseline);
     }
 
     /// Reset all but the baseline, after a time without polls.
-    pub fn forget(&mut self) {
+    pub fn reset(&mut self) {
         *self = Detector::new(self.baseline);
     }
 
     /// Process the current counters.
-    pub fn look(&mut self, counts: Counts, now: Instant, rules: &Hydra) {
+    pub fn poll(&mut self, counts: Counts, now: Instant, rules: &Hydra) {
         let sample = FloodSample { at: now, counts };
         let Some(last) = self.last.replace(sample) else { return };
         let since_last = now.saturating_duration_since(last.at);
@@ -125,13 +125,14 @@ impl Detector {
         }
     }
 
-    /// Whether a rise of the rate that has just begun consists of useless or dropped introductions.
-    /// A longer window would dilute these with earlier traffic.
+    /// Whether the rate has just become high, and the introductions since then were useless or
+    /// dropped. In the longer window of `is_harmed`, earlier traffic would hide them.
     fn begins_with_harm(&self, now: FloodSample, rules: &Hydra) -> bool {
         self.high.as_ref().is_some_and(|(since, _)| {
             let window = now.at.saturating_duration_since(since.at);
-            // Ignore `failed` and `waiting`, which need a longer window: any client makes an empty
-            // queue grow, and rendezvous fail when a guard has died and all clients return at once.
+            // `u64::MAX` hides `failed` and `waiting`, which need a longer window: any client makes
+            // an empty queue grow, and rendezvous fail when a guard has died and all clients return
+            // at once.
             let from = Counts { failed: u64::MAX, waiting: u64::MAX, ..since.counts };
             (rules.hold..2 * rules.hold).contains(&window)
                 && has_harmed(&from, &now.counts, window, rules)
@@ -140,11 +141,11 @@ impl Detector {
 
     /// Whether introductions have done harm in the current window.
     fn is_harmed(&mut self, now: FloodSample, last: FloodSample, rules: &Hydra) -> bool {
-        let since = self.harm.get_or_insert(last);
+        let since = self.harm_window_start.get_or_insert(last);
         let window = now.at.saturating_duration_since(since.at);
         let harmed = window >= rules.hold && has_harmed(&since.counts, &now.counts, window, rules);
         if window >= Duration::from_secs(limits::HYDRA_HARM_SECONDS_MAX).max(2 * rules.hold) {
-            self.harm = Some(now);
+            self.harm_window_start = Some(now);
         }
         harmed
     }
@@ -170,7 +171,7 @@ fn has_harmed(from: &Counts, to: &Counts, window: Duration, rules: &Hydra) -> bo
     // introductions.
     let growth = u128::from(to.waiting.saturating_sub(from.waiting));
     let grows = growth * window.as_millis() > u128::from(introductions) * 250;
-    // Every core builds rendezvous for this instance's clients, so all cores share failures.
+    // Every core builds rendezvous for this instance's clients, so `failed` covers all cores.
     let fails = tried >= u64::from(rules.rendezvous_floor) && is_harmful(failed, tried);
     let is_dropping = delta(|counts| counts.dropped) > 0;
     let asks_for_pow = introductions >= floor && to.pow_effort > 0;

@@ -11,17 +11,17 @@ use crate::limits::{
 #[derive(Debug, Default)]
 pub struct PeerState(Mutex<PeerFacts>);
 
-/// Whether a cluster publishes this node.
+/// This node's standing in a cluster: whether descriptors list its points.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum NodeTurn {
-    /// Clients may find the node's points without a cluster's decision: the node is not a member,
-    /// or has no contact with a published node.
+pub enum NodeStanding {
+    /// The node's points may be published although no cluster has selected it: the node is not a
+    /// member, or has no contact with a published node.
     #[default]
-    Found,
+    Independent,
     /// The cluster has selected the node for the descriptors.
-    Named,
+    Selected,
     /// The node is on standby, or waits for its Roulette epoch.
-    Waits {
+    Standby {
         /// Whether `[cluster.hydra]` responds to floods automatically.
         is_auto: bool,
     },
@@ -32,20 +32,21 @@ pub enum NodeTurn {
     },
 }
 
-impl NodeTurn {
-    /// Whether clients may find this node's points.
-    pub fn is_found(self) -> bool {
-        matches!(self, NodeTurn::Found | NodeTurn::Named)
+impl NodeStanding {
+    /// Whether descriptors may list this node's points.
+    pub fn may_be_published(self) -> bool {
+        matches!(self, NodeStanding::Independent | NodeStanding::Selected)
     }
 
     /// Whether a swap has replaced this node.
     pub fn is_replaced(self) -> bool {
-        matches!(self, NodeTurn::Replaced { .. })
+        matches!(self, NodeStanding::Replaced { .. })
     }
 
-    /// Whether `[cluster.hydra]` closes flooded points automatically.
+    /// Whether the node is unpublished, and `[cluster.hydra]` closes its flooded points
+    /// automatically.
     pub(crate) fn closes_flooded(self) -> bool {
-        matches!(self, NodeTurn::Waits { is_auto: true } | NodeTurn::Replaced { is_auto: true })
+        matches!(self, Self::Standby { is_auto: true } | Self::Replaced { is_auto: true })
     }
 }
 
@@ -53,19 +54,19 @@ impl NodeTurn {
 struct PeerFacts {
     /// The peers' highest baseline, in introductions per second and instance, and when it was
     /// recorded.
-    usual: Option<(u32, Instant)>,
-    /// The Raft log index of the last announced round, and the time of the announcement if this
-    /// process observed it.
+    baseline: Option<(u32, Instant)>,
+    /// The Raft log index at which the publisher announced its last round of descriptors, and the
+    /// time of the announcement if this process observed it.
     round: Option<(u64, Option<Instant>)>,
     /// Whether HSDirs have descriptors without this node, and the node was not selected since.
     has_left: bool,
-    /// The Raft log index of the selection that this node's own descriptors at the HSDirs were
-    /// built from.
+    /// If HSDirs have accepted descriptors from this node: the Raft log index of the selection of
+    /// nodes that the descriptors list.
     accepted: Option<u64>,
     /// Whether all other nodes report the points that HSDirs have accepted from them.
-    has_receipts: bool,
+    all_report_points: bool,
     /// The cluster's decision for this node.
-    turn: NodeTurn,
+    standing: NodeStanding,
     /// When a swap last replaced this node.
     replaced_at: Option<Instant>,
 }
@@ -75,17 +76,17 @@ impl PeerState {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Record a peer's baseline per instance. A node that replaces a peer gets the peer's traffic
-    /// at once, which is not a flood. So the highest baseline is kept for a while after that peer
-    /// has died.
-    pub fn note_usual(&self, usual: u32, now: Instant) {
+    /// Record a peer's usual rate of introductions per instance. A node that replaces a peer gets
+    /// the peer's traffic at once, and must not take that for a flood. So the highest baseline is
+    /// kept for a while, even if its peer has died.
+    pub fn note_baseline(&self, baseline: u32, now: Instant) {
         let mut facts = self.lock();
         let longest = Duration::from_secs(HYDRA_PEER_BASELINE_SECONDS);
-        let holds = |(highest, at): &(u32, Instant)| {
-            usual < *highest && now.saturating_duration_since(*at) < longest
+        let is_still_highest = |(highest, at): &(u32, Instant)| {
+            baseline < *highest && now.saturating_duration_since(*at) < longest
         };
-        if !facts.usual.as_ref().is_some_and(holds) {
-            facts.usual = Some((usual.min(HYDRA_RATE_FLOOR_MAX), now));
+        if !facts.baseline.as_ref().is_some_and(is_still_highest) {
+            facts.baseline = Some((baseline.min(HYDRA_RATE_FLOOR_MAX), now));
         }
     }
 
@@ -101,38 +102,40 @@ impl PeerState {
     }
 
     /// Returns the peers' highest recent baseline; `None` if no peer has reported a baseline.
-    pub fn usual(&self) -> Option<u32> {
-        self.lock().usual.map(|(usual, _)| usual)
+    pub fn baseline(&self) -> Option<u32> {
+        self.lock().baseline.map(|(baseline, _)| baseline)
     }
 
     /// Record the cluster's decision for this node.
-    pub fn note_turn(&self, turn: NodeTurn, now: Instant) {
+    pub fn note_standing(&self, standing: NodeStanding, now: Instant) {
         let mut facts = self.lock();
-        if !std::mem::replace(&mut facts.turn, turn).is_replaced() && turn.is_replaced() {
+        let before = std::mem::replace(&mut facts.standing, standing);
+        if !before.is_replaced() && standing.is_replaced() {
             facts.replaced_at = Some(now);
         }
     }
 
     /// Whether a swap has replaced this node so recently that its points may close at any moment.
-    /// Points stay open for longer only if HSDirs accept no descriptors, and are then still useful.
+    /// Points that are still open later remain useful, because HSDirs have accepted no new
+    /// descriptors.
     pub fn is_just_replaced(&self, now: Instant) -> bool {
         let since = self.lock().replaced_at.map(|at| now.saturating_duration_since(at));
         since.is_some_and(|since| since.as_secs() < HYDRA_FRESH_POINTS_SECONDS_MAX)
     }
 
     /// The cluster's decision for this node.
-    pub fn turn(&self) -> NodeTurn {
-        self.lock().turn
+    pub fn standing(&self) -> NodeStanding {
+        self.lock().standing
     }
 
-    /// Record which selection HSDirs have accepted, and whether it omits this node.
+    /// Record the values that [`Self::accepted`] and [`Self::has_left`] return.
     pub fn note_hsdirs(&self, accepted: Option<u64>, has_left: bool) {
         let mut facts = self.lock();
         (facts.accepted, facts.has_left) = (accepted, has_left);
     }
 
-    /// Returns the Raft log index of the selection that this node's own descriptors at the HSDirs
-    /// were built from.
+    /// If HSDirs have accepted descriptors from this node, returns the Raft log index of the
+    /// selection of nodes that the descriptors list.
     pub fn accepted(&self) -> Option<u64> {
         self.lock().accepted
     }
@@ -143,13 +146,13 @@ impl PeerState {
     }
 
     /// Record whether all other nodes report their accepted points; earlier releases do not.
-    pub fn note_receipts(&self, has_receipts: bool) {
-        self.lock().has_receipts = has_receipts;
+    pub fn note_all_report_points(&self, all_report: bool) {
+        self.lock().all_report_points = all_report;
     }
 
     /// Whether all other nodes report their accepted points.
-    pub fn has_receipts(&self) -> bool {
-        self.lock().has_receipts
+    pub fn all_report_points(&self) -> bool {
+        self.lock().all_report_points
     }
 
     /// When the last round of descriptors was announced.
@@ -162,35 +165,35 @@ impl PeerState {
 mod tests {
     use std::time::{Duration, Instant};
 
-    use super::{NodeTurn, PeerState};
+    use super::{NodeStanding, PeerState};
 
     #[test]
     fn what_a_dead_node_has_said_holds_for_half_an_hour() {
         let (peer_state, begun) = (PeerState::default(), Instant::now());
         let at = |minutes: u64| begun + Duration::from_secs(minutes * 60);
-        assert_eq!(peer_state.usual(), None);
-        for (minute, usual, known) in [(0, 64, 64), (10, 0, 64), (20, 128, 128), (49, 1, 128)] {
-            peer_state.note_usual(usual, at(minute));
-            assert_eq!(peer_state.usual(), Some(known), "{minute}");
+        assert_eq!(peer_state.baseline(), None);
+        for (minute, baseline, known) in [(0, 64, 64), (10, 0, 64), (20, 128, 128), (49, 1, 128)] {
+            peer_state.note_baseline(baseline, at(minute));
+            assert_eq!(peer_state.baseline(), Some(known), "{minute}");
         }
-        peer_state.note_usual(1, at(50));
-        assert_eq!(peer_state.usual(), Some(1));
+        peer_state.note_baseline(1, at(50));
+        assert_eq!(peer_state.baseline(), Some(1));
     }
 
     #[test]
     fn a_replaced_node_is_out_of_use_for_half_a_minute_after_each_swap() {
         let (peer_state, begun) = (PeerState::default(), Instant::now());
-        let replaced = NodeTurn::Replaced { is_auto: false };
-        for (second, turn, is_out) in [
-            (0, NodeTurn::Named, false),
+        let replaced = NodeStanding::Replaced { is_auto: false };
+        for (second, standing, is_out) in [
+            (0, NodeStanding::Selected, false),
             (1, replaced, true),
             (30, replaced, true),
             (31, replaced, false),
-            (40, NodeTurn::Named, false),
+            (40, NodeStanding::Selected, false),
             (50, replaced, true),
         ] {
             let now = begun + Duration::from_secs(second);
-            peer_state.note_turn(turn, now);
+            peer_state.note_standing(standing, now);
             assert_eq!(peer_state.is_just_replaced(now), is_out, "{second}");
         }
     }

@@ -8,11 +8,11 @@ use std::time::{Duration, Instant};
 use rustbalance_types::allowance::Allowance;
 use rustbalance_types::role::Role;
 
-use crate::hydra::peers::NodeTurn;
+use crate::hydra::peers::NodeStanding;
 use crate::hydra::{Hydra, HydraMode, HydraState};
 use crate::limits;
 
-/// One in-process instance of a service.
+/// A snapshot of one in-process instance of a service.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct SeenLocalInstance {
     /// The instance's number.
@@ -26,19 +26,20 @@ pub struct SeenLocalInstance {
     /// Whether the instance is flooded.
     pub flooded: bool,
     /// How many HSDirs have descriptors without the instance.
-    pub left: Left,
+    pub updated_hsdirs: UpdatedHsDirs,
     /// Whether another machine publishes the descriptors.
     pub is_published_by_another: bool,
     /// When another machine last announced descriptors.
     pub announced_at: Option<Instant>,
 }
 
-/// How many of the HSDirs that clients ask have a descriptor without an instance, in each period.
+/// How many of the HSDirs that clients ask have a descriptor that omits a given instance. The time
+/// period with the fewest such HSDirs counts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Left {
+pub enum UpdatedHsDirs {
     /// No HSDir, in at least one period.
-    Not,
-    /// Another machine publishes, and its release may not report uploads.
+    Zero,
+    /// Another machine publishes, and may run an earlier release that does not report uploads.
     Unknown,
     /// One or more.
     Some,
@@ -48,18 +49,20 @@ pub enum Left {
     All,
 }
 
-impl Left {
+impl UpdatedHsDirs {
     /// Returns how many HSDirs must have new descriptors before an instance that was replaced
     /// `waited` seconds ago closes its points. An HSDir with the old descriptor sends clients to
-    /// closed points, so an instance that `has_time` first waits for all HSDirs.
-    fn enough(waited: u64, has_time: bool) -> Left {
-        let for_all = if has_time { limits::HYDRA_ALL_UPLOADS_SECONDS_MAX } else { 0 };
+    /// closed points, so with `waits_for_all` the instance first waits for all HSDirs.
+    fn required(waited: u64, waits_for_all: bool) -> UpdatedHsDirs {
+        let for_all = if waits_for_all { limits::HYDRA_ALL_UPLOADS_SECONDS_MAX } else { 0 };
         let for_half = for_all + limits::HYDRA_UPLOADS_SECONDS_MAX;
         match waited {
-            waited if waited < for_all => Left::All,
-            waited if waited < for_half => Left::Half,
-            waited if waited < for_half + limits::PUBLISH_ROUND_INTERVAL_SECONDS => Left::Some,
-            _ => Left::Unknown,
+            waited if waited < for_all => UpdatedHsDirs::All,
+            waited if waited < for_half => UpdatedHsDirs::Half,
+            waited if waited < for_half + limits::PUBLISH_ROUND_INTERVAL_SECONDS => {
+                UpdatedHsDirs::Some
+            }
+            _ => UpdatedHsDirs::Unknown,
         }
     }
 }
@@ -70,13 +73,13 @@ pub enum Refused {
     /// There is no such instance.
     Unknown,
     /// The instance is not published.
-    NotNamed,
+    NotPublished,
     /// Another instance is being replaced.
     Swapping,
     /// No standby is ready.
     NoStandby,
     /// All other instances are flooded as well.
-    All,
+    AllFlooded,
     /// The limit of swaps is reached.
     Exhausted,
 }
@@ -86,10 +89,10 @@ impl Refused {
     pub fn text(self) -> &'static str {
         match self {
             Refused::Unknown => "there is no such instance in this process",
-            Refused::NotNamed => "this instance is not published",
+            Refused::NotPublished => "this instance is not published",
             Refused::Swapping => "another instance is being replaced: try again in some seconds",
             Refused::NoStandby => "no standby is ready; [hydra] standby says how many there are",
-            Refused::All => "all instances are flooded",
+            Refused::AllFlooded => "all instances are flooded",
             Refused::Exhausted => "too many swaps for now: see [hydra] swaps_per_hour",
         }
     }
@@ -114,6 +117,7 @@ pub type RoleChanges = Vec<(usize, Role)>;
 pub struct Swaps {
     /// Instances that were replaced and have not become standbys yet.
     withdrawn: Vec<Withdrawn>,
+    /// Limits the rate of swaps.
     allowance: Allowance,
     /// The time of the first poll.
     begun: Option<Instant>,
@@ -124,8 +128,8 @@ pub struct Swaps {
 
 impl Default for Swaps {
     fn default() -> Swaps {
-        let apart = Duration::from_secs(limits::HYDRA_SWAP_SECONDS);
-        let allowance = Allowance::new(limits::HYDRA_SWAPS_BURST, apart);
+        let interval = Duration::from_secs(limits::HYDRA_SWAP_SECONDS);
+        let allowance = Allowance::new(limits::HYDRA_SWAPS_BURST, interval);
         Swaps { withdrawn: Vec::new(), allowance, begun: None, total: 0, was_published: false }
     }
 }
@@ -137,17 +141,17 @@ impl Swaps {
     }
 
     /// Returns the role changes to apply now, and the service's state.
-    pub fn look(
+    pub fn poll(
         &mut self,
-        (seen, turn): (&[SeenLocalInstance], NodeTurn),
+        (seen, standing): (&[SeenLocalInstance], NodeStanding),
         rules: &Hydra,
         now: Instant,
     ) -> (RoleChanges, HydraState) {
-        let is_found = turn.is_found();
-        self.was_published |= turn == NodeTurn::Named;
-        let mut changes = self.advance(seen, turn, now);
+        let is_node_published = standing.may_be_published();
+        self.was_published |= standing == NodeStanding::Selected;
+        let mut changes = self.advance(seen, standing, now);
         if changes.is_empty() {
-            changes = publish_more(seen, is_found, rules);
+            changes = publish_more(seen, is_node_published, rules);
         }
         if is_swapping(seen) {
             return (changes, HydraState::Swapping);
@@ -155,8 +159,8 @@ impl Swaps {
         if changes.is_empty() {
             changes = self.publish_fewer(seen, rules, now);
         }
-        if !is_found && changes.is_empty() {
-            return (self.close_unpublished(seen, turn, rules, now), HydraState::Calm);
+        if !is_node_published && changes.is_empty() {
+            return (self.close_unpublished(seen, standing, rules, now), HydraState::Calm);
         }
         let mut flooded = seen.iter().filter(|local| local.role == Role::Named && local.flooded);
         let Some(flooded) = flooded.next().filter(|_| changes.is_empty()) else {
@@ -184,8 +188,8 @@ impl Swaps {
         now: Instant,
     ) -> Result<RoleChanges, Refused> {
         let successor = self.check(number, seen, rules, now)?;
-        let since = self.since(now);
-        self.allowance.note(since);
+        let elapsed = self.elapsed(now);
+        self.allowance.note(elapsed);
         self.total += 1;
         self.withdrawn.push(Withdrawn {
             number,
@@ -209,7 +213,7 @@ impl Swaps {
             return Err(Refused::Swapping);
         }
         if local.role != Role::Named {
-            return Err(Refused::NotNamed);
+            return Err(Refused::NotPublished);
         }
         // The standby must have at least as many points as the instance.
         let is_ready = |standby: &&SeenLocalInstance| {
@@ -218,70 +222,82 @@ impl Swaps {
                 && standby.points >= local.points.max(1)
         };
         let successor = seen.iter().find(is_ready).ok_or(Refused::NoStandby)?;
-        let since = self.since(now);
-        match self.allowance.may(rules.swaps_per_hour, since) {
+        let elapsed = self.elapsed(now);
+        match self.allowance.may(rules.swaps_per_hour, elapsed) {
             true => Ok(successor.number),
             false => Err(Refused::Exhausted),
         }
     }
 
-    fn since(&mut self, now: Instant) -> Duration {
+    /// Returns the time since the first poll.
+    fn elapsed(&mut self, now: Instant) -> Duration {
         now.saturating_duration_since(*self.begun.get_or_insert(now))
     }
 
-    /// On an unpublished node: close the points of all published instances after a swap of nodes,
-    /// and those of flooded instances in automatic mode.
+    /// Withdraw instances of an unpublished node, so that their points close: all instances with
+    /// the role `Named` after a swap of nodes, or else the flooded ones in automatic mode.
     fn close_unpublished(
         &mut self,
         seen: &[SeenLocalInstance],
-        turn: NodeTurn,
+        standing: NodeStanding,
         rules: &Hydra,
         now: Instant,
     ) -> RoleChanges {
-        let closes_all = turn.is_replaced() && std::mem::take(&mut self.was_published);
-        let is_auto = rules.mode == HydraMode::Auto || turn.closes_flooded();
+        let closes_all = standing.is_replaced() && std::mem::take(&mut self.was_published);
+        let is_auto = rules.mode == HydraMode::Auto || standing.closes_flooded();
         let closes = |local: &&SeenLocalInstance| {
             local.role == Role::Named && (closes_all || is_auto && local.flooded)
         };
-        self.replace(seen.iter().filter(closes).map(|local| local.number).collect(), true, now)
+        self.withdraw(seen.iter().filter(closes).map(|local| local.number).collect(), true, now)
     }
 
     /// Advance the replaced instances to their next roles.
-    fn advance(&mut self, seen: &[SeenLocalInstance], turn: NodeTurn, now: Instant) -> RoleChanges {
+    fn advance(
+        &mut self,
+        seen: &[SeenLocalInstance],
+        standing: NodeStanding,
+        now: Instant,
+    ) -> RoleChanges {
         let find = |number: usize| seen.iter().find(|local| local.number == number);
-        let is_away =
+        let is_withdrawn =
             |local: &SeenLocalInstance| matches!(local.role, Role::Replaced | Role::Closed);
-        self.withdrawn.retain(|withdrawn| find(withdrawn.number).is_some_and(is_away));
+        self.withdrawn.retain(|withdrawn| find(withdrawn.number).is_some_and(is_withdrawn));
         // Hurry during a flood: a flooded instance, or this whole node, can only be replaced after
         // this swap.
         let is_flooded = |local: &SeenLocalInstance| local.flooded && local.role != Role::Closed;
-        let is_calm = turn.is_found() && !seen.iter().any(is_flooded);
+        let is_calm = standing.may_be_published() && !seen.iter().any(is_flooded);
         let mut changes = RoleChanges::new();
         for withdrawn in &mut self.withdrawn {
             let Some(local) = find(withdrawn.number) else { continue };
             let waited = now.saturating_duration_since(withdrawn.since).as_secs();
-            // Another machine reports only that half of the HSDirs have the descriptors.
-            let has_time = is_calm && !local.is_published_by_another;
-            let enough = Left::enough(waited, has_time);
+            // A publisher on another machine never reports more than half of the HSDirs.
+            let waits_for_all = is_calm && !local.is_published_by_another;
+            let required = UpdatedHsDirs::required(waited, waits_for_all);
             let has_successor = withdrawn
                 .successor
                 .is_none_or(|successor| find(successor).is_some_and(|local| local.points > 0));
-            let is_back = withdrawn.with_node && turn.is_found();
-            let left = match local.left {
+            let is_node_back = withdrawn.with_node && standing.may_be_published();
+            let updated = match local.updated_hsdirs {
                 // Without a flood there is time to wait for the publisher's report.
-                Left::Unknown if turn.is_replaced() && !local.flooded => Left::Not,
+                UpdatedHsDirs::Unknown if standing.is_replaced() && !local.flooded => {
+                    UpdatedHsDirs::Zero
+                }
                 // The publishing machine learns of a change within a second, so a later
                 // announcement includes the change.
-                Left::Unknown if local.announced_at > Some(withdrawn.since) => Left::Some,
-                left => left,
+                UpdatedHsDirs::Unknown if local.announced_at > Some(withdrawn.since) => {
+                    UpdatedHsDirs::Some
+                }
+                updated => updated,
             };
             match local.role {
-                // The successor has died, and clients still find this instance.
-                Role::Replaced if !has_successor || is_back => {
-                    self.was_published |= is_back;
+                // Undo the swap: the successor has no points, or the node is published again.
+                Role::Replaced if !has_successor || is_node_back => {
+                    self.was_published |= is_node_back;
                     changes.push((withdrawn.number, Role::Named));
                 }
-                Role::Replaced if left >= enough => changes.push((withdrawn.number, Role::Closed)),
+                Role::Replaced if updated >= required => {
+                    changes.push((withdrawn.number, Role::Closed));
+                }
                 Role::Closed if !local.keeps_points && !local.flooded => {
                     changes.push((withdrawn.number, Role::Standby));
                 }
@@ -303,15 +319,16 @@ impl Swaps {
         let surplus = published.len().saturating_sub(wanted(seen, rules));
         // Withdraw first the instances that are least useful to clients.
         published.sort_by_key(|local| (local.points > 0, !local.flooded, Reverse(local.number)));
-        self.replace(published.iter().take(surplus).map(|local| local.number).collect(), false, now)
+        let numbers = published.iter().take(surplus).map(|local| local.number).collect();
+        self.withdraw(numbers, false, now)
     }
 
     /// Withdraw these instances from the descriptors, without successors.
-    fn replace(&mut self, surplus: Vec<usize>, with_node: bool, now: Instant) -> RoleChanges {
+    fn withdraw(&mut self, numbers: Vec<usize>, with_node: bool, now: Instant) -> RoleChanges {
         let withdrawn =
             |number: &usize| Withdrawn { number: *number, successor: None, with_node, since: now };
-        self.withdrawn.extend(surplus.iter().map(withdrawn));
-        surplus.into_iter().map(|number| (number, Role::Replaced)).collect()
+        self.withdrawn.extend(numbers.iter().map(withdrawn));
+        numbers.into_iter().map(|number| (number, Role::Replaced)).collect()
     }
 }
 
@@ -326,13 +343,13 @@ fn wanted(seen: &[SeenLocalInstance], rules: &Hydra) -> usize {
 
 /// If too few instances are published, publish standbys, or replaced and closed instances if no
 /// others are left.
-fn publish_more(seen: &[SeenLocalInstance], is_found: bool, rules: &Hydra) -> RoleChanges {
+fn publish_more(seen: &[SeenLocalInstance], is_node_published: bool, rules: &Hydra) -> RoleChanges {
     let count = |role: Role| seen.iter().filter(|local| local.role == role).count();
     let published = count(Role::Named);
     let is_candidate = |local: &&SeenLocalInstance| match local.role {
         Role::Named => false,
         Role::Standby => true,
-        Role::Replaced | Role::Closed => is_found && published + count(Role::Standby) == 0,
+        Role::Replaced | Role::Closed => is_node_published && published + count(Role::Standby) == 0,
     };
     let mut candidates: Vec<&SeenLocalInstance> = seen.iter().filter(is_candidate).collect();
     candidates.sort_by_key(|local| (local.points == 0, local.number));
@@ -345,7 +362,7 @@ fn is_swapping(seen: &[SeenLocalInstance]) -> bool {
     seen.iter().any(|local| local.role == Role::Replaced)
 }
 
-/// Whether there are several instances that clients find, and all of them are flooded.
+/// Whether several instances are published, and all of them are flooded.
 fn are_all_flooded(seen: &[SeenLocalInstance]) -> bool {
     let mut published = seen.iter().filter(|local| local.role == Role::Named);
     published.clone().count() > 1 && published.all(|local| local.flooded)

@@ -2,10 +2,10 @@
 //! how long the old points still answer (the grace period).
 //!
 //! ```text
-//!         others are drawn           HSDirs have accepted that
-//!   published ------------> leaving --------------------------> left: fresh points come up, and
-//!                                                               the old ones close after the grace
+//!   Selected --other nodes are drawn--> Leaving --HSDirs accept the new descriptors--> Left
 //! ```
+//!
+//! At `Left` the node sets up fresh points, and closes the old ones after the grace period.
 
 use std::time::Duration;
 
@@ -16,7 +16,7 @@ use crate::roulette::{Level, Rules, Selection};
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Visibility {
     /// The node is selected.
-    Named,
+    Selected,
     /// The node is not selected, but HSDirs may still have descriptors with its points.
     Leaving,
     /// HSDirs have accepted descriptors without the node's points.
@@ -28,20 +28,21 @@ pub enum Visibility {
 pub struct Grace {
     rules: Rules,
     /// The setting `reuse_points`.
-    reuses: bool,
+    reuses_points: bool,
     /// The setting `grace_s`.
-    configured: Option<Duration>,
+    configured_grace: Option<Duration>,
     /// Whether this node was published since its points were last retired.
     was_published: bool,
 }
 
 impl Grace {
     /// Creates the state from the settings of `[cluster.roulette]`.
-    pub fn new(rules: Rules, reuses: bool, configured: Option<Duration>) -> Grace {
-        Grace { rules, reuses, configured, was_published: false }
+    pub fn new(rules: Rules, reuses_points: bool, configured_grace: Option<Duration>) -> Grace {
+        Grace { rules, reuses_points, configured_grace, was_published: false }
     }
 
-    /// Record that the node has inherited published points; its turn may have ended meanwhile.
+    /// Record that this process has taken over published points from an earlier process. The node's
+    /// turn may have ended meanwhile.
     #[doc(hidden)]
     pub fn note_published(&mut self) {
         self.was_published = true;
@@ -49,16 +50,16 @@ impl Grace {
 
     /// Returns the grace period if this node's points are to be retired now, which happens once
     /// after each turn. `members` is the size of the cluster.
-    pub fn look(
+    pub fn poll(
         &mut self,
         visibility: Visibility,
         selection: &Selection,
         members: usize,
     ) -> Option<Duration> {
-        self.was_published |= visibility == Visibility::Named;
+        self.was_published |= visibility == Visibility::Selected;
         let (level, Some(epoch)) = self.rules.level(selection) else { return None };
         let next_turn_seconds = epoch.as_secs() * (members / self.rules.draw.max(1)) as u64;
-        let is_kept = self.reuses && next_turn_seconds < limits::POINT_LIFETIME_SECONDS_MAX;
+        let is_kept = self.reuses_points && next_turn_seconds < limits::POINT_LIFETIME_SECONDS_MAX;
         if is_kept || visibility != Visibility::Left || !std::mem::take(&mut self.was_published) {
             return None;
         }
@@ -67,13 +68,13 @@ impl Grace {
             Level::Off | Level::Calm => epoch,
         };
         let longest = epoch.min(Duration::from_secs(limits::POINT_LINGER_SECONDS));
-        Some(self.configured.unwrap_or(default).min(longest))
+        Some(self.configured_grace.unwrap_or(default).min(longest))
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use super::Visibility::{Leaving, Left, Named};
+    use super::Visibility::{Leaving, Left, Selected};
     use super::*;
 
     /// Returns the state for a cluster that draws three nodes.
@@ -85,15 +86,15 @@ mod tests {
 
     /// The grace after a turn among nine nodes, in seconds.
     fn after_a_turn(mut grace: Grace) -> Option<u64> {
-        assert_eq!(grace.look(Named, &Selection::default(), 9), None);
-        grace.look(Left, &Selection::default(), 9).map(|time| time.as_secs())
+        assert_eq!(grace.poll(Selected, &Selection::default(), 9), None);
+        grace.poll(Left, &Selection::default(), 9).map(|time| time.as_secs())
     }
 
     #[test]
     fn points_are_retired_once_a_turn_and_not_while_hsdirs_name_them() {
         let mut grace = grace(Level::Calm, 600, false, None);
-        let seen = [Left, Named, Leaving, Leaving, Left, Left, Leaving, Left, Named, Left];
-        let retires = |at: &usize| grace.look(seen[*at], &Selection::default(), 9).is_some();
+        let seen = [Left, Selected, Leaving, Leaving, Left, Left, Leaving, Left, Selected, Left];
+        let retires = |at: &usize| grace.poll(seen[*at], &Selection::default(), 9).is_some();
         assert_eq!((0..seen.len()).filter(retires).collect::<Vec<_>>(), [4, 9]);
     }
 

@@ -31,7 +31,7 @@ pub(super) fn reset(socket: &KernelSocket) {
 pub(super) struct ListenerStream {
     pub(super) client: ListenerClient,
     pub(super) circuit: CircuitId,
-    /// The group with which the stream takes turns in a port's queue.
+    /// The stream's unit of fair queueing in a port's queue: its circuit, or else its listener.
     pub(super) party: Party,
     pub(super) virtual_port: u16,
 }
@@ -66,17 +66,18 @@ impl IncomingStream for ListenerStream {
     }
 }
 
+/// The connection of a client that came through a listener.
 pub(super) struct ListenerClient {
     pub(super) socket: KernelSocket,
     /// Counts the connection as a stream of its core.
-    pub(super) live: StreamGuard,
+    pub(super) guard: StreamGuard,
     pub(super) circuit: Circuit,
 }
 
 impl ListenerClient {
     /// Returns the socket, the guard that counts the stream, and the circuit.
     pub(super) fn into_parts(self) -> (KernelSocket, StreamGuard, Circuit) {
-        (self.socket, self.live, self.circuit)
+        (self.socket, self.guard, self.circuit)
     }
 }
 
@@ -141,21 +142,21 @@ impl Join<ListenerClient> for Forwarded {
     async fn join(
         client: ListenerClient,
         connection: net::Stream,
-        (preface, meter, patience): StreamSetup,
+        (preface, meter, timeouts): StreamSetup,
         held: StreamHold,
     ) -> StreamOutcome {
         let backend = match connection {
             net::Stream::Kernel(backend) => backend,
             other => {
                 let _held = held;
-                return stream::relay(client, other, preface, meter, patience).await;
+                return stream::relay(client, other, preface, meter, timeouts).await;
             }
         };
-        let (client, live, circuit) = client.into_parts();
+        let (client, guard, circuit) = client.into_parts();
         runtime::spawn(async move {
-            let _held = (held, live);
+            let _held = (held, guard);
             // The counters record the outcome.
-            let _ = forward::forward(client, &circuit, backend, preface, meter, patience).await;
+            let _ = forward::forward(client, &circuit, backend, preface, meter, timeouts).await;
         });
         StreamOutcome::Forwarded
     }

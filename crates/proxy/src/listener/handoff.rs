@@ -18,7 +18,8 @@ use crate::limits;
 
 /// With up to this many cores, all cores are compared.
 const COMPARE_ALL_CORES_MAX: usize = 8;
-/// A core gets a stream only if the accepting core has more streams, by over 1/16.
+/// A connection is handed over only if the accepting core has over 1/16 more streams than the other
+/// core.
 const MARGIN_DIVISOR: u64 = 16;
 
 /// A connection that has been accepted.
@@ -29,8 +30,8 @@ pub struct AcceptedConnection {
 
 impl AcceptedConnection {
     /// Serve the connection to its end, on the calling core.
-    pub(crate) async fn serve(self, live: StreamGuard) {
-        self.listener.serve(self.fd, live).await;
+    pub(crate) async fn serve(self, guard: StreamGuard) {
+        self.listener.serve(self.fd, guard).await;
     }
 }
 
@@ -41,7 +42,7 @@ struct CoreSlot {
     /// Connections that were handed to this core.
     arrivals: Mailbox<(AcceptedConnection, StreamGuard)>,
     /// Streams that this core serves, including the connections in `arrivals`.
-    live: AtomicU64,
+    streams: AtomicU64,
     /// The streams that began before [`Handoff::begin_drain`].
     early: AtomicU64,
     /// Whether this core takes connections.
@@ -62,12 +63,13 @@ pub struct Handoff {
 #[derive(Debug)]
 pub struct StreamGuard {
     slot: Arc<CoreSlot>,
+    /// Whether the stream began before [`Handoff::begin_drain`].
     is_early: bool,
 }
 
 impl Drop for StreamGuard {
     fn drop(&mut self) {
-        self.slot.live.fetch_sub(1, Ordering::Relaxed);
+        self.slot.streams.fetch_sub(1, Ordering::Relaxed);
         self.slot.early.fetch_sub(self.is_early.into(), Ordering::Relaxed);
     }
 }
@@ -94,7 +96,7 @@ impl Handoff {
             self.slots_used.fetch_max(core + 1, Ordering::Relaxed);
             Arc::new(CoreSlot {
                 arrivals: Mailbox::new(limits::HANDOFF_WAITING_MAX),
-                live: AtomicU64::new(0),
+                streams: AtomicU64::new(0),
                 early: AtomicU64::new(0),
                 up: AtomicBool::new(false),
             })
@@ -111,11 +113,11 @@ impl Handoff {
         self.slots[core].get().is_some_and(|slot| slot.up.load(Ordering::Relaxed))
     }
 
-    /// Count a stream for this core until the guard is dropped.
+    /// Count a stream for `core` until the guard is dropped.
     #[must_use]
     pub fn count(&self, core: usize) -> StreamGuard {
         let slot = Arc::clone(self.slot(core));
-        slot.live.fetch_add(1, Ordering::Relaxed);
+        slot.streams.fetch_add(1, Ordering::Relaxed);
         let is_early = !self.is_draining.load(Ordering::Relaxed);
         slot.early.fetch_add(is_early.into(), Ordering::Relaxed);
         StreamGuard { slot, is_early }
@@ -123,7 +125,7 @@ impl Handoff {
 
     /// Returns the number of streams that a core serves.
     pub fn live(&self, core: usize) -> u64 {
-        self.slots[core].get().map_or(0, |slot| slot.live.load(Ordering::Relaxed))
+        self.slots[core].get().map_or(0, |slot| slot.streams.load(Ordering::Relaxed))
     }
 
     /// Whether any core serves a stream.
@@ -131,7 +133,7 @@ impl Handoff {
         (0..self.slots.len()).any(|core| self.live(core) > 0)
     }
 
-    /// Start a drain: streams that begin from now on do not count as early.
+    /// Start a drain: [`Handoff::has_early_streams`] ignores the streams that begin from now on.
     #[doc(hidden)]
     pub fn begin_drain(&self) {
         self.is_draining.store(true, Ordering::Relaxed);
@@ -149,14 +151,14 @@ impl Handoff {
     /// Serve the connections that are handed to this core, for as long as the future is polled.
     pub async fn run(self: Arc<Handoff>, core: usize) {
         loop {
-            let (arrival, live) = self.slot(core).arrivals.recv().await;
-            runtime::spawn(arrival.serve(live));
+            let (arrival, guard) = self.slot(core).arrivals.recv().await;
+            runtime::spawn(arrival.serve(guard));
         }
     }
 
     /// Returns the core that should serve the next stream instead of `core`, if any. A core that is
     /// not up hands every stream over.
-    pub(crate) fn other_than(&self, core: usize) -> Option<usize> {
+    pub(crate) fn choose_other_core(&self, core: usize) -> Option<usize> {
         let own = self.live(core);
         let slots_used = self.slots_used.load(Ordering::Relaxed);
         let up = |other: &usize| *other != core && self.is_up(*other);
@@ -179,7 +181,7 @@ impl Handoff {
         })
     }
 
-    /// Give a connection to this core.
+    /// Queue a connection for `core`.
     ///
     /// # Errors
     /// Returns the connection if that core's queue is full.
@@ -188,8 +190,8 @@ impl Handoff {
         core: usize,
         arrival: AcceptedConnection,
     ) -> Result<(), AcceptedConnection> {
-        let live = self.count(core);
-        self.slot(core).arrivals.push((arrival, live)).map_err(|Full((arrival, _))| arrival)
+        let guard = self.count(core);
+        self.slot(core).arrivals.push((arrival, guard)).map_err(|Full((arrival, _))| arrival)
     }
 }
 
@@ -203,7 +205,7 @@ mod tests {
             let handoff = Handoff::new(cores);
             (0..cores).for_each(|core| handoff.set_up(core, true));
             let live: Vec<_> = (0..200 * cores)
-                .map(|_| handoff.count(handoff.other_than(0).unwrap_or(0)))
+                .map(|_| handoff.count(handoff.choose_other_core(0).unwrap_or(0)))
                 .collect();
             let counts: Vec<u64> = (0..cores).map(|core| handoff.live(core)).collect();
             let least = counts.iter().min();
@@ -219,10 +221,10 @@ mod tests {
         let handoff = Handoff::new(2);
         handoff.set_up(0, true);
         let _live: Vec<_> = (0..10).map(|_| handoff.count(0)).collect();
-        assert_eq!(handoff.other_than(0), None);
+        assert_eq!(handoff.choose_other_core(0), None);
         handoff.set_up(1, true);
-        assert_eq!(handoff.other_than(0), Some(1));
-        assert_eq!(handoff.other_than(1), None);
+        assert_eq!(handoff.choose_other_core(0), Some(1));
+        assert_eq!(handoff.choose_other_core(1), None);
     }
 
     #[test]
@@ -230,8 +232,8 @@ mod tests {
         let handoff = Handoff::new(256);
         (0..2).for_each(|core| handoff.set_up(core, true));
         handoff.set_up(1, false);
-        assert_eq!(handoff.other_than(1), Some(0), "though it has no stream itself");
+        assert_eq!(handoff.choose_other_core(1), Some(0), "though it has no stream itself");
         handoff.set_up(0, false);
-        assert_eq!(handoff.other_than(1), None, "it serves what no other can");
+        assert_eq!(handoff.choose_other_core(1), None, "it serves what no other can");
     }
 }

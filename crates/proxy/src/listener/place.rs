@@ -13,9 +13,9 @@ pub(super) fn bind_tcp(address: SocketAddr) -> io::Result<Socket> {
     bind_to(address, true)
 }
 
-/// Fails if the address is in use. Binds without `SO_REUSEPORT`, with which two processes of one
-/// user would share the connections unnoticed. Earlier connections in TIME_WAIT do not count.
-pub(super) fn is_free(address: SocketAddr) -> io::Result<()> {
+/// Fails if the address is in use. The check binds without `SO_REUSEPORT`: that option would let
+/// two processes of one user share the address unnoticed. Connections in TIME_WAIT do not count.
+pub(super) fn check_tcp_free(address: SocketAddr) -> io::Result<()> {
     match bind_to(address, false) {
         Err(error) if error.kind() == io::ErrorKind::AddrInUse => Err(io::Error::new(
             io::ErrorKind::AddrInUse,
@@ -45,7 +45,10 @@ pub(super) fn listen_unix(
     backlog: u32,
     occupied: Occupied,
 ) -> io::Result<(Socket, SocketFile)> {
-    unix_place(path, |path| Ok(occupied == Occupied::Refuse && socket_file::is_in_use(path)?))?;
+    check_unix_path(
+        path,
+        |path| Ok(occupied == Occupied::Refuse && socket_file::is_in_use(path)?),
+    )?;
     // The caller renames the socket to `path`, so a client finds either the old socket or the new.
     let mut temporary = path.as_os_str().to_owned();
     temporary.push(format!(".{}", std::process::id()));
@@ -57,7 +60,7 @@ pub(super) fn listen_unix(
 }
 
 /// Fails if `path` is a file that is not a socket, or a socket for which `is_taken` returns `true`.
-pub(super) fn unix_place(
+pub(super) fn check_unix_path(
     path: &Path,
     is_taken: impl FnOnce(&Path) -> io::Result<bool>,
 ) -> io::Result<()> {
@@ -69,7 +72,7 @@ pub(super) fn unix_place(
 }
 
 /// Fails if this user cannot create a file at `path`.
-pub(super) fn can_be_made(path: &Path) -> io::Result<()> {
+pub(super) fn check_creatable(path: &Path) -> io::Result<()> {
     let directory = path.parent().unwrap_or(Path::new("/"));
     let access = AccessFlags::W_OK | AccessFlags::X_OK;
     Ok(nix::unistd::access(directory, access)?)

@@ -141,7 +141,7 @@ mod tests {
 
     use super::{Extent, HeaderError, HeaderFacts, extent, parse};
     use crate::config::ProxyProtocol;
-    use crate::proxy_protocol::{header, header_of_our_own};
+    use crate::proxy_protocol::{header, health_check_header};
 
     /// A circuit, and a port.
     fn says(instance: u16, serial: u32, port: u16) -> HeaderFacts {
@@ -171,7 +171,7 @@ mod tests {
             let header = header(version, circuit, 8080);
             assert_eq!(extent(&header), Ok(Extent::Whole(header.len())));
             assert_eq!(parse(&header), Ok(says(7, 0xfedc_ba98, 8080)));
-            let check = header_of_our_own(version);
+            let check = health_check_header(version);
             assert_eq!(parse(&check), Ok(HeaderFacts::default()));
             for end in 0..header.len() {
                 assert_eq!(extent(&header[..end]), Ok(Extent::Partial), "{end}");

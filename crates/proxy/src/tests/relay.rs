@@ -13,7 +13,7 @@ use super::support::{
 };
 use crate::config::BackendAddress;
 use crate::gate::Pass;
-use crate::idle::Patience;
+use crate::idle::IdleTimeouts;
 use crate::meter::Meter;
 use crate::stream::{BackendRead, run};
 use crate::{Plane, StreamOutcome, limits};
@@ -27,8 +27,8 @@ fn meter(counters: &Arc<InstanceCounters>) -> Meter {
 }
 
 /// So many milliseconds once one side has ended.
-fn patience(milliseconds: u64) -> Patience {
-    Patience { idle: None, half_close: Duration::from_millis(milliseconds) }
+fn timeouts(milliseconds: u64) -> IdleTimeouts {
+    IdleTimeouts { idle: None, half_close: Duration::from_millis(milliseconds) }
 }
 
 /// More than every buffer on the way together.
@@ -194,7 +194,7 @@ async fn a_backend_that_does_not_take_the_rest_of_an_upload_is_left() {
     let (backend_near, mut backend) = tokio::io::duplex(64);
     let counters = Arc::new(InstanceCounters::default());
     let halves = tokio::io::split(backend_near);
-    let relay = run(begun.open(), halves, None, meter(&counters), patience(50));
+    let relay = run(begun.open(), halves, None, meter(&counters), timeouts(50));
     let other = async {
         client.write_all(&[7; 1000]).await.expect("there is room");
         backend.write_all(b"220 ready").await.expect("there is room");
@@ -209,7 +209,7 @@ async fn a_backend_that_does_not_close_after_the_client_is_left() {
     let (backend_near, mut backend) = tokio::io::duplex(64);
     let counters = Arc::new(InstanceCounters::default());
     let (read, write) = tokio::io::split(backend_near);
-    let relay = run(begun.open(), (read, write), None, meter(&counters), patience(50));
+    let relay = run(begun.open(), (read, write), None, meter(&counters), timeouts(50));
     let other = async {
         client.shutdown().await.expect("it is open");
         // The backend is told of the end, and does nothing.
@@ -293,7 +293,7 @@ async fn bytes_are_flushed_before_a_break_is_told() {
     let counters = Arc::new(InstanceCounters::default());
     let near = Batching::new(client_near);
     let relay =
-        run(near, (backend_read, tokio::io::sink()), None, meter(&counters), patience(60_000));
+        run(near, (backend_read, tokio::io::sink()), None, meter(&counters), timeouts(60_000));
     assert_eq!(soon(relay).await.0, StreamOutcome::BackendDied);
     let mut answer = Vec::new();
     soon(client.read_to_end(&mut answer)).await.expect("what was flushed");
@@ -312,7 +312,7 @@ async fn the_writer_is_flushed_when_the_backend_pauses_and_not_after_each_read()
     let (read, write) = tokio::io::split(backend_near);
     let counters = Arc::new(InstanceCounters::default());
     let mut relay =
-        std::pin::pin!(run(near, (read, write), None, meter(&counters), patience(60_000)));
+        std::pin::pin!(run(near, (read, write), None, meter(&counters), timeouts(60_000)));
     tokio::select! {
         _ = &mut relay => panic!("the backend has not closed"),
         () = soon(expect_noise(&mut client, 5, length)) => {}

@@ -8,7 +8,7 @@ use crate::attempts::{ConnectOutcome, outcome};
 use crate::core::CoreGroup;
 
 /// A connection attempt: the group that counts it, and the peer if that may be a guard. Dropping
-/// the attempt before [`Attempt::end`] counts as no answer.
+/// the attempt before [`Attempt::end`] counts as a timeout.
 pub(super) struct Attempt(Option<Arc<CoreGroup>>, Option<SocketAddr>);
 
 impl Attempt {

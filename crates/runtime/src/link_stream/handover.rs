@@ -1,5 +1,6 @@
-//! A link's socket in an upgrade. While the other process owns the TCP socket, a unix socket to
-//! that process replaces it. `rustbalance_link::handover` describes the steps.
+//! A link's socket in an upgrade, where the old and the new process share the link. The process
+//! that does not own the TCP socket uses a unix socket to the other process instead.
+//! `rustbalance_link::handover` describes the steps.
 
 use std::io;
 use std::net::{Shutdown, SocketAddr};
@@ -13,7 +14,8 @@ use super::{LinkSocket, LinkStream, unconnected};
 use crate::core::current_group;
 use crate::ring::{self, Socket};
 
-/// While a hold exists, this process opens no connection to a guard, so that the other process can.
+/// While a hold exists, this process opens no connection to a guard; it leaves that to the other
+/// process of the upgrade.
 pub struct DialHold(#[expect(dead_code, reason = "kept for its Drop")] watch::Receiver<()>);
 
 impl DialHold {

@@ -38,7 +38,7 @@ impl Accept {
             return OpAttempt::Ended(Err(error.raw_os_error().unwrap_or(libc::EIO)));
         }
         match socket::accept4(self.fd(), self.listener.flags) {
-            Ok(number) => OpAttempt::GoesOn { result: number as u32, all: false },
+            Ok(number) => OpAttempt::Continues { result: number as u32, is_drained: false },
             Err(error) => OpAttempt::failed(error),
         }
     }

@@ -1,4 +1,4 @@
-//! Bytes that a socket has received and that are not read yet: a queue of pieces.
+//! Bytes that a socket has received and that are not read yet: a queue of vectors (*pieces*).
 //!
 //! ```text
 //!   received -> append() -> [ piece | piece | piece ] -> read()
@@ -37,7 +37,7 @@ pub(super) struct ByteQueue {
     /// How many bytes of the first piece were read.
     start: usize,
     /// The number of unread bytes.
-    left: usize,
+    unread: usize,
 }
 
 impl ByteQueue {
@@ -52,22 +52,22 @@ impl ByteQueue {
             if let Some(last) = self.pieces.back_mut() {
                 copy::append(last, head);
             }
-            self.left += head.len();
+            self.unread += head.len();
             bytes = tail;
         }
     }
 
     /// Append a piece that the kernel has received into. The queue has to be empty.
     pub(super) fn push(&mut self, piece: Vec<u8>) {
-        debug_assert_eq!(self.left, 0);
-        self.left = piece.len();
+        debug_assert_eq!(self.unread, 0);
+        self.unread = piece.len();
         self.pieces.clear();
         self.pieces.push_back(piece);
     }
 
     /// Add an empty piece with room for `wanted` bytes, or for some of them.
     fn add_piece(&mut self, wanted: usize) {
-        let piece = match self.left + wanted <= limits::SOCKET_BYTES_KEPT {
+        let piece = match self.unread + wanted <= limits::SOCKET_BYTES_KEPT {
             true => Vec::with_capacity(wanted.next_power_of_two().max(SMALLEST_BYTES)),
             false => pool::take(PIECE_BYTES),
         };
@@ -108,13 +108,13 @@ impl ByteQueue {
             return rest;
         }
         let piece = self.pieces.pop_front().unwrap_or_default();
-        self.left -= piece.len();
+        self.unread -= piece.len();
         piece
     }
 
     /// Remove `length` bytes of [`Self::first`].
     pub(super) fn consume(&mut self, length: usize) {
-        self.left -= length;
+        self.unread -= length;
         if let Some(shared) = &mut self.shared {
             shared.advance(length);
             self.shared.take_if(|shared| shared.is_empty());
@@ -131,7 +131,7 @@ impl ByteQueue {
         self.start = 0;
         match self.pieces.front_mut() {
             // An idle socket keeps its last piece only if that piece is small.
-            Some(last) if self.left == 0 && last.capacity() <= limits::SOCKET_BYTES_KEPT => {
+            Some(last) if self.unread == 0 && last.capacity() <= limits::SOCKET_BYTES_KEPT => {
                 last.clear();
             }
             _ => {
@@ -140,13 +140,13 @@ impl ByteQueue {
                 }
             }
         }
-        if self.left == 0 {
+        if self.unread == 0 {
             self.pieces.shrink_to(PIECES_KEPT);
         }
     }
 
     pub(super) fn len(&self) -> usize {
-        self.left
+        self.unread
     }
 }
 

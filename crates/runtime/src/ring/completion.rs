@@ -41,6 +41,7 @@ impl Completion {
         Completion { result, more: cqueue::more(flags), buffer: cqueue::buffer_select(flags) }
     }
 
+    /// The final completion of an operation.
     pub(super) fn last(result: Result<u32, i32>) -> Completion {
         Completion { result, more: false, buffer: None }
     }
@@ -49,14 +50,14 @@ impl Completion {
 /// The result of a non-blocking attempt at an operation, on a ring that runs on epoll.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum OpAttempt {
-    WouldWait,
+    WouldBlock,
     Ended(Result<u32, i32>),
     /// A multishot operation has produced a result and continues.
-    GoesOn {
+    Continues {
         /// A count or a descriptor.
         result: u32,
         /// Whether the descriptor is drained, so that another attempt would block.
-        all: bool,
+        is_drained: bool,
     },
 }
 
@@ -64,7 +65,7 @@ impl OpAttempt {
     pub(super) fn failed(error: nix::Error) -> OpAttempt {
         match error {
             // The descriptor stays ready, so epoll reports it again.
-            nix::Error::EAGAIN | nix::Error::EINTR => OpAttempt::WouldWait,
+            nix::Error::EAGAIN | nix::Error::EINTR => OpAttempt::WouldBlock,
             other => OpAttempt::Ended(Err(other as i32)),
         }
     }

@@ -19,7 +19,7 @@ pub(super) struct ConnectState {
     /// The key of the operation, while it is in flight.
     pub(super) key: Option<OpKey>,
     /// Whether the future was dropped.
-    pub(super) given_up: bool,
+    pub(super) is_abandoned: bool,
 }
 
 #[derive(Debug)]
@@ -51,7 +51,7 @@ impl Connect {
         };
         match result.map_err(|error| error.raw_os_error().unwrap_or(libc::EIO)) {
             Ok(()) => OpAttempt::Ended(Ok(0)),
-            Err(libc::EINPROGRESS) => OpAttempt::WouldWait,
+            Err(libc::EINPROGRESS) => OpAttempt::WouldBlock,
             Err(number) => OpAttempt::Ended(Err(number)),
         }
     }
@@ -60,7 +60,7 @@ impl Connect {
     pub(super) fn starts(&self, key: OpKey) -> bool {
         let mut state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
         state.key = Some(key);
-        !state.given_up
+        !state.is_abandoned
     }
 
     /// Handle a completion: the connection is established, or has failed.
@@ -73,7 +73,7 @@ impl Connect {
         let mut state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
         // Retry after `EINTR`, unless a cancellation caused it: a cancelled connect may end with
         // `EINTR` too.
-        if completion.result == Err(libc::EINTR) && !state.given_up && !has_ring_ended {
+        if completion.result == Err(libc::EINTR) && !state.is_abandoned && !has_ring_ended {
             drop(state);
             return Next::Again(self);
         }

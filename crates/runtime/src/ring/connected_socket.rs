@@ -16,7 +16,7 @@ use super::slots::OpKey;
 use crate::limits;
 
 /// Returns how many received bytes may wait for a reader.
-pub(super) fn waiting_max() -> usize {
+pub(super) fn unread_bytes_max() -> usize {
     match overload::is_scarce() {
         true => limits::SOCKET_RECEIVED_BYTES_SHORT,
         false => limits::SOCKET_RECEIVED_BYTES_MAX,
@@ -42,16 +42,16 @@ pub(super) struct SocketState {
     /// Whether the receive operation is being cancelled.
     pub(super) stopping: bool,
     /// Whether receiving has stopped for good, so that another process can read the further bytes.
-    pub(super) is_given_up: bool,
+    pub(super) has_stopped_receiving: bool,
     /// Single receives that are left before the socket returns to a multishot receive.
-    pub(super) receives_once: u8,
+    pub(super) single_receives_left: u8,
     /// Buffers that the multishot receive has filled, in a row.
     pub(super) full_in_a_row: u8,
     /// Whether the last receive filled a long buffer. The next receive then waits until the reader
     /// has emptied the queue.
-    pub(super) is_behind: bool,
-    /// When the last receive into a piece began.
-    pub(super) piece_at: Option<Instant>,
+    pub(super) is_reader_behind: bool,
+    /// When the last receive began that writes directly into a piece (a vector) of `received`.
+    pub(super) piece_begun_at: Option<Instant>,
     /// Whether the reader takes whole pieces, as a link does.
     pub(super) takes_pieces: bool,
     /// Set when nothing more will be received.
@@ -85,7 +85,7 @@ impl SocketState {
 
     /// Whether the reader has caught up, and no operation receives.
     pub(super) fn should_receive(&self) -> bool {
-        let low = if self.is_behind { 0 } else { waiting_max() / 2 };
+        let low = if self.is_reader_behind { 0 } else { unread_bytes_max() / 2 };
         self.received.len() <= low && self.receiving.is_none() && self.end.is_none()
     }
 

@@ -52,7 +52,7 @@ impl Drop for Connecting {
     fn drop(&mut self) {
         let key = {
             let mut state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
-            state.given_up = true;
+            state.is_abandoned = true;
             state.waker = None;
             state.key
         };

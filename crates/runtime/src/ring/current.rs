@@ -54,7 +54,7 @@ pub(crate) fn current_remote_queue() -> Option<Arc<RemoteQueue>> {
     RING.try_with(|ring| ring.try_borrow().ok()?.as_ref().map(Ring::remote_queue)).ok().flatten()
 }
 
-pub(super) fn is_readiness() -> bool {
+pub(super) fn runs_on_epoll() -> bool {
     RING.with_borrow(|ring| {
         ring.as_ref().is_some_and(|ring| matches!(ring.poller, Poller::Readiness(_)))
     })
@@ -72,7 +72,7 @@ pub fn received_bytes() -> u64 {
 }
 
 impl RemoteQueue {
-    /// Run the operation at once on the ring's thread; on any other thread, queue it.
+    /// If called on the ring's thread, run the operation at once; on any other thread, queue it.
     pub(super) fn run(self: &Arc<Self>, operation: RemoteOperation) {
         let mut operation = Some(operation);
         // The ring is borrowed only while it processes completions, which runs no task.
@@ -88,7 +88,7 @@ impl RemoteQueue {
         let Some(operation) = operation else { return };
         self.operations.push(operation);
         if self.parking.must_be_woken() {
-            self.bell.ring();
+            self.wake_fd.signal();
         }
         if self.has_ended() {
             while self.operations.pop().is_some() {}

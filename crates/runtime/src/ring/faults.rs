@@ -42,7 +42,7 @@ impl Faults {
     }
 
     /// Randomly fail an operation instead of submitting it; returns whether it was failed.
-    pub(super) fn instead_of(&mut self, key: OpKey, operation: &Op) -> bool {
+    pub(super) fn maybe_fail(&mut self, key: OpKey, operation: &Op) -> bool {
         self.known.push_back(key);
         if self.known.len() > ENDED_MAX {
             self.known.pop_front();
@@ -64,7 +64,7 @@ impl Faults {
 
     /// Whether injected completions are pending. The ring must not sleep then: the kernel would not
     /// wake it for these.
-    pub(super) fn waits(&self) -> bool {
+    pub(super) fn has_pending(&self) -> bool {
         !self.injected.is_empty()
     }
 

@@ -42,7 +42,7 @@ impl Listener {
         // All cores that share the socket share its mode. io_uring's accept needs blocking mode in
         // order to wait; a core on epoll needs non-blocking mode, or accept4(2) would block its
         // thread.
-        if !super::current::is_readiness() {
+        if !super::current::runs_on_epoll() {
             socket2::SockRef::from(&fd).set_nonblocking(false)?;
         }
         let shared = Arc::new(ListeningSocket { fd, flags, state: Mutex::default() });

@@ -32,7 +32,7 @@ pub(super) struct Readiness {
     /// Operations that were cancelled before they could be done.
     cancelled: Vec<OpKey>,
     events: Vec<EpollEvent>,
-    /// Receive buffers that are in use until this turn's completions are processed.
+    /// The number of receive buffers that are in use until this turn's completions are processed.
     buffers_used: u16,
 }
 
@@ -43,8 +43,8 @@ struct FdWaiters {
     reader: Option<OpKey>,
     /// The operation that waits until the descriptor is writable.
     writer: Option<OpKey>,
-    /// Edge-triggered: reported once for each event, as the wake-up eventfd needs, which is never
-    /// read.
+    /// Whether the watch is edge-triggered. `Op::Watch` needs that, and so does the wake-up
+    /// eventfd, which is never read.
     edge: bool,
     /// The events that the kernel watches for; none while no operation waits.
     armed: EpollFlags,
@@ -172,7 +172,8 @@ impl Readiness {
         }
     }
 
-    /// Perform as much of an operation as is possible without blocking.
+    /// Perform as much of an operation as is possible without blocking. `first` is set for the
+    /// first attempt, before epoll has reported anything.
     fn attempt(
         &mut self,
         key: OpKey,
@@ -194,18 +195,18 @@ impl Readiness {
                 Op::Watch(_) => break,
             };
             match attempt {
-                OpAttempt::WouldWait => break,
+                OpAttempt::WouldBlock => break,
                 OpAttempt::Ended(result) => {
                     self.forget(operation.fd(), key);
                     completions.push((key.user_data(), Completion::last(result)));
                     return;
                 }
-                OpAttempt::GoesOn { result, all } => {
+                OpAttempt::Continues { result, is_drained } => {
                     let buffer = buffer.filter(|_| matches!(operation, Op::Receive(_)));
                     self.buffers_used += u16::from(buffer.is_some());
                     let completion = Completion { result: Ok(result), more: true, buffer };
                     completions.push((key.user_data(), completion));
-                    if all {
+                    if is_drained {
                         break;
                     }
                 }

@@ -1,10 +1,10 @@
 //! Receive: into the core's provided buffers, for as long as the socket's reader keeps up.
 //!
 //! ```text
-//!                      much comes at once, or the reader is behind
-//!   goes on (multishot) ------------------------------------------> one at a time
-//!    short buffers      <------------------------------------------   long buffers
-//!                      a few that brought little, each read at once
+//!                       several full buffers in a row, or the reader is behind
+//!   multishot receive  -------------------------------------------------------->  single receives
+//!   (short buffers)    <--------------------------------------------------------  (long buffers)
+//!                       several small receives in a row, and the reader keeps up
 //! ```
 //!
 //! **Bytes in flight are bounded.** A multishot receive fills up to
@@ -14,14 +14,14 @@
 //!
 //! **A full long buffer ends the read-ahead.** Bytes that wait in the socket's queue leave the CPU
 //! cache, and are copied once more. So further bytes stay in the kernel until the reader has
-//! consumed the last piece. They are then received directly into the next piece, until a receive
-//! returns less than a long buffer. Such a receive never waits, so an idle socket holds no piece. A
-//! reader that consumes its pieces quickly gets larger pieces.
+//! emptied the queue. They are then received directly into a new *piece*, a vector of the queue,
+//! until a receive returns less than a long buffer. A receive into a piece never waits, so an idle
+//! socket holds no piece. A reader that consumes its pieces quickly gets larger pieces.
 //!
 //! When [`limits::SOCKET_RECEIVED_BYTES_MAX`] bytes wait for the reader, receiving stops; it starts
 //! again when the reader reads. While memory is scarce ([`overload::is_scarce`]) the bound is
-//! lower. When the kernel finds no buffer (`ENOBUFS`), the socket waits until the buffers of this
-//! turn are provided again, and never for a timer.
+//! lower. When the kernel finds no buffer (`ENOBUFS`), the receive restarts as soon as the ring has
+//! given this turn's buffers back to the kernel; no timer is involved.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -33,7 +33,7 @@ use rustbalance_types::overload;
 use super::RemoteOperation;
 use super::buffers::{self, Buffers};
 use super::completion::{Completion, Next, OpAttempt};
-use super::connected_socket::{ConnectedSocket, ReceiveEnd, SocketState, waiting_max};
+use super::connected_socket::{ConnectedSocket, ReceiveEnd, SocketState, unread_bytes_max};
 use super::pool;
 use super::slots::OpKey;
 use super::tick::Tick;
@@ -56,7 +56,7 @@ enum ReceiveMode {
     /// By the kernel, once and without waiting, into a piece of the socket's queue.
     IntoPiece,
     /// By this thread (with epoll), repeatedly, into long buffers.
-    Attempted,
+    Epoll,
 }
 
 /// How many receives this thread has started, and how many completions they had.
@@ -77,7 +77,7 @@ thread_local! {
 /// Returns an empty piece for a reader that has consumed its last piece.
 fn next_piece(state: &mut SocketState) -> Vec<u8> {
     let now = time::now();
-    let last = state.piece_at.replace(now);
+    let last = state.piece_begun_at.replace(now);
     let is_quick = last.is_some_and(|at| now < at + Duration::from_millis(limits::PIECE_QUICK_MS));
     pool::take(match is_quick && !overload::is_scarce() {
         true if state.takes_pieces => limits::LINK_PIECE_BYTES_MAX,
@@ -92,21 +92,23 @@ impl Receive {
     pub(super) fn next(
         socket: Arc<ConnectedSocket>,
         key: OpKey,
-        by_kernel: bool,
+        is_uring: bool,
     ) -> Option<Receive> {
         let mut state = socket.state();
         state.asked = false;
-        let has_to_read = state.is_behind && state.received.len() > 0;
-        let is_over = state.closed || state.is_given_up || state.end.is_some();
+        let has_to_read = state.is_reader_behind && state.received.len() > 0;
+        let is_over = state.closed || state.has_stopped_receiving || state.end.is_some();
         if state.receiving.is_some() || has_to_read || is_over {
             return None;
         }
         state.receiving = Some(key);
         state.full_in_a_row = 0;
-        let mode = match by_kernel {
-            false => ReceiveMode::Attempted,
-            true if state.is_behind => ReceiveMode::IntoPiece,
-            true if state.receives_once == 0 && !overload::is_scarce() => ReceiveMode::Multishot,
+        let mode = match is_uring {
+            false => ReceiveMode::Epoll,
+            true if state.is_reader_behind => ReceiveMode::IntoPiece,
+            true if state.single_receives_left == 0 && !overload::is_scarce() => {
+                ReceiveMode::Multishot
+            }
             true => ReceiveMode::Once,
         };
         let piece =
@@ -138,7 +140,9 @@ impl Receive {
         let room = buffers.room(number);
         match socket::recv(self.socket.fd(), room, MsgFlags::MSG_DONTWAIT) {
             Ok(0) => OpAttempt::Ended(Ok(0)),
-            Ok(length) => OpAttempt::GoesOn { result: length as u32, all: length < room.len() },
+            Ok(length) => {
+                OpAttempt::Continues { result: length as u32, is_drained: length < room.len() }
+            }
             Err(error) => OpAttempt::failed(error),
         }
     }
@@ -172,8 +176,8 @@ impl Receive {
         tick.wake.extend(state.reader.take());
         if completion.more {
             let stop = match self.mode {
-                ReceiveMode::Multishot => state.receives_once > 0,
-                _ => state.received.len() > waiting_max(),
+                ReceiveMode::Multishot => state.single_receives_left > 0,
+                _ => state.received.len() > unread_bytes_max(),
             };
             if stop && !state.stopping {
                 state.stopping = true;
@@ -184,10 +188,10 @@ impl Receive {
         }
         state.receiving = None;
         state.stopping = false;
-        let wanted = state.end.is_none() && !state.closed && !state.is_behind;
-        let next = state.received.len() + tick.buffers.long.bytes();
+        let wanted = state.end.is_none() && !state.closed && !state.is_reader_behind;
+        let unread_after_next = state.received.len() + tick.buffers.long.bytes();
         drop(state);
-        if wanted && next <= waiting_max() {
+        if wanted && unread_after_next <= unread_bytes_max() {
             let starved = completion.result == Err(libc::ENOBUFS);
             let list = if starved { &mut tick.starved } else { &mut tick.later };
             list.push(RemoteOperation::Receive(self.socket));
@@ -201,7 +205,7 @@ impl Receive {
         let mut state = socket.state();
         state.receiving = None;
         state.stopping = false;
-        state.is_behind = false;
+        state.is_reader_behind = false;
         match completion.result {
             Ok(0) => state.end = Some(ReceiveEnd::Done),
             Ok(length) => {
@@ -210,7 +214,7 @@ impl Receive {
                 // SAFETY: the piece was empty, and the kernel has written `length` bytes into it.
                 unsafe { piece.set_len(length) };
                 socket.note_received(length);
-                state.is_behind = length >= limits::RING_BUFFER_BYTES;
+                state.is_reader_behind = length >= limits::RING_BUFFER_BYTES;
                 state.received.push(std::mem::take(&mut piece));
             }
             Err(libc::EAGAIN | libc::ECANCELED | libc::ENOBUFS | libc::EINTR) => {}
@@ -218,7 +222,7 @@ impl Receive {
         }
         pool::give_back(piece);
         tick.wake.extend(state.reader.take());
-        let wanted = state.end.is_none() && !state.closed && !state.is_behind;
+        let wanted = state.end.is_none() && !state.closed && !state.is_reader_behind;
         drop(state);
         if wanted {
             tick.later.push(RemoteOperation::Receive(socket));
@@ -242,17 +246,17 @@ impl Receive {
                 if state.full_in_a_row >= limits::RING_FULL_IN_A_ROW
                     || state.received.len() > limits::RING_BUFFER_BYTES
                 {
-                    state.receives_once = limits::RING_RECEIVES_ONCE;
+                    state.single_receives_left = limits::RING_RECEIVES_ONCE;
                 }
             }
             ReceiveMode::Once if before == 0 && length < short_bytes => {
-                state.receives_once = state.receives_once.saturating_sub(1);
+                state.single_receives_left = state.single_receives_left.saturating_sub(1);
             }
             ReceiveMode::Once => {
-                state.receives_once = limits::RING_RECEIVES_ONCE;
-                state.is_behind = length == limits::RING_BUFFER_BYTES;
+                state.single_receives_left = limits::RING_RECEIVES_ONCE;
+                state.is_reader_behind = length == limits::RING_BUFFER_BYTES;
             }
-            ReceiveMode::IntoPiece | ReceiveMode::Attempted => {}
+            ReceiveMode::IntoPiece | ReceiveMode::Epoll => {}
         }
     }
 }

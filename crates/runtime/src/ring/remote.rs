@@ -10,7 +10,7 @@ use super::connect::Connect;
 use super::connected_socket::ConnectedSocket;
 use super::listening_socket::ListeningSocket;
 use super::slots::OpKey;
-use super::wake::Bell;
+use super::wake::WakeFd;
 use super::watched_socket::WatchedSocket;
 use crate::limits;
 use crate::park::Parking;
@@ -50,17 +50,17 @@ pub struct RemoteQueue {
     /// Bytes that the sockets have received and that are not read yet.
     pub(super) received: AtomicU64,
     /// Wakes the ring's thread.
-    pub(super) bell: Arc<Bell>,
+    pub(super) wake_fd: Arc<WakeFd>,
 }
 
 impl RemoteQueue {
-    pub(super) fn new(bell: &Arc<Bell>) -> RemoteQueue {
+    pub(super) fn new(wake_fd: &Arc<WakeFd>) -> RemoteQueue {
         RemoteQueue {
             operations: SegQueue::new(),
             parking: Parking::default(),
             ended: AtomicBool::new(false),
             received: AtomicU64::new(0),
-            bell: Arc::clone(bell),
+            wake_fd: Arc::clone(wake_fd),
         }
     }
 

@@ -124,11 +124,11 @@ impl Send {
             }
         }
         let mut state = self.socket.state();
-        let given_up = tick.ended || state.send_failed.is_some();
-        if self.bytes.len() == 0 || given_up {
+        let must_stop = tick.ended || state.send_failed.is_some();
+        if self.bytes.len() == 0 || must_stop {
             tick.wake.extend(state.writer.take());
             self.bytes.give_back();
-            let Some(next) = state.outgoing.take().filter(|_| !given_up) else {
+            let Some(next) = state.outgoing.take().filter(|_| !must_stop) else {
                 state.sending = None;
                 return Next::Done;
             };

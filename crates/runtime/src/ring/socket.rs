@@ -1,11 +1,12 @@
 //! The handle of a connected socket of a ring.
 //!
 //! ```text
-//!                 poll_read               receive.rs
-//!   handle <---- received <--------------- kernel      not above a cap
-//!          ----> outgoing ---> in flight -> kernel     one send at a time, gathers what came since
-//!                 poll_write      send.rs
+//!   handle <--poll_read--- received bytes <--receive.rs-- kernel
+//!   handle --poll_write--> outgoing bytes ---send.rs----> kernel
 //! ```
+//!
+//! Both queues are bounded. One send is in flight at a time; the next send takes all bytes that
+//! were written meanwhile.
 //!
 //! A socket stays with the ring that created it. Its handle may be polled and dropped on any
 //! thread: a briefly held lock guards the state, and a [`RemoteOperation`] passes on the work that
@@ -65,7 +66,7 @@ impl Socket {
     #[doc(hidden)]
     pub fn stop_receiving(&self) {
         let mut state = self.shared.state();
-        state.is_given_up = true;
+        state.has_stopped_receiving = true;
         if let Some(key) = state.receiving.filter(|_| !state.stopping) {
             state.stopping = true;
             drop(state);
@@ -87,8 +88,8 @@ impl Socket {
     }
 
     /// Lend received bytes to `write`, which saves a copy; the bytes that `write` takes count as
-    /// read. Returns `None` if no bytes wait: call [`Socket::poll_receive`] then, to wait or get
-    /// the reason. `write` must not use this socket.
+    /// read. Returns `None` if no bytes wait: call [`Socket::poll_receive`] then, which waits or
+    /// reports the end. `write` must not use this socket.
     pub fn write_received(
         &self,
         write: impl FnOnce(&[u8]) -> Poll<io::Result<usize>>,
@@ -152,7 +153,7 @@ impl Socket {
     ) -> Poll<io::Result<usize>> {
         let mut state = self.shared.state();
         let length = read(&mut state);
-        let idle = state.should_receive();
+        let needs_receive = state.should_receive();
         let ask = state.ask_to_receive();
         if let Some(length) = length {
             self.shared.note_read(length);
@@ -168,7 +169,9 @@ impl Socket {
             None if self.shared.remote_queue.has_ended() => {
                 return Poll::Ready(Err(io::ErrorKind::NotConnected.into()));
             }
-            None if state.is_given_up && state.receiving.is_none() => return Poll::Ready(Ok(0)),
+            None if state.has_stopped_receiving && state.receiving.is_none() => {
+                return Poll::Ready(Ok(0));
+            }
             None => store_waker(&mut state.reader, cx),
         }
         drop(state);
@@ -176,7 +179,7 @@ impl Socket {
             self.run(RemoteOperation::Receive);
         }
         // If the ring has ended meanwhile, nothing would wake the reader.
-        if idle && self.shared.remote_queue.has_ended() {
+        if needs_receive && self.shared.remote_queue.has_ended() {
             return Poll::Ready(Err(io::ErrorKind::NotConnected.into()));
         }
         Poll::Pending
@@ -188,7 +191,7 @@ impl Socket {
         cx: &mut Context<'_>,
         slices: &[io::IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
-        let mut state = self.sender()?;
+        let mut state = self.lock_for_send()?;
         let room = state.room();
         if room == 0 {
             store_waker(&mut state.writer, cx);
@@ -208,7 +211,7 @@ impl Socket {
     /// Whether a write would take bytes now.
     #[doc(hidden)]
     pub fn has_room(&self) -> bool {
-        self.sender().is_ok_and(|state| state.room() > 0)
+        self.lock_for_send().is_ok_and(|state| state.room() > 0)
     }
 
     /// Wait until [`Socket::has_room`].
@@ -221,14 +224,14 @@ impl Socket {
     /// first. The next write reports a failure.
     #[doc(hidden)]
     pub fn send_parts(&self, vector: Vec<u8>, parts: &[Range<usize>]) {
-        if let Ok(mut state) = self.sender() {
+        if let Ok(mut state) = self.lock_for_send() {
             state.outgoing.get_or_insert_with(OutgoingBytes::spare).adopt(vector, parts);
             self.ask_to_send(state);
         }
     }
 
     /// Locks the state; fails if nothing more can be sent.
-    fn sender(&self) -> io::Result<MutexGuard<'_, SocketState>> {
+    fn lock_for_send(&self) -> io::Result<MutexGuard<'_, SocketState>> {
         let state = self.shared.state();
         match state.send_failed {
             Some(number) => Err(error(number)),
@@ -248,7 +251,7 @@ impl Socket {
 
     /// Wait until the kernel has taken everything that was written.
     pub fn poll_sent(&self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        let mut state = self.sender()?;
+        let mut state = self.lock_for_send()?;
         if state.is_sent() {
             return Poll::Ready(Ok(()));
         }

@@ -13,58 +13,62 @@ use super::completion::{Completion, Next, OpAttempt};
 
 /// The eventfd that other threads write to in order to wake the ring's thread.
 #[derive(Debug)]
-pub(super) struct Bell(OwnedFd);
+pub(super) struct WakeFd(OwnedFd);
 
-impl Bell {
+impl WakeFd {
     /// Creates the eventfd.
     ///
     /// # Errors
     /// When there is no descriptor left.
-    pub(super) fn new() -> io::Result<Arc<Bell>> {
+    pub(super) fn new() -> io::Result<Arc<WakeFd>> {
         let flags = nix::sys::eventfd::EfdFlags::EFD_CLOEXEC;
         let fd = nix::sys::eventfd::EventFd::from_value_and_flags(0, flags)?;
-        Ok(Arc::new(Bell(fd.as_fd().try_clone_to_owned()?)))
+        Ok(Arc::new(WakeFd(fd.as_fd().try_clone_to_owned()?)))
     }
 
     /// Wake the thread whose ring polls this eventfd.
-    pub(super) fn ring(&self) {
+    pub(super) fn signal(&self) {
         // The write cannot fail before the counter is full, after 2^64 - 2 writes.
         let _ = nix::unistd::write(&self.0, &1_u64.to_ne_bytes());
     }
 }
 
-impl std::task::Wake for Bell {
+impl std::task::Wake for WakeFd {
     fn wake(self: Arc<Self>) {
-        self.ring();
+        self.signal();
     }
 
     fn wake_by_ref(self: &Arc<Self>) {
-        self.ring();
+        self.signal();
     }
 }
 
 #[derive(Debug)]
 pub(super) struct Wake {
-    bell: Arc<Bell>,
+    wake_fd: Arc<WakeFd>,
 }
 
 impl Wake {
-    pub(super) fn new(bell: &Arc<Bell>) -> Wake {
-        Wake { bell: Arc::clone(bell) }
+    pub(super) fn new(wake_fd: &Arc<WakeFd>) -> Wake {
+        Wake { wake_fd: Arc::clone(wake_fd) }
     }
 
     pub(super) fn entry(&self) -> squeue::Entry {
-        let bell = types::Fd(self.bell.0.as_raw_fd());
-        opcode::PollAdd::new(bell, libc::POLLIN as u32).multi(true).build()
+        let wake_fd = types::Fd(self.wake_fd.0.as_raw_fd());
+        opcode::PollAdd::new(wake_fd, libc::POLLIN as u32).multi(true).build()
     }
 
     pub(super) fn fd(&self) -> RawFd {
-        self.bell.0.as_raw_fd()
+        self.wake_fd.0.as_raw_fd()
     }
 
     /// With epoll: the `first` attempt only starts the wait, and each later attempt is a wake-up.
     pub(super) fn attempt(&self, first: bool) -> OpAttempt {
-        if first { OpAttempt::WouldWait } else { OpAttempt::GoesOn { result: 1, all: true } }
+        if first {
+            OpAttempt::WouldBlock
+        } else {
+            OpAttempt::Continues { result: 1, is_drained: true }
+        }
     }
 
     /// Keeps the poll running. A wake-up needs no other action: the core checks its queues in every

@@ -85,8 +85,8 @@ impl Tunnel {
 }
 
 impl CircuitPool {
-    /// Send `request` to `hsdir` once, and wait for the answer. The caller must first wait for
-    /// [`Self::turn`].
+    /// Send `request` to `hsdir` once, and wait for the answer. The caller must first wait for the
+    /// rate limit, with [`Self::turn`].
     ///
     /// # Errors
     /// [`RequestError`].

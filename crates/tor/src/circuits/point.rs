@@ -47,7 +47,8 @@ impl PointCircuit {
         }
     }
 
-    /// Record the circuit's path in `slot`, when the service takes the point over after a reload.
+    /// Record the circuit's path in `slot`. Called after a reload, when the new form of the service
+    /// takes the point over.
     #[doc(hidden)]
     pub fn record_path(&self, slot: PathSlot<'_>) {
         if let PointCarrier::Native(point) = &self.0 {
@@ -65,7 +66,8 @@ impl PointCircuit {
 }
 
 impl BuiltPointCircuit {
-    /// Make the last hop of the circuit an introduction point.
+    /// Make the last hop of the circuit an introduction point. `on_introduce` is called with each
+    /// INTRODUCE2. `dos` is sent only if `relay` supports it.
     ///
     /// # Errors
     /// [`CircuitError`]; the circuit is closed then.
@@ -74,7 +76,7 @@ impl BuiltPointCircuit {
         relay: &OwnedCircTarget,
         session_id: &ed25519::Keypair,
         dos: Option<DosParams>,
-        introduced: impl FnMut(Introduce2) + Send + 'static,
+        on_introduce: impl FnMut(Introduce2) + Send + 'static,
     ) -> Result<PointCircuit, CircuitError> {
         let mut details = EstablishIntroDetails::new(session_id.verifying_key().into());
         if let Some(dos) = dos
@@ -90,9 +92,9 @@ impl BuiltPointCircuit {
         };
         let established = async {
             match &self.0 {
-                PointCarrier::Native(point) => point.establish(encode, introduced).await,
+                PointCarrier::Native(point) => point.establish(encode, on_introduce).await,
                 PointCarrier::Arti { tunnel, .. } => {
-                    arti::establish(tunnel, encode, introduced).await
+                    arti::establish(tunnel, encode, on_introduce).await
                 }
             }
         };

@@ -1,12 +1,12 @@
 //! Keeps the idle one-hop circuits of introduction points open, in single onion mode.
 //!
-//! A relay takes such a circuit for a finished directory request, and closes it once the relay has
-//! sent no cell on the link for a minute (C tor, `circuit_expire_old_circuits_serverside`). Padding
-//! does not count. So the link gets a CREATE_FAST at intervals, which the relay answers, and that
-//! circuit is closed at once.
+//! A relay mistakes such a circuit for that of a finished directory request, and closes it once the
+//! relay has sent no cell on the link for a minute (C tor,
+//! `circuit_expire_old_circuits_serverside`). Padding does not count. So the link gets a
+//! CREATE_FAST at intervals, which the relay answers, and that circuit is closed at once.
 //!
-//! Each kept circuit has a task on its own core. The tasks of one link share the time of the next
-//! keepalive, so the number of keepalives does not grow with the number of points.
+//! Each point's circuit has a keepalive task on the circuit's core. The tasks of one link share the
+//! time of the next keepalive, so the number of keepalives does not grow with the number of points.
 
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex, PoisonError, Weak};
@@ -65,7 +65,7 @@ impl Schedule {
                 Err(due) => runtime::sleep_until(due).await,
                 Ok(()) => {
                     let Some(pending) = pending_tunnel(channel).await else { continue };
-                    // A refusal is a cell from the relay too.
+                    // A refusal serves as well: the relay has sent a cell.
                     drop(Box::pin(pending.create_firsthop_fast(params.clone())).await);
                 }
             }

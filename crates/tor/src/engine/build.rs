@@ -78,8 +78,9 @@ impl StemBuilder {
     }
 
     /// Build a stem that can be extended to `point`, if that is given. A relay that has not
-    /// answered after `late_after` counts as failing until it answers. Only the stem of an
-    /// introduction point has a `slot`.
+    /// answered after `late_after` counts as failing until it answers. `slot` is given for the stem
+    /// of an introduction point: it records the path, so that the instance's other points prefer
+    /// other vanguards.
     pub(super) async fn build(
         &self,
         slot: Option<PathSlot<'_>>,
@@ -192,7 +193,8 @@ impl StemBuilder {
         padding: (Duration, Duration),
     ) -> Result<Arc<HeldLink>, NativeError> {
         let identity = *guard.ed_identity().ok_or(NativeError::Guard)?;
-        // arti pads a link that was opened as a direct link only after a request for user traffic.
+        // In single onion mode always ask arti: the link may have been opened as a direct link,
+        // which arti pads only once it has been requested for user traffic.
         if let (Some(link), None) = (self.held(&identity), &self.paths.direct) {
             return Ok(link);
         }
@@ -267,7 +269,7 @@ impl StemBuilder {
             failures.remove(&relay);
             return;
         }
-        lock(&self.guards).note_failed_behind();
+        lock(&self.guards).note_extension_failed();
         failures.retain(|_, (_, at)| is_recent(*at));
         let (count, at) = failures.entry(relay).or_insert((0, now));
         *count += 1;
@@ -300,7 +302,7 @@ async fn answer(
 
 /// Whether a failure at this time still counts.
 fn is_recent(at: Instant) -> bool {
-    time::now() < at + Duration::from_secs(limits::VANGUARD_PASSED_OVER_SECONDS)
+    time::now() < at + Duration::from_secs(limits::VANGUARD_SKIPPED_SECONDS)
 }
 
 /// Returns the identities of a relay and of its family.

@@ -24,8 +24,8 @@ use super::held_link::HeldLink;
 use super::relays;
 use crate::load::CountedCircuit;
 
-/// The events that the engine has reported for one circuit. As a waker it wakes every task that
-/// waits for an event.
+/// The events that the engine has reported for one circuit. Implements `Wake`: waking the inbox
+/// wakes every task that waits for one of its events.
 #[derive(Default)]
 pub(super) struct CircuitInbox {
     /// Written by the driver.
@@ -149,7 +149,8 @@ impl NativeCircuit {
         &self.link.channel
     }
 
-    /// Returns KH of the last relay, unless the circuit has closed.
+    /// Returns the value that binds an ESTABLISH_INTRO to this circuit (KH of the last hop), unless
+    /// the circuit has closed.
     pub(crate) fn binding(&self) -> Option<Binding> {
         self.driver.with(|state| state.engine.binding(self.key))
     }
@@ -183,7 +184,7 @@ impl NativeCircuit {
     ) -> Result<(), NativeError> {
         let parameters = relays::parameters(params, congestion_control, self.is_direct);
         let client = Rendezvous { cookie, answer, keys, parameters, streams_max };
-        Ok(self.driver.with(|state| state.engine.meet(self.key, &client, time::now()))?)
+        Ok(self.driver.with(|state| state.engine.join_client(self.key, &client, time::now()))?)
     }
 
     /// Wait for the next stream that the client begins; `None` once the circuit has closed.
@@ -330,7 +331,8 @@ impl AsyncWrite for NativeStream {
         Poll::Ready(Ok(()))
     }
 
-    /// Fails if the client has ended the stream first: its last bytes can still be read then.
+    /// Fails if the client has ended the stream first; the client's last bytes can then still be
+    /// read.
     fn poll_close(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         if !self.is_ended {
             std::task::ready!(self.as_mut().poll_write(cx, &[]))?;

@@ -1,8 +1,8 @@
 //! Connects a core's engine to links, timers and wakers.
 //!
-//! Circuits and streams call the engine directly, under a lock that no other core takes. One task
-//! moves batches between the engine and its ports, after the streams that were woken together have
-//! written.
+//! Circuits and streams call the engine directly, under a lock that no other core takes. The engine
+//! has a *port* (`LinkPort`) on each link that it uses. One task moves batches of cells between the
+//! engine and its ports; it runs after the streams that were woken together have written.
 
 use std::cell::Cell;
 use std::collections::{BTreeMap, VecDeque};
@@ -39,11 +39,11 @@ pub(super) struct EngineDriver(Mutex<DrivenEngine>);
 
 pub(super) struct DrivenEngine {
     pub(super) engine: Engine,
-    /// The port of each link. Its waker queues it in `ready`.
+    /// The port of each link. Waking a port adds it to `ready`.
     ports: BTreeMap<LinkKey, LinkPort>,
     ready: Arc<ReadyPorts>,
-    /// Links that may have cells to send and room for them. Between two polls of the task: the
-    /// links that hold cells back to gather a larger batch.
+    /// Links that may have cells to send and room for them. A link stays here between two polls of
+    /// the task only if it holds cells back to gather a larger batch.
     sendable: VecDeque<LinkKey>,
     /// The time until which links may hold cells back.
     gathers_until: Instant,
@@ -157,7 +157,7 @@ impl EngineDriver {
     }
 
     /// Run `call` under the lock, and wake the collected wakers after unlocking: on a core that
-    /// shuts down, a wake drops the task, whose streams then call the engine.
+    /// shuts down, waking a task drops it, and its streams then take this lock.
     fn locked<T>(&self, call: impl FnOnce(&mut DrivenEngine, &mut Vec<Waker>) -> T) -> T {
         let mut woken = WOKEN.try_with(Cell::take).unwrap_or_default();
         let returned = call(&mut self.0.lock().unwrap_or_else(PoisonError::into_inner), &mut woken);

@@ -7,7 +7,7 @@ use rustbalance_circuit::{BuildError, CloseCause};
 pub enum NativeError {
     /// The core already builds its maximum of stems.
     #[error("too many circuits are being built")]
-    Braked,
+    TooManyBuilds,
     /// No relay qualifies for the named hop.
     #[error("no relay can be the {0}")]
     NoRelay(&'static str),
@@ -34,7 +34,7 @@ pub enum NativeError {
 impl NativeError {
     /// Whether the failure was in the stem: the rendezvous point has seen nothing, and another stem
     /// may succeed.
-    pub fn is_of_stem(self) -> bool {
+    pub fn is_stem_failure(self) -> bool {
         matches!(self, NativeError::Stem(_) | NativeError::Guard)
     }
 }

@@ -1,12 +1,13 @@
 //! Chooses the guard of each of a core's stems, among the primary guards that arti has in use.
 //!
 //! Each guard selection in arti takes a lock that all cores share, and each status report wakes the
-//! control core. So a core draws until it has seen the guards in use, caches them for
-//! [`limits::GUARDS_DRAWN_MS`] or until one fails, and reports on each guard once.
+//! control core. So a core asks arti for a guard repeatedly (a *draw*), until it has seen all
+//! guards in use. It caches them for [`limits::GUARDS_DRAWN_MS`] or until one fails, and reports
+//! each guard's status to arti once.
 //!
 //! A client's stem prefers a guard whose link is on the same core, so that its cells stay on that
-//! core. The client was sent to the core of a randomly drawn guard, unless that core was busy (ADR
-//! 0028).
+//! core. The choice is still random: the client was handed to the core of a randomly drawn guard,
+//! unless that core was busy (ADR 0028).
 
 use std::time::{Duration, Instant};
 
@@ -22,7 +23,7 @@ use tor_netdir::NetDir;
 use super::StackPaths;
 use super::error::NativeError;
 use super::paths::StemKind;
-use crate::guards::{GuardKeeper, is_primary};
+use crate::guards::{GuardSupervisor, is_primary};
 use crate::limits::guards as limits;
 
 pub(crate) const NO_GUARD: NativeError = NativeError::NoRelay("guard");
@@ -35,9 +36,11 @@ pub(super) type ChosenGuard = (Ed25519Identity, Option<GuardMonitor>);
 pub(super) struct GuardChoice {
     drawn: Vec<ChosenGuard>,
     drawn_until: Option<Instant>,
-    /// Until this time the core prefers no guard, because a guard has failed to create a circuit.
+    /// Until this time the core does not prefer its own guards, because a guard has failed to
+    /// create a circuit.
     no_preference_until: Option<Instant>,
-    /// The number of further stems that prefer no guard, because a stem has failed after its guard.
+    /// How many more stems do not prefer the core's own guards, because a stem has failed at a hop
+    /// after its guard.
     no_preference_stems: u8,
 }
 
@@ -68,12 +71,13 @@ impl GuardChoice {
     pub(super) fn note_failed(&mut self) {
         self.forget();
         self.no_preference_until =
-            Some(time::now() + Duration::from_secs(limits::IMPARTIAL_SECONDS));
+            Some(time::now() + Duration::from_secs(limits::NO_PREFERENCE_SECONDS));
     }
 
     /// Record that a circuit could not be extended in time.
-    pub(super) fn note_failed_behind(&mut self) {
-        self.no_preference_stems = self.no_preference_stems.saturating_add(limits::IMPARTIAL_STEMS);
+    pub(super) fn note_extension_failed(&mut self) {
+        self.no_preference_stems =
+            self.no_preference_stems.saturating_add(limits::NO_PREFERENCE_STEMS);
     }
 
     /// Drop the cached guards, so that the next stem draws again. arti treats the monitors that
@@ -90,7 +94,7 @@ impl GuardChoice {
         left.is_none() && self.no_preference_until <= Some(now)
     }
 
-    fn draw(&mut self, guards: &GuardKeeper, netdir: &NetDir) -> Result<(), NativeError> {
+    fn draw(&mut self, guards: &GuardSupervisor, netdir: &NetDir) -> Result<(), NativeError> {
         self.forget();
         for _ in 0..limits::GUARD_DRAWS_MAX {
             let (guard, monitor) = primary_guard(guards, None)?;
@@ -112,9 +116,10 @@ impl GuardChoice {
     }
 }
 
-/// Ask arti for a primary guard that is not `avoided`. Only the probe dials any other.
+/// Ask arti for a primary guard that is not `avoided`. Fails if arti offers a non-primary guard:
+/// only the guard probe dials those.
 pub(super) fn primary_guard(
-    guards: &GuardKeeper,
+    guards: &GuardSupervisor,
     avoided: Option<RelayIdSet>,
 ) -> Result<ChosenGuard, NativeError> {
     let is_restricted = avoided.is_some();
@@ -125,7 +130,7 @@ pub(super) fn primary_guard(
     let (guard, monitor, mut usable) = guards.manager.select_guard(usage).map_err(|_| NO_GUARD)?;
     if !is_primary(&mut usable) {
         if !is_restricted {
-            guards.doubt_primaries();
+            guards.request_probe();
         }
         return Err(NativeError::Guard);
     }
@@ -153,13 +158,13 @@ mod tests {
     #[test]
     fn a_failure_ends_the_preference_for_some_stems_or_for_some_time() {
         let mut choice = GuardChoice::default();
-        choice.note_failed_behind();
+        choice.note_extension_failed();
         let impartial = (0..100).position(|_| choice.prefers_own(Instant::now()));
-        assert_eq!(impartial, Some(limits::IMPARTIAL_STEMS.into()));
+        assert_eq!(impartial, Some(limits::NO_PREFERENCE_STEMS.into()));
         let before = Instant::now();
         choice.note_failed();
         assert!((0..1000).all(|_| !choice.prefers_own(before)));
-        let later = Instant::now() + Duration::from_secs(limits::IMPARTIAL_SECONDS);
+        let later = Instant::now() + Duration::from_secs(limits::NO_PREFERENCE_SECONDS);
         assert!(choice.prefers_own(later));
     }
 

@@ -14,8 +14,8 @@ pub(super) struct HeldLink {
     pub(super) driver: Arc<EngineDriver>,
     /// arti's handle to the link.
     pub(super) channel: Arc<Channel>,
-    /// A placeholder circuit for which no CREATE is sent: arti closes a link that has had no
-    /// circuit for some minutes.
+    /// A placeholder circuit in arti, for which no CREATE is sent. arti does not see the engine's
+    /// circuits, and would close the link as unused after some minutes.
     pub(super) _reserved: Mutex<Box<dyn Send>>,
 }
 

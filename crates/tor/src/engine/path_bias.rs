@@ -1,8 +1,10 @@
-//! Counts the stems that fail after each guard (path-spec, "Detecting route manipulation").
+//! Counts, for each guard, the stems that fail at a later hop (path-spec, "Detecting route
+//! manipulation").
 //!
-//! A guard can fail every circuit that does not lead over its operator's other relays. Relays that
-//! are down or overloaded look the same, and clients can overload them: so the log warns, and the
-//! guard is kept. The last hop of a client's circuit is the client's choice, and does not count.
+//! A malicious guard can fail every circuit that does not lead over its operator's other relays.
+//! Relays that are down or overloaded look the same, and clients can overload them: so the log
+//! warns, and the guard is kept. The last hop of a client's circuit is the client's choice, and
+//! does not count.
 
 use std::collections::BTreeMap;
 use std::sync::Mutex;
@@ -17,6 +19,7 @@ use crate::limits;
 #[derive(Debug, Default)]
 pub(crate) struct PathBias {
     guards: Mutex<BTreeMap<Ed25519Identity, StemOutcomes>>,
+    /// How often a guard's success rate was found to be too low.
     findings_total: AtomicU64,
 }
 

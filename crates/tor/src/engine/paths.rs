@@ -2,12 +2,13 @@
 //!
 //! | vanguards | stem | a hop differs from |
 //! |---|---|---|
-//! | full | guard, L2, L3, and before a rendezvous point a middle | the two hops before it |
+//! | full | guard, L2, L3; for a rendezvous also a middle | the two hops before it |
 //! | lite | guard, L2, middle | the two hops before it |
 //! | disabled | guard, middle, middle | the families and subnets of all other hops |
 //!
-//! The last column also applies to the rendezvous or introduction point. arti scans all relays for
-//! each middle hop; this module scans them once for each directory.
+//! L2 and L3 are vanguards of the second and third layer. The last column also applies to the
+//! rendezvous or introduction point. arti scans all relays for each middle hop; this module scans
+//! them once for each directory.
 
 use std::sync::{Arc, Mutex, PoisonError, Weak};
 use std::time::Duration;
@@ -33,7 +34,7 @@ use super::vanguards::{StoredVanguard, StoredVanguards};
 use crate::config::ArtiSettings;
 use crate::direct::DirectLinks;
 use crate::error::StackError;
-use crate::guards::GuardKeeper;
+use crate::guards::GuardSupervisor;
 use crate::limits;
 use crate::load::Load;
 
@@ -43,7 +44,7 @@ const DRAWS_MAX: usize = 64;
 /// The state that the engines of one stack need to build circuits.
 pub(crate) struct StackPaths {
     pub(super) stack: u16,
-    pub(super) guards: Arc<GuardKeeper>,
+    pub(super) guards: Arc<GuardSupervisor>,
     pub(super) links: Arc<ChanMgr<CoreRuntime>>,
     /// The stack's direct links, in single onion mode.
     pub(crate) direct: Option<Arc<DirectLinks>>,
@@ -54,15 +55,16 @@ pub(crate) struct StackPaths {
     pub(super) memory_bytes_max: u64,
     has_reduced_padding: bool,
     pub(super) chooser: RelayChooser,
-    /// With vanguards lite, the manager of the engine's set.
+    /// With vanguards lite, the manager of the engine's own vanguard set; kept so that it runs.
     _vanguards: Option<Arc<VanguardMgr<CoreRuntime>>>,
 }
 
 /// The kind of relay that a stem leads to.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum StemKind {
-    /// A relay that a client has chosen, and that must not see a vanguard.
+    /// A rendezvous point: a relay that a client has chosen, and that must not see a vanguard.
     Rendezvous,
+    /// The relay of an introduction point.
     Introduction,
 }
 
@@ -86,7 +88,7 @@ impl StackPaths {
     pub(crate) fn new(
         settings: &ArtiSettings,
         stack: u16,
-        guards: Arc<GuardKeeper>,
+        guards: Arc<GuardSupervisor>,
         links: Arc<ChanMgr<CoreRuntime>>,
         load: Arc<Load>,
         directory: Arc<dyn NetDirProvider>,
@@ -114,6 +116,7 @@ impl StackPaths {
         })
     }
 
+    /// Returns the minimum and maximum idle time before a link is padded.
     pub(super) fn padding(&self, params: &NetParameters) -> (Duration, Duration) {
         let (low, high) = match self.has_reduced_padding {
             true => (params.nf_ito_low_reduced, params.nf_ito_high_reduced),
@@ -176,8 +179,8 @@ impl RelayChooser {
         Ok(hops)
     }
 
-    /// Returns the relays of a vanguard set, with a substitute for each relay that has lost a flag.
-    /// arti itself replaces a vanguard that is no longer listed.
+    /// Returns the relays of a vanguard set, with a substitute for each relay that has lost the
+    /// flag Fast or Stable. arti itself replaces a vanguard that is no longer listed.
     fn layer<'a>(&self, netdir: &'a Arc<NetDir>, set: &[StoredVanguard]) -> Vec<Relay<'a>> {
         let usage = middle_usage();
         let is_fit = |relay: &Relay<'_>| usage.low_level_predicate_permits_relay(relay);
@@ -194,7 +197,7 @@ impl RelayChooser {
                 layer.iter().all(|relay| relay.id() != identity)
                     && netdir.by_id(identity).is_some_and(|relay| is_fit(&relay))
             };
-            let substitute = lock(&self.substitutes).of(expires, weighted, is_usable);
+            let substitute = lock(&self.substitutes).choose(expires, weighted, is_usable);
             layer.extend(substitute.and_then(|identity| netdir.by_id(&identity)));
         }
         layer

@@ -1,9 +1,9 @@
 //! Keeps the circuits of one instance's introduction points on different vanguards.
 //!
 //! A relay that hangs stops every circuit through it, while the points behind it still acknowledge
-//! introductions. With independent draws from four second hops, one instance in sixteen would have
-//! all three points behind the same relay. The sets of vanguards and each vanguard's mean share
-//! stay the same.
+//! introductions. If each circuit drew its second hop independently from four vanguards, one
+//! instance in sixteen would have all three points behind the same relay. Avoiding that changes
+//! neither the vanguard sets nor each vanguard's mean share of circuits.
 
 use std::sync::{Arc, Mutex, Weak};
 
@@ -14,7 +14,8 @@ use super::mutex::lock;
 /// The relays of a stem. A point's circuit holds them while it lives.
 pub(crate) type PointPath = Arc<[Ed25519Identity]>;
 
-/// A path with the slot of its point; a replaced point has no slot.
+/// A path, and the slot of its point: the point's number within its instance. A point that was
+/// replaced has no slot.
 type RecordedPath = (Option<u8>, Weak<[Ed25519Identity]>);
 
 /// The paths of one instance's points.

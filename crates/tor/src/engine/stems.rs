@@ -1,13 +1,14 @@
 //! The stems of one core, built in advance so that a client waits only for the last hop.
 //!
-//! A core keeps as many stems as clients have recently used in twice the time of a build. A client
-//! that finds no stem starts a build, and takes the first stem that is ready; a late stem goes to
-//! the next client. Nothing is built in advance while circuits are rate-limited ([`crate::turns`]),
-//! nor in single onion mode, where only a second attempt uses a stem.
+//! A core keeps enough stems for the clients that arrive in twice the time of a build, at the
+//! recent peak rate. A client that finds no stem starts a build, and takes the first stem that is
+//! ready; if its own stem is ready later, that goes to the next client. Nothing is built in advance
+//! while circuits are rate-limited ([`crate::turns`]), nor in single onion mode, where only the
+//! second attempt at a rendezvous uses a stem.
 //!
-//! A late build no longer counts towards that number, so a silent relay delays only its own stems.
-//! After a late or failed build, builds start one at a time until a stem is built: if all builds
-//! are slow, more of them would not help.
+//! A build that takes too long is *late*, and no longer counts towards the stems that the core
+//! keeps, so a silent relay delays only its own stems. After a late or failed build, builds start
+//! one at a time until a stem is built: if all builds are slow, more of them would not help.
 
 use std::pin::pin;
 use std::sync::{Arc, Mutex, Weak};
@@ -47,6 +48,7 @@ struct Stems {
     /// Clients without a stem, the oldest first.
     waiting: Vec<StemRequest>,
     builds: StemBuilds,
+    /// The number of the last [`StemRequest`].
     requests: u64,
     /// Estimates how many stems clients need.
     demand: StemDemand,
@@ -178,7 +180,7 @@ impl CoreEngine {
         let hop = relays::hop(point, netdir.params()).ok_or(NativeError::NoRelay("point"))?;
         let stem = self.0.request(netdir, RelayIds::from_relay_ids(point));
         self.0.refill();
-        self.complete(stem.await.unwrap_or(Err(NativeError::Braked))?, &hop).await
+        self.complete(stem.await.unwrap_or(Err(NativeError::TooManyBuilds))?, &hop).await
     }
 
     /// Build a circuit to the relay of an introduction point, on a stem of its own. The caller must
@@ -242,10 +244,10 @@ impl StemPool {
             stem.circuit.is_open() && chooser.fits(netdir, &stem.relays, &point)
         };
         // A relay may have fallen silent since a stem was built through it.
-        let is_sound =
+        let is_healthy =
             |stem: &Stem| !stem.relays.iter().any(|relay| self.builder.is_failing(relay));
-        let sound = state.ready.iter().position(|ready| is_sound(&ready.stem) && fits(ready));
-        if let Some(at) = sound.or_else(|| state.ready.iter().position(fits)) {
+        let healthy = state.ready.iter().position(|ready| is_healthy(&ready.stem) && fits(ready));
+        if let Some(at) = healthy.or_else(|| state.ready.iter().position(fits)) {
             let _ = answer.send(Ok(state.ready.remove(at).stem));
         } else if state.builds.room() > 0 {
             state.requests += 1;
@@ -263,7 +265,7 @@ impl StemPool {
         let wanted = state.demand.stems(time::now());
         let missing = state.builds.to_begin(wanted, state.ready.len(), state.waiting.len());
         let paths = &self.builder.paths;
-        if missing > 0 && paths.direct.is_none() && !paths.load.is_rationed() {
+        if missing > 0 && paths.direct.is_none() && !paths.load.is_rate_limited() {
             (0..missing).for_each(|_| self.launch(&mut state, None));
         }
     }
@@ -339,7 +341,7 @@ impl StemPool {
             let guards = Arc::clone(&pool.builder.paths.guards);
             drop(pool);
             // Stop waiting when a guard is reachable again: all stems were lost with the last link.
-            let _ = runtime::timeout(Duration::from_millis(wait_ms), guards.found()).await;
+            let _ = runtime::timeout(Duration::from_millis(wait_ms), guards.wait_for_guard()).await;
             wait_ms = (2 * wait_ms).min(limits::STEM_CHECK_MS.end);
         }
     }

@@ -4,9 +4,10 @@
 //! shrinks, and the others get its circuits. The engine uses a substitute for as long as the flag
 //! is missing.
 //!
-//! A substitute is chosen by weight, with the vanguard's secret expiry in place of random numbers
-//! (rendezvous hashing). So a restart or an upgrade finds the same relay without a file, unless the
-//! weights have moved far, and the substitute ends with its vanguard.
+//! A substitute is chosen by weight, from a hash of each relay's identity and the vanguard's secret
+//! expiry time (highest-random-weight hashing). So after a restart or an upgrade the same relay is
+//! chosen without any stored state, unless the weights have changed much. The substitute expires
+//! with its vanguard.
 
 use std::collections::BTreeMap;
 use std::time::{SystemTime, UNIX_EPOCH};
@@ -22,7 +23,7 @@ pub(super) struct Substitutes(BTreeMap<SystemTime, Ed25519Identity>);
 impl Substitutes {
     /// Returns the substitute of the vanguard that expires at `expires`: the previous substitute
     /// while `is_suitable` accepts it, else one of the weighted `candidates`.
-    pub(super) fn of(
+    pub(super) fn choose(
         &mut self,
         expires: SystemTime,
         candidates: impl Iterator<Item = (f64, Ed25519Identity)>,

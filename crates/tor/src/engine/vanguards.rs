@@ -17,7 +17,7 @@ use tor_linkspec::RelayIds;
 use tor_netdir::NetDirProvider;
 use tor_persist::{Error, LockStatus, StateMgr};
 
-use crate::error::{StackError, manager};
+use crate::error::{StackError, cannot};
 
 #[derive(Debug, Default, Deserialize)]
 pub(super) struct VanguardSets {
@@ -40,8 +40,8 @@ pub(super) struct StoredVanguard {
 pub(crate) struct StoredVanguards(Arc<RwLock<Arc<VanguardSets>>>);
 
 impl StoredVanguards {
-    /// Record the sets that a manager stores. If they cannot be parsed the sets become empty, so no
-    /// circuit is built.
+    /// Record the sets that a vanguard manager stores. If they cannot be parsed the sets become
+    /// empty, so no circuit is built.
     pub(crate) fn note(&self, sets: &impl Serialize) {
         let sets = serde_json::to_value(sets).and_then(serde_json::from_value);
         let sets = sets.inspect_err(|_| tracing::error!("arti's vanguards cannot be read"));
@@ -60,10 +60,10 @@ impl StoredVanguards {
     ) -> Result<Arc<VanguardMgr<CoreRuntime>>, StackError> {
         let mut config = VanguardConfigBuilder::default();
         config.mode(ExplicitOrAuto::Explicit(VanguardMode::Full));
-        let config = config.build().map_err(manager("configure the engine's vanguards"))?;
+        let config = config.build().map_err(cannot("configure the engine's vanguards"))?;
         let vanguards = VanguardMgr::new(&config, CoreRuntime, self.clone(), true);
-        let vanguards = Arc::new(vanguards.map_err(manager("choose the engine's vanguards"))?);
-        vanguards.launch_background_tasks(directory).map_err(manager("rotate vanguards"))?;
+        let vanguards = Arc::new(vanguards.map_err(cannot("choose the engine's vanguards"))?);
+        vanguards.launch_background_tasks(directory).map_err(cannot("rotate vanguards"))?;
         Ok(vanguards)
     }
 }

@@ -2,7 +2,7 @@
 //!
 //! While no primary guard has a link, each pool would dial another guard. A core with an engine
 //! needs arti's circuits only for onion backends. A pool's task asks for the directory before each
-//! circuit, and builds nothing if it gets no directory.
+//! circuit, and builds nothing without one; so in both cases this module withholds the directory.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -13,12 +13,12 @@ use tor_netdir::params::NetParameters;
 use tor_netdir::{DirEvent, NetDir, NetDirProvider, Timeliness};
 use tor_netdoc::doc::netstatus::ProtoStatuses;
 
-use super::GuardKeeper;
+use super::GuardSupervisor;
 
 /// The directory for the background tasks of a pool, which hold it weakly.
 pub(crate) struct PoolTaskDirectory {
     pub(crate) directory: Arc<dyn NetDirProvider>,
-    pub(crate) guards: Arc<GuardKeeper>,
+    pub(crate) guards: Arc<GuardSupervisor>,
     /// Whether the pool's circuits are needed.
     pub(crate) is_used: AtomicBool,
 }

@@ -2,20 +2,22 @@
 //! open.
 //!
 //! When its primary guards are down, arti gives each request another guard of the sample, and does
-//! not retry a failed guard for 30 s or more. After an outage this machine would connect to many
-//! relays, and to the primary guards last. So requests wait here, and the first starts a probe.
+//! not retry a failed guard for 30 s or more. So after an outage this machine would connect to many
+//! relays before it tried its primary guards again. To prevent that, requests wait here, and the
+//! first one starts a probe.
 //!
-//! | state | a request | next |
+//! | state | a request for a circuit | next state |
 //! |---|---|---|
 //! | `Unknown` | starts a probe | `Probing` |
-//! | `Probing` | waits | `Primary`, `Other`, or `Down` when a round has failed |
-//! | `Down` | fails at once | `Primary` or `Other`, by a further round |
-//! | `Primary` | goes ahead | `Unknown`, when the link has closed |
-//! | `Other` | gets the one guard that was found | `Primary`; `Probing` when the link has closed |
+//! | `Probing` | waits | `Primary` or `Other` if the round finds a guard, else `Down` |
+//! | `Down` | fails at once | `Primary` or `Other`, when a later round finds a guard |
+//! | `Primary` | goes ahead | `Unknown`, when the guard's link has closed |
+//! | `Other` | uses the non-primary guard found | `Primary`, or `Probing` if its link closes |
 //!
-//! A round dials the primary guards, and then one other guard, a different one in each round. No
-//! failure counts against a guard until a link proves that the network is up. If that link leads to
-//! a non-primary guard, all better guards are dialled once more before that guard gets a circuit.
+//! Each round of the probe dials the primary guards, and then one other guard, a different one in
+//! each round. No failure counts against a guard until a link proves that the network is up. If
+//! that link leads to a non-primary guard, all better guards are dialled once more before that
+//! guard gets a circuit.
 
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Weak};
@@ -32,7 +34,7 @@ use tor_llcrypto::pk::ed25519::Ed25519Identity;
 use tor_netdir::Timeliness;
 use tor_proto::channel::Channel;
 
-use super::{GuardKeeper, first_hops};
+use super::{GuardSupervisor, first_hops};
 use crate::limits;
 
 /// The timeout of one dial, and of a request's wait for the probe.
@@ -74,14 +76,15 @@ struct SelectedGuard {
 
 /// The task that probes. If its core ends, the next request starts another.
 struct Probe {
-    guards: Arc<GuardKeeper>,
+    guards: Arc<GuardSupervisor>,
     /// The start of the first failed round.
     down_since: Option<Instant>,
     /// The link to a primary guard with which the probe ends.
     found: Option<Weak<Channel>>,
 }
 
-/// Whether the guard that arti has just chosen is a primary one: no other is usable at once.
+/// Whether the guard that arti has just chosen is primary. Only for a primary guard is `usable`
+/// ready at once.
 pub(crate) fn is_primary(usable: &mut GuardUsable) -> bool {
     usable.now_or_never() == Some(Ok(true))
 }
@@ -108,7 +111,7 @@ impl Reachability {
     }
 }
 
-impl GuardKeeper {
+impl GuardSupervisor {
     /// Wait until a guard has a link, for at most [`PROBE_TIME`]. Returns `None` after that time,
     /// and at once while the network is down.
     pub(crate) async fn access(self: &Arc<Self>) -> Option<GuardAccess> {
@@ -133,7 +136,7 @@ impl GuardKeeper {
 
     /// Run arti's `build` once a guard has a link; `None` if `build` was never started. Without a
     /// primary guard one build runs at a time, since arti would give a second build another guard.
-    pub(crate) async fn building<F: Future>(self: &Arc<Self>, build: F) -> Option<F::Output> {
+    pub(crate) async fn run_build<F: Future>(self: &Arc<Self>, build: F) -> Option<F::Output> {
         let _single = match self.access().await? {
             GuardAccess::Primary => None,
             GuardAccess::Only(_) => {
@@ -152,14 +155,14 @@ impl GuardKeeper {
     }
 
     /// Wait until the next probe has found a guard.
-    pub(crate) async fn found(&self) {
+    pub(crate) async fn wait_for_guard(&self) {
         let mut changes = self.reachability.subscribe();
         while changes.changed().await.is_ok() && changes.borrow().access().is_none() {}
     }
 
     /// Make the next request start a probe. Called when arti offers no primary guard although one
     /// has a link.
-    pub(crate) fn doubt_primaries(&self) {
+    pub(crate) fn request_probe(&self) {
         self.reachability.send_if_modified(|state| {
             let is_primary = matches!(state, Reachability::Primary(_));
             if is_primary {
@@ -248,8 +251,8 @@ impl Probe {
         self.best_other(primaries, others_tried.len()).await
     }
 
-    /// Dial `guards` in order, and take out the first that is up. A guard that is silent delays the
-    /// next dial by [`PROBE_PAUSE`] only.
+    /// Dial `guards` in order, and remove and return the first that is up. A guard that is silent
+    /// delays the next dial by [`PROBE_PAUSE`] only.
     async fn first_up(
         &self,
         guards: &mut Vec<SelectedGuard>,
@@ -269,8 +272,9 @@ impl Probe {
         Some((link, guards.swap_remove(index)))
     }
 
-    /// The network is up, and the `primaries` are down. Dial up to `others_max` other guards in
-    /// arti's order, and report each failure to arti. Returns the first that is up.
+    /// Report the `primaries` as down; call only when the network is known to be up. Then dial up
+    /// to `others_max` other guards in arti's order, and report each failure to arti. Returns the
+    /// first that is up.
     async fn best_other(
         &self,
         primaries: Vec<SelectedGuard>,
@@ -295,8 +299,8 @@ impl Probe {
 
     /// Use a non-primary guard for circuits, until its `link` closes, the consensus drops it, or a
     /// primary guard has a link. Returns the link to that primary guard. arti decides when a
-    /// primary guard is tried again; it makes this guard primary unless all primary guards have
-    /// carried circuits.
+    /// primary guard is tried again; unless all primary guards have carried circuits before, arti
+    /// makes the guard used here a primary one.
     async fn use_other(&self, link: Weak<Channel>, guard: SelectedGuard) -> Option<Weak<Channel>> {
         tracing::warn!("all primary guards are down, and the network is up: using another guard");
         let identity = guard.identity;
@@ -388,8 +392,8 @@ impl Drop for Probe {
 impl SelectedGuard {
     /// Report the guard's status, and wait until arti has processed it: until then arti does not
     /// offer this guard to other requests, unless it is primary.
-    async fn report(self, verdict: GuardStatus) {
-        self.monitor.report(verdict);
+    async fn report(self, status: GuardStatus) {
+        self.monitor.report(status);
         let _ = runtime::timeout(PROBE_PAUSE, self.usable).await;
     }
 }

@@ -16,12 +16,13 @@ pub(crate) const GUARDS_DRAWN_MS: u64 = 5_000;
 /// once in 32,768 times.
 pub(crate) const GUARD_DRAWS_MAX: usize = 16;
 
-/// How long a core prefers no guard after a guard has failed to create a circuit.
-pub(crate) const IMPARTIAL_SECONDS: u64 = 60;
+/// A core prefers the guards whose links it owns. It stops that for this long after a guard has
+/// failed to create a circuit.
+pub(crate) const NO_PREFERENCE_SECONDS: u64 = 60;
 
-/// The number of stems for which a core prefers no guard after a failure at a later hop, which the
+/// A core also stops that preference for this many stems after a failure at a later hop, which the
 /// guard may have caused. Such failures are too common to end the preference for a minute.
-pub(crate) const IMPARTIAL_STEMS: u8 = 8;
+pub(crate) const NO_PREFERENCE_STEMS: u8 = 8;
 
 /// A stem is late after twice the usual time of a build, and no sooner than this. A replacement is
 /// started, and the late build continues.
@@ -34,5 +35,5 @@ pub(crate) const PATH_BIAS_STEMS: u32 = 150;
 /// `pb_warnpct`).
 pub(crate) const PATH_BIAS_BUILT_PERCENT_MIN: u32 = 50;
 
-/// Guards whose stems are counted, more than arti's sample has. One more guard resets the counts.
+/// Guards whose stems are counted; arti's sample has fewer. Beyond this limit all counts are reset.
 pub(crate) const PATH_BIAS_GUARDS_MAX: usize = 64;

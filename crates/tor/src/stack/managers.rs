@@ -18,8 +18,8 @@ use super::inherited_links;
 use crate::advance_builds::AdvanceBuilds;
 use crate::config::{ArtiSettings, report};
 use crate::engine::StackPaths;
-use crate::error::{StackError, manager};
-use crate::guards::GuardKeeper;
+use crate::error::{StackError, cannot};
+use crate::guards::GuardSupervisor;
 use crate::load::Load;
 use crate::partition::GuardPlan;
 use crate::quota::QueueQuota;
@@ -28,7 +28,7 @@ use crate::turns::GuardShare;
 
 pub(super) struct Managers {
     /// The guard manager, which also has the persistent guard state and the clock skew.
-    pub(super) guards: Arc<GuardKeeper>,
+    pub(super) guards: Arc<GuardSupervisor>,
     /// The circuit manager, on which every pool is built.
     pub(super) circmgr: Arc<CircMgr<CoreRuntime>>,
     pub(super) chanmgr: Arc<ChanMgr<CoreRuntime>>,
@@ -39,7 +39,8 @@ pub(super) struct Managers {
 }
 
 impl Managers {
-    /// Make the managers of stack `number` of the plan. Their state is beside the directory cache.
+    /// Make the managers of stack `number` of the plan. Their state directory is a sibling of the
+    /// directory cache.
     pub(super) fn new(
         settings: &ArtiSettings,
         plan: GuardPlan,
@@ -49,7 +50,7 @@ impl Managers {
         let runtime = CoreRuntime;
         let config = settings.config();
         restrict_links(settings);
-        let directory = config.dir_mgr_config().map_err(manager("read arti's configuration"))?;
+        let directory = config.dir_mgr_config().map_err(cannot("read arti's configuration"))?;
         let state_dir = |stack: u16| match stack {
             0 => directory.cache_dir.with_file_name("state"),
             _ => directory.cache_dir.with_file_name(format!("state-{stack}")),
@@ -78,17 +79,16 @@ impl Managers {
             &params,
             Arc::clone(&memory.tracker),
         )
-        .map_err(manager("start the link manager"))?;
+        .map_err(cannot("start the link manager"))?;
         let inherited = inherited_links::verify(number, &chanmgr);
         let chanmgr = Arc::new(chanmgr);
         let (guardmgr, tasks) = without_spawning(|| {
-            GuardMgr::new(runtime, state.clone(), config)
-                .map_err(manager("start the guard manager"))
+            GuardMgr::new(runtime, state.clone(), config).map_err(cannot("start the guard manager"))
         });
-        let guards = GuardKeeper::start(guardmgr?, tasks, Arc::clone(&chanmgr), number);
+        let guards = GuardSupervisor::start(guardmgr?, tasks, Arc::clone(&chanmgr), number);
         let circmgr =
             CircMgr::new(config, state.clone(), &runtime, Arc::clone(&chanmgr), &guards.manager)
-                .map_err(manager("start the circuit manager"))?;
+                .map_err(cannot("start the circuit manager"))?;
         Ok(Managers { guards, circmgr: Arc::new(circmgr), chanmgr, state, inherited })
     }
 
@@ -103,11 +103,11 @@ impl Managers {
         let circuits = self
             .circmgr
             .launch_background_tasks(&CoreRuntime, directory, self.state.clone())
-            .map_err(manager("start the circuit manager's tasks"))?;
+            .map_err(cannot("start the circuit manager's tasks"))?;
         let links = self
             .chanmgr
             .launch_background_tasks(&CoreRuntime, Arc::clone(directory))
-            .map_err(manager("start the link manager's tasks"))?;
+            .map_err(cannot("start the link manager's tasks"))?;
         Ok((AdvanceBuilds::new(circuits, share), links))
     }
 

@@ -1,5 +1,6 @@
 //! Access to the circuit engine of a stack or a pool, for `onion` and `node`. These are functions
-//! and not methods, because both types are part of the library's interface and the engine is not.
+//! and not methods, because [`TorStack`] and [`CircuitPool`] are part of the library's interface
+//! and the engine is not.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;

@@ -103,7 +103,7 @@ fn a_full_row_of_clients_drops_the_oldest_and_the_others_go_on() {
 #[test]
 fn no_turn_goes_to_a_client_that_has_left() {
     let (start, mut turns) = (Instant::now(), Turns::default());
-    turns.share(Some(GuardShare::Old(0)), start);
+    turns.set_share(Some(GuardShare::Old(0)), start);
     let (mut waiting, mut waited) = (Vec::new(), Vec::new());
     for ms in (0..120_000).step_by(10) {
         let now = start + Duration::from_millis(ms);
@@ -121,7 +121,7 @@ fn no_turn_goes_to_a_client_that_has_left() {
 #[test]
 fn a_client_every_three_seconds_is_served_between_the_uploads_of_an_upgrade() {
     let (start, mut turns) = (Instant::now(), Turns::default());
-    turns.share(Some(GuardShare::New(0)), start);
+    turns.set_share(Some(GuardShare::New(0)), start);
     let mut uploads: Vec<_> = (0..32).map(|_| wait(&mut turns, Purpose::Upload, start)).collect();
     let _polls: Vec<_> = (0..32).map(|_| wait(&mut turns, Purpose::Look, start)).collect();
     let mut clients = Vec::new();
@@ -139,7 +139,7 @@ fn a_client_every_three_seconds_is_served_between_the_uploads_of_an_upgrade() {
 #[test]
 fn clients_delay_the_uploads_of_many_services_by_a_bounded_number_of_turns() {
     let (start, mut turns) = (Instant::now(), Turns::default());
-    turns.share(Some(GuardShare::New(0)), start);
+    turns.set_share(Some(GuardShare::New(0)), start);
     let _uploads: Vec<_> = (0..400).map(|_| wait(&mut turns, Purpose::Upload, start)).collect();
     let mut clients = Vec::new();
     for turn in 1..=400 + limits::UPLOADS_BESIDE_CLIENTS_MAX as u64 {
@@ -207,8 +207,10 @@ fn two_processes_that_share_a_guard_stay_below_what_it_allows() {
     asked.extend(greedy(&mut new, start, 60));
     assert!(asked.iter().filter(|at| **at == start).count() as u64 == 2 * burst, "at once");
     let settled = start + Duration::from_secs(60);
-    let (mut old, mut new) =
-        (old.slowed(GuardShare::Leaving, settled), new.slowed(GuardShare::Serving, settled));
+    let (mut old, mut new) = (
+        old.with_share(GuardShare::Leaving, settled),
+        new.with_share(GuardShare::Serving, settled),
+    );
     asked.extend(greedy(&mut old, settled, 60));
     asked.extend(greedy(&mut new, settled, 60));
     asked.sort();
@@ -236,7 +238,7 @@ fn what_a_guard_allows_comes_back_and_is_not_known_after_another_process() {
     assert_eq!(allowance.left(), 0);
     allowance.note(1_000, at(600));
     assert_eq!(allowance.left(), limits::GUARD_CREATES_BURST);
-    allowance.was_shared();
+    allowance.note_shared();
     assert_eq!(allowance.left(), limits::GUARD_CREATES_RESERVE);
 }
 
@@ -244,10 +246,10 @@ fn what_a_guard_allows_comes_back_and_is_not_known_after_another_process() {
 fn a_share_that_ends_lets_all_go_that_wait() {
     let start = Instant::now();
     let mut turns = Turns::default();
-    turns.share(Some(GuardShare::Old(1)), start);
+    turns.set_share(Some(GuardShare::Old(1)), start);
     assert!(matches!(turns.ask(Purpose::Rendezvous, start, start), Turn::Now));
     let mut waiting: Vec<_> =
         (0..5).map(|_| wait(&mut turns, Purpose::Rendezvous, start)).collect();
-    turns.share(None, start);
+    turns.set_share(None, start);
     assert!(waiting.iter_mut().all(|told| told.try_recv().is_ok()));
 }

@@ -65,11 +65,11 @@ pub(crate) fn share(bytes: &[u8]) -> io::Result<(OwnedFd, Option<LockedMapping>)
         Mapping::of_new(&file, bytes.len())?.fill(bytes);
         Ok((file, None))
     });
-    Ok(secret.or_else(|_| share_in_common_file(bytes))?)
+    Ok(secret.or_else(|_| share_in_plain_memfd(bytes))?)
 }
 
 /// [`share`] without memfd_secret(2). Warns where the pages cannot be locked.
-pub(super) fn share_in_common_file(
+pub(super) fn share_in_plain_memfd(
     bytes: &[u8],
 ) -> Result<(OwnedFd, Option<LockedMapping>), Errno> {
     let file = memfd_create("keys", MFdFlags::MFD_CLOEXEC)?;
@@ -94,7 +94,7 @@ pub(super) fn share_in_common_file(
 ///
 /// # Errors
 /// The error of the system call that has failed.
-pub(crate) fn shared(file: &OwnedFd) -> io::Result<SecretSlice> {
+pub(crate) fn read_shared(file: &OwnedFd) -> io::Result<SecretSlice> {
     let length = usize::try_from(fstat(file)?.st_size).map_err(io::Error::other)?;
     if length > SHARED_BYTES_MAX {
         return Err(io::ErrorKind::FileTooLarge.into());

@@ -64,7 +64,7 @@ fn each_kind_is_what_it_says() {
 #[test]
 fn a_common_file_for_a_child_is_locked_until_its_mapping_is_dropped() {
     let (file, mapping) =
-        super::shared_file::share_in_common_file(&[7; 200]).expect("there is memory");
+        super::shared_file::share_in_plain_memfd(&[7; 200]).expect("there is memory");
     if mapping.is_none() {
         return rustbalance_types::testing::skipped("this user cannot lock memory");
     }
@@ -79,7 +79,7 @@ fn a_common_file_for_a_child_is_locked_until_its_mapping_is_dropped() {
     }
     drop(mapping);
     assert_eq!(address(), None);
-    assert_eq!(*super::shared(&file).expect("the descriptor keeps the file"), [7; 200]);
+    assert_eq!(*super::read_shared(&file).expect("the descriptor keeps the file"), [7; 200]);
 }
 
 /// Do one kind of harm, in the process that [`harmed`] has started.
@@ -103,7 +103,7 @@ fn do_harm(harm: &str) {
             setrlimit(Resource::RLIMIT_MEMLOCK, 0, 0).expect("less is allowed");
             let secret = SecretMemory::copied_from(&[7; 64]);
             assert_eq!((secret.expose(), secret.protection()), (&[7; 64], Protection::Plain));
-            let passed = super::share(&[7; 10_000]).and_then(|(file, _)| super::shared(&file));
+            let passed = super::share(&[7; 10_000]).and_then(|(file, _)| super::read_shared(&file));
             assert_eq!(*passed.expect("a common file takes them"), [7; 10_000]);
         }
         other => panic!("what is {other:?}?"),

@@ -20,11 +20,11 @@ impl Unlocker {
         source: &KeySource,
         contents: Zeroizing<Vec<u8>>,
     ) -> Result<Arc<ServiceKeys>, KeyError> {
-        let (sealed, guard) = file::read(source.path(), source.bytes_max())?;
+        let (sealed, file_protection) = file::read(source.path(), source.bytes_max())?;
         if !is_sealed(&sealed) {
             return Err(KeyError::Exists { path: source.path().to_owned() });
         }
-        let keys = Arc::new(source.parse(contents, guard)?);
+        let keys = Arc::new(source.parse(contents, file_protection)?);
         self.note_opened(Sha3_256::digest(&*sealed).into(), &keys);
         self.is_locked.store(false, Ordering::Relaxed);
         Ok(keys)

@@ -153,7 +153,8 @@ impl Network {
         let (cookie, answer, keys) = (&self.rng.random(), &self.rng.random(), &self.rng.random());
         let parameters = Parameters { fixed_window: 1000, vegas };
         let client = Rendezvous { cookie, answer, keys, parameters, streams_max: self.streams_max };
-        counted(|| self.engine.meet(self.paths[path].key, &client, self.now)).expect("a stem");
+        counted(|| self.engine.join_client(self.paths[path].key, &client, self.now))
+            .expect("a stem");
         self.settle();
         let sent = self.paths[path].rendezvous.as_ref().expect("the last relay has RENDEZVOUS1");
         assert!(sent.starts_with(&[&cookie[..], answer].concat()));

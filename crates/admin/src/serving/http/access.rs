@@ -1,4 +1,5 @@
-//! Authorization: the token, a browser's login, and the CSRF token that each change must carry.
+//! Authorization: the token, a browser's login, and the CSRF token that a browser must send with
+//! each request that changes state.
 //!
 //! Handlers get their credentials only through the extractors of this file, so no handler can
 //! forget the check: [`Operator`] for the API, [`Browser`] for pages, [`FormFields`] for the forms
@@ -22,7 +23,8 @@ const CSRF_HEADER: &str = "x-csrf-token";
 
 const CSRF_FIELD: &str = "csrf";
 
-/// An authorized API request: it has the token, or comes from a login or over the admin socket.
+/// An authorized API request: it has the admin token, comes from a browser that has logged in, or
+/// came over the admin socket.
 pub(super) struct Operator {
     /// The key of the browser login that sent the request, if any.
     pub(super) login: Option<Token>,
@@ -32,6 +34,7 @@ pub(super) struct Operator {
 pub(super) struct Browser {
     /// The key of the browser's login.
     pub(super) key: Token,
+    /// The login's CSRF token, which pages put into their forms.
     pub(super) csrf: String,
 }
 
@@ -58,11 +61,11 @@ impl FromRequestParts<Arc<Site>> for Operator {
         if let Some(presented) = bearer(&parts.headers) {
             return match Token::parse(presented).is_some_and(|token| token.is(&site.admin_token)) {
                 true => Ok(Operator { login: None }),
-                false => Err(site.guesses.answer().await),
+                false => Err(site.guesses.refuse().await),
             };
         }
         let now = Instant::now();
-        let key = site.cookie(&parts.headers).ok_or_else(Refusal::unauthorized)?;
+        let key = site.login_key(&parts.headers).ok_or_else(Refusal::unauthorized)?;
         site.logins.use_csrf(&key, now).ok_or_else(Refusal::unauthorized)?;
         if !parts.method.is_safe() {
             let sent = parts.headers.get(CSRF_HEADER).and_then(|sent| sent.to_str().ok());
@@ -78,7 +81,7 @@ impl FromRequestParts<Arc<Site>> for Browser {
     type Rejection = Redirect;
 
     async fn from_request_parts(parts: &mut Parts, site: &Arc<Site>) -> Result<Self, Redirect> {
-        let found = site.cookie(&parts.headers).and_then(|key| {
+        let found = site.login_key(&parts.headers).and_then(|key| {
             let csrf = site.logins.use_csrf(&key, Instant::now())?;
             Some(Browser { key, csrf })
         });
@@ -113,7 +116,7 @@ pub(super) async fn form(request: Request) -> Result<HashMap<String, String>, Re
     Ok(fields)
 }
 
-/// The refusal of a change without a valid CSRF token.
+/// The refusal of a state-changing request without a valid CSRF token.
 fn csrf_refusal() -> Refusal {
     let detail = "the CSRF token is missing or wrong; reload the page, or from a program send \
                   X-CSRF-Token or the bearer token";
@@ -135,15 +138,15 @@ impl Site {
     ///
     /// # Errors
     /// The refusal, if the request has neither a valid token nor a login.
-    pub(super) async fn may_see_metrics(&self, headers: &HeaderMap) -> Result<(), Refusal> {
+    pub(super) async fn authorize_metrics(&self, headers: &HeaderMap) -> Result<(), Refusal> {
         if bearer(headers).is_none() {
-            let key = self.cookie(headers);
+            let key = self.login_key(headers);
             let login = key.and_then(|key| self.logins.use_csrf(&key, Instant::now()));
             return login.map(drop).ok_or_else(Refusal::unauthorized);
         }
         match self.has_token(headers) {
             true => Ok(()),
-            false => Err(self.guesses.answer().await),
+            false => Err(self.guesses.refuse().await),
         }
     }
 
@@ -154,7 +157,7 @@ impl Site {
     }
 
     /// Returns the login key from the browser's cookie.
-    pub(super) fn cookie(&self, headers: &HeaderMap) -> Option<Token> {
+    pub(super) fn login_key(&self, headers: &HeaderMap) -> Option<Token> {
         let name = self.cookie_name();
         let cookies = headers.get_all(header::COOKIE).iter().filter_map(|line| line.to_str().ok());
         let mut pairs = cookies.flat_map(|line| line.split(';'));
@@ -165,13 +168,13 @@ impl Site {
     }
 
     /// The `Set-Cookie` value for a login's key; an empty key deletes the cookie.
-    pub(super) fn set_cookie(&self, value: &str) -> String {
+    pub(super) fn set_cookie_value(&self, value: &str) -> String {
         let end = if value.is_empty() { "; Max-Age=0" } else { "" };
         format!("{}={value}; HttpOnly; SameSite=Strict; Path=/{end}", self.cookie_name())
     }
 
-    /// Browsers send a host's cookies to each of its ports: so each port has a cookie name of its
-    /// own.
+    /// Returns the cookie's name. It includes the port, because browsers send a host's cookies to
+    /// all of its ports.
     fn cookie_name(&self) -> String {
         format!("rustbalance-{}", self.address.port())
     }
@@ -206,20 +209,20 @@ mod tests {
     fn wrong_tokens_wait_longer_and_longer_and_time_makes_good() {
         let (guesses, start) = (Guesses::default(), Instant::now());
         for _ in 0..limits::HTTP_GUESSES_BURST {
-            assert_eq!(guesses.wait(start), Some(Duration::ZERO));
+            assert_eq!(guesses.next_delay(start), Some(Duration::ZERO));
         }
         let step = limits::HTTP_GUESS_INTERVAL_MS;
         for turn in 1..=limits::HTTP_GUESS_WAIT_MS_MAX / step {
-            assert_eq!(guesses.wait(start), Some(Duration::from_millis(turn * step)));
+            assert_eq!(guesses.next_delay(start), Some(Duration::from_millis(turn * step)));
         }
-        assert_eq!(guesses.wait(start), None, "too many wait");
-        assert_eq!(guesses.wait(start), None, "and it is no worse for having asked");
+        assert_eq!(guesses.next_delay(start), None, "too many wait");
+        assert_eq!(guesses.next_delay(start), None, "and it is no worse for having asked");
         let later = start + Duration::from_millis(step);
         assert_eq!(
-            guesses.wait(later),
+            guesses.next_delay(later),
             Some(Duration::from_millis(limits::HTTP_GUESS_WAIT_MS_MAX))
         );
         let much_later = start + Duration::from_secs(3600);
-        assert_eq!(guesses.wait(much_later), Some(Duration::ZERO));
+        assert_eq!(guesses.next_delay(much_later), Some(Duration::ZERO));
     }
 }

@@ -1,5 +1,5 @@
-//! The handlers of the dashboard's forms. Each redirects to the dashboard, which shows the result
-//! once, so a reload repeats no action.
+//! The handlers of the dashboard's forms. Each redirects to the dashboard, so that reloading the
+//! page repeats no action. The dashboard shows the result once.
 
 use std::sync::Arc;
 use std::time::Instant;
@@ -16,8 +16,8 @@ use crate::{
 };
 
 /// `POST /actions/turbo`: `enabled` is `on` or missing, `instances` is a number. Without JavaScript
-/// the page does not copy `slider` to `instances`, so `slider` applies if `instances` still equals
-/// `shown`, the number that the page was rendered with.
+/// the page does not copy the field `slider` to `instances`. So `slider` is used if the operator
+/// has not edited `instances`: it then equals the hidden field `shown`.
 pub(super) async fn turbo(State(site): State<Arc<Site>>, fields: FormFields) -> Response {
     let typed = fields.get("instances");
     let slider = fields.get("slider").filter(|_| typed == fields.get("shown"));
@@ -158,7 +158,7 @@ fn turbo_notice(answer: Result<TurboStatus, TurboRefused>) -> ActionNotice {
     }
 }
 
-/// Redirect to the dashboard, which shows `notice`.
+/// Store `notice` with the browser's login, and redirect to the dashboard, which shows it.
 fn redirect(site: &Site, fields: &FormFields, notice: ActionNotice) -> Response {
     site.logins.tell(&fields.browser.key, notice, Instant::now());
     Redirect::to("/").into_response()

@@ -1,5 +1,6 @@
-//! The API: what the dashboard and the commands do, for programs. Errors are problem documents (RFC
-//! 9457). Changes are idempotent, except for cluster commands.
+//! The HTTP API, with which programs can do what the dashboard and the `rustbalance` subcommands
+//! do. Errors are problem documents (RFC 9457). Changes are idempotent, except for cluster
+//! commands.
 //!
 //! The OpenAPI document is made from this file; [`document`] adds the parts that cannot be derived.
 
@@ -297,7 +298,7 @@ fn parse_circuit(id: &str) -> Result<CircuitId, Refusal> {
     id.parse::<CircuitId>().map_err(|error| bad_request(error.to_string()))
 }
 
-fn unreached(error: Unreached) -> Refusal {
+fn unreached_refusal(error: Unreached) -> Refusal {
     Refusal::new(StatusCode::CONFLICT, format!("{error}; it may have this circuit until it ends"))
 }
 
@@ -323,7 +324,7 @@ async fn judge_circuit(
     let verdict = body.verdict;
     let lifetime = Duration::from_secs(body.seconds);
     let request = VerdictRequest { circuit, verdict, lifetime };
-    match revocations::set_verdict(&*site.source, &request).await.map_err(unreached)? {
+    match revocations::set_verdict(&*site.source, &request).await.map_err(unreached_refusal)? {
         false => {
             Err(not_found("no such circuit is open, or the table of circuit verdicts is full"))
         }
@@ -346,7 +347,7 @@ async fn close_circuit(
     JsonBody(body): JsonBody<CircuitBody>,
 ) -> JsonResult<Done> {
     let closed = revocations::close_circuit(&*site.source, parse_circuit(&body.circuit)?).await;
-    match closed.map_err(unreached)? {
+    match closed.map_err(unreached_refusal)? {
         true => Ok(Json(Done { done: true })),
         false => Err(not_found(format!("there is no open circuit {}", body.circuit))),
     }

@@ -1,8 +1,8 @@
 //! Accepts HTTP connections, bounds their number and duration, and serves them with hyper.
 //!
-//! At the limit, a new connection evicts the one that has been idle for the longest time, so a
-//! thousand silent connections cannot keep a health check out. A connection is idle from its
-//! beginning until the first request's head is complete, and from each answer to the next request.
+//! At the limit, a new connection evicts the one that has been idle for the longest time, so many
+//! silent connections cannot keep a health check out. A connection is idle from its beginning until
+//! the first request's head is complete, and from each answer to the next request.
 
 use std::convert::Infallible;
 use std::future::poll_fn;
@@ -37,7 +37,8 @@ use crate::limits;
 pub(super) struct EndlessBody;
 
 /// The answer at the connection limit, if no connection can be evicted.
-const FULL: &[u8] = b"HTTP/1.1 503 Service Unavailable\r\nretry-after: 5\r\ncontent-length: 0\r\n\
+const BUSY_ANSWER: &[u8] =
+    b"HTTP/1.1 503 Service Unavailable\r\nretry-after: 5\r\ncontent-length: 0\r\n\
     cache-control: no-store\r\nconnection: close\r\n\r\n";
 
 pub(super) enum HttpListener {
@@ -72,7 +73,7 @@ pub(super) async fn serve(listener: &HttpListener, routes: Router, open: &Arc<Op
     loop {
         let stream =
             next_connection(|| listener.accept(), "the dashboard's address", &repeats).await;
-        match open.enter(Instant::now(), &end) {
+        match open.register(Instant::now(), &end) {
             Some(guard) => {
                 runtime::spawn(serve_connection(stream, routes.clone(), guard));
             }
@@ -83,19 +84,21 @@ pub(super) async fn serve(listener: &HttpListener, routes: Router, open: &Arc<Op
 
 /// Answer 503, if that is possible without blocking.
 fn refuse(stream: &HttpSocket) {
-    // With unread bytes, the close would reset the connection and lose the answer.
+    // Read the request first: closing with unread bytes would reset the connection and lose the
+    // answer.
     let _ = match stream {
         Either::Left(stream) => {
             let _ = stream.try_read(&mut [0; 4096]);
-            stream.try_write(FULL)
+            stream.try_write(BUSY_ANSWER)
         }
         Either::Right(stream) => {
             let _ = stream.try_read(&mut [0; 4096]);
-            stream.try_write(FULL)
+            stream.try_write(BUSY_ANSWER)
         }
     };
 }
 
+/// The open connections of all HTTP listeners.
 #[derive(Default)]
 pub(super) struct OpenConnections(Mutex<Connections>);
 
@@ -110,12 +113,13 @@ struct Connection {
     number: u64,
     /// When the connection became idle; `None` while a request runs.
     idle_since: Option<Instant>,
+    /// Cancelled to close the connection.
     end: CancellationToken,
 }
 
 impl OpenConnections {
     /// Register a new connection; `None` if the list is full and no connection is idle.
-    fn enter(
+    fn register(
         self: &Arc<OpenConnections>,
         now: Instant,
         end: &CancellationToken,
@@ -135,7 +139,8 @@ impl OpenConnections {
         Some(ConnectionGuard { number, end, open: Arc::clone(self) })
     }
 
-    /// No code panics with the lock held, and the list is consistent in any case.
+    /// Locks the list. Poisoning is ignored: no code panics with the lock held, and the list is
+    /// consistent in any case.
     fn connections(&self) -> MutexGuard<'_, Connections> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -266,7 +271,7 @@ mod tests {
         let end = CancellationToken::new();
         let start = Instant::now();
         let at = |n: usize| start + Duration::from_millis(n as u64);
-        let enter = |n| open.enter(at(n), &end);
+        let enter = |n| open.register(at(n), &end);
         let connections: Vec<ConnectionGuard> =
             (0..limits::HTTP_CONNECTIONS_MAX).map(|n| enter(n).expect("there is room")).collect();
         connections[0].set_idle_since(None);

@@ -3,8 +3,8 @@
 //!
 //! A page of another site can make a browser send requests to this server. With DNS rebinding the
 //! site's own name resolves to our address, but the browser still sends that name as `Host`, so
-//! only our own host names are answered. Such a page also cannot hide the origin of a request that
-//! changes state, so those requests are refused.
+//! only our own host names are answered. A request that changes state is refused if its headers
+//! show that it comes from such a page.
 
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -37,7 +37,7 @@ const HEADERS: [(HeaderName, &str); 5] = [
 
 /// The listener on which a request arrived.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Entrance {
+pub(super) enum ListenerKind {
     /// At `[admin] listen`.
     Network,
     /// At the unix socket behind the dashboard's onion service.
@@ -46,11 +46,11 @@ pub(super) enum Entrance {
 
 /// Check a request, run its handler within the time limit, and add [`HEADERS`] to the answer.
 pub(super) async fn check_and_run(
-    State((site, entrance)): State<(Arc<Site>, Entrance)>,
+    State((site, listener)): State<(Arc<Site>, ListenerKind)>,
     request: Request,
     next: Next,
 ) -> Response {
-    let mut response = match check(&site, entrance, &request) {
+    let mut response = match check(&site, listener, &request) {
         Err(refusal) => refusal.into_response(),
         Ok(()) => run_with_timeout(request, next).await,
     };
@@ -75,13 +75,13 @@ pub(super) async fn run_with_timeout(request: Request, next: Next) -> Response {
     })
 }
 
-fn check(site: &Site, entrance: Entrance, request: &Request) -> Result<(), Refusal> {
+fn check(site: &Site, listener: ListenerKind, request: &Request) -> Result<(), Refusal> {
     let headers = request.headers();
     // Health probes are answered under any host name: they reveal little to a page that uses DNS
-    // rebinding. Onion names are the exception, so that no client can learn which onion services
-    // run here.
-    let is_probe_path =
-        ["/healthz", "/readyz"].contains(&request.uri().path()) && entrance == Entrance::Network;
+    // rebinding. Only a `.onion` name is refused: an answer would let a client learn which onion
+    // services run here.
+    let is_probe_path = ["/healthz", "/readyz"].contains(&request.uri().path())
+        && listener == ListenerKind::Network;
     let is_probe = |host: &Authority| {
         is_probe_path && !host.host().to_ascii_lowercase().trim_end_matches('.').ends_with(".onion")
     };
@@ -90,8 +90,9 @@ fn check(site: &Site, entrance: Entrance, request: &Request) -> Result<(), Refus
     if is_probe_path && has_no_host && request.method().is_safe() {
         return Ok(());
     }
-    let host = host(request)
-        .filter(|host| site.is_ours(host, entrance) || is_probe(host) || site.has_token(headers));
+    let host = host(request).filter(|host| {
+        site.is_own_host(host, listener) || is_probe(host) || site.has_token(headers)
+    });
     let Some(host) = host else {
         let port = site.address.port();
         let detail = format!(
@@ -129,28 +130,28 @@ fn host(request: &Request) -> Option<Authority> {
 /// addresses. The `SameSite` cookie and the CSRF token cover the remaining cases.
 fn is_same_origin(headers: &HeaderMap, host: &Authority) -> bool {
     let text = |name| headers.get(name).map(|value: &HeaderValue| value.to_str().unwrap_or("?"));
-    let site = text(HeaderName::from_static("sec-fetch-site"));
+    let fetch_site = text(HeaderName::from_static("sec-fetch-site"));
     let origin = text(header::ORIGIN);
     let origin_is_ours = origin.is_none_or(|origin| {
         let name = origin.strip_prefix("http://").or_else(|| origin.strip_prefix("https://"));
         origin == "null" || name.is_some_and(|name| name.eq_ignore_ascii_case(host.as_str()))
     });
-    origin_is_ours && site.is_none_or(|site| ["same-origin", "none"].contains(&site))
+    origin_is_ours && fetch_site.is_none_or(|site| ["same-origin", "none"].contains(&site))
 }
 
 impl Site {
     /// Whether `host` is a name of this server. On the TCP listener these are the names in `hosts`
     /// and, with our port: a loopback address, `localhost`, [`LOCAL_NAME`] and the listening
     /// address (any IP address, if that is unspecified). Behind the onion service any onion address
-    /// is accepted, since only ours leads there. The TCP listener accepts no onion address by
-    /// default: a client could learn which onion services run here.
-    fn is_ours(&self, host: &Authority, entrance: Entrance) -> bool {
+    /// is accepted, since only our own onion service forwards to that socket. The TCP listener
+    /// accepts no onion address by default: a client could learn which onion services run here.
+    fn is_own_host(&self, host: &Authority, listener: ListenerKind) -> bool {
         // User information before an `@` is not part of a host name.
         if host.as_str().contains('@') {
             return false;
         }
         let name = host.host().trim_start_matches('[').trim_end_matches(']').to_ascii_lowercase();
-        if entrance == Entrance::Onion {
+        if listener == ListenerKind::Onion {
             return name.ends_with(".onion");
         }
         let bound = self.address.ip();

@@ -12,14 +12,15 @@ use crate::limits;
 /// filling the log and costing time. It never delays the correct token.
 #[derive(Default)]
 pub(super) struct Guesses {
-    /// When the next answer is due; `None` before the first wrong token.
+    /// The time by which all wrong tokens so far would be answered, at one for each interval and
+    /// without the burst; `None` before the first wrong token.
     due: Mutex<Option<Instant>>,
 }
 
 impl Guesses {
     /// Returns the refusal of a wrong token, after its delay.
-    pub(super) async fn answer(&self) -> Refusal {
-        match self.wait(Instant::now()) {
+    pub(super) async fn refuse(&self) -> Refusal {
+        match self.next_delay(Instant::now()) {
             Some(wait) => {
                 tokio::time::sleep(wait).await;
                 tracing::debug!("a wrong token was shown to the dashboard");
@@ -34,7 +35,7 @@ impl Guesses {
 
     /// Count a wrong token and return the delay of its answer, or `None` if the delay would be too
     /// long.
-    pub(super) fn wait(&self, now: Instant) -> Option<Duration> {
+    pub(super) fn next_delay(&self, now: Instant) -> Option<Duration> {
         let interval = Duration::from_millis(limits::HTTP_GUESS_INTERVAL_MS);
         let burst = interval * limits::HTTP_GUESSES_BURST;
         let mut due = self.due.lock().unwrap_or_else(PoisonError::into_inner);

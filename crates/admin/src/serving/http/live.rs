@@ -1,8 +1,7 @@
 //! The live view: open pages get the newest snapshot once a second, as server-sent events.
 //!
-//! ```text
-//!   refresh --- a snapshot a second, if a page is open ----> watch ----> stream of each page
-//! ```
+//! While a page is open, [`refresh`] renders the snapshots and puts them into a `watch` channel.
+//! The event stream of each page reads from that channel.
 //!
 //! All pages share one snapshot, so a further page costs only a write. A page that reads too slowly
 //! misses snapshots and gets the newest snapshot next.
@@ -68,6 +67,7 @@ impl PageFeed {
     async fn next(mut self) -> Option<(Result<Bytes, Infallible>, PageFeed)> {
         self.site.live.end.run_until_cancelled(self.snapshots.changed()).await?.ok()?;
         if let Some(key) = &self.login {
+            // Counts as a use of the login, and ends the stream if the login has ended.
             self.site.logins.use_csrf(key, Instant::now())?;
         }
         let snapshot = self.snapshots.borrow_and_update().clone();

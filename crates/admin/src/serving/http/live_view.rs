@@ -13,7 +13,7 @@ use crate::limits;
 pub(super) struct LiveView {
     /// The newest snapshot, encoded as a server-sent event. `live::refresh` writes it.
     pub(super) newest: watch::Sender<Bytes>,
-    /// Bounds the number of streams.
+    /// Bounds the number of event streams; each open page has one.
     pub(super) slots: Arc<Semaphore>,
     /// Ends all streams.
     pub(super) end: CancellationToken,

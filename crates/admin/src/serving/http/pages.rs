@@ -2,12 +2,12 @@
 //!
 //! The HTTP server calls [`dashboard`], [`live`], [`login`] and [`confirm`] and sends the result;
 //! [`History`] collects the charts' data. `maud` escapes all external text (names, addresses,
-//! errors, events). A page holds no `style` attribute, no script of its own and no address of
-//! another host, since the Content-Security-Policy allows none.
+//! errors, events). A page holds no `style` attribute, no inline script and no address of another
+//! host, since the Content-Security-Policy allows none.
 //!
 //! `script.js` is optional. It updates `<main id="live">` with the latest output of [`live`],
 //! element by element, so that focus, open details and half-filled forms are kept. It also keeps
-//! the slider and the number of instances equal, and fills in CSRF tokens.
+//! the Turbo slider and its number field equal, and fills in CSRF tokens.
 
 mod charts;
 mod cluster;
@@ -24,7 +24,7 @@ use std::time::SystemTime;
 
 use maud::{DOCTYPE, Markup, html};
 
-use self::csrf::token;
+use self::csrf::csrf_field;
 pub use self::history::History;
 pub use self::view::PageView;
 
@@ -96,7 +96,7 @@ fn dashboard_page(
                 }
             }
             form method="post" action="/logout" {
-                (token(csrf))
+                (csrf_field(csrf))
                 button .plain { "Log out" }
             }
         }
@@ -149,7 +149,7 @@ pub fn confirm(question: &Confirmation<'_>, csrf: &str) -> Markup {
             (brand())
             form #confirm method="post" action=(question.action) {
                 h2 { (question.text) }
-                (token(csrf))
+                (csrf_field(csrf))
                 @for (name, value) in question.fields.iter().filter(|(name, _)| *name != "csrf") {
                     input type="hidden" name=(name) value=(value);
                 }
@@ -198,9 +198,9 @@ fn content(view: &PageView<'_>, csrf: &str, now: SystemTime) -> Markup {
             div { (process::events(view.events)) }
             div {
                 (cluster::nodes(view.status, csrf, now))
-                (process::signs(view))
+                (process::attack_signs(view))
                 (process::links(view.status))
-                (process::facts(view.status))
+                (process::details(view.status))
             }
         }
     }

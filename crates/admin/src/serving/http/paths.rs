@@ -1,5 +1,6 @@
-//! The paths of requests that have limits of their own, which `connections` and `frame` apply.
+//! The request paths that `connections` and `frame` treat specially.
 
+/// A connection counts as idle, and so can be evicted, even while this request runs.
 pub(super) const LOGIN: &str = "/login";
 
 /// The route that queries HSDirs; it has the longest time limit.

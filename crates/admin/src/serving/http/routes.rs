@@ -13,7 +13,7 @@ use axum::routing::{get, post};
 use futures::FutureExt as _;
 
 use super::access::{Browser, FormFields, form};
-use super::frame::{self, Entrance};
+use super::frame::{self, ListenerKind};
 use super::pages::{self, PageView};
 use super::paths::LOGIN;
 use super::refusal::Refusal;
@@ -25,7 +25,7 @@ use crate::{limits, metrics};
 pub(super) const WRONG_METHOD: &str = "this method is not allowed here";
 
 /// Returns all routes of one listener, behind the checks of [`frame`].
-pub(super) fn all(site: &Arc<Site>, entrance: Entrance) -> Router {
+pub(super) fn all(site: &Arc<Site>, listener: ListenerKind) -> Router {
     Router::new()
         .route("/", get(dashboard))
         .route("/watch", get(watch))
@@ -48,7 +48,7 @@ pub(super) fn all(site: &Arc<Site>, entrance: Entrance) -> Router {
         .fallback(|| refuse(StatusCode::NOT_FOUND, "there is no such page"))
         .layer(DefaultBodyLimit::max(limits::HTTP_BODY_BYTES_MAX))
         .layer(from_fn(catch_panic))
-        .layer(from_fn_with_state((Arc::clone(site), entrance), frame::check_and_run))
+        .layer(from_fn_with_state((Arc::clone(site), listener), frame::check_and_run))
         .with_state(Arc::clone(site))
 }
 
@@ -98,10 +98,10 @@ async fn login(State(site): State<Arc<Site>>, request: Request) -> Response {
     };
     let presented = fields.get("token").map_or("", |text| text.trim());
     if Token::parse(presented).is_some_and(|token| token.is(&site.admin_token)) {
-        let cookie = site.set_cookie(&site.logins.begin(Instant::now()));
+        let cookie = site.set_cookie_value(&site.logins.begin(Instant::now()));
         return ([(header::SET_COOKIE, cookie)], Redirect::to("/")).into_response();
     }
-    let refusal = site.guesses.answer().await;
+    let refusal = site.guesses.refuse().await;
     let (status, text) = match refusal.status {
         429 => {
             (StatusCode::TOO_MANY_REQUESTS, "Too many wrong tokens: try again in a few seconds.")
@@ -114,7 +114,7 @@ async fn login(State(site): State<Arc<Site>>, request: Request) -> Response {
 /// `POST /logout`
 async fn logout(State(site): State<Arc<Site>>, fields: FormFields) -> impl IntoResponse {
     site.logins.end(&fields.browser.key);
-    ([(header::SET_COOKIE, site.set_cookie(""))], Redirect::to("/login"))
+    ([(header::SET_COOKIE, site.set_cookie_value(""))], Redirect::to("/login"))
 }
 
 /// `GET /readyz`: whether clients find the descriptor of every service.
@@ -127,7 +127,7 @@ async fn ready(State(site): State<Arc<Site>>) -> impl IntoResponse {
 
 /// `GET /metrics`
 async fn scrape(State(site): State<Arc<Site>>, headers: HeaderMap) -> Result<Response, Refusal> {
-    site.may_see_metrics(&headers).await?;
+    site.authorize_metrics(&headers).await?;
     let accepts = headers.get_all(header::ACCEPT).iter().filter_map(|value| value.to_str().ok());
     let open_metrics =
         accepts.into_iter().any(|accept| accept.contains("application/openmetrics-text"));

@@ -24,6 +24,7 @@ pub(super) struct Site {
     /// Grants access to the metrics only.
     pub(super) metrics_token: Token,
     pub(super) logins: Logins,
+    /// The rate limit for wrong tokens.
     pub(super) guesses: Guesses,
     pub(super) live: LiveView,
     /// The last hour's samples, for the charts.
@@ -33,8 +34,8 @@ pub(super) struct Site {
 }
 
 impl Site {
-    /// Returns the state for a request on the admin socket. No client knows its tokens, which are
-    /// random.
+    /// Returns the state for a request on the admin socket. Such a request needs no token, so the
+    /// tokens are random values that no client knows.
     pub(super) fn local(source: Arc<dyn StatusSource>) -> Site {
         Site {
             source,

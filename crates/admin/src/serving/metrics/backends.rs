@@ -4,7 +4,7 @@ use std::borrow::Cow;
 
 use rustbalance_proxy::status::{BackendState, BackendStatus, ListenStatus};
 
-use super::family::Measure::{Bytes, Things};
+use super::family::Measure::{Bytes, Unitless};
 use super::family::{Family, MetricValue, Samples, counter, gauge};
 use crate::status::{ProcessStatus, ServiceStatus};
 
@@ -23,7 +23,7 @@ const STATES: &[(BackendState, &str)] = &[
 pub(super) static FAMILIES: &[Family] = &[
     gauge(
         "backend_state",
-        Things,
+        Unitless,
         &["service", "port", "backend", "state"],
         "The state of a backend: 1 for the current one.",
         |status, out| {
@@ -34,7 +34,7 @@ pub(super) static FAMILIES: &[Family] = &[
     ),
     gauge(
         "backend_check_ok",
-        Things,
+        Unitless,
         BACKEND,
         "Whether the last health check of a backend was good.",
         |status, out| {
@@ -43,77 +43,77 @@ pub(super) static FAMILIES: &[Family] = &[
     ),
     gauge(
         "backend_connections",
-        Things,
+        Unitless,
         BACKEND,
         "Connections to a backend that are open or being made.",
         |status, out| each_backend(status, out, |one| Some(one.open)),
     ),
     counter(
         "backend_failures",
-        Things,
+        Unitless,
         BACKEND,
         "Connections that a backend refused, or did not accept in time.",
         |status, out| each_backend(status, out, |one| Some(one.failed_total)),
     ),
     gauge(
         "port_waiting_streams",
-        Things,
+        Unitless,
         PORT,
         "Streams that wait because every backend of a port has all the connections it may have.",
         |status, out| each_port(status, out, |one| u64::from(one.queued)),
     ),
     counter(
         "port_refused_streams",
-        Things,
+        Unitless,
         PORT,
         "Streams that timed out in a port's queue, found the queue full, or were evicted from it.",
         |status, out| each_port(status, out, |one| one.queue_refused_total),
     ),
     counter(
         "listener_connections",
-        Things,
+        Unitless,
         LISTENER,
         "Connections that a listener accepted.",
         |status, out| each_listener(status, out, |one| one.accepted_total),
     ),
     counter(
         "listener_refused_headers",
-        Things,
+        Unitless,
         LISTENER,
         "Connections that were reset because their PROXY header was wrong, or late.",
         |status, out| each_listener(status, out, |one| one.headers_refused_total),
     ),
     counter(
         "listener_handed_off",
-        Things,
+        Unitless,
         LISTENER,
         "Connections that were given to a core with fewer streams.",
         |status, out| each_listener(status, out, |one| one.handed_off_total),
     ),
     counter(
         "listener_hand_off_full",
-        Things,
+        Unitless,
         LISTENER,
         "Connections that the accepting core kept because the queue of the other was full.",
         |status, out| each_listener(status, out, |one| one.handoff_full_total),
     ),
     gauge(
         "listener_streams_open",
-        Things,
+        Unitless,
         LISTENER,
         "Streams of a listener that are open.",
         |status, out| each_listener(status, out, |one| one.streams_open),
     ),
     counter(
         "listener_streams",
-        Things,
+        Unitless,
         LISTENER,
         "Streams of a listener for which there was a backend.",
         |status, out| each_listener(status, out, |one| one.streams_total),
     ),
     counter(
         "listener_streams_refused",
-        Things,
+        Unitless,
         LISTENER,
         "Streams of a listener for a port that is not served, or for which there was no backend.",
         |status, out| each_listener(status, out, |one| one.streams_refused_total),

@@ -1,6 +1,6 @@
 //! Metrics of the cluster, as this node knows it. Without one they have no value.
 
-use super::family::Measure::{Seconds, Things};
+use super::family::Measure::{Seconds, Unitless};
 use super::family::{Family, counter, gauge};
 use super::services::{HYDRA_STATES, minute};
 use crate::status::{ClusterStatus, HydraMode, KeysState, NodeState};
@@ -8,14 +8,14 @@ use crate::status::{ClusterStatus, HydraMode, KeysState, NodeState};
 pub(super) static FAMILIES: &[Family] = &[
     gauge(
         "cluster_quorum",
-        Things,
+        Unitless,
         &[],
         "Whether more than half of the cluster's nodes that vote answer this one.",
         |status, out| out.known(&[], status.cluster.as_ref().map(|cluster| cluster.quorum)),
     ),
     gauge(
         "cluster_publisher",
-        Things,
+        Unitless,
         &[],
         "Whether this node is the cluster's publisher.",
         |status, out| {
@@ -27,7 +27,7 @@ pub(super) static FAMILIES: &[Family] = &[
     ),
     gauge(
         "cluster_nodes",
-        Things,
+        Unitless,
         &["state"],
         "Nodes of the cluster by their state: a suspect one is not heard.",
         |status, out| {
@@ -45,7 +45,7 @@ pub(super) static FAMILIES: &[Family] = &[
     ),
     gauge(
         "cluster_nodes_missing",
-        Things,
+        Unitless,
         &[],
         "Nodes of the cluster that do not answer, with those that are away and not evicted.",
         |status, out| {
@@ -55,7 +55,7 @@ pub(super) static FAMILIES: &[Family] = &[
     ),
     gauge(
         "cluster_nodes_open",
-        Things,
+        Unitless,
         &[],
         "Nodes of the cluster that answer and whose keys are open.",
         |status, out| {
@@ -68,7 +68,7 @@ pub(super) static FAMILIES: &[Family] = &[
     ),
     gauge(
         "cluster_services_without_keys",
-        Things,
+        Unitless,
         &[],
         "Services that this node does not serve, because their keys have not come.",
         |status, out| {
@@ -78,7 +78,7 @@ pub(super) static FAMILIES: &[Family] = &[
     ),
     gauge(
         "cluster_node_points",
-        Things,
+        Unitless,
         &["node"],
         "Introduction points of a node of the cluster, of all its services.",
         |status, out| {
@@ -111,7 +111,7 @@ pub(super) static FAMILIES: &[Family] = &[
     ),
     gauge(
         "cluster_hydra_state",
-        Things,
+        Unitless,
         &["state"],
         "Whether nodes of the cluster are flooded, and Hydra's response: 1 for the current state.",
         |status, out| {
@@ -121,7 +121,7 @@ pub(super) static FAMILIES: &[Family] = &[
     ),
     gauge(
         "cluster_hydra_mode",
-        Things,
+        Unitless,
         &["mode"],
         "Whether a flooded node is replaced automatically: 1 for the current mode.",
         |status, out| {
@@ -141,7 +141,7 @@ pub(super) static FAMILIES: &[Family] = &[
     ),
     counter(
         "cluster_hydra_swaps",
-        Things,
+        Unitless,
         &[],
         "How often a node took the place of another one in the descriptors.",
         |status, out| {
@@ -152,7 +152,7 @@ pub(super) static FAMILIES: &[Family] = &[
     ),
     counter(
         "cluster_takeovers",
-        Things,
+        Unitless,
         &[],
         "How often a node began to publish before the previous publisher's term was over.",
         |status, out| {
@@ -161,7 +161,7 @@ pub(super) static FAMILIES: &[Family] = &[
     ),
     counter(
         "cluster_islands",
-        Things,
+        Unitless,
         &[],
         "How often this node has lost contact with more than half of the other nodes.",
         |status, out| {
@@ -170,7 +170,7 @@ pub(super) static FAMILIES: &[Family] = &[
     ),
     counter(
         "cluster_wrong_frames",
-        Things,
+        Unitless,
         &[],
         "Frames from other machines that were not valid requests; each closed its link.",
         |status, out| {

@@ -1,13 +1,13 @@
 //! Metrics of the cores: what drives them, how busy and how late they are.
 
-use super::family::Measure::{Seconds, Things};
+use super::family::Measure::{Seconds, Unitless};
 use super::family::{Family, MetricValue, Samples, counter, durations, gauge, info, seconds};
 use crate::status::{CoreStatus, ProcessStatus};
 
 pub(super) static FAMILIES: &[Family] = &[
     info(
         "core",
-        Things,
+        Unitless,
         &["core", "io"],
         "What drives the sockets of a core: uring, epoll, or tokio on the control core.",
         |status, out| {
@@ -19,7 +19,7 @@ pub(super) static FAMILIES: &[Family] = &[
             }
         },
     ),
-    gauge("core_tasks", Things, &["core"], "Tasks that live on a core.", |status, out| {
+    gauge("core_tasks", Unitless, &["core"], "Tasks that live on a core.", |status, out| {
         each(status, out, |core| Some(core.tasks));
     }),
     counter(
@@ -45,7 +45,7 @@ pub(super) static FAMILIES: &[Family] = &[
     ),
     counter(
         "core_circuits_started",
-        Things,
+        Unitless,
         &["core"],
         "Circuits of every kind that were begun on a core.",
         |status, out| each(status, out, |core| Some(core.circuits_started_total)),

@@ -13,12 +13,12 @@ use crate::status::{FullStatus, InstanceStatus, ProcessStatus, ServiceStatus};
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Measure {
     /// No unit: a count, or a flag that is 1 or 0.
-    Things,
+    Unitless,
     Seconds,
     Bytes,
 }
 
-/// The extra labels of an info metric: none, since its family has all labels.
+/// The extra labels that `encode_info` takes: none, since `encode_family` has written all labels.
 const NO_LABELS: [(&str, &str); 0] = [];
 
 /// Reads a metric's samples from the status document.
@@ -38,7 +38,7 @@ pub(super) struct Family {
 }
 
 /// Defines the constructor for one type of metric.
-macro_rules! maker {
+macro_rules! constructor {
     ($(#[$doc:meta])* $name:ident, $kind:ident) => {
         $(#[$doc])*
         pub(super) const fn $name(
@@ -53,22 +53,22 @@ macro_rules! maker {
     };
 }
 
-maker!(
+constructor!(
     /// A number that only grows while the process runs.
     counter,
     Counter
 );
-maker!(
+constructor!(
     /// A number that grows and shrinks.
     gauge,
     Gauge
 );
-maker!(
+constructor!(
     /// A histogram of durations.
     durations,
     Histogram
 );
-maker!(
+constructor!(
     /// An info metric: the labels carry the information, and the value is 1.
     info,
     Info
@@ -122,7 +122,7 @@ impl Samples {
         self.0.push((labels.iter().map(|label| label.to_string()).collect(), value.into()));
     }
 
-    /// As [`Samples::add`], if the value is known.
+    /// As [`Samples::add`], but adds nothing if `value` is `None`.
     pub(super) fn known(&mut self, labels: &[&dyn Display], value: Option<impl Into<MetricValue>>) {
         if let Some(value) = value {
             self.add(labels, value);
@@ -190,7 +190,7 @@ impl Family {
             return Ok(());
         }
         let unit = match self.measure {
-            Measure::Things => None,
+            Measure::Unitless => None,
             Measure::Seconds => Some(Unit::Seconds),
             Measure::Bytes => Some(Unit::Bytes),
         };
@@ -235,7 +235,7 @@ impl Family {
     #[cfg(test)]
     pub(super) fn full_name(&self) -> String {
         let unit = match self.measure {
-            Measure::Things => "",
+            Measure::Unitless => "",
             Measure::Seconds => "_seconds",
             Measure::Bytes => "_bytes",
         };

@@ -3,7 +3,7 @@
 //! The label is `instance_id`: Prometheus itself puts a label `instance` on everything that it
 //! scrapes.
 
-use super::family::Measure::{Bytes, Seconds, Things};
+use super::family::Measure::{Bytes, Seconds, Unitless};
 use super::family::{Family, counter, durations, gauge, info};
 use crate::status::{Engine, InstanceRole, InstanceState};
 
@@ -26,7 +26,7 @@ const ROLES: &[(InstanceRole, &str)] = &[
 pub(super) static FAMILIES: &[Family] = &[
     info(
         "instance",
-        Things,
+        Unitless,
         &["service", "instance_id", "engine", "core"],
         "What carries an instance: arti on a core of this process, ctor or remote.",
         |status, out| {
@@ -46,7 +46,7 @@ pub(super) static FAMILIES: &[Family] = &[
     ),
     gauge(
         "instance_state",
-        Things,
+        Unitless,
         &["service", "instance_id", "state"],
         "The state of an instance: 1 for the current one.",
         |status, out| {
@@ -59,35 +59,35 @@ pub(super) static FAMILIES: &[Family] = &[
     ),
     gauge(
         "intro_points",
-        Things,
+        Unitless,
         INSTANCE,
         "Introduction points of an instance that are up.",
         |status, out| out.instances(status, |one| Some(one.intro_points)),
     ),
     counter(
         "introductions",
-        Things,
+        Unitless,
         INSTANCE,
         "Introductions that arrived: requests of clients for a rendezvous.",
         |status, out| out.instances(status, |one| one.introductions_total),
     ),
     counter(
         "unnamed_introductions",
-        Things,
+        Unitless,
         INSTANCE,
         "Introductions at points that were never published: those points have leaked.",
         |status, out| out.instances(status, |one| one.unnamed_introductions_total),
     ),
     gauge(
         "introductions_usual",
-        Things,
+        Unitless,
         INSTANCE,
         "Introductions a second that are usual for an instance.",
         |status, out| out.instances(status, |one| one.baseline_per_second),
     ),
     gauge(
         "instance_role",
-        Things,
+        Unitless,
         &["service", "instance_id", "role"],
         "Whether an instance is published (named), a standby, or replaced (out): 1 for the \
          current role. In a cluster, `named` holds only while the node is published.",
@@ -103,14 +103,14 @@ pub(super) static FAMILIES: &[Family] = &[
     ),
     gauge(
         "introductions_waiting",
-        Things,
+        Unitless,
         INSTANCE,
         "Introductions that wait for their decryption.",
         |status, out| out.instances(status, |one| one.introductions_waiting),
     ),
     counter(
         "introductions_failed",
-        Things,
+        Unitless,
         &["service", "instance_id", "reason"],
         "Introductions that led to no rendezvous: invalid, seen before (replay), no room \
          (full), no directory, or a fault of the program (panic).",
@@ -132,21 +132,21 @@ pub(super) static FAMILIES: &[Family] = &[
     ),
     counter(
         "introductions_handed_off",
-        Things,
+        Unitless,
         INSTANCE,
         "Requests that an instance gave to a core with less to do.",
         |status, out| out.instances(status, |one| one.handed_off_total),
     ),
     counter(
         "introductions_handed_to_nodes",
-        Things,
+        Unitless,
         INSTANCE,
         "Requests that another node of the cluster was asked to serve.",
         |status, out| out.instances(status, |one| one.handed_to_nodes_total),
     ),
     counter(
         "rendezvous",
-        Things,
+        Unitless,
         &["service", "instance_id", "outcome"],
         "Client circuits that were built or failed.",
         |status, out| {
@@ -160,14 +160,14 @@ pub(super) static FAMILIES: &[Family] = &[
     ),
     counter(
         "rendezvous_braked",
-        Things,
+        Unitless,
         INSTANCE,
         "Failed rendezvous that were never begun because circuit creation was backing off.",
         |status, out| out.instances(status, |one| one.rendezvous_braked_total),
     ),
     counter(
         "rendezvous_given_up",
-        Things,
+        Unitless,
         INSTANCE,
         "Failed rendezvous that were given up because newer ones waited.",
         |status, out| out.instances(status, |one| one.rendezvous_given_up_total),
@@ -181,34 +181,34 @@ pub(super) static FAMILIES: &[Family] = &[
     ),
     gauge(
         "rendezvous_open",
-        Things,
+        Unitless,
         INSTANCE,
         "Client circuits that are being built or open.",
         |status, out| out.instances(status, |one| one.rendezvous_open),
     ),
     gauge(
         "rendezvous_building",
-        Things,
+        Unitless,
         INSTANCE,
         "Client circuits that are being built.",
         |status, out| out.instances(status, |one| one.rendezvous_building),
     ),
     gauge(
         "rendezvous_waiting",
-        Things,
+        Unitless,
         INSTANCE,
         "Requests for a rendezvous in the queue of an instance's core.",
         |status, out| out.instances(status, |one| one.rendezvous_waiting),
     ),
-    gauge("streams_open", Things, INSTANCE, "Streams that are open.", |status, out| {
+    gauge("streams_open", Unitless, INSTANCE, "Streams that are open.", |status, out| {
         out.instances(status, |one| one.streams_open);
     }),
-    counter("streams", Things, INSTANCE, "Streams that were accepted.", |status, out| {
+    counter("streams", Unitless, INSTANCE, "Streams that were accepted.", |status, out| {
         out.instances(status, |one| one.streams_total);
     }),
     counter(
         "streams_refused",
-        Things,
+        Unitless,
         INSTANCE,
         "Streams for a port that is not served, or for which there was no backend.",
         |status, out| out.instances(status, |one| one.streams_refused_total),

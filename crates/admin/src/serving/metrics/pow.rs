@@ -1,13 +1,13 @@
 //! Metrics of proof of work, for the services that have it.
 
-use super::family::Measure::{Seconds, Things};
+use super::family::Measure::{Seconds, Unitless};
 use super::family::{Family, counter, gauge};
 use super::services::minute;
 
 pub(super) const FAMILIES: &[Family] = &[
     gauge(
         "pow_suggested_effort",
-        Things,
+        Unitless,
         &["service"],
         "The effort that descriptors suggest; above 0 during and after a flood.",
         |status, out| {
@@ -16,14 +16,14 @@ pub(super) const FAMILIES: &[Family] = &[
     ),
     gauge(
         "pow_queue",
-        Things,
+        Unitless,
         &["service"],
         "Introductions that wait in the queue by effort.",
         |status, out| out.services(status, |one| Some(one.pow.as_ref()?.queue)),
     ),
     counter(
         "pow_solutions",
-        Things,
+        Unitless,
         &["service", "result"],
         "Solutions of the puzzle: verified, invalid or replayed.",
         |status, out| {
@@ -37,7 +37,7 @@ pub(super) const FAMILIES: &[Family] = &[
     ),
     counter(
         "pow_unserved",
-        Things,
+        Unitless,
         &["service", "reason"],
         "Introductions that were queued and not served: trimmed, expired or dropped.",
         |status, out| {

@@ -4,12 +4,12 @@ use std::collections::BTreeSet;
 
 use rustbalance_types::clock::unix_seconds;
 
-use super::family::Measure::{Bytes, Seconds, Things};
+use super::family::Measure::{Bytes, Seconds, Unitless};
 use super::family::{Family, counter, gauge, info};
 use crate::status::TurboStatus;
 
 pub(super) static FAMILIES: &[Family] = &[
-    info("build", Things, &["version"], "Version of the running program.", |status, out| {
+    info("build", Unitless, &["version"], "Version of the running program.", |status, out| {
         out.add(&[&status.version], true);
     }),
     gauge(
@@ -28,17 +28,17 @@ pub(super) static FAMILIES: &[Family] = &[
     ),
     counter(
         "log_lines_lost",
-        Things,
+        Unitless,
         &[],
         "Lines of the log that were lost because no process read them.",
         |status, out| out.add(&[], status.log_lines_lost_total),
     ),
-    gauge("turbo_enabled", Things, &[], "Whether Turbo is on.", |status, out| {
+    gauge("turbo_enabled", Unitless, &[], "Whether Turbo is on.", |status, out| {
         out.known(&[], turbo(&status.turbo_status).map(|turbo| turbo.enabled));
     }),
     gauge(
         "turbo_instances",
-        Things,
+        Unitless,
         &["state"],
         "Instances in this process: how many shall serve (wanted), serve and leave.",
         |status, out| {
@@ -51,14 +51,14 @@ pub(super) static FAMILIES: &[Family] = &[
     ),
     gauge(
         "network_trouble",
-        Things,
+        Unitless,
         &[],
         "Whether something keeps the process from the Tor network.",
         |status, out| out.add(&[], status.network.trouble.is_some()),
     ),
     counter(
         "relay_connections",
-        Things,
+        Unitless,
         &["outcome"],
         "TCP connections to relays, by whether they were connected or failed.",
         |status, out| {
@@ -66,33 +66,39 @@ pub(super) static FAMILIES: &[Family] = &[
             out.add(&[&"failed"], status.network.failed_total);
         },
     ),
-    gauge("links", Things, &[], "Open links to relays.", |status, out| {
+    gauge("links", Unitless, &[], "Open links to relays.", |status, out| {
         out.add(&[], status.links.len() as u64);
     }),
-    gauge("stacks", Things, &[], "Tor stacks that have an open link.", |status, out| {
+    gauge("stacks", Unitless, &[], "Tor stacks that have an open link.", |status, out| {
         let stacks: BTreeSet<u16> = status.links.iter().map(|link| link.stack).collect();
         out.add(&[], stacks.len() as u64);
     }),
     gauge(
         "guards_last_day",
-        Things,
+        Unitless,
         &[],
         "Different relays that were dialled as guards in the last 24 hours.",
         |status, out| out.add(&[], status.network.guards_last_day),
     ),
-    gauge("link_circuits", Things, &[], "Circuits in use on all links together.", |status, out| {
-        out.add(&[], status.links.iter().filter_map(|link| link.circuits).sum::<u64>());
-    }),
+    gauge(
+        "link_circuits",
+        Unitless,
+        &[],
+        "Circuits in use on all links together.",
+        |status, out| {
+            out.add(&[], status.links.iter().filter_map(|link| link.circuits).sum::<u64>());
+        },
+    ),
     counter(
         "link_circuits_refused",
-        Things,
+        Unitless,
         &[],
         "Circuits that were needed and that a guard refused.",
         |status, out| out.add(&[], status.network.creates_refused_total),
     ),
     counter(
         "native_circuits_closed",
-        Things,
+        Unitless,
         &["cause"],
         "Circuits of the native engine that have closed, by cause.",
         |status, out| {
@@ -103,7 +109,7 @@ pub(super) static FAMILIES: &[Family] = &[
     ),
     counter(
         "defence_findings",
-        Things,
+        Unitless,
         &["check"],
         "What the checks against guard discovery have found, by check.",
         |status, out| {
@@ -112,15 +118,15 @@ pub(super) static FAMILIES: &[Family] = &[
             }
         },
     ),
-    gauge("single_onion", Things, &[], "1 in single onion mode.", |status, out| {
+    gauge("single_onion", Unitless, &[], "1 in single onion mode.", |status, out| {
         out.add(&[], status.single_onion);
     }),
-    gauge("direct_links", Things, &[], "Open links of single onion mode.", |status, out| {
+    gauge("direct_links", Unitless, &[], "Open links of single onion mode.", |status, out| {
         out.add(&[], status.direct_links);
     }),
     counter(
         "native_begins_refused",
-        Things,
+        Unitless,
         &[],
         "Streams that the native engine has refused, because their circuit was at its limit.",
         |status, out| out.add(&[], status.network.begins_refused_total),
@@ -139,19 +145,19 @@ pub(super) static FAMILIES: &[Family] = &[
         "Bytes sent on links to relays, with TLS and cell headers.",
         |status, out| out.add(&[], status.network.bytes_out_total),
     ),
-    gauge("daemons", Things, &[], "C tor daemons that the process runs.", |status, out| {
+    gauge("daemons", Unitless, &[], "C tor daemons that the process runs.", |status, out| {
         out.add(&[], status.daemons.len() as u64);
     }),
     gauge(
         "look_ups_hanging",
-        Things,
+        Unitless,
         &[],
         "Look-ups of backends' names without an answer that still have a thread.",
         |status, out| out.add(&[], status.look_ups.hanging),
     ),
     counter(
         "look_ups_failed",
-        Things,
+        Unitless,
         &["reason"],
         "Look-ups of backends' names that got no answer in time (silent), or were refused because \
          others hang.",
@@ -183,21 +189,21 @@ pub(super) static FAMILIES: &[Family] = &[
     ),
     gauge(
         "memory_refusing",
-        Things,
+        Unitless,
         &[],
         "Whether new clients are refused because memory is short.",
         |status, out| out.add(&[], status.memory.refusing),
     ),
     counter(
         "memory_refused_introductions",
-        Things,
+        Unitless,
         &[],
         "Introductions that were dropped because memory was short.",
         |status, out| out.add(&[], status.memory.refused_total),
     ),
     counter(
         "memory_closed_circuits",
-        Things,
+        Unitless,
         &["reason"],
         "Client circuits that were closed to make room: they never had a stream (unused), had none \
          any more (idle), or held the most (bytes).",

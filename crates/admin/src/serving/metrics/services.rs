@@ -2,7 +2,7 @@
 
 use rustbalance_types::clock::unix_seconds;
 
-use super::family::Measure::{Bytes, Seconds, Things};
+use super::family::Measure::{Bytes, Seconds, Unitless};
 use super::family::{Family, MetricValue, Samples, counter, gauge};
 use crate::status::{
     DescriptorStatus, HydraMode, HydraState, KeysState, ProcessStatus, RouletteLevel,
@@ -45,21 +45,21 @@ const DESCRIPTOR: &[&str] = &["service", "period"];
 pub(super) static FAMILIES: &[Family] = &[
     gauge(
         "service_state",
-        Things,
+        Unitless,
         &["service", "state"],
         "The state of a service: 1 for the current one.",
         |status, out| out.service_states(status, STATES, |one| &one.state),
     ),
     gauge(
         "descriptor_hsdirs",
-        Things,
+        Unitless,
         DESCRIPTOR,
         "HSDirs that shall have a descriptor.",
         |status, out| each(status, out, |one| Some(one.hsdirs_total)),
     ),
     gauge(
         "descriptor_hsdirs_ok",
-        Things,
+        Unitless,
         DESCRIPTOR,
         "HSDirs that have accepted the descriptor.",
         |status, out| each(status, out, |one| Some(one.hsdirs_ok)),
@@ -73,14 +73,14 @@ pub(super) static FAMILIES: &[Family] = &[
     ),
     gauge(
         "descriptor_intro_points",
-        Things,
+        Unitless,
         DESCRIPTOR,
         "Introduction points in a descriptor, of all instances together.",
         |status, out| each(status, out, |one| Some(one.intro_points)),
     ),
     gauge(
         "descriptor_variants",
-        Things,
+        Unitless,
         DESCRIPTOR,
         "Different descriptors with the same revision counter.",
         |status, out| each(status, out, |one| Some(one.variants)),
@@ -109,14 +109,14 @@ pub(super) static FAMILIES: &[Family] = &[
     ),
     gauge(
         "keys_locked",
-        Things,
+        Unitless,
         &["service"],
         "Whether the sealed keys of a service are locked, so that new time periods wait.",
         |status, out| out.services(status, |one| Some(one.vault.state == KeysState::Locked)),
     ),
     counter(
         "uploads",
-        Things,
+        Unitless,
         &["service", "outcome"],
         "Uploads of descriptors to HSDirs: taken, refused, without a receipt, or failed before.",
         |status, out| {
@@ -130,7 +130,7 @@ pub(super) static FAMILIES: &[Family] = &[
     ),
     gauge(
         "hydra_state",
-        Things,
+        Unitless,
         &["service", "state"],
         "Whether instances of a service are flooded, and Hydra's response: 1 for the current \
          state.",
@@ -138,14 +138,14 @@ pub(super) static FAMILIES: &[Family] = &[
     ),
     counter(
         "hydra_swaps",
-        Things,
+        Unitless,
         &["service"],
         "How often a standby took the place of another instance in the descriptors.",
         |status, out| out.services(status, |one| Some(one.hydra.swaps_total)),
     ),
     gauge(
         "hydra_mode",
-        Things,
+        Unitless,
         &["service", "mode"],
         "Whether a flooded instance is replaced automatically: 1 for the current mode.",
         |status, out| out.service_states(status, HydraMode::ALL, |one| &one.hydra.mode),
@@ -166,28 +166,28 @@ pub(super) static FAMILIES: &[Family] = &[
     ),
     gauge(
         "roulette_state",
-        Things,
+        Unitless,
         &["service", "state"],
         "Whether other nodes are drawn every few minutes: 1 for the current state.",
         |status, out| out.service_states(status, ROULETTE_STATES, |one| &one.roulette.state),
     ),
     gauge(
         "roulette_level",
-        Things,
+        Unitless,
         &["service", "level"],
         "How often nodes are drawn: 1 for the current level.",
         |status, out| out.service_states(status, ROULETTE_LEVELS, |one| &one.roulette.level),
     ),
     counter(
         "roulette_epochs",
-        Things,
+        Unitless,
         &["service"],
         "Draws of the published nodes so far.",
         |status, out| out.services(status, |one| Some(one.roulette.epoch)),
     ),
     gauge(
         "introduction_relays_today",
-        Things,
+        Unitless,
         &["service"],
         "Relays at which the service had introduction points since midnight (UTC), or the start of \
          the process.",
@@ -195,21 +195,21 @@ pub(super) static FAMILIES: &[Family] = &[
     ),
     gauge(
         "key_alarm",
-        Things,
+        Unitless,
         &["service"],
         "Whether another publisher seems to have the service's key.",
         |status, out| out.services(status, |one| Some(one.verification.alarm)),
     ),
     counter(
         "foreign_descriptors",
-        Things,
+        Unitless,
         &["service"],
         "Descriptors on HSDirs that were signed with the service's key and not published here.",
         |status, out| out.services(status, |one| Some(one.verification.foreign_total)),
     ),
     gauge(
         "verified_hsdirs",
-        Things,
+        Unitless,
         &["service", "held"],
         "HSDirs by what they held when all were last asked.",
         |status, out| {
@@ -226,7 +226,7 @@ pub(super) static FAMILIES: &[Family] = &[
     ),
     counter(
         "verifications",
-        Things,
+        Unitless,
         &["service", "kind"],
         "Checks of what HSDirs hold: of all of them, or of some.",
         |status, out| {
@@ -238,7 +238,7 @@ pub(super) static FAMILIES: &[Family] = &[
     ),
     gauge(
         "client_circuits",
-        Things,
+        Unitless,
         &["service", "verdict"],
         "Circuits of clients with a verdict now.",
         |status, out| {
@@ -250,7 +250,7 @@ pub(super) static FAMILIES: &[Family] = &[
     ),
     counter(
         "limited_streams",
-        Things,
+        Unitless,
         &["service", "reason"],
         "Streams that were refused because their circuit had too many (streams), began too many a \
          second (rate) or is banned, or that were ended for its bytes a second (bytes).",
@@ -265,14 +265,14 @@ pub(super) static FAMILIES: &[Family] = &[
     ),
     counter(
         "unknown_port_streams",
-        Things,
+        Unitless,
         &["service"],
         "Streams that asked for a port that is not served.",
         |status, out| out.services(status, |one| Some(one.circuits.unknown_ports_total)),
     ),
     counter(
         "forgotten_circuits",
-        Things,
+        Unitless,
         &["service", "reason"],
         "Circuits whose limits were forgotten to remember others (replaced), and streams or \
          verdicts that could not be remembered because only bans are (full).",

@@ -7,7 +7,7 @@ use futures::future::BoxFuture;
 use rustbalance_types::state_dir::StateDirError;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, BufReader};
 
-use super::{HandoverTerms, Succession, SuccessionError, converse};
+use super::{HandoverTerms, Succession, SuccessionError, serve_handover};
 
 /// Remembers what is asked of it.
 #[derive(Default)]
@@ -88,7 +88,7 @@ fn told(old: &Old, lines: &str) -> (String, Vec<&'static str>) {
             answers
         };
         let conversing = async {
-            converse(BufReader::new(read), write, old, None).await.expect("the other reads");
+            serve_handover(BufReader::new(read), write, old, None).await.expect("the other reads");
         };
         tokio::join!(asking, conversing).0
     });
@@ -153,7 +153,8 @@ fn the_connection_lasts_until_one_of_the_two_has_ended() {
     driver.expect("a driver").block_on(async {
         let (mut new, side) = tokio::io::duplex(4096);
         let (read, write) = tokio::io::split(side);
-        let mut conversing = std::pin::pin!(converse(BufReader::new(read), write, &old, None));
+        let mut conversing =
+            std::pin::pin!(serve_handover(BufReader::new(read), write, &old, None));
         new.write_all(format!("{TAKE}{PUBLISHED}").as_bytes()).await.expect("it listens");
         let mut told = String::new();
         let answers = async {

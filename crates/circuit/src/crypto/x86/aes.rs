@@ -68,13 +68,13 @@ impl<V: Vectors, const KEY: usize> Encryptor<V, KEY> {
 
     #[inline(always)]
     pub(super) fn encrypt<const N: usize>(&self, v: V, vectors: &mut [V::Vector; N]) {
-        self.encrypt_beside(v, vectors, &mut (), 0);
+        self.encrypt_interleaved(v, vectors, &mut (), 0);
     }
 
     /// [`Self::encrypt`], with [`PARALLEL`] steps of `work` interleaved between its rounds,
     /// starting at step `first`.
     #[inline(always)]
-    pub(super) fn encrypt_beside<const N: usize>(
+    pub(super) fn encrypt_interleaved<const N: usize>(
         &self,
         v: V,
         vectors: &mut [V::Vector; N],

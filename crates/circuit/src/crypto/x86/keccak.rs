@@ -16,7 +16,7 @@ pub(super) trait SlotVectors<const SLOTS: usize>: Lanes {
     fn transpose(self, blocks: &[&[u8; RATE_BYTES]; SLOTS], at: usize) -> [Self::Lane; 2];
 }
 
-/// Vectors of 512 bits.
+/// The proof for vectors of 512 bits, which hold eight states.
 #[derive(Clone, Copy)]
 pub(super) struct Wide(pub Avx512F);
 
@@ -54,7 +54,8 @@ lanes! {
     );
 }
 
-// The constant of ternary logic is the function's value for a = 0xf0, b = 0xcc and c = 0xaa.
+// The constant of a `ternarylogic` instruction is its truth table: the function's value for a =
+// 0xf0, b = 0xcc and c = 0xaa.
 lanes! {
     Avx512F, __m256i:
     splat(word: u64) = _mm256_set1_epi64x(word.cast_signed());

@@ -17,7 +17,7 @@ const DISTANCE_BITS: [[Block; 4]; 2] = {
     [[set, clear, set, clear], [set, set, clear, clear]]
 };
 
-/// A factor, and the sum of its halves for Karatsuba's multiplication.
+/// A factor, and the XOR of its halves, for Karatsuba's multiplication.
 #[derive(Clone, Copy)]
 pub(super) struct Factor<V: Vectors> {
     value: V::Vector,
@@ -74,7 +74,8 @@ impl<V: Vectors> Products<V> {
         Self { low: zero, middle: zero, high: zero }
     }
 
-    /// Keeps the compiler from moving the additions so far past later instructions.
+    /// An optimization barrier: keeps the compiler from delaying the earlier additions past this
+    /// point.
     #[inline(always)]
     pub(super) fn pin(&mut self, v: V) {
         *self = Self { low: v.pin(self.low), middle: v.pin(self.middle), high: v.pin(self.high) };

@@ -2,8 +2,8 @@
 //!
 //! A cell's first counter and its left part are one block each, so they are computed for several
 //! cells in one vector. The hash of a cell is interleaved with the key stream of the next cell, not
-//! with its own: the hash reads at other offsets than the key stream wrote, and such a load would
-//! stall on recent stores.
+//! of the same cell. The hash's loads are not aligned with the key stream's stores, so they would
+//! stall directly after those stores.
 
 use super::aes::{Decryptor, Encryptor, PARALLEL, Steps};
 use super::polyval::{Factor, MESSAGE_BLOCKS, Products, powers};
@@ -16,7 +16,8 @@ use crate::crypto::{BLOCK_BYTES, Block, bytes_at};
 /// blocks in every vector type.
 const GROUP_CELLS: usize = 32;
 
-/// Where the hashed message would begin in a cell: `tweak | command | right part | two zeros`.
+/// The hashed message is `tweak | command | right part | two zeros`. This is its offset in a cell,
+/// if the right part stays in place.
 const MESSAGE_AT: usize = RIGHT_AT - 1 - BLOCK_BYTES;
 const _: () = assert!(MESSAGE_AT + MESSAGE_BLOCKS * BLOCK_BYTES == CELL_BYTES + 2);
 
@@ -33,7 +34,8 @@ static COUNTS: [Block; MESSAGE_BLOCKS] = {
     counts
 };
 
-/// POLYVAL of the message of a cell that has its command directly before its right part.
+/// Computes POLYVAL of one cell's message, step by step. The cell's command must have been copied
+/// to the byte before its right part.
 struct MessageHash<'a, V: Vectors> {
     v: V,
     powers: &'a [Factor<V>],
@@ -106,7 +108,7 @@ fn add_key_stream<V: Vectors>(
     cell: &mut Cell,
     work: &mut impl Steps,
 ) {
-    // The left part is saved, so the message can be built in place.
+    // The caller has saved the left part, so its last byte can be overwritten with the command.
     cell[RIGHT_AT - 1] = cell[COMMAND_AT];
     let counter = v.splat(counter);
     let group_bytes = PARALLEL * V::BYTES;
@@ -132,7 +134,7 @@ fn add_group<V: Vectors>(
     for (index, vector) in stream.iter_mut().enumerate() {
         *vector = v.xor(counter, v.load(&COUNTS.as_flattened()[at + index * V::BYTES..]));
     }
-    cipher.encrypt_beside(v, &mut stream, work, at / V::BYTES);
+    cipher.encrypt_interleaved(v, &mut stream, work, at / V::BYTES);
     let whole = bytes.len() / V::BYTES;
     for (index, vector) in stream[..whole].iter().enumerate() {
         let bytes = &mut bytes[index * V::BYTES..];

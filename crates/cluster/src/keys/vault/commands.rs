@@ -1,8 +1,8 @@
 //! The operator's commands for the vaults of all nodes: lock, wipe, unlock and approve.
 //!
-//! Any node that answers at its address, and has no grant for a different address, may lock the
-//! other nodes. A wipe cannot be undone, so the node also needs a grant of each master key for its
-//! address. An unlock has to be signed by the master key.
+//! A node obeys another node's lock if that node answers at its stored address, and has no grant
+//! for a different address. A wipe cannot be undone, so its sender also needs a grant of each
+//! master key for that address. An unlock has to be signed by the master key.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -19,7 +19,7 @@ use crate::keys::NotGiven;
 use crate::limits::{VAULT_CALL_SECONDS_MAX, VAULT_REPORT_SECONDS};
 use crate::protocol::vault::{Commands, KeysRefusal, VaultReport};
 
-/// A command that makes keys unavailable.
+/// A command that makes keys unavailable: a lock or a wipe.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ClosingCommand {
     /// `vault lock`, and whether it has `--all`.
@@ -30,13 +30,13 @@ pub enum ClosingCommand {
 
 /// The names of the nodes, grouped by the result of a command.
 #[derive(Debug, Default, PartialEq, Eq)]
-pub struct Reached {
+pub struct CommandResults {
     /// Nodes that have carried out the command.
     pub obeyed: Vec<String>,
     /// Nodes that have not carried out the command yet, and will when they receive it.
     pub unreached: Vec<String>,
     /// Nodes with unsealed keys, which the command does not affect.
-    pub plain: Vec<String>,
+    pub unsealed: Vec<String>,
     /// Nodes that are locked, but could not remove a file.
     pub files_left: Vec<String>,
 }
@@ -135,7 +135,7 @@ impl ClusterVault {
     pub(super) async fn obey_commands(
         self: &Arc<Self>,
         machine: Name32,
-        theirs: &Commands,
+        their_commands: &Commands,
         answered_at: SocketAddr,
     ) {
         let services = self.keys.local_services();
@@ -143,7 +143,7 @@ impl ClusterVault {
         let locks = [ClosingCommand::Lock(true), ClosingCommand::Lock(false)];
         for command in may_wipe.then_some(ClosingCommand::Wipe).into_iter().chain(locks) {
             let (at_ms, is_outdated) = {
-                let (record, at_ms) = (&self.state().record, theirs.last(command));
+                let (record, at_ms) = (&self.state().record, their_commands.last(command));
                 if at_ms <= record.commands.last(command).max(record.joined_ms) {
                     continue;
                 }
@@ -160,7 +160,7 @@ impl ClusterVault {
         }
     }
 
-    /// Carries out a command on this node, and only then records it for this node's reports.
+    /// Carries out a command on this node. Only after that do this node's reports pass it on.
     async fn obey(self: &Arc<Self>, command: ClosingCommand, at_ms: u64) -> Result<(), NotGiven> {
         let locked_before = self.locked_ms();
         self.state().note_locked(at_ms);
@@ -175,7 +175,7 @@ impl ClusterVault {
                     state.note_locked(at_ms);
                     state.note_command(command, at_ms);
                 }
-                // Nothing was locked, so the node's next process may still ask for keys.
+                // Nothing was locked: undo `note_locked`, so that the node may still ask for keys.
                 Err(_)
                     if state.record.locked_ms == Some(at_ms)
                         && state.record.commands.last(command) < Some(at_ms) =>
@@ -196,9 +196,12 @@ impl ClusterVault {
     ///
     /// # Errors
     /// If this node cannot carry out the command; the other nodes then do not receive it.
-    pub async fn command(self: &Arc<Self>, command: ClosingCommand) -> Result<Reached, NotGiven> {
-        self.follow_membership();
-        self.follow_keys();
+    pub async fn command(
+        self: &Arc<Self>,
+        command: ClosingCommand,
+    ) -> Result<CommandResults, NotGiven> {
+        self.reload_membership();
+        self.refresh_grants_and_request();
         let services = self.keys.local_services();
         let at_ms = {
             let mut state = self.state();
@@ -224,18 +227,20 @@ impl ClusterVault {
         };
         let is_done = |peer: &VaultPeer| peer.report.as_ref().is_some_and(has_obeyed);
         self.wait_until(VAULT_REPORT_SECONDS, |state| state.peers.values().all(is_done)).await;
-        let (ours, state, mut reached) = (self.report(self.me()), self.state(), Reached::default());
+        let ours = self.report(self.me());
+        let state = self.state();
+        let mut results = CommandResults::default();
         let others = state.peers.values().map(|peer| (&peer.name, peer.report.as_ref()));
         for (name, report) in [(&ours.name, Some(&ours))].into_iter().chain(others) {
             let list = match report.filter(|report| has_obeyed(report)) {
-                Some(report) if report.has_plain_keys => &mut reached.plain,
-                Some(report) if report.has_files_left => &mut reached.files_left,
-                Some(_) => &mut reached.obeyed,
-                None => &mut reached.unreached,
+                Some(report) if report.has_plain_keys => &mut results.unsealed,
+                Some(report) if report.has_files_left => &mut results.files_left,
+                Some(_) => &mut results.obeyed,
+                None => &mut results.unreached,
             };
             list.push(name.clone());
         }
-        Ok(reached)
+        Ok(results)
     }
 
     /// Approves the request for keys that has this code. Returns the name of the requesting node.
@@ -260,7 +265,7 @@ impl ClusterVault {
                 return Err(ApprovalError::Closed);
             }
             (peer.approved, peer.served) = (Some(code.clone()), None);
-            peer.call.notify_one();
+            peer.call_now.notify_one();
             (machine, peer.name.clone())
         };
         let refusal = |peer: &VaultPeer| {
@@ -286,8 +291,8 @@ impl ClusterVault {
 
     /// Wait until the peers' reports make `condition` true, for `seconds` at most.
     async fn wait_until(&self, seconds: u64, condition: impl Fn(&VaultState) -> bool) {
-        let mut heard = self.heard.subscribe();
-        let waited = heard.wait_for(|()| condition(&self.state()));
+        let mut arrivals = self.report_arrived.subscribe();
+        let waited = arrivals.wait_for(|()| condition(&self.state()));
         let _ = tokio::time::timeout(Duration::from_secs(seconds), waited).await;
     }
 }

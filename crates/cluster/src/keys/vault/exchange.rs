@@ -1,4 +1,5 @@
-//! The calls between two vaults: reports both ways, and keys in answer to a request.
+//! The calls between two vaults. They exchange reports, and the caller sends keys if the other
+//! vault's report requests them.
 
 use std::io;
 use std::net::SocketAddr;
@@ -33,8 +34,8 @@ use crate::ticket::Grant;
 const CALL_TIMEOUT: Duration = Duration::from_secs(VAULT_CALL_SECONDS_MAX);
 /// The pause between calls after a failed call, or while this node waits for keys.
 const SHORT_PAUSE: Duration = Duration::from_millis(VAULT_POLL_MS);
-/// The pause between calls to a node whose release has no vault calls, and before the same request
-/// is served again.
+/// The pause between calls to a node that keeps hanging up, as a release without vault calls does.
+/// Also the time before keys are sent again for the same request.
 const LONG_PAUSE: Duration = Duration::from_secs(VAULT_PAUSE_SECONDS_MAX);
 
 /// Whether a time that another node states is not too far ahead of our clock.
@@ -111,7 +112,7 @@ impl ClusterVault {
             }
             VaultCall::Keys(keys) => {
                 let vault = Arc::clone(self);
-                let _ = tokio::task::spawn_blocking(move || vault.take(machine, &keys)).await;
+                let _ = tokio::task::spawn_blocking(move || vault.install(machine, &keys)).await;
                 Ok(None)
             }
         }
@@ -122,30 +123,30 @@ impl ClusterVault {
         let mut client = None;
         let mut hang_ups = 0;
         loop {
-            let call = self.state().peers.get(&machine).map(|peer| Arc::clone(&peer.call));
-            let call = call.unwrap_or_default();
-            let called = self.call(machine, &mut client).await;
+            let call_now = self.state().peers.get(&machine).map(|peer| Arc::clone(&peer.call_now));
+            let call_now = call_now.unwrap_or_default();
+            let result = self.call(machine, &mut client).await;
             let is_eof = |error: &io::Error| error.kind() == io::ErrorKind::UnexpectedEof;
-            let has_hung_up = matches!(&called, Err(LinkError::Io(error)) if is_eof(error));
+            let has_hung_up = matches!(&result, Err(LinkError::Io(error)) if is_eof(error));
             hang_ups = if has_hung_up { hang_ups + 1_u64 } else { 0 };
             let pause = {
                 let mut state = self.state();
-                state.peers.entry(machine).and_modify(|peer| peer.is_silent = called.is_err());
+                state.peers.entry(machine).and_modify(|peer| peer.is_unreachable = result.is_err());
                 match hang_ups {
-                    // Reconnect at once: the link led to an earlier process or member.
+                    // Reconnect at once: the process or member that held the link may have ended.
                     1 => Duration::ZERO,
                     4.. => LONG_PAUSE,
-                    _ if called.is_err() || state.request.is_some() => SHORT_PAUSE,
+                    _ if result.is_err() || state.request.is_some() => SHORT_PAUSE,
                     _ => clock::until_next(Duration::from_secs(VAULT_REPORT_SECONDS)),
                 }
             };
-            let _ = tokio::time::timeout(pause, call.notified()).await;
+            let _ = tokio::time::timeout(pause, call_now.notified()).await;
             // A minimum pause, so that another node cannot trigger calls in a tight loop.
             tokio::time::sleep(SHORT_PAUSE / 20).await;
         }
     }
 
-    /// Exchange reports with a machine at its stored address, and serve its request.
+    /// Exchanges reports with a machine at its stored address, and answers its request for keys.
     pub(super) async fn call(
         self: &Arc<Self>,
         machine: Name32,
@@ -163,7 +164,7 @@ impl ClusterVault {
         let theirs = theirs.ok_or(LinkError::Astray)?;
         if self.state().is_new(machine, &theirs) {
             // The machine may have been evicted or replaced since the last poll.
-            self.follow_membership();
+            self.reload_membership();
         }
         if self.address_of(machine) != Some(address) {
             return Err(LinkError::Silent);
@@ -197,7 +198,7 @@ impl ClusterVault {
         let services = self.keys.local_services();
         let is_new = self.state().note_report(machine, report, &services);
         if !self.state().has_moved(machine, answered_at, &services) {
-            self.follow_changes(machine, report, answered_at, services).await;
+            self.apply_changes(machine, report, answered_at, services).await;
         } else if is_new {
             tracing::warn!(
                 "a node has a new address and no grant for it: its clients and locks count only \
@@ -207,11 +208,11 @@ impl ClusterVault {
         if is_new {
             self.poll_again.notify_one();
         }
-        self.heard.send_replace(());
+        self.report_arrived.send_replace(());
     }
 
     /// Carries out the commands in a machine's report, and merges its authorized clients.
-    async fn follow_changes(
+    async fn apply_changes(
         self: &Arc<Self>,
         machine: Name32,
         report: &VaultReport,
@@ -229,16 +230,17 @@ impl ClusterVault {
         }
     }
 
-    /// Hand keys to a machine that has answered at its address with a request. Blocks.
+    /// Returns the keys to send to a machine whose report, received at its stored address, requests
+    /// them. Blocks.
     fn give(&self, machine: Name32, theirs: &VaultReport) -> Option<HandOver> {
         let request = theirs.request.as_ref()?;
-        self.follow_membership();
+        self.reload_membership();
         let mut services = self.keys.local_services();
         services.retain(|service| {
             service.master().is_some() && request.wanted.contains_key(&service.onion)
         });
         let is_strict = self.keys.is_strict();
-        self.state().decide(machine, theirs, &mut services, is_strict)?;
+        self.state().retain_allowed(machine, theirs, &mut services, is_strict)?;
         let seal = |service: &LocalService| {
             let sealed = self.seal(machine, theirs, request, service);
             sealed.inspect_err(|why| tracing::warn!("another node gets no keys: {why}")).ok()
@@ -254,7 +256,7 @@ impl ClusterVault {
         Some(HandOver { keys, is_informed: record.is_informed, grants, strict })
     }
 
-    /// Seals the keys of one service to a request, and signs a new grant. Blocks.
+    /// Seals the keys of one service to the request's public key, and signs a new grant. Blocks.
     fn seal(
         &self,
         machine: Name32,
@@ -288,7 +290,7 @@ impl ClusterVault {
     }
 
     /// Installs the keys that a machine has sent for this node's request. Blocks.
-    fn take(&self, machine: Name32, sent: &HandOver) {
+    fn install(&self, machine: Name32, sent: &HandOver) {
         let Some((request, key)) = self.state().request.clone() else { return };
         let me = self.me();
         let services = self.keys.local_services();
@@ -305,8 +307,8 @@ impl ClusterVault {
                 let contents = key.open(&purpose, &STANDARD.decode(sealed).ok()?).ok()?;
                 Some(Handed { service, kind, contents })
             };
-            let is_right = is_new && is_asked && grant.is_authentic();
-            let Some(handed) = is_right.then(open).flatten() else { continue };
+            let is_valid = is_new && is_asked && grant.is_authentic();
+            let Some(handed) = is_valid.then(open).flatten() else { continue };
             let terms = GrantTerms { is_from_sealed: *is_from_sealed, ..GrantTerms::default() };
             let is_wanted = || !self.state().record.is_locked_by_command(onion);
             if let Err(why) = self.keys.accept(&handed, &terms, &is_wanted) {
@@ -326,7 +328,7 @@ impl ClusterVault {
 }
 
 impl VaultState {
-    /// Keep the grants that concern the cluster's machines and these services.
+    /// Records those of `grants` that are for one of the cluster's machines and one of `services`.
     fn note_grants<'a>(
         &mut self,
         grants: impl Iterator<Item = &'a MasterSigned<NodeGrant>>,
@@ -340,7 +342,7 @@ impl VaultState {
         }
     }
 
-    /// Whether a report differs from the machine's last answer.
+    /// Whether `report` differs from the machine's last report.
     fn is_new(&self, machine: Name32, report: &VaultReport) -> bool {
         self.peers.get(&machine).is_some_and(|peer| peer.report.as_ref() != Some(report))
     }
@@ -353,17 +355,17 @@ impl VaultState {
         grants.max_by_key(|grant| grant.at_ms).is_some_and(|grant| grant.address != address)
     }
 
-    /// Handles a report from a caller that has a machine's key: calls the machine back if it was
-    /// unreachable, the report is new, or this node can serve the report's request.
+    /// Handles the unverified report of an incoming call. Calls the machine back if it was
+    /// unreachable, if the report is new, or if this node has keys that the report requests.
     fn call_back(&self, machine: Name32, report: &VaultReport, services: &[LocalService]) {
         let Some(peer) = self.peers.get(&machine) else { return };
-        if peer.is_silent || self.is_new(machine, report) || can_serve(report, services) {
-            peer.call.notify_one();
+        if peer.is_unreachable || self.is_new(machine, report) || can_serve(report, services) {
+            peer.call_now.notify_one();
         }
     }
 
-    /// Records a report, except its locks, wipes and clients. Returns whether the report has
-    /// changed.
+    /// Records a report, and returns whether it has changed. Its locks, wipes and clients are left
+    /// to `apply_changes`.
     fn note_report(
         &mut self,
         machine: Name32,
@@ -414,7 +416,7 @@ impl VaultState {
 
     /// Reduces `services` to those whose keys the machine gets now. Returns `None` if it gets no
     /// keys.
-    fn decide(
+    fn retain_allowed(
         &mut self,
         machine: Name32,
         theirs: &VaultReport,

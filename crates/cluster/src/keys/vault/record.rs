@@ -1,6 +1,6 @@
 //! The record in `grants.json`, from which a node decides which machines get keys. It contains no
-//! secret. Times are milliseconds since 1970, raised where needed so that each is later than every
-//! time that its node knew of.
+//! secret. Times are milliseconds since 1970. A node that dates an event uses its clock, or a later
+//! time if it already knows of a later event.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -27,8 +27,8 @@ pub struct VaultRecord {
     pub(super) known: BTreeSet<Name32>,
     /// The newest grant of each machine for each onion address.
     pub(super) grants: Vec<MasterSigned<NodeGrant>>,
-    /// When machines were evicted. A new ticket does not undo an eviction, because any member can
-    /// make a ticket.
+    /// When machines were evicted. An eviction voids the machine's earlier grants, even if it joins
+    /// again with a ticket, because any member can make a ticket.
     pub(super) evicted: BTreeMap<Name32, u64>,
     /// The time of the latest eviction that was dropped from the full `evicted` map. All machines'
     /// grants up to this time are void.
@@ -39,11 +39,12 @@ pub struct VaultRecord {
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub(super) protections: BTreeMap<Name32, ServiceProtections>,
     pub(super) commands: Commands,
-    /// When a command has locked this node.
+    /// When a command last locked this node.
     pub(super) locked_ms: Option<u64>,
     /// For each machine, the time of its last hand-over of keys that this node has logged.
     pub(super) logged: BTreeMap<Name32, u64>,
-    /// Whether this process knows of all evictions; only its successor in an upgrade reads this.
+    /// Whether this process knows of all evictions. The stored value counts only for the successor
+    /// in an upgrade; any other process starts with `false`.
     pub is_informed: bool,
 }
 
@@ -154,8 +155,8 @@ impl VaultRecord {
         }
     }
 
-    /// Records whether a machine reports being strict. A stolen disk can send reports too, so a
-    /// machine with a grant stops being strict only by a newer grant.
+    /// Records whether a machine reports being strict. A thief with the machine's disk could send a
+    /// false report, so only a newer grant can make a machine that has a grant non-strict.
     pub(super) fn note_strict(&mut self, machine: Name32, is_strict: bool) {
         if is_strict {
             self.strict.insert(machine);
@@ -166,7 +167,7 @@ impl VaultRecord {
 
     /// Sets the cluster's machines. Each machine that is no longer among them counts as evicted at
     /// `at_ms`, unless another node has reported the time of its eviction.
-    pub(super) fn follow(&mut self, known: BTreeSet<Name32>, at_ms: u64) {
+    pub(super) fn set_known(&mut self, known: BTreeSet<Name32>, at_ms: u64) {
         for removed in std::mem::replace(&mut self.known, known.clone()).difference(&known) {
             let mut grants = self.grants.iter().filter(|grant| grant.says.machine == removed.0);
             if !self.evicted.contains_key(removed) || grants.any(|grant| !self.is_void(&grant.says))
@@ -205,7 +206,7 @@ impl VaultRecord {
         is_strict: bool,
     ) -> Result<(), KeysRefusal> {
         self.check_grant(applicant)?;
-        // A stolen disk can misreport its node's setting, but cannot sign a grant.
+        // A thief with a node's disk can misreport the node's setting, but cannot sign a grant.
         let signed_strict = self.grants.iter().any(|grant| grant.says.is_strict);
         match () {
             () if is_strict || signed_strict || !self.strict.is_empty() => Err(KeysRefusal::Strict),
@@ -275,9 +276,9 @@ mod tests {
         let (master, mut record) = (MasterKey::generate(), record());
         let old = MasterSigned::new(&master, grant(1, 1));
         record.note_grant(&old);
-        record.follow([].into(), 5);
+        record.set_known([].into(), 5);
         assert_eq!(ask(&record, &master, 1), Err(KeysRefusal::Evicted));
-        record.follow([NODE].into(), 6);
+        record.set_known([NODE].into(), 6);
         record.note_grant(&old);
         assert_eq!(ask(&record, &master, 1), Err(KeysRefusal::Evicted));
         record.note_grant(&MasterSigned::new(&master, grant(1, record.latest_ms() + 1)));

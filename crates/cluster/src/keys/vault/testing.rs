@@ -128,8 +128,8 @@ impl TestVault {
 
     /// Read the stored membership, sign a grant if the key is open, and store the record.
     pub(crate) fn poll(&self) {
-        self.vault.follow_membership();
-        self.vault.follow_keys();
+        self.vault.reload_membership();
+        self.vault.refresh_grants_and_request();
         self.vault.store();
     }
 

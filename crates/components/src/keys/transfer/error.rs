@@ -23,7 +23,7 @@ pub(crate) enum NotTaken {
     #[error("service {0:?} has this onion address already")]
     SameAddress(String),
     #[error("the other node's credentials expire no later than this node's")]
-    NotLonger,
+    NoLaterExpiry,
     /// The operator has locked this node.
     #[error(transparent)]
     Vault(#[from] VaultError),

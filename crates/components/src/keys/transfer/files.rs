@@ -1,10 +1,10 @@
 //! Writes the files for keys that come from another node.
 //!
-//! | keys | at their source | in the file |
+//! | keys | on the sending node | this node's file holds |
 //! |---|---|---|
-//! | master key | sealed | the same sealed file, unless the node has one |
-//! | credentials | from a sealed key | a marker that the credentials are in memory only |
-//! | either | plain | the keys |
+//! | master key | sealed | the same sealed file, unless this node already has one |
+//! | credentials | derived from a sealed key | a marker that the credentials are in memory only |
+//! | either kind | not sealed | the keys, unsealed |
 
 use std::sync::Arc;
 
@@ -19,8 +19,8 @@ use super::error::NotTaken;
 use crate::keys::from_cluster::FromCluster;
 use crate::keys::vault::Vault;
 
-/// Store the keys `sent` where a start will find them. Returns the keys to serve with, and a clause
-/// on how they are stored; `None` if the service has no file for them.
+/// Store the keys `sent` where the next start will find them. Returns the keys to serve with, and a
+/// text that says how they are stored; `None` if the service has no file for them.
 pub(super) fn store(
     vault: &Vault,
     wanted: Option<&FromCluster>,
@@ -79,8 +79,8 @@ fn store_master(
     Ok(KeySource::Master(path))
 }
 
-/// Write the file of credentials. Credentials that were once kept in memory only are never written
-/// later.
+/// Write the file of credentials. Once the file marks them as in memory only, it stays that way,
+/// even if later credentials come from an unsealed key.
 fn store_credentials(
     wanted: &FromCluster,
     handed: &Handed,

@@ -70,7 +70,7 @@ fn a_service_is_served_once_its_keys_have_come_and_keeps_its_address() {
     let (own, other) = (MasterKey::generate(), MasterKey::generate());
     assert_eq!(keys.missing(), ["shop"]);
     take(&keys, &credentials(&own, 3)).expect("they are right");
-    assert!(!keys.missing().contains(&"shop".to_owned()) && keys.names() == ["shop"]);
+    assert!(!keys.missing().contains(&"shop".to_owned()) && keys.names_for_ticket() == ["shop"]);
     let served = || keys.registry.served();
     assert_eq!(served()[0].onion, own.onion_address().to_string());
 
@@ -79,14 +79,14 @@ fn a_service_is_served_once_its_keys_have_come_and_keeps_its_address() {
     for wrong in [master(&other), credentials(&other, 9)] {
         assert!(matches!(take(&keys, &wrong), Err(NotTaken::OtherAddress)));
     }
-    assert!(matches!(take(&keys, &credentials(&own, 2)), Err(NotTaken::NotLonger)));
+    assert!(matches!(take(&keys, &credentials(&own, 2)), Err(NotTaken::NoLaterExpiry)));
     assert!(std::fs::read(&file).expect("it is there") == before && !at.join("shop.key").exists());
     take(&keys, &credentials(&own, 5)).expect("they end later");
     assert!(std::fs::read(&file).expect("it is there") != before);
 
     take(&keys, &master(&own)).expect("it has the same address");
     assert!(at.join("shop.key").exists() && served().len() == 1);
-    assert!(keys.names().is_empty(), "nothing is better than the master key");
+    assert!(keys.names_for_ticket().is_empty(), "nothing is better than the master key");
 }
 
 #[test]

@@ -7,7 +7,7 @@ use rustbalance_cluster::keys::vault::ClosingCommand;
 use rustbalance_vault::OnionAddress;
 use rustbalance_vault::unlock::KeySource;
 
-use super::{Vault, VaultError, remember};
+use super::{Vault, VaultError, save_address};
 use crate::registry::ServiceShared;
 
 impl Vault {
@@ -22,8 +22,8 @@ impl Vault {
         self.unlocker.sealed_file(&self.source(service.name())?, &keys)
     }
 
-    /// Use `source` as the file of a service's keys from now on. `address` is given if the file is
-    /// sealed, and is stored for a locked start.
+    /// Use `source` as the file of a service's keys from now on. If the file is sealed, pass its
+    /// `address`, which is stored so that the service can start with locked keys.
     pub(crate) fn set_source(
         &self,
         service: &str,
@@ -31,14 +31,14 @@ impl Vault {
         address: Option<OnionAddress>,
     ) {
         if let Some(address) = address {
-            remember(self.state_dir(), service, source.path(), address);
+            save_address(self.state_dir(), service, source.path(), address);
         }
         let mut sources = self.sources.lock().unwrap_or_else(PoisonError::into_inner);
         sources.retain(|(name, _)| name != service);
         sources.push((service.to_owned(), source));
     }
 
-    /// Carry out a command for the whole cluster. Keys that are not sealed stay as they are.
+    /// Carry out a cluster-wide lock or wipe on this node. Unsealed keys stay as they are.
     /// Returns `false` if the keys were locked but a file could not be removed.
     pub(crate) fn obey(&self, command: ClosingCommand) -> Result<bool, VaultError> {
         let obeyed = match command {

@@ -10,7 +10,7 @@ use crate::registry::ServiceShared;
 
 /// Keep a service's stored credentials up to date, for as long as the future is polled. They are
 /// written when the sealed keys are opened, and in each new time period.
-pub async fn keep(service: &Arc<ServiceShared>, vault: &Arc<Vault>) {
+pub async fn run(service: &Arc<ServiceShared>, vault: &Arc<Vault>) {
     let mut publisher = service.publisher.subscribe();
     let mut keys = service.keys.subscribe();
     let mut stored_periods = vault.stored_periods.subscribe();
@@ -24,12 +24,12 @@ pub async fn keep(service: &Arc<ServiceShared>, vault: &Arc<Vault>) {
         let live = publisher.borrow_and_update().live;
         // `None`: leave the file as it is. `Some(None)`: remove it.
         let wanted = match *current {
-            // Another process, or another form of the service, publishes, and owns the stored
-            // credentials.
+            // The stored credentials belong to the publisher, which is now another process or
+            // another form of the service.
             _ if service.service.publish_right.is_elsewhere() => None,
             ServiceKeys::Locked(_) => None,
             _ if periods == 0 || !vault.unlocker().has_opened(&current) => Some(None),
-            // Until there is a directory, the length of a time period is not known.
+            // Until there is a Tor directory, the length of a time period is not known.
             _ => live.map(|live| live.lasting(periods)),
         };
         // Drop the reference to the keys if there is nothing to do.
@@ -62,7 +62,7 @@ impl Vault {
         window: Option<Window>,
     ) {
         // The keys cannot be locked between the check below and the write.
-        let _locks = self.locks();
+        let _guard = self.lock_count();
         let is_configured = self.source(service.name()).is_some();
         if !is_configured || !Arc::ptr_eq(&service.keys.borrow(), keys) {
             return;
@@ -80,7 +80,7 @@ impl Vault {
         };
         let written = match keys.excerpt(window) {
             Ok(Some(excerpt)) => stored_credentials::replace(&path, &excerpt),
-            // The keys' own time periods end or begin too soon for this window.
+            // The keys are credentials themselves, and do not cover this window.
             Ok(None) => return,
             Err(error) => Err(std::io::Error::other(error)),
         };

@@ -120,11 +120,11 @@ fn credentials_of_services_that_are_gone_are_removed() {
 fn a_new_process_locks_and_wipes_nothing_until_the_old_one_has_ended() {
     let directory = tempfile::tempdir().expect("a temporary directory");
     let (_registry, vault) = process(directory.path());
-    vault.change_lock.beside_predecessor.store(true, Ordering::Relaxed);
+    vault.change_lock.predecessor_runs.store(true, Ordering::Relaxed);
     assert!(matches!(vault.lock(false), Err(VaultError::HandingOver)));
     assert!(matches!(vault.wipe(), Err(VaultError::HandingOver)));
     assert!(directory.path().join("sealed.key").exists());
-    vault.change_lock.beside_predecessor.store(false, Ordering::Relaxed);
+    vault.change_lock.predecessor_runs.store(false, Ordering::Relaxed);
     assert_eq!(vault.lock(false).expect("one key is sealed"), ["shut"]);
 }
 

@@ -24,10 +24,11 @@ struct TorrcFiles {
     lines: Vec<TorrcLine>,
     /// The `%include` lines that match no file.
     unmatched: Vec<TorrcLine>,
-    /// Bytes of all files.
+    /// The total size of the files read.
     bytes: usize,
+    /// The number of files read.
     files: usize,
-    /// Directory entries examined.
+    /// The number of directory entries examined.
     entries: usize,
 }
 
@@ -69,7 +70,8 @@ pub(super) fn to_line(TorrcEntry { line, name, value }: TorrcEntry, shown_file: 
 }
 
 impl TorrcFiles {
-    /// Adds the options of `file`. Errors name `from`, the place that included the file.
+    /// Adds the options of `file`. Errors begin with `from`: the position of the `%include` line,
+    /// or the path of the top-level torrc.
     fn read(&mut self, file: &Path, depth: usize, from: &str) -> Result<(), TorrcRefusal> {
         let too_many = |limit: usize, unit: &str| {
             let fix = "put the onion services and the options that protect them into one file";
@@ -230,21 +232,28 @@ fn is_match(pattern: &[Wildcard], name: &[u8]) -> bool {
     if name.starts_with(b".") && pattern.first() != Some(&Wildcard::Byte(b'.')) {
         return false;
     }
-    let mut part = 0;
-    let mut at = 0;
+    let mut pattern_at = 0;
+    let mut name_at = 0;
     // The positions in the pattern and in the name just after the last `*`.
     let mut retry = None;
-    while let Some(byte) = name.get(at) {
-        match (pattern.get(part), retry) {
-            (Some(Wildcard::Many), _) => (part, retry) = (part + 1, Some((part + 1, at))),
-            (Some(element), _) if [Wildcard::One, Wildcard::Byte(*byte)].contains(element) => {
-                (part, at) = (part + 1, at + 1);
+    while let Some(byte) = name.get(name_at) {
+        match (pattern.get(pattern_at), retry) {
+            (Some(Wildcard::Many), _) => {
+                pattern_at += 1;
+                retry = Some((pattern_at, name_at));
             }
-            (_, Some((after, from))) => {
-                (part, at, retry) = (after, from + 1, Some((after, from + 1)));
+            (Some(element), _) if [Wildcard::One, Wildcard::Byte(*byte)].contains(element) => {
+                pattern_at += 1;
+                name_at += 1;
+            }
+            (_, Some((after_star, star_end))) => {
+                // Mismatch: let the last `*` match one more byte.
+                pattern_at = after_star;
+                name_at = star_end + 1;
+                retry = Some((pattern_at, name_at));
             }
             (_, None) => return false,
         }
     }
-    pattern[part..].iter().all(|element| *element == Wildcard::Many)
+    pattern[pattern_at..].iter().all(|element| *element == Wildcard::Many)
 }

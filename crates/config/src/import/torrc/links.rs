@@ -8,7 +8,8 @@ use super::values;
 /// The option for the source address of all connections.
 pub(super) const SOURCE: &str = "OutboundBindAddress";
 
-/// The option for links to relays. It overrides [`SOURCE`], separately for IPv4 and IPv6.
+/// The option for the source address of links to relays. It overrides [`SOURCE`], separately for
+/// IPv4 and IPv6.
 pub(super) const SOURCE_OF_LINKS: &str = "OutboundBindAddressOR";
 
 /// The scheme and the address of a proxy.
@@ -54,7 +55,8 @@ pub(super) fn tables(
     for lines in sources {
         bound.extend(addresses(lines, report));
     }
-    // With a source address RustBalance dials IPv4 alone, so tor's address for IPv6 is not needed.
+    // With a proxy, only a source address of the proxy's IP version is used. Otherwise IPv4 is
+    // preferred: with a source address, RustBalance dials relays only over IPv4.
     let is_used = |address: &IpAddr| {
         proxy.as_ref().is_none_or(|TorrcProxy(_, proxy)| proxy.is_ipv4() == address.is_ipv4())
     };

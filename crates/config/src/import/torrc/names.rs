@@ -77,8 +77,8 @@ fn all_options() -> impl Iterator<Item = &'static str> {
     ALL.iter().copied()
 }
 
-/// Returns the edit distance from `typed`, in lower case, to `correct`. Returns `None` if the
-/// distance is too large for a misspelling, unless `typed` only adds a suffix.
+/// Returns the edit distance from `typed`, which must be in lower case, to `correct`, or `None` if
+/// it is too large for a misspelling. `correct` with a suffix of any length counts as misspelt.
 fn distance(typed: &str, correct: &str) -> Option<usize> {
     if begins_with(typed, correct) {
         return Some(typed.len() - correct.len());

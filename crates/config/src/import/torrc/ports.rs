@@ -24,8 +24,8 @@ struct TorrcTarget {
     address: BackendAddress,
     /// The address as it is written to the configuration.
     text: String,
-    /// The number of lines with this target. tor picks one of a port's lines at random for each
-    /// stream.
+    /// The number of lines with this target. It acts as a weight, because tor picks one of a port's
+    /// lines at random for each stream.
     weight: u16,
 }
 
@@ -36,14 +36,14 @@ enum TorrcPortError {
     #[error(
         "write a port from 1 to 65535, then nothing, a port, ADDRESS, ADDRESS:PORT or unix:PATH"
     )]
-    Form,
+    Syntax,
     /// The path of a unix socket is relative.
     #[error("the socket's path is relative to where tor was started; write an absolute path")]
     Relative,
     /// The target is not a valid backend address.
     #[error("{}; {}", shown(&.0.reason()), shown(&.0.fix()))]
     Address(AddressError),
-    /// A limit is exceeded: the limit, and the things that it counts.
+    /// A limit is exceeded. The fields are the limit and the name of what it counts.
     #[error("there are more than {0} {1}; keep {0} of them")]
     TooMany(usize, &'static str),
 }
@@ -112,13 +112,13 @@ impl TorrcPorts {
 
 /// Parses a port number from 1 to 65535.
 fn port_number(text: &str) -> Result<u16, TorrcPortError> {
-    values::port(text).ok_or(TorrcPortError::Form)
+    values::port(text).ok_or(TorrcPortError::Syntax)
 }
 
 /// Parses the `TARGET` of a line. Its port defaults to `virtual_port`.
 fn target(typed: &str, virtual_port: u16) -> Result<TorrcTarget, TorrcPortError> {
     if !is_plain(typed) {
-        return Err(TorrcPortError::Form);
+        return Err(TorrcPortError::Syntax);
     }
     let read = |text: String, allowed: &[String]| {
         let address = parse_backend(&text, Path::new(""), allowed);
@@ -126,7 +126,7 @@ fn target(typed: &str, virtual_port: u16) -> Result<TorrcTarget, TorrcPortError>
     };
     if let Some(path) = typed.strip_prefix("unix:") {
         if !path.starts_with('"') && path.contains(' ') {
-            return Err(TorrcPortError::Form);
+            return Err(TorrcPortError::Syntax);
         }
         // tor has no abstract sockets: `unix:@name` is a relative path there.
         let target = read(typed.to_owned(), &[])?;
@@ -138,7 +138,7 @@ fn target(typed: &str, virtual_port: u16) -> Result<TorrcTarget, TorrcPortError>
         return read(format!("127.0.0.1:{port}"), &[]);
     }
     let host_and_port = values::host_and_port(typed, virtual_port).filter(|_| !typed.contains(' '));
-    let (host, port) = host_and_port.ok_or(TorrcPortError::Form)?;
+    let (host, port) = host_and_port.ok_or(TorrcPortError::Syntax)?;
     if let Some(address) = values::socket_address(host, port) {
         return read(address.to_string(), &[]);
     }
@@ -148,12 +148,12 @@ fn target(typed: &str, virtual_port: u16) -> Result<TorrcTarget, TorrcPortError>
         && host.contains(|c: char| c.is_ascii_alphabetic())
         && host.chars().all(|c| c.is_ascii_alphanumeric() || "-._".contains(c));
     if !is_name {
-        return Err(TorrcPortError::Form);
+        return Err(TorrcPortError::Syntax);
     }
     let target = read(format!("{host}:{port}"), &[host])?;
     match target.address {
         BackendAddress::Name { .. } | BackendAddress::Localhost { .. } => Ok(target),
         // `handler:80` and onion addresses are special in RustBalance, but host names to tor.
-        _ => Err(TorrcPortError::Form),
+        _ => Err(TorrcPortError::Syntax),
     }
 }

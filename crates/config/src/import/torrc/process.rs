@@ -1,6 +1,6 @@
 //! Converts the torrc options that apply to the whole tor process. An option that affects the
-//! services' protection is converted or refused; the others are listed by name in a comment. The
-//! output repeats no value except IP addresses, because values include passwords and bridges.
+//! services' protection is converted or refused; the others are listed by name in a comment. IP
+//! addresses are the only values copied to the output, because others may be passwords or bridges.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -13,7 +13,7 @@ use crate::import::escape::shown;
 /// How the import treats an option.
 #[derive(Clone, Copy)]
 enum TorrcRule {
-    /// The option is an error for this reason, unless its value has no effect.
+    /// The import fails with this reason, unless the option's value has no effect in tor.
     Refused(TorrcKind, &'static str),
     /// The option is not converted, and the output gets a comment with this text.
     Noted(&'static str),
@@ -229,7 +229,8 @@ fn effective_lines<'lines>(
     effective
 }
 
-/// Returns `[single_onion]` for the lines that enable single onion mode. A single line is an error.
+/// Returns `[single_onion]` for the lines that enable single onion mode. tor needs two options for
+/// that mode, so only one of them is an error.
 fn single_onion_table(lines: &[&TorrcLine], report: &mut TorrcReport) -> String {
     match lines {
         [] => String::new(),

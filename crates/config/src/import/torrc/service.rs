@@ -56,8 +56,8 @@ const SETTINGS: [(&str, RangeInclusive<u32>, u32); 14] = [
     (INSTANCE, 0..=1, 0),
 ];
 
-/// The longest directory name that is used as a service's name. The limit excludes onion addresses,
-/// which must not appear in the log.
+/// The longest directory name that is used as a service's name. An onion address is longer, so it
+/// cannot become a name and appear in the log.
 const NAME_CHARS_MAX: usize = 40;
 
 /// For each option of [`SETTINGS`] that a service sets: the value, and the last line that sets it.
@@ -150,7 +150,7 @@ impl<'lines> TorrcSettings<'lines> {
                 (VERSION, _) if number == Some(-1) => Some(*default),
                 _ => number.and_then(|number| u32::try_from(number).ok()),
             };
-            // tor checks the form of every line, and the range of the last.
+            // tor checks the syntax of all lines of an option, but the range of only the last one.
             match (value, *option, range.start(), range.end()) {
                 (Some(value), ..) if range.contains(&value) => {
                     settings.0.insert(option, (value, line));
@@ -159,8 +159,8 @@ impl<'lines> TorrcSettings<'lines> {
                 (_, CIRCUIT_ID, ..) => report.refuse(line, "write haproxy or none"),
                 (_, VERSION, ..) => report.refuse(line, "Tor has version 3 alone; remove the line"),
                 (_, _, 0, 1) => report.refuse(line, "write 0 or 1"),
-                (_, _, least, most) => {
-                    report.refuse(line, format_args!("write a number from {least} to {most}"));
+                (_, _, min, max) => {
+                    report.refuse(line, format_args!("write a number from {min} to {max}"));
                 }
             }
         }

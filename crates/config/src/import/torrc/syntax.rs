@@ -95,8 +95,8 @@ fn quoted(text: &str) -> Result<String, TorrcSyntaxError> {
     Ok(String::from_utf8_lossy(&bytes).into_owned())
 }
 
-/// Parses an unquoted value. A backslash at the end of a line continues the value. Once a value is
-/// continued, a line with a comment continues it too.
+/// Parses an unquoted value. A backslash at the end of a line continues the value. In a
+/// continuation line, a `#` comment continues the value too.
 fn unquoted<'text>(first: &'text str, following: &mut impl Iterator<Item = &'text str>) -> String {
     let mut value = String::new();
     for (index, text) in std::iter::once(first).chain(following).enumerate() {

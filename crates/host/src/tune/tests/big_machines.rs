@@ -99,11 +99,11 @@ fn the_units_affinity_decides_which_cpus_are_ours() {
                  CPUAffinity = 36 \\\n 37\n[Socket]\nCPUAffinity=2";
     tree.write(DROP_IN, lines);
     let restricted = machine(&tree, "rustbalance", "instances = 5");
-    assert_eq!(list_text(&restricted.ours), "32-37");
+    assert_eq!(list_text(&restricted.own_cpus), "32-37");
     assert_eq!(list_text(&wanted(&restricted, "interrupts")), "38-63,96-101");
-    assert_eq!(list_text(&Machine::at(tree.root.path(), None).ours), "32-37");
+    assert_eq!(list_text(&Machine::at(tree.root.path(), None).own_cpus), "32-37");
 
-    let ours = |name: &str, turbo: &str| list_text(&machine(&tree, name, turbo).ours);
+    let ours = |name: &str, turbo: &str| list_text(&machine(&tree, name, turbo).own_cpus);
     assert_eq!(ours("shop", "instances = 2"), "0-2", "another unit runs this file");
     tree.write("etc/systemd/system.conf", "[Manager]\nCPUAffinity=8-63");
     assert_eq!(ours("shop", "instances = 2"), "8-10");

@@ -7,14 +7,15 @@
 //!   host                  <------- cells ------->    guest
 //!   stops sending         <------- TAKE ---------    stops sending
 //!   flushes its records to the kernel
-//!   stops receiving on the ring
+//!   stops receiving from the relay
 //!   exports the TLS state --- STATE, STATE_END ->    adopts the TCP socket
 //!   guest                 <------- cells ------->    host
 //! ```
 //!
 //! The export consumes the TLS state, so only one process ever seals with it. If a process fails
-//! after the ring has stopped, the link closes. The three messages are cells of variable length; a
-//! relay cannot forge one, because the host forwards only the cells of the guest's circuits.
+//! after the old one has stopped receiving, the link closes. TAKE, STATE and STATE_END are cells of
+//! variable length. A relay cannot forge them, because the host forwards only the cells of the
+//! guest's circuits.
 
 use std::io;
 use std::os::fd::{AsFd as _, OwnedFd};
@@ -46,12 +47,12 @@ const STATE_END: u8 = 0xf2;
 
 const GUEST: LinkParty = LinkParty::Engine(GUEST_PORT);
 
-/// This process's side of the unix socket.
+/// This process's state for sharing the link with the other process.
 #[derive(Default)]
 pub(super) struct Forwarding {
     /// Splits the other process's bytes into cells.
     framer: Framer,
-    step: PassingStep,
+    step: HandoverStep,
     /// In the host: the unix socket.
     guest: Option<Socket>,
     /// In the host: a timer that expires if the guest's socket stays full for too long.
@@ -59,12 +60,12 @@ pub(super) struct Forwarding {
     /// Whether this process has sent a file descriptor of the TCP socket to another process.
     was_offered: bool,
     /// In the new process: the received file descriptor of the TCP socket, until it is adopted.
-    offered: Option<OwnedFd>,
+    tcp_fd: Option<OwnedFd>,
 }
 
 /// The progress of the TLS state's hand-over to the new process.
 #[derive(Default)]
-enum PassingStep {
+enum HandoverStep {
     /// Cells flow both ways.
     #[default]
     Idle,
@@ -80,17 +81,17 @@ impl LinkConnection {
     /// Creates a guest's connection. The relay's recorded handshake cells are queued for arti.
     pub(crate) fn inherited(
         stream: LinkStream,
-        offered: OwnedFd,
+        tcp_fd: OwnedFd,
         offer: &LinkOffer,
     ) -> LinkConnection {
         let mut connection = LinkConnection::new(stream, None, offer.certificate.clone());
         connection.forwarding.framer = Framer::after_versions();
-        connection.forwarding.offered = Some(offered);
+        connection.forwarding.tcp_fd = Some(tcp_fd);
         connection.multiplexer = Multiplexer::inherited();
         connection.multiplexer.receive(&offer.cells, time::now(), &mut connection.parties);
         connection.parties.transcript.ended_at = time::now().checked_sub(offer.age);
         if offer.is_guard {
-            connection.parties.creates.note_guard();
+            connection.parties.observer.note_guard();
         }
         connection
     }
@@ -100,15 +101,15 @@ impl LinkConnection {
         record.is_some_and(|record| record.first_hop().guard().is_some())
     }
 
-    /// Whether the link stays open for the guest after arti has dropped it as idle. A guard's link
-    /// does not, because arti's next link to that guard would be a second link.
+    /// Whether the link stays open for the guest after arti has dropped it as idle. A link to a
+    /// guard never does: once arti dialled again, the guard would see two links.
     pub(crate) fn stays_for_guest(&self) -> bool {
         self.has_guest() && self.parties.ports.is_empty() && !self.leads_to_guard()
     }
 
     /// Whether the link can pass to another process. A TLS 1.2 link cannot: its state stays in
     /// rustls.
-    pub(crate) fn can_pass(&mut self) -> bool {
+    pub(crate) fn can_hand_over(&mut self) -> bool {
         matches!(self.session, Some(TlsSession::InPlace(_))) && self.stream.ring_socket().is_ok()
     }
 
@@ -121,8 +122,8 @@ impl LinkConnection {
     }
 
     /// Whether the TLS state is being handed over. No cell may be sent meanwhile.
-    pub(crate) fn is_passing(&self) -> bool {
-        !matches!(self.forwarding.step, PassingStep::Idle)
+    pub(crate) fn is_handing_over(&self) -> bool {
+        !matches!(self.forwarding.step, HandoverStep::Idle)
     }
 
     /// Adds a guest, replacing any earlier guest. Returns the file descriptors for the guest: its
@@ -131,28 +132,28 @@ impl LinkConnection {
         self.remove_guest();
         let (ours, theirs) = UnixStream::pair()?;
         let socket = self.stream.ring_socket()?;
-        let offered = socket.as_fd().try_clone_to_owned()?;
+        let tcp_fd = socket.as_fd().try_clone_to_owned()?;
         self.forwarding.guest = Some(socket.adopt_beside(ours.into())?);
         self.forwarding.framer = Framer::after_versions();
         self.forwarding.was_offered = true;
-        Ok([theirs.into(), offered])
+        Ok([theirs.into(), tcp_fd])
     }
 
     /// Close the guest's socket, and destroy its circuits.
     pub(crate) fn remove_guest(&mut self) {
         if self.forwarding.guest.take().is_some() {
-            self.forwarding.step = PassingStep::Idle;
+            self.forwarding.step = HandoverStep::Idle;
             self.forwarding.stall = None;
-            self.parties.guest.clear();
+            self.parties.for_guest.clear();
             self.detach(GUEST_PORT);
         }
     }
 
     /// Ask the host for the TLS state.
     pub(crate) fn ask_for_state(&mut self) {
-        if self.forwarding.offered.is_some() && !self.is_passing() {
+        if self.forwarding.tcp_fd.is_some() && !self.is_handing_over() {
             self.send_message(TAKE, &[]);
-            self.forwarding.step = PassingStep::Asked(Zeroizing::default());
+            self.forwarding.step = HandoverStep::Asked(Zeroizing::default());
         }
     }
 
@@ -173,9 +174,9 @@ impl LinkConnection {
         let Forwarding { guest: Some(guest), stall, .. } = &mut self.forwarding else {
             return Poll::Ready(());
         };
-        let range = 0..self.parties.guest.len();
+        let range = 0..self.parties.for_guest.len();
         if !range.is_empty() {
-            guest.send_parts(std::mem::take(&mut self.parties.guest), &[range]);
+            guest.send_parts(std::mem::take(&mut self.parties.for_guest), &[range]);
         }
         // A guest that has ended is removed once its last cells are read.
         if guest.poll_room(cx).is_ready() {
@@ -192,11 +193,11 @@ impl LinkConnection {
 
     /// Stops receiving on the ring, once the guest has sent TAKE and all records are flushed.
     pub(crate) fn stop_when_flushed(&mut self, cx: &mut Context<'_>) -> io::Result<()> {
-        if let PassingStep::Flushing = self.forwarding.step {
+        if let HandoverStep::Flushing = self.forwarding.step {
             let socket = self.stream.ring_socket()?;
             if socket.poll_sent(cx)?.is_ready() {
                 socket.stop_receiving();
-                self.forwarding.step = PassingStep::Stopped;
+                self.forwarding.step = HandoverStep::Stopped;
             }
         }
         Ok(())
@@ -204,17 +205,17 @@ impl LinkConnection {
 
     /// Called when the stream yields no more bytes. If receiving was stopped for a hand-over, sends
     /// the state and continues as the guest. Returns `None` if the link has ended instead.
-    pub(crate) fn pass_state(&mut self) -> Option<()> {
-        let PassingStep::Stopped = std::mem::take(&mut self.forwarding.step) else { return None };
+    pub(crate) fn send_state(&mut self) -> Option<()> {
+        let HandoverStep::Stopped = std::mem::take(&mut self.forwarding.step) else { return None };
         let TlsSession::InPlace(layer) = self.session.take()? else { return None };
-        let records = layer.export()?;
+        let tls_state = layer.export()?;
         *self.stream.ring_socket().ok()? = self.forwarding.guest.take()?;
-        let length = u16::try_from(records.len()).ok()?.to_be_bytes();
-        let cells = self.multiplexer.export(GUEST);
-        let state = Zeroizing::new([&length[..], &records, &cells].concat());
+        let length = u16::try_from(tls_state.len()).ok()?.to_be_bytes();
+        let multiplexer_state = self.multiplexer.export(GUEST);
+        let state = Zeroizing::new([&length[..], &tls_state, &multiplexer_state].concat());
         state.chunks(u16::MAX.into()).for_each(|part| self.send_message(STATE, part));
         self.send_message(STATE_END, &[]);
-        self.parties.creates.forget_unanswered();
+        self.parties.observer.forget_unanswered();
         Some(())
     }
 
@@ -235,11 +236,11 @@ impl LinkConnection {
     fn apply(&mut self, cell: LinkCell<'_>, outward: &mut Vec<u8>) -> Option<()> {
         let is_guest = self.is_guest();
         match (cell.command, &mut self.forwarding.step) {
-            (TAKE, step @ PassingStep::Idle) if !is_guest => *step = PassingStep::Flushing,
-            (STATE, PassingStep::Asked(state)) if state.len() < limits::LINK_STATE_BYTES_MAX => {
+            (TAKE, step @ HandoverStep::Idle) if !is_guest => *step = HandoverStep::Flushing,
+            (STATE, HandoverStep::Asked(state)) if state.len() < limits::LINK_STATE_BYTES_MAX => {
                 state.extend_from_slice(&cell.bytes[BODY_AT + 2..]);
             }
-            (STATE_END, PassingStep::Asked(state)) => {
+            (STATE_END, HandoverStep::Asked(state)) => {
                 let state = std::mem::take(state);
                 self.become_host(&state)?;
             }
@@ -247,24 +248,26 @@ impl LinkConnection {
             // The host pads the link.
             (command::PADDING | command::VERSIONS | command::VARIABLE.., _) => {}
             _ if is_guest => {
-                self.parties.creates.note_alive();
+                self.parties.observer.note_alive();
                 self.multiplexer.receive(cell.bytes, time::now(), &mut self.parties);
             }
-            (_, PassingStep::Idle) => outward.extend_from_slice(cell.bytes),
+            (_, HandoverStep::Idle) => outward.extend_from_slice(cell.bytes),
             _ => return None,
         }
         Some(())
     }
 
+    /// Imports the received state, and switches from the unix socket to the TCP socket. The unix
+    /// socket then leads to the new guest. Returns `None` if the link has to close.
     fn become_host(&mut self, state: &[u8]) -> Option<()> {
         let mut state = Reader::from_slice(state);
         let length = state.take_u16().ok()?;
         let layer = RecordLayer::import(state.take(length.into()).ok()?)?;
         self.multiplexer.import(state, GUEST, time::now(), &mut self.parties).ok()?;
         let socket = self.stream.ring_socket().ok()?;
-        let adopted = socket.adopt_beside(self.forwarding.offered.take()?).ok()?;
+        let adopted = socket.adopt_beside(self.forwarding.tcp_fd.take()?).ok()?;
         self.forwarding.guest = Some(std::mem::replace(socket, adopted));
-        self.forwarding.step = PassingStep::Idle;
+        self.forwarding.step = HandoverStep::Idle;
         self.session = Some(TlsSession::InPlace(Box::new(layer)));
         Some(())
     }
@@ -278,8 +281,8 @@ impl LinkConnection {
     }
 }
 
-/// Shuts the TCP connection down, because a hung process with a descriptor of the socket would keep
-/// it open, and the guard would see it in addition to the next link.
+/// Shuts the TCP connection down. Closing is not enough: if the other process hangs, its file
+/// descriptor keeps the connection open, and the guard would count it in addition to the next link.
 impl Drop for LinkConnection {
     fn drop(&mut self) {
         if self.forwarding.was_offered && !self.is_guest() {

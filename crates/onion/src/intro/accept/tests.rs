@@ -54,7 +54,7 @@ impl Served {
         Served {
             service,
             directory: TestNetDirProvider::from(netdir),
-            point: PointKeys::lasting(introductions_max),
+            point: PointKeys::with_limit(introductions_max),
             relay: relay.expect("it has relays"),
             now: Instant::now(),
         }

@@ -17,13 +17,14 @@ impl Points {
     /// Returns a point's relay as the directory has it now.
     pub(super) fn relay_of(&self, claim: &PointClaim) -> Result<OwnedCircTarget, PointEvent> {
         let netdir = self.pool.directory().netdir(Timeliness::Timely);
-        let netdir = netdir.map_err(|_| PointEvent::NotAsked)?;
+        let netdir = netdir.map_err(|_| PointEvent::NotContacted)?;
         let relay = netdir.by_ids(&claim.relay).ok_or(PointEvent::Refused)?;
         Ok(OwnedCircTarget::from_circ_target(&relay))
     }
 
     /// Establish a point for `slot`, or a lingering point if `slot` is `None`. While circuits are
-    /// rate-limited, a point that is not essential waits behind uploads and clients.
+    /// rate-limited, a point that the service can do without (one that is not essential) waits
+    /// behind uploads and clients.
     pub(super) async fn establish(
         &self,
         slot: Option<u8>,
@@ -46,10 +47,11 @@ impl Points {
         }
         let failed = |error: IntroError| {
             tracing::debug!(slot, "introduction point: {error}");
-            if error.is_ours() { PointEvent::NotAsked } else { PointEvent::Refused }
+            if error.is_ours() { PointEvent::NotContacted } else { PointEvent::Refused }
         };
         let is_essential =
             slot.is_some_and(|slot| self.table.is_essential(&self.local, slot.into()));
+        // `Look` is the lowest priority.
         let purpose = if is_essential { Purpose::Point } else { Purpose::Look };
         let description = intro_point::describe(relay, &claim.keys).map_err(failed)?;
         let path = self.paths.slot(slot);
@@ -64,8 +66,8 @@ impl Points {
         Ok(point)
     }
 
-    /// Wait until this form may take a published point. The point counts as up meanwhile, since the
-    /// older form or process serves it.
+    /// If the point is published, wait until this form may take it over from the older form or
+    /// process. Meanwhile it counts as established, since it is still served there.
     async fn wait_until_active(
         &self,
         slot: Option<u8>,

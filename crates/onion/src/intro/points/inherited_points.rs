@@ -21,6 +21,7 @@ impl Points {
         let mut has_yielded = false;
         loop {
             let phase = self.store.phase();
+            // While a newer form or process takes the points over, and once more afterwards.
             if std::mem::replace(&mut has_yielded, phase == FormPhase::Yielded) || has_yielded {
                 self.lingering.release_closed();
             }
@@ -37,8 +38,8 @@ impl Points {
         }
     }
 
-    /// Whether this instance inherits the point at `place`. The points of a missing instance are
-    /// divided among the published instances.
+    /// Whether this instance inherits the point at `place`. If the point's own instance drains or
+    /// holds no points any more, one of the published instances inherits it.
     fn inherits(&self, place: &PointPlace) -> bool {
         let mut locals = self.table.point_holders();
         locals.retain(|local| !local.is_draining());

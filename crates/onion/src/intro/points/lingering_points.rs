@@ -54,11 +54,11 @@ impl<C> LingeringPoints<C> {
         points.push_back(Lingering { circuit, keys, until });
     }
 
-    /// Whether a lingering point with the authentication key `name` is still usable.
-    pub(super) fn answers(&self, name: &HsIntroPtSessionIdKey, now: Instant) -> bool {
+    /// Whether a lingering point with the authentication key `key` is still usable.
+    pub(super) fn has_usable(&self, key: &HsIntroPtSessionIdKey, now: Instant) -> bool {
         let points = self.lock();
         let mut alive = points.iter().filter(|point| self.is_usable(point, now));
-        alive.any(|point| point.keys.session_id() == *name)
+        alive.any(|point| point.keys.session_id() == *key)
     }
 
     /// Drop the points that a successor has taken over in a reload or an upgrade, without calling
@@ -68,7 +68,7 @@ impl<C> LingeringPoints<C> {
     }
 
     /// Returns the number of points that no client can use any more.
-    pub(super) fn useless(&self, now: Instant) -> usize {
+    pub(super) fn useless_count(&self, now: Instant) -> usize {
         self.lock().iter().filter(|point| !self.is_usable(point, now)).count()
     }
 
@@ -127,9 +127,9 @@ mod tests {
         let end = start + Duration::from_secs(limits::POINT_LINGER_SECONDS);
         let before = end - Duration::from_millis(1);
         points.close_one_useless(before);
-        assert!(points.answers(&keys.session_id(), before));
-        assert!(!points.answers(&PointKeys::generate().session_id(), before), "it is another");
-        assert!(!points.answers(&keys.session_id(), end));
+        assert!(points.has_usable(&keys.session_id(), before));
+        assert!(!points.has_usable(&PointKeys::generate().session_id(), before), "it is another");
+        assert!(!points.has_usable(&keys.session_id(), end));
         points.close_one_useless(end);
         assert!(!is_held(&circuit));
     }
@@ -146,15 +146,15 @@ mod tests {
             body[8..16].copy_from_slice(&number.to_le_bytes());
             assert!(of_full.seen.insert(&body));
         }
-        let answers = |keys: &PointKeys| points.answers(&keys.session_id(), now);
+        let answers = |keys: &PointKeys| points.has_usable(&keys.session_id(), now);
         assert_eq!(
             [&of_closed, &of_full, &of_other].map(|keys| answers(keys)),
             [false, false, true]
         );
         points.close_one_useless(now);
-        assert_eq!(points.useless(now), 1);
+        assert_eq!(points.useless_count(now), 1);
         points.close_one_useless(now);
-        assert_eq!(points.useless(now), 0);
+        assert_eq!(points.useless_count(now), 0);
         assert_eq!([&closed, &full, &other].map(is_held), [false, false, true]);
     }
 
@@ -166,9 +166,9 @@ mod tests {
         retired.iter().for_each(|(_, keys)| keys.end_by(end));
         let (_circuit, later) = replace(&points, now);
         retired.iter().for_each(|(_, keys)| keys.end_by(end + Duration::from_secs(60)));
-        assert_eq!(points.useless(end - Duration::from_millis(1)), 0);
-        assert!(retired.iter().all(|(_, keys)| !points.answers(&keys.session_id(), end)));
-        assert!(points.answers(&later.session_id(), end));
+        assert_eq!(points.useless_count(end - Duration::from_millis(1)), 0);
+        assert!(retired.iter().all(|(_, keys)| !points.has_usable(&keys.session_id(), end)));
+        assert!(points.has_usable(&later.session_id(), end));
     }
 
     #[test]

@@ -1,11 +1,11 @@
 //! Chooses the relays of one instance's points; each is reserved for the whole service.
 //!
 //! A relay carries at most one point of a service, counting the points of external instances too.
-//! Where the directory has no free relay left, as in a network of few relays, a relay carries one
+//! If the directory has no free relay left, as in a network of few relays, a relay may carry one
 //! point of each instance; even then no descriptor names a relay twice.
 //!
-//! Two nodes may choose a relay before they know of each other. One of the nodes then chooses
-//! another relay.
+//! Two nodes may choose the same relay before they know of each other. One of the nodes then
+//! chooses another relay.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
@@ -27,12 +27,12 @@ pub(super) struct Relays {
 }
 
 /// A relay that is reserved for a point, until this is dropped.
-pub(super) struct Reserved {
+pub(super) struct ReservedRelay {
     relays: Arc<Relays>,
     pub(super) ids: RelayIds,
 }
 
-impl Drop for Reserved {
+impl Drop for ReservedRelay {
     fn drop(&mut self) {
         self.relays.reservations.release(&self.ids);
         self.relays.own().retain(|relay| *relay != self.ids);
@@ -55,23 +55,27 @@ impl Relays {
     }
 
     /// Reserve a random relay for a point; `None` when each relay carries a point of this instance,
-    /// or another core has reserved the relay in between.
-    pub(super) fn reserve(self: &Arc<Self>, netdir: &NetDir) -> Option<Reserved> {
+    /// or when another core has just reserved the chosen relay.
+    pub(super) fn reserve(self: &Arc<Self>, netdir: &NetDir) -> Option<ReservedRelay> {
         let own = self.own().clone();
-        let (relay, shared) = match self.select_free(netdir) {
+        let (relay, may_share) = match self.select_free(netdir) {
             Some(relay) => (relay, false),
             None => (select(netdir, &own)?, true),
         };
-        self.reserve_this(RelayIds::from_relay_ids(&relay), shared)
+        self.reserve_relay(RelayIds::from_relay_ids(&relay), may_share)
     }
 
-    /// Reserve this relay; `None` if it carries a point, unless it may be `shared`.
-    pub(super) fn reserve_this(self: &Arc<Self>, ids: RelayIds, shared: bool) -> Option<Reserved> {
-        if !self.reservations.reserve(&ids, shared) {
+    /// Reserve this relay; `None` if it already carries a point and `may_share` is false.
+    pub(super) fn reserve_relay(
+        self: &Arc<Self>,
+        ids: RelayIds,
+        may_share: bool,
+    ) -> Option<ReservedRelay> {
+        if !self.reservations.reserve(&ids, may_share) {
             return None;
         }
         self.own().push(ids.clone());
-        Some(Reserved { relays: Arc::clone(self), ids })
+        Some(ReservedRelay { relays: Arc::clone(self), ids })
     }
 
     /// Returns a random relay that has no point of the service, from a local or an external
@@ -120,7 +124,7 @@ mod tests {
     use tor_netdir::testnet::{construct_custom_netdir, construct_netdir};
     use tor_netdir::testprovider::TestNetDirProvider;
 
-    use super::{Relays, Reserved, unlisted};
+    use super::{Relays, ReservedRelay, unlisted};
     use crate::Service;
     use crate::service::tests::service;
 
@@ -136,12 +140,12 @@ mod tests {
     }
 
     /// Reserve relays until there is none.
-    fn reserve_all(relays: &Arc<Relays>, netdir: &NetDir) -> Vec<Reserved> {
+    fn reserve_all(relays: &Arc<Relays>, netdir: &NetDir) -> Vec<ReservedRelay> {
         std::iter::from_fn(|| relays.reserve(netdir)).collect()
     }
 
     /// How many different relays these are.
-    fn different<'a>(reserved: impl IntoIterator<Item = &'a Reserved>) -> usize {
+    fn different<'a>(reserved: impl IntoIterator<Item = &'a ReservedRelay>) -> usize {
         reserved.into_iter().map(|relay| relay.ids.clone()).collect::<HashSet<RelayIds>>().len()
     }
 
@@ -149,7 +153,7 @@ mod tests {
     fn two_instances_have_different_relays_while_there_are_enough() {
         let (service, netdir) = (service(2), netdir());
         let (first, second) = (relays_of(&service), relays_of(&service));
-        let reserved: Vec<Reserved> = (0..10)
+        let reserved: Vec<ReservedRelay> = (0..10)
             .flat_map(|_| [&first, &second])
             .map(|relays| relays.reserve(&netdir).expect("there are enough"))
             .collect();

@@ -14,8 +14,8 @@ pub(super) enum PointEvent {
     NoRelay,
     /// The attempt failed, and counts against the relay.
     Refused,
-    /// The point could not be established, and the relay was not asked.
-    NotAsked,
+    /// The point could not be established for a reason on our side: the relay was not contacted.
+    NotContacted,
     /// The circuit closed after the point had been up for this duration.
     Lost(Duration),
     /// The last failure coincided with the loss of a link to a guard, so it does not count against
@@ -49,7 +49,7 @@ impl RetryState {
     pub(super) fn apply(&mut self, event: PointEvent) -> bool {
         let steady = Duration::from_secs(limits::POINT_STEADY_SECONDS);
         match event {
-            PointEvent::NoRelay | PointEvent::NotAsked => true,
+            PointEvent::NoRelay | PointEvent::NotContacted => true,
             PointEvent::Refused => {
                 self.failures += 1;
                 true
@@ -92,7 +92,7 @@ impl RetryState {
 
     /// Whether the back-off has grown above its minimum. Only then does another point that comes up
     /// end the wait early.
-    pub(super) fn has_waited(&self) -> bool {
+    pub(super) fn has_backed_off(&self) -> bool {
         self.backoff_ms > limits::POINT_BACKOFF_MS_MIN
     }
 }
@@ -141,9 +141,12 @@ mod tests {
 
     #[test]
     fn what_is_no_fault_of_the_relay_costs_it_no_attempt() {
-        for harmless in
-            [PointEvent::NotAsked, PointEvent::NoRelay, PointEvent::Waited, PointEvent::NetworkBack]
-        {
+        for harmless in [
+            PointEvent::NotContacted,
+            PointEvent::NoRelay,
+            PointEvent::Waited,
+            PointEvent::NetworkBack,
+        ] {
             assert!(!gives_up_after(&[harmless; 10]), "{harmless:?}");
             assert!(
                 !gives_up_after(&[PointEvent::Refused, harmless, PointEvent::Refused]),
@@ -161,9 +164,9 @@ mod tests {
             {
                 retry.apply(event);
             }
-            assert!(retry.has_waited());
+            assert!(retry.has_backed_off());
             assert!(!retry.apply(good), "no wait after {good:?}");
-            assert!(!retry.has_waited());
+            assert!(!retry.has_backed_off());
             assert!(retry.apply(PointEvent::Refused));
             assert!(retry.apply(PointEvent::Refused));
             assert!(!retry.gives_up());

@@ -12,7 +12,8 @@ use crate::table::{InstanceTable, LocalInstance};
 pub(super) struct ShownPoints {
     table: Arc<InstanceTable>,
     local: Arc<LocalInstance>,
-    up: Mutex<Vec<Option<IntroPointDesc>>>,
+    /// The established point of each slot.
+    established: Mutex<Vec<Option<IntroPointDesc>>>,
 }
 
 impl ShownPoints {
@@ -21,15 +22,15 @@ impl ShownPoints {
         local: &Arc<LocalInstance>,
         slots: usize,
     ) -> ShownPoints {
-        let up = Mutex::new(vec![None; slots]);
-        ShownPoints { table: Arc::clone(table), local: Arc::clone(local), up }
+        let established = Mutex::new(vec![None; slots]);
+        ShownPoints { table: Arc::clone(table), local: Arc::clone(local), established }
     }
 
     /// Sets or clears the point of a slot, and updates the table if that is a change.
     pub(super) fn announce(&self, slot: usize, point: Option<IntroPointDesc>) {
         let points = {
-            let mut up = self.up.lock().unwrap_or_else(PoisonError::into_inner);
-            let same = match (&up[slot], &point) {
+            let mut established = self.established.lock().unwrap_or_else(PoisonError::into_inner);
+            let same = match (&established[slot], &point) {
                 (None, None) => true,
                 (Some(old), Some(new)) => old.ipt_sid_key() == new.ipt_sid_key(),
                 _ => false,
@@ -37,20 +38,20 @@ impl ShownPoints {
             if same {
                 return;
             }
-            up[slot] = point;
-            up.iter().flatten().cloned().collect()
+            established[slot] = point;
+            established.iter().flatten().cloned().collect()
         };
         self.table.set_points(&self.local, points);
     }
 
-    /// Takes a slot's point out of the descriptor, unless `answers` returns true for its key.
+    /// Takes a slot's point out of the descriptor, unless `still_answers` is true for its key.
     pub(super) fn withdraw(
         &self,
         slot: usize,
-        answers: impl FnOnce(&HsIntroPtSessionIdKey) -> bool,
+        still_answers: impl FnOnce(&HsIntroPtSessionIdKey) -> bool,
     ) {
-        let up = self.up.lock().unwrap_or_else(PoisonError::into_inner)[slot].clone();
-        if up.is_some_and(|point| !answers(point.ipt_sid_key())) {
+        let point = self.established.lock().unwrap_or_else(PoisonError::into_inner)[slot].clone();
+        if point.is_some_and(|point| !still_answers(point.ipt_sid_key())) {
             self.announce(slot, None);
         }
     }
@@ -64,7 +65,7 @@ mod tests {
 
     use super::ShownPoints;
     use crate::Service;
-    use crate::descriptor::point_name;
+    use crate::descriptor::point_id;
     use crate::descriptor::tests::point;
     use crate::service::tests::service;
 
@@ -78,7 +79,7 @@ mod tests {
         let service = service(1);
         let local = Arc::clone(&service.local_instances()[0]);
         let shown = ShownPoints::new(&service.table, &local, 3);
-        let names = || local.points().iter().map(point_name).collect::<Vec<_>>();
+        let names = || local.points().iter().map(point_id).collect::<Vec<_>>();
         let (first, second) = (point(1), point(2));
         shown.announce(2, None);
         assert!(!is_woken(&service), "nothing was up");
@@ -86,13 +87,13 @@ mod tests {
         assert!(is_woken(&service));
         shown.announce(0, Some(first.clone()));
         assert!(is_woken(&service));
-        assert_eq!(names(), [point_name(&first), point_name(&second)]);
+        assert_eq!(names(), [point_id(&first), point_id(&second)]);
         shown.announce(0, Some(first.clone()));
         assert!(!is_woken(&service), "it is back with the same keys");
         let other = point(3);
         shown.announce(0, Some(other.clone()));
         assert!(is_woken(&service));
-        assert_eq!(names(), [point_name(&other), point_name(&second)]);
+        assert_eq!(names(), [point_id(&other), point_id(&second)]);
     }
 
     #[test]

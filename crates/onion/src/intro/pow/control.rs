@@ -24,13 +24,13 @@ use crate::limits::POW_SYNC_MS;
 use crate::puzzle::Puzzle;
 use crate::table::InstanceTable;
 
-/// Keeps the seeds and the effort of one service. Writes the last nonces when it is dropped.
+/// Keeps the seeds and the effort of one service. Dropping it writes the remaining nonces.
 pub(crate) struct PowControl {
     name: String,
     directory: PathBuf,
     /// The seeds that the cores accept, each with its nonce file.
     seeds: Vec<(Arc<LiveSeed>, NonceFile)>,
-    /// The seed of the current slot, by the blinded key of its period.
+    /// The seed of the current time slot (`seeds`), by the blinded key of its period.
     current: Vec<(HsBlindId, SlotSeed)>,
     /// When the next poll is due; `None` before the first.
     poll_at: Option<Instant>,
@@ -61,7 +61,7 @@ impl PowControl {
         self.poll_at
     }
 
-    /// If a poll is due: drops old seeds, exchanges nonces with the files and computes the effort.
+    /// If a poll is due: drops old seeds, writes and reads the nonce files and computes the effort.
     /// Points are renewed only if `has_all_keys`: the service has the keys of all live periods.
     pub(crate) fn poll(
         &mut self,
@@ -148,12 +148,13 @@ impl PowControl {
         }
     }
 
+    /// Makes the seeds visible to the data cores.
     fn share(&self, pow: &PowDefence) {
         let seeds = self.seeds.iter().map(|(seed, _)| Arc::clone(seed)).collect();
         *pow.seeds.write().unwrap_or_else(PoisonError::into_inner) = seeds;
     }
 
-    /// Exchange the nonces of each seed with its file.
+    /// Writes each seed's new nonces to its file, and reads those of other processes.
     fn exchange(&mut self, now: Instant) {
         for (seed, file) in &mut self.seeds {
             if let Err(error) = file.exchange(seed)

@@ -2,19 +2,19 @@
 //! argument, so that a test can drive it. A client *pays* if it has a verified solution of at least
 //! the suggested effort; all others are *unpaid*.
 //!
-//! | clients that wait long | the effort |
-//! |---|---|
-//! | pay, and more pay than are served | rises to 1.5 times their total effort per served client |
-//! | are unpaid | is at least 8, and stays above the lowest effort of served unpaid clients |
-//! | none | may fall to 0 |
+//! * If paying clients wait long, and more of them arrive than are served, the effort rises to 1.5
+//!   times the sum of their efforts, divided by the number of served clients.
+//! * If only unpaid clients wait long, the effort is at least 8, and stays above the lowest effort
+//!   that a served unpaid client has proved.
+//! * If no client waits long, the effort may fall to 0.
 //!
 //! As in proposal 362, only verified solutions raise the effort above its minimum: to make it
 //! higher for other clients, an attacker has to fill the whole rate at the current effort.
 //!
-//! Lowering the effort is risky: a paying flood grows as the effort falls, and if it then outbids
-//! honest clients, the points have to be renewed. So the effort falls only as far as the recent
-//! peak of paying clients leaves room, and each flood that returns doubles the time before the
-//! first fall.
+//! Lowering the effort is risky: an attacker can then pay for more introductions, and if these
+//! outbid honest clients, the points have to be renewed. So the effort falls only so far that the
+//! recent peak of paying clients, scaled up accordingly, still fits into the rate. Each time that a
+//! flood returns, the wait before the first fall doubles.
 
 use std::time::{Duration, Instant};
 
@@ -34,16 +34,17 @@ pub(super) struct QueueLoad {
     pub(super) paying: u64,
     /// The sum of their efforts.
     pub(super) paid: u64,
-    /// Clients that left the queue at their turn.
+    /// Clients that left the queue to be served.
     pub(super) served: u64,
     /// Clients that the rate would have let leave.
     pub(super) allowed: u64,
-    /// The lowest effort that an unpaid client proved at its turn.
+    /// The lowest effort that an unpaid client proved when it left the queue.
     pub(super) unpaid_effort_min: Option<u32>,
-    /// The highest effort, verified or claimed, of a client that is stuck in the queue at the end.
-    pub(super) outbid: Option<u32>,
-    /// As `outbid`, counting only verified solutions.
-    pub(super) outbid_paid: Option<u32>,
+    /// The highest effort, verified or claimed, among the clients that are *stuck* at the update:
+    /// those that have waited long, and the lowest of a full queue.
+    pub(super) stuck_effort_max: Option<u32>,
+    /// As `stuck_effort_max`, counting only verified solutions.
+    pub(super) stuck_paid_effort_max: Option<u32>,
 }
 
 /// The effort of one process, and the times of its changes.
@@ -52,7 +53,7 @@ pub(super) struct EffortControl {
     own: u32,
     /// When the effort last changed, or was last needed.
     set_at: Instant,
-    /// The time from a rise to the first fall, for an unpaid flood.
+    /// The time from a rise of the effort to its first fall, after a flood of unpaid clients.
     hold: Duration,
     /// When the effort last fell, unless it has risen since.
     fell_at: Option<Instant>,
@@ -105,7 +106,7 @@ impl EffortControl {
         }
     }
 
-    /// Returns the effort after a fall, unless paying clients leave no room for one.
+    /// Returns the effort after a fall, or `None` if paying clients use too much of the rate.
     fn lowered(&self, now: Instant) -> Option<u32> {
         let is_overdue = now >= self.set_at + shortened(Duration::from_secs(POW_FALL_BUSY_SECONDS));
         let percent = match 100 * self.peak_percent / POW_PAYING_PERCENT_MAX {
@@ -133,15 +134,17 @@ fn fall_interval() -> Duration {
 fn needed(suggested: u32, load: QueueLoad) -> u32 {
     let above = |effort: u32| effort + effort / 4 + 1;
     // If no client is served, as without a guard, no effort helps.
-    let is_overbought = load.served > 0 && load.paying > load.served;
-    let needed = match load.outbid_paid.filter(|outbid| *outbid >= suggested && is_overbought) {
-        _ if load.outbid.is_none() => return 0,
-        Some(outbid) => {
+    let are_too_many_paying = load.served > 0 && load.paying > load.served;
+    let stuck_paid =
+        load.stuck_paid_effort_max.filter(|effort| *effort >= suggested && are_too_many_paying);
+    let needed = match stuck_paid {
+        _ if load.stuck_effort_max.is_none() => return 0,
+        Some(stuck_effort) => {
             // The divisor is at most the rate, so a flood need not fill the burst too. It is at
             // least a fifth of the rate: otherwise, while guards throttle circuits, a little work
             // would drive the effort to its maximum.
             let price = load.paid / load.served.clamp(load.allowed / 5, load.allowed).max(1);
-            u32::try_from(price + price / 2).unwrap_or(u32::MAX).max(above(outbid))
+            u32::try_from(price + price / 2).unwrap_or(u32::MAX).max(above(stuck_effort))
         }
         None => load.unpaid_effort_min.map_or(suggested, above).min(suggested),
     };
@@ -225,13 +228,13 @@ mod tests {
 
     #[test]
     fn rationed_circuits_do_not_multiply_the_effort_and_an_outage_leaves_it() {
-        let outbid = Some(100);
+        let stuck_effort_max = Some(100);
         let load = QueueLoad {
             paying: 20,
             paid: 2000,
             allowed: 500,
-            outbid,
-            outbid_paid: outbid,
+            stuck_effort_max,
+            stuck_paid_effort_max: stuck_effort_max,
             ..QueueLoad::default()
         };
         assert_eq!([2, 0].map(|served| needed(100, QueueLoad { served, ..load })), [126, 100]);

@@ -47,7 +47,7 @@ impl FloodControl {
         }
     }
 
-    /// Closes superseded points once HSDirs have their successors. If an update is due, also
+    /// Closes the old points of a renewal once HSDirs have the new ones. If an update is due, also
     /// updates the rate and the effort, and decides whether to renew the points.
     pub(super) fn poll(
         &mut self,
@@ -79,7 +79,7 @@ impl FloodControl {
         self.update_effort(settings, pow, load, now);
         let signs = FloodSigns {
             suggested: pow.suggested_effort(),
-            outbid: load.outbid,
+            stuck_effort_max: load.stuck_effort_max,
             can_renew: may_change_points && superseded.is_empty() && table.is_accepted(),
             swapped_at: table.swapped_at(),
         };

@@ -48,6 +48,7 @@ pub(super) struct SpentNonces {
     /// Empty once there is a filter.
     exact: HashSet<NonceKey>,
     filter: Option<NonceFilter>,
+    /// Records that are not appended to the file yet.
     pub(super) unwritten: Vec<u8>,
 }
 
@@ -83,7 +84,7 @@ impl SpentNonces {
 }
 
 impl NonceFilter {
-    /// Returns whether the key was surely missing.
+    /// Adds the key. Returns whether it is certainly new.
     fn insert(&mut self, key: NonceKey) -> bool {
         let hash = self.hasher.hash_one(key);
         let bits = (0..FILTER_BITS).fold(0, |bits, index| bits | 1 << ((hash >> (6 * index)) % 64));

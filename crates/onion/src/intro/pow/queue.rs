@@ -6,8 +6,8 @@
 //! give up. *Unpaid* clients, whose solution is missing or below the suggested effort, have a
 //! separate rate, which is lowered during a flood.
 //!
-//! A full queue publishes its lowest priority in an atomic, so cores refuse a flood without taking
-//! the lock.
+//! A *turn* is one client's token under a rate. A full queue stores its lowest priority in an
+//! atomic, so cores refuse a flood without taking the lock.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::Ordering::Relaxed;
@@ -40,7 +40,7 @@ impl Priority {
         Priority(if is_paid { Self::PAID | effort } else { effort })
     }
 
-    /// Whether the solution has to be verified before the client is queued.
+    /// Whether the solution claims at least the suggested effort, and so is verified on arrival.
     pub(super) fn is_paid(self) -> bool {
         self.0 >= Self::PAID
     }
@@ -103,7 +103,7 @@ pub(super) struct EffortQueue<T> {
     unpaid_rate: u32,
     unpaid_turns: TokenBucket,
     /// Whether descriptors suggested an effort above 0 at the last [`Self::take_load`].
-    asks_for_work: bool,
+    is_effort_suggested: bool,
     /// The load since [`Self::take_load`].
     load: QueueLoad,
     /// The time of the last [`Self::take_load`], and the number of arrivals until then.
@@ -126,7 +126,7 @@ impl<T> EffortQueue<T> {
             turns: TokenBucket::new(rate, burst, now),
             unpaid_rate: rate,
             unpaid_turns: TokenBucket::new(rate, burst, now),
-            asks_for_work: false,
+            is_effort_suggested: false,
             load: QueueLoad::default(),
             load_since: (now, 0),
             refused_total: 0,
@@ -135,7 +135,7 @@ impl<T> EffortQueue<T> {
         }
     }
 
-    /// Add a client. A full queue drops the oldest of the lowest priority.
+    /// Add a client. A full queue drops the oldest client among those with the lowest priority.
     pub(super) fn push(&mut self, client: T, priority: Priority, arrived: Instant) {
         if priority.is_paid() {
             self.load.paying += 1;
@@ -203,14 +203,15 @@ impl<T> EffortQueue<T> {
         let lasted = now.saturating_duration_since(since);
         let turns = |rate: u32| (lasted.as_secs_f64() * f64::from(rate)) as u64;
         let mut load = std::mem::take(&mut self.load);
-        self.asks_for_work = suggested > 0;
+        self.is_effort_suggested = suggested > 0;
         self.limit_unpaid(arrivals - earlier - load.paying > turns(self.unpaid_rate), now);
         let late =
             self.by_age.iter().take_while(|((at, _), _)| has_waited(*at, POW_CONGESTED_MS, now));
         for priority in late.map(|(_, priority)| *priority).chain(self.lowest_if_full()) {
             let effort = Some(priority.effort());
-            load.outbid = load.outbid.max(effort);
-            load.outbid_paid = load.outbid_paid.max(effort.filter(|_| priority.is_paid()));
+            load.stuck_effort_max = load.stuck_effort_max.max(effort);
+            let paid_effort = effort.filter(|_| priority.is_paid());
+            load.stuck_paid_effort_max = load.stuck_paid_effort_max.max(paid_effort);
         }
         QueueLoad { lasted, allowed: turns(self.rate), ..load }
     }
@@ -237,7 +238,7 @@ impl<T> EffortQueue<T> {
     /// Sets the rate of unpaid clients. While an effort is suggested, their burst is small.
     fn limit_unpaid(&mut self, is_flooded: bool, now: Instant) {
         let share = self.unpaid_rate.div_ceil(POW_UNPAID_RATE_DIVISOR);
-        match (self.asks_for_work, is_flooded) {
+        match (self.is_effort_suggested, is_flooded) {
             (false, _) => self.unpaid_turns.set(self.unpaid_rate, self.burst, now),
             (true, false) => self.unpaid_turns.set(self.unpaid_rate, share, now),
             (true, true) => self.unpaid_turns.set(share, share, now),

@@ -53,18 +53,18 @@ pub(super) struct Completions {
     pub(super) completed: u64,
     /// Clients that a guard's rate limit refused, or that lost their build slot on a core.
     pub(super) lost: u64,
-    /// Circuits that are still being built at the second update.
+    /// Circuits that are still being built at the end of the interval.
     pub(super) building: u64,
 }
 
 /// Returns the next value of `queue_rate = "auto"`: the rate of completions if guards or cores are
-/// behind, and a quarter more than `rate` if they keep up with all of it.
+/// behind, and a quarter more than `rate` if they keep up and clients use most of `rate`.
 pub(super) fn next_auto(rate: u32, completions: Completions) -> u32 {
     let Completions { lasted, begun, completed, lost, building } = completions;
     let per_second = |count: u64| count as f64 / lasted.as_secs_f64();
     // By Little's law, a circuit takes `building / completed` seconds.
-    let keeping_up = per_second(completed).max(POW_AUTO_RATE_MIN.into());
-    let is_slow = building as f64 > keeping_up * POW_AUTO_BUILD_SECONDS_MAX as f64;
+    let completion_rate = per_second(completed).max(POW_AUTO_RATE_MIN.into());
+    let is_slow = building as f64 > completion_rate * POW_AUTO_BUILD_SECONDS_MAX as f64;
     let next = if is_slow || 10 * lost > completed {
         rate.min(per_second(completed) as u32)
     } else if per_second(begun) >= 0.8 * f64::from(rate) {

@@ -19,7 +19,7 @@ pub(super) struct FloodSigns {
     /// The effort that descriptors suggest from now on.
     pub(super) suggested: u32,
     /// The highest effort of a client that is stuck in this process's queue.
-    pub(super) outbid: Option<u32>,
+    pub(super) stuck_effort_max: Option<u32>,
     /// Whether HSDirs accept descriptors, and the last renewal is over.
     pub(super) can_renew: bool,
     /// When an instance was last replaced by a standby.
@@ -29,7 +29,7 @@ pub(super) struct FloodSigns {
 /// The lowest effort that cached descriptors may suggest, and the time of the last renewal.
 #[derive(Debug)]
 pub(super) struct PointRenewal {
-    /// The lowest effort that was suggested together with the present points.
+    /// The lowest effort in any descriptor with the present points. Clients may have cached it.
     pub(super) held_effort_min: u32,
     renewed_at: Option<Instant>,
 }
@@ -41,13 +41,13 @@ impl PointRenewal {
 
     /// Whether to renew the points now.
     pub(super) fn is_due(&mut self, signs: FloodSigns, now: Instant) -> bool {
-        let FloodSigns { suggested, outbid, can_renew, swapped_at } = signs;
+        let FloodSigns { suggested, stuck_effort_max, can_renew, swapped_at } = signs;
         let has_passed = |since: Option<Instant>, seconds| {
             since.is_none_or(|since| now >= since + Duration::from_secs(seconds))
         };
         self.held_effort_min = self.held_effort_min.min(suggested);
-        let is_due = outbid
-            .is_some_and(|outbid| (self.held_effort_min..suggested).contains(&outbid))
+        let is_due = stuck_effort_max
+            .is_some_and(|effort| (self.held_effort_min..suggested).contains(&effort))
             && can_renew
             && has_passed(self.renewed_at, POW_RENEWAL_SECONDS_MIN)
             && has_passed(swapped_at, POW_AFTER_SWAP_SECONDS);
@@ -66,7 +66,7 @@ mod tests {
     fn points_are_renewed_whenever_a_held_effort_is_outbid_and_a_new_descriptor_helps() {
         let start = Instant::now();
         let mut renewal = PointRenewal::new(0);
-        for (second, suggested, outbid, can_renew, is_due, why) in [
+        for (second, suggested, stuck_effort_max, can_renew, is_due, why) in [
             (0, 8, None, true, false, "another node is flooded"),
             (2, 8, Some(0), false, false, "the key is locked"),
             (4, 8, Some(0), true, true, "the first flood"),
@@ -77,7 +77,7 @@ mod tests {
             (900, 0, None, true, false, "the flood is over"),
             (902, 8, Some(0), true, true, "a second flood"),
         ] {
-            let signs = FloodSigns { suggested, outbid, can_renew, swapped_at: None };
+            let signs = FloodSigns { suggested, stuck_effort_max, can_renew, swapped_at: None };
             assert_eq!(renewal.is_due(signs, start + Duration::from_secs(second)), is_due, "{why}");
         }
     }
@@ -94,7 +94,7 @@ mod tests {
             let is_due = |second: &u64| {
                 let signs = FloodSigns {
                     suggested: u32::from(*second >= 100),
-                    outbid: (*second < congested_until).then_some(0),
+                    stuck_effort_max: (*second < congested_until).then_some(0),
                     can_renew: true,
                     swapped_at: Some(at(swapped)),
                 };

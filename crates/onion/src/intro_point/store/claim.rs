@@ -7,7 +7,8 @@ use super::known_point::KnownPoint;
 use super::mutex::lock;
 use super::{FormPhase, FormPoints};
 
-/// Marks a point as used by a form. Dropping the claim leaves an inheritable point in the store.
+/// Marks a point as used by a form. When the claim is dropped, a published point stays in the
+/// store, so that another form can take it over.
 pub(crate) struct PointClaim {
     form: FormPoints,
     point: Arc<KnownPoint>,

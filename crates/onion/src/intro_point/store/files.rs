@@ -3,7 +3,7 @@
 //! ```text
 //!   points/CACHEDIR.TAG            tells backup programs to leave the directory out
 //!   points/DIGEST/MODE-DIGEST      a point: its encrypted record, then its replay log
-//!   points/DIGEST/synced           after a stop: the boot whose files are all on the disk
+//!   points/DIGEST/synced           the boot ID, written at a stop after all logs were synced
 //! ```
 //!
 //! A record decrypts only in the inode that it was written to, so a copy or a restored backup has
@@ -44,12 +44,13 @@ pub(crate) struct PointFiles {
     /// The prefix of the file names, for single onion or anonymous mode. It lets files of the other
     /// mode be erased without a key.
     mode: &'static str,
+    /// A digest of the kernel's boot ID and of the directory's device number.
     pub(super) boot: [u8; 32],
     pub(super) is_owner: Arc<AtomicBool>,
     /// Whether the files were read since this process took the state directory. They cannot be read
     /// while the keys are locked.
     pub(super) is_read: bool,
-    /// The digest of the clients for which this process has last written the records.
+    /// The digest of the authorized clients when this process last wrote the records.
     pub(super) clients: Option<[u8; 32]>,
     /// The files of known points, each with the content of its record if this process wrote it.
     pub(super) written: BTreeMap<PathBuf, Option<(PointPlace, RecordTerms)>>,
@@ -95,8 +96,8 @@ impl PointFiles {
         self.directory.join(format!("{}{}", self.mode, point.keys.file_name()))
     }
 
-    /// Returns the points whose records are valid for the digest `clients`, each with its unread
-    /// log, and the number of unusable files. Writes nothing.
+    /// Returns the usable points, each with its unread log, and the number of unusable files. A
+    /// record must match `clients`, the digest of the authorized clients. Writes nothing.
     pub(super) fn read(
         &self,
         keys: &ServiceKeys,
@@ -109,11 +110,12 @@ impl PointFiles {
             file.read_exact_at(&mut encrypted, 0).ok()?;
             let plain = point_record::decrypt(keys, &self.context(&file).ok()?, &encrypted)?;
             let (point, terms) = record::decode(&plain)?;
-            let is_held = matches!(file.try_lock(), Err(TryLockError::WouldBlock));
-            point.state().is_of_old_process = is_held;
-            let is_whole = is_held || terms.boot == self.boot || terms.boot[..] == synced;
-            let is_valid = is_whole && terms.clients == clients && *path == self.path_of(&point);
-            is_valid.then(|| (point, self.log_in(file)))
+            let is_in_use = matches!(file.try_lock(), Err(TryLockError::WouldBlock));
+            point.state().is_of_old_process = is_in_use;
+            let is_log_whole = is_in_use || terms.boot == self.boot || terms.boot[..] == synced;
+            let is_valid =
+                is_log_whole && terms.clients == clients && *path == self.path_of(&point);
+            is_valid.then(|| (point, self.replay_log_of(file)))
         };
         let mut paths = self.list().unwrap_or_default();
         paths.retain(|path| !path.ends_with(SYNCED));
@@ -122,17 +124,18 @@ impl PointFiles {
         (points, unusable)
     }
 
-    /// Remove `synced` durably, before a log grows.
+    /// Removes the file `synced` durably. Call it before anything is appended to a log.
     pub(super) fn clear_synced(&self) -> io::Result<()> {
         let path = self.directory.join(SYNCED);
-        if self.has_link() || !path.exists() {
+        if self.has_symlink() || !path.exists() {
             return Ok(());
         }
         std::fs::remove_file(&path).and_then(|()| whole_file::sync_name(&path))
     }
 
-    /// Erase every file but those of `points`. Files of this mode stay until they were read.
-    pub(super) fn erase_but(&mut self, points: &[Arc<KnownPoint>]) -> io::Result<()> {
+    /// Erases all files except those of `points`, and except files of the current `mode` that were
+    /// not read yet.
+    pub(super) fn erase_all_except(&mut self, points: &[Arc<KnownPoint>]) -> io::Result<()> {
         let logged = points.iter().filter(|point| point.keys.seen.has_log());
         let kept: BTreeSet<PathBuf> = logged.map(|point| self.path_of(point)).collect();
         // Erase known files first: the listing needs a file descriptor, and may fail.
@@ -150,7 +153,7 @@ impl PointFiles {
     /// Erase the directory.
     pub(super) fn erase_all(&mut self) -> io::Result<()> {
         self.written.clear();
-        if self.has_link() { Ok(()) } else { erase(&self.directory) }
+        if self.has_symlink() { Ok(()) } else { erase(&self.directory) }
     }
 
     /// Write a point's record, unless its file is up to date. A failure leaves no file.
@@ -173,10 +176,10 @@ impl PointFiles {
             let encrypted = record::encode(point, terms)
                 .and_then(|plain| point_record::encrypt(keys, &context, &plain))
                 .ok_or_else(|| io::Error::other("the record cannot be encrypted"))?;
-            point.keys.seen.with_whole_log(|| file.write_all_at(&encrypted, 0))
+            point.keys.seen.with_intact_log(|| file.write_all_at(&encrypted, 0))
         };
         if before != Some(wanted) {
-            if self.has_link() {
+            if self.has_symlink() {
                 return Err(io::Error::other("the directory is a symbolic link"));
             }
             write().or_else(|error| erase(&path).and(Err(error)))?;
@@ -185,7 +188,7 @@ impl PointFiles {
         Ok(())
     }
 
-    /// Closes and syncs the logs of `points`, which then accept nothing, and writes `synced`.
+    /// Closes and syncs the logs of `points`, and writes `synced`. The points accept nothing more.
     pub(super) fn close(&self, points: &[Arc<KnownPoint>]) -> io::Result<()> {
         if self.written.is_empty() {
             return Ok(());
@@ -211,10 +214,10 @@ impl PointFiles {
         }
         let mut file = no_follow::options().read(true).append(true).create_new(true).open(path)?;
         file.write_all(&[0; ENCRYPTED_BYTES])?;
-        point.keys.seen.attach(self.log_in(file))
+        point.keys.seen.attach(self.replay_log_of(file))
     }
 
-    fn log_in(&self, file: File) -> ReplayLog {
+    fn replay_log_of(&self, file: File) -> ReplayLog {
         // If locking fails, the next process only assumes that the point was down.
         let _ = file.try_lock_shared();
         ReplayLog::new(file, &self.is_owner)
@@ -233,10 +236,10 @@ impl PointFiles {
     }
 
     fn list(&self) -> io::Result<Vec<PathBuf>> {
-        if self.has_link() { Ok(Vec::new()) } else { list(&self.directory) }
+        if self.has_symlink() { Ok(Vec::new()) } else { list(&self.directory) }
     }
 
-    fn has_link(&self) -> bool {
+    fn has_symlink(&self) -> bool {
         self.directory.ancestors().take(2).any(Path::is_symlink)
     }
 }

@@ -104,7 +104,8 @@ impl KnownPoint {
         })
     }
 
-    /// Whether the point was published and has not ended, so that a successor may take it over.
+    /// Whether the point was published and has not ended, so that a later form or process may take
+    /// it over.
     pub(super) fn is_inheritable(&self) -> bool {
         if !self.keys.is_published() || self.keys.seen.is_full() {
             return false;
@@ -114,6 +115,7 @@ impl KnownPoint {
         !state.has_ended && !state.is_replaced && Instant::now() < state.place.ends + lingers
     }
 
+    /// Takes the point out of its slot. It keeps answering at `instance` for [`LINGER`].
     pub(super) fn linger(&self, instance: u16) {
         let place = &mut self.state().place;
         place.instance = instance;

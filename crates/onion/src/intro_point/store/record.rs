@@ -28,7 +28,7 @@ const NO_SLOT: u8 = u8::MAX;
 pub(super) struct RecordTerms {
     /// Identifies the boot. The end of the replay log may exist only in that boot's page cache.
     pub(super) boot: [u8; 32],
-    /// The authorized clients.
+    /// The digest of the authorized clients.
     pub(super) clients: [u8; 32],
 }
 

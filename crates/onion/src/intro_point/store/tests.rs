@@ -19,7 +19,7 @@ use super::{
     points_directory,
 };
 use crate::intro_point::PointKeys;
-use crate::limits::POINTS_LINGERING_AFTER_GAP_MAX;
+use crate::limits::POINTS_LINGERING_AFTER_OUTAGE_MAX;
 use crate::service::permit::Reason;
 use crate::{Instances, Service, ServiceSettings};
 
@@ -119,7 +119,7 @@ impl TestProcess {
         let relay = relay.build().expect("both identities are set");
         let ends = Instant::now() + Duration::from_secs(3600);
         let place = PointPlace { instance: 0, slot: Some(slot), ends };
-        let point = KnownPoint::new(PointKeys::lasting(1000), relay, place);
+        let point = KnownPoint::new(PointKeys::with_limit(1000), relay, place);
         point.keys.set_published();
         let claim = self.service.form_points().add(point);
         self.poll();
@@ -176,11 +176,11 @@ fn a_crash_keeps_keys_relay_place_wear_and_replays_and_the_file_shows_none_of_th
 fn each_gap_frees_one_slot_and_a_crash_loop_leaves_few_points() {
     let (machine, _root) = machine();
     machine.start().publish(1);
-    for crashes in 0..POINTS_LINGERING_AFTER_GAP_MAX + 3 {
+    for crashes in 0..POINTS_LINGERING_AFTER_OUTAGE_MAX + 3 {
         let process = machine.start();
         let points = process.claim_all();
         assert_eq!(Vec::from_iter(points.iter().filter_map(|point| point.place().slot)), [1]);
-        assert_eq!(points.len(), 1 + crashes.min(POINTS_LINGERING_AFTER_GAP_MAX));
+        assert_eq!(points.len(), 1 + crashes.min(POINTS_LINGERING_AFTER_OUTAGE_MAX));
         process.publish(0);
     }
 }

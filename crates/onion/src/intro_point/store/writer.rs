@@ -1,8 +1,10 @@
-//! Keeps the files in sync with the inheritable points. Runs on the control core.
+//! Keeps a file for each *inheritable* point: a published point that a later process may take over.
+//! Runs on the control core.
 //!
 //! Each form of a service (the service under one configuration) has a writer. The form's publisher
 //! runs it, because a publisher starts only when its process holds the state directory and older
-//! forms have yielded. While the keys are locked the writer only erases files.
+//! forms have stopped publishing. While the service's keys are locked, the writer only erases
+//! files.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -43,7 +45,8 @@ pub(crate) struct PointWriter {
     points: FormPoints,
     keys: watch::Receiver<Arc<ServiceKeys>>,
     /// Whether other nodes of a cluster serve the address too.
-    is_node: bool,
+    is_in_cluster: bool,
+    /// Limits how often file errors are logged.
     failures: Repeats,
 }
 
@@ -53,10 +56,10 @@ impl PointWriter {
         service: Arc<dyn PointOwner>,
         points: FormPoints,
         keys: watch::Receiver<Arc<ServiceKeys>>,
-        is_node: bool,
+        is_in_cluster: bool,
     ) -> PointWriter {
-        let writer = PointWriter { service, points, keys, is_node, failures: Repeats::new() };
-        if !writer.is_superseded() {
+        let writer = PointWriter { service, points, keys, is_in_cluster, failures: Repeats::new() };
+        if !writer.has_newer_form() {
             writer.poll();
             writer.points.store.active_form.store(writer.points.form, Ordering::Release);
             writer.points.note_change();
@@ -68,7 +71,7 @@ impl PointWriter {
     /// is active.
     pub(crate) async fn run(&mut self) {
         let mut hand_overs = self.service.hand_overs();
-        while !self.is_superseded() {
+        while !self.has_newer_form() {
             self.poll();
             tokio::select! {
                 () = self.points.store.unwritten.notified() => {}
@@ -114,14 +117,14 @@ impl PointWriter {
         // Read the digest before the points: a client's removal ends the points first, and then
         // changes the digest.
         let clients = self.service.clients_digest();
-        // Known files are read even with locked keys, which may have been locked since the first
-        // read.
+        // With locked keys, the files are read only if this process already knows some of them: the
+        // keys may have been locked since the first read.
         if !files.is_read && (!is_locked || !files.written.is_empty()) {
             self.take_files(files, &keys, clients);
         }
         let mut points = self.points.all();
         points.retain(|point| point.is_inheritable());
-        files.erase_but(&points)?;
+        files.erase_all_except(&points)?;
         if is_locked {
             // Locked keys cannot rewrite the records for a newly added client, so that client's
             // later removal would go unnoticed. Erase the records instead.
@@ -146,24 +149,24 @@ impl PointWriter {
             );
         }
         let is_cleared = files.clear_synced().inspect_err(|error| self.warn(error)).is_ok();
-        // While a node was down, the other nodes may have removed a client.
-        let allows_gap = !self.is_node || !self.service.is_private();
+        // While this node was down, other nodes may have removed a client that knows the points.
+        let may_survive_outage = !self.is_in_cluster || !self.service.is_private();
         let is_upgrade = self.points.store.is_deferred.load(Ordering::Relaxed);
-        let mut with_gap = BTreeSet::new();
+        let mut down_instances = BTreeSet::new();
         for point in self.points.all().iter().filter(|point| point.keys.is_published()) {
             if !point.is_open() {
                 let mut state = point.state();
-                let has_gap = !(is_upgrade && state.is_of_old_process);
-                state.has_ended |= !is_cleared || has_gap && !allows_gap;
-                with_gap.extend(has_gap.then_some(state.place.instance));
+                let was_down = !(is_upgrade && state.is_of_old_process);
+                state.has_ended |= !is_cleared || was_down && !may_survive_outage;
+                down_instances.extend(was_down.then_some(state.place.instance));
             }
         }
-        with_gap.into_iter().for_each(|instance| self.points.note_gap(instance));
+        down_instances.into_iter().for_each(|instance| self.points.note_outage(instance));
         files.is_read = true;
         self.points.note_change();
     }
 
-    fn is_superseded(&self) -> bool {
+    fn has_newer_form(&self) -> bool {
         self.points.store.active_form.load(Ordering::Acquire) > self.points.form
     }
 
@@ -181,7 +184,7 @@ impl PointWriter {
 impl Drop for PointWriter {
     fn drop(&mut self) {
         if !std::thread::panicking()
-            && self.points.is_in_charge()
+            && self.points.owns_files()
             && self.poll()
             && let Some(files) = lock(&self.points.store.files).as_ref()
             && let Err(error) = files.close(&self.points.all())
@@ -200,20 +203,20 @@ impl FormPoints {
         *lock(&self.store.files) = Some(files);
     }
 
-    /// Erases the files. With `ends`, the points also end: their circuits stay open, but are not
-    /// rebuilt. Blocks.
-    pub(crate) fn erase(&self, ends: bool) -> io::Result<()> {
-        self.all().iter().for_each(|point| point.state().has_ended |= ends);
+    /// Erases the files. With `ends_points`, the points also end: their circuits stay open, but are
+    /// not rebuilt. Blocks.
+    pub(crate) fn erase(&self, ends_points: bool) -> io::Result<()> {
+        self.all().iter().for_each(|point| point.state().has_ended |= ends_points);
         lock(&self.store.files).as_mut().map_or(Ok(()), PointFiles::erase_all)
     }
 
-    /// Reads the files into the store, and returns the number of unusable files. A point whose file
-    /// another process has erased ends, unless its circuit is still open in this process.
+    /// Reads the files into the store, and returns the number of unusable files. If another process
+    /// has erased a point's file, the point ends, unless its circuit is still open in this process.
     fn read(&self, files: &mut PointFiles, keys: &ServiceKeys, clients: [u8; 32]) -> usize {
         let before = std::mem::take(&mut files.written);
         let (stored, mut unusable) = files.read(keys, clients);
         let known = self.all();
-        let mut with_gap = BTreeSet::new();
+        let mut down_instances = BTreeSet::new();
         for (stored, log) in stored {
             let name = stored.keys.session_id();
             let same = known.iter().find(|point| point.keys.session_id() == name);
@@ -229,7 +232,8 @@ impl FormPoints {
                 }
                 Some(_) => {}
                 None => {
-                    with_gap.extend((!stored.state().is_of_old_process).then_some(place.instance));
+                    let was_down = !stored.state().is_of_old_process;
+                    down_instances.extend(was_down.then_some(place.instance));
                     lock(&self.store.points).push(Arc::new(stored));
                 }
             }
@@ -239,7 +243,7 @@ impl FormPoints {
             point.state().has_ended |=
                 before.contains_key(&path) && !files.written.contains_key(&path);
         }
-        with_gap.into_iter().for_each(|instance| self.note_gap(instance));
+        down_instances.into_iter().for_each(|instance| self.note_outage(instance));
         unusable
     }
 }

@@ -6,7 +6,7 @@ use tor_hscrypto::Subcredential;
 use tor_netdir::params::NetParameters;
 
 use super::{Held, outer_revision, read};
-use crate::descriptor::download::is_padded;
+use crate::descriptor::download::is_oversized;
 use crate::descriptor::period::{PeriodKeys, ReadKeys};
 use crate::descriptor::tests::{keys, point};
 use crate::publish::published::Digest;
@@ -73,8 +73,8 @@ fn the_counter_is_the_documents_and_not_what_stands_before_it() {
 fn only_a_signed_descriptor_may_exceed_the_bound_on_bytes() {
     let keys = keys();
     let (text, padding) = (document(&keys, 7), "@x\n".repeat(100));
-    let is_padded = |text: &str| is_padded(text.as_bytes(), &keys.read_keys().blinded, 200);
-    assert!(!is_padded(&text) && !is_padded("404 not here\n"));
-    assert!(is_padded(&padding) && is_padded(&(padding.clone() + &text)));
-    assert!(is_padded(&(text + &padding)));
+    let is_oversized = |text: &str| is_oversized(text.as_bytes(), &keys.read_keys().blinded, 200);
+    assert!(!is_oversized(&text) && !is_oversized("404 not here\n"));
+    assert!(is_oversized(&padding) && is_oversized(&(padding.clone() + &text)));
+    assert!(is_oversized(&(text + &padding)));
 }

@@ -6,10 +6,13 @@ use crate::publish::fence::NotAnnounced;
 
 #[derive(Clone, Debug)]
 pub(super) struct Announcement {
+    /// The round's number.
     pub(super) round: u64,
+    /// The blinded key of the round's time period.
     pub(super) key: [u8; 32],
     /// The revision counter of all documents of the round.
     pub(super) counter: u64,
+    /// The digests of the documents.
     pub(super) documents: Vec<u128>,
 }
 

@@ -17,8 +17,11 @@ impl Publisher {
     /// Whether HSDirs can be asked: there is a descriptor and a directory, and the permit is ours.
     /// When the hash ring has changed, a check waits for the round that uploads to the new HSDirs.
     pub(super) fn can_verify(&self, view: &NetworkView) -> bool {
-        let waits = self.obstacle.is_none() && self.periods.awaits_other_hsdirs();
-        self.periods.has_published() && view.netdir.is_some() && !self.is_elsewhere() && !waits
+        let awaits_round = self.obstacle.is_none() && self.periods.awaits_round_for_new_hsdirs();
+        self.periods.has_published()
+            && view.netdir.is_some()
+            && !self.has_other_publisher()
+            && !awaits_round
     }
 
     /// Returns the actions that ask HSDirs now, if a check is due or the operator has requested
@@ -29,22 +32,22 @@ impl Publisher {
         now: Now,
         rng: &mut dyn CryptoRng,
     ) -> Vec<PublisherAction> {
-        let hears_all = self.fence.as_ref().is_none_or(|fence| fence.hears_all());
-        self.verifier.note_others(hears_all);
+        let all_nodes_answer = self.fence.as_ref().is_none_or(|fence| fence.hears_all());
+        self.verifier.set_all_nodes_answer(all_nodes_answer);
         let mut actions = Vec::new();
-        if self.is_elsewhere() {
+        if self.has_other_publisher() {
             self.verifier.give_up(now.instant, self.fence.is_some());
             return actions;
         }
-        let wanted = self.service.check_requests.latest();
-        if let Some(scope) = self.verifier.due(wanted, now.instant)
+        let latest_request = self.service.check_requests.latest();
+        if let Some(scope) = self.verifier.due(latest_request, now.instant)
             && self.can_verify(view)
         {
             let questions = self.periods.rounds().flat_map(Round::questions).collect();
             // The period that clients use now.
             let netdir = view.netdir.as_ref();
             let current = netdir.map(|netdir| netdir.hs_time_period().interval_num());
-            self.verifier.begin(scope, questions, current, wanted, now, rng);
+            self.verifier.begin(scope, questions, current, latest_request, now, rng);
         }
         while self.verifier.has_questions() {
             let Ok(slot) = Arc::clone(&self.questions).try_acquire_owned() else { break };
@@ -65,7 +68,7 @@ impl Publisher {
             }
             Some(Remedy::Exceed(key, counter)) => {
                 self.revisions.note_seen(key, counter, now.seconds());
-                self.periods.want_of(key, now.instant);
+                self.periods.want_for_key(key, now.instant);
             }
             None => {}
         }

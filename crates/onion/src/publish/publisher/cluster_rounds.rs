@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use super::Publisher;
 use super::action::PublisherAction;
 use super::announcement::{AnnouncementDone, Announcing};
-use super::live_periods::Live;
+use super::live_periods::LivePeriod;
 use super::now::Now;
 use super::round::Round;
 use crate::limits;
@@ -16,7 +16,7 @@ use crate::service::permit::Reason;
 
 impl Publisher {
     pub(super) fn take_announcements(&mut self, now: Instant) -> Vec<PublisherAction> {
-        if self.is_elsewhere() {
+        if self.has_other_publisher() {
             return Vec::new();
         }
         let due = self.periods.rounds_mut().filter_map(|round| round.take_announcement(now));
@@ -32,7 +32,7 @@ impl Publisher {
             Ok(()) => round.set_announcing(Announcing::Done),
             Err(NotAnnounced::OldCounter) => {
                 round.give_up();
-                self.periods.want_of(key, now.instant);
+                self.periods.want_for_key(key, now.instant);
             }
             Err(NotAnnounced::NotNow(why)) => {
                 tracing::debug!("a descriptor is not published yet: {why}");
@@ -43,7 +43,7 @@ impl Publisher {
     }
 
     /// Records the announcements of other machines, so that our next counters are higher than
-    /// theirs and their descriptors do not count as foreign.
+    /// theirs and their descriptors do not look like the use of a stolen key.
     pub(super) fn import_announcements(&mut self, now: Now) {
         let Some(fence) = &self.fence else { return };
         for live in &self.periods.live {
@@ -65,18 +65,18 @@ impl Publisher {
     /// has such a round, or has no round.
     pub(super) fn give_up_replaced(&mut self) -> bool {
         let Some(fence) = &self.fence else { return false };
-        let mut is_any = false;
+        let mut needs_round = false;
         for live in &mut self.periods.live {
             let announced = fence.announced(*live.period.blinded_id().as_ref()).counter;
             let is_last = |round: &&mut Round| round.revision() == announced;
             if live.round.as_mut().filter(is_last).is_none() {
-                is_any = true;
+                needs_round = true;
                 if let Some(round) = &mut live.round {
                     round.give_up();
                 }
             }
         }
-        is_any
+        needs_round
     }
 
     /// Whether this machine has points, but cannot publish until it joins or reaches its cluster.
@@ -88,7 +88,7 @@ impl Publisher {
     }
 
     /// Whether this machine has points, and lacks the permit only because another node publishes.
-    pub(super) fn is_not_drawn(&self) -> bool {
+    pub(super) fn defers_to_other_node(&self) -> bool {
         let permit = &self.service.publish_right;
         permit.is_withheld(Reason::NotDrawn)
             && permit.withheld_count() == 1
@@ -98,11 +98,11 @@ impl Publisher {
     /// Whether this machine has points, and another machine has published every live period.
     pub(super) fn is_published_by_another(&self) -> bool {
         let Some(fence) = &self.fence else { return false };
-        let is_published = |live: &Live| {
+        let is_published = |live: &LivePeriod| {
             let key = live.period.blinded_id();
             fence.announced(*key.as_ref()).counter > 0
         };
-        self.is_elsewhere()
+        self.has_other_publisher()
             && self.service.has_points()
             && !self.periods.live.is_empty()
             && self.periods.live.iter().all(is_published)

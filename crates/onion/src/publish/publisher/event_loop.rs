@@ -2,11 +2,7 @@
 //! of Tor's network, and carries out the resulting actions. The only part of the publisher that
 //! reads a clock, draws from the system's random numbers, or builds circuits.
 //!
-//! ```text
-//!   points, directory, time ----> event, Now, NetworkView, rng ---> apply (synchronous, pure)
-//!         ^                                                           |
-//!         '---- an upload or a question has ended <---- action <------'
-//! ```
+//! Each action, such as an upload, runs in its own task, and its result comes back as an event.
 
 use std::future::poll_fn;
 use std::sync::Arc;
@@ -83,8 +79,8 @@ impl Publisher {
             probe_results: Mailbox::new(limits::ANSWERS_WAITING_MAX),
             questions: Arc::clone(&self.questions),
         };
-        // Clients reach inherited points before any upload, so the cores need subcredentials and
-        // seeds first.
+        // Clients reach the points from before a reload or restart without any new upload, so the
+        // cores need subcredentials and seeds first.
         self.note_directory(&network.view(), Instant::now());
         self.follow_puzzles(Now::read());
         let mut writer = self.service.begin_point_writer(self.keys.clone(), self.fence.is_some());
@@ -95,6 +91,7 @@ impl Publisher {
         let mut directory_events = network.pool.directory().events();
         let mut event = Event::Directory;
         loop {
+            // Reads the clock skew that the relays of new links report.
             network.stack.meet_links().await;
             let wake = self.handle_event(event, &network);
             event = tokio::select! {
@@ -181,7 +178,7 @@ impl Network {
                 ProbeResult::Hsdir { number, key: keys.blinded, held }
             }
             ProbeRequest::Points { number, points } => {
-                // The nodes of a cluster ask their relays for the same limit.
+                // All nodes of a cluster have the same rate limit (`intro_dos`) at their points.
                 let may_limit = self.service.settings.intro_dos.is_some();
                 let asked = stream::iter(points).map(|point| {
                     let pool = self.pool.clone();

@@ -24,7 +24,7 @@ impl Publisher {
         let keys = Arc::clone(&self.keys.borrow());
         let ending = keys.ending(now.wall);
         let is_locked = matches!(*keys, ServiceKeys::Locked(_));
-        let (state, reason) = match (self.periods.lacks().cloned(), ending) {
+        let (state, reason) = match (self.periods.missing_credentials().cloned(), ending) {
             // There is a reason only if a live period lacks credentials.
             (why, _) if is_locked => (KeysState::Locked, why.map(|why| why.to_string())),
             (None, Some((Ending::Soon, text))) => {
@@ -34,8 +34,8 @@ impl Publisher {
             (None, None) => (KeysState::Open, None),
             (None, Some((Ending::Near, text))) => (KeysState::Open, Some(text)),
             (_, Some((Ending::Over, text))) => (KeysState::Expired, Some(text)),
-            // The next period is published before it begins, so it lacks credentials before they
-            // expire.
+            // The next period is published before it begins, so its credentials can be missing
+            // while those of the current period are still valid.
             (Some(NoCredentials::Ended { .. }), Some((_, text))) => (KeysState::Open, Some(text)),
             (Some(why @ NoCredentials::Ended { .. }), None) => {
                 (KeysState::Expired, Some(why.to_string()))
@@ -71,7 +71,9 @@ impl Publisher {
         let Some(why) = &keys.reason else { return (state, reason) };
         match state {
             ServiceState::Ready => (ServiceState::Degraded, Some(why.clone())),
-            _ if self.periods.has_none() => (ServiceState::Degraded, Some(why.clone())),
+            _ if self.periods.lacks_all_credentials() => {
+                (ServiceState::Degraded, Some(why.clone()))
+            }
             _ => (state, reason),
         }
     }

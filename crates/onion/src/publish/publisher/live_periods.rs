@@ -1,5 +1,7 @@
 //! The live time periods, each with its keys, HSDirs, last round and timetable; and the
-//! subcredentials of ended periods that the cores still need. The publisher owns them.
+//! subcredentials of ended periods that the cores still need. A period is *live* while the service
+//! publishes descriptors for it. The publisher owns this state, and requests rounds with the `want`
+//! methods; `Urgency::Paced` means at the normal rate.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -18,20 +20,20 @@ use crate::descriptor::period::{Period, PeriodError};
 use crate::limits;
 use crate::status::DescriptorStatus;
 
-pub(super) struct Live {
+pub(super) struct LivePeriod {
     pub(super) period: Period,
     /// The period's last round: its descriptors and their uploads.
     pub(super) round: Option<Round>,
-    times: Timetable,
+    timetable: Timetable,
     /// Why the last round could not be built, if it could not.
     failed: Option<String>,
     /// Whether the hash ring has an HSDir that the last round does not upload to.
-    has_moved: bool,
+    has_new_hsdirs: bool,
 }
 
-impl Live {
+impl LivePeriod {
     pub(super) fn want(&mut self, urgency: Urgency, now: Instant) {
-        self.times.want(urgency, now);
+        self.timetable.want(urgency, now);
     }
 
     pub(super) fn can_publish(&self) -> bool {
@@ -39,7 +41,7 @@ impl Live {
     }
 
     /// Whether the last descriptor is about to expire at the HSDirs, or none was published.
-    fn runs_out(&self, now: Now) -> bool {
+    fn is_expiring(&self, now: Now) -> bool {
         let longest = Duration::from_secs(limits::REPUBLISH_SECONDS_MAX);
         self.round.as_ref().is_none_or(|round| round.age(now.wall) > longest)
     }
@@ -48,7 +50,7 @@ impl Live {
 /// All live periods, and the subcredentials of ended periods.
 #[derive(Default)]
 pub(super) struct Periods {
-    pub(super) live: Vec<Live>,
+    pub(super) live: Vec<LivePeriod>,
     /// Subcredentials of ended periods, and when each can be dropped.
     retired: Vec<(Subcredential, Instant)>,
 }
@@ -73,10 +75,10 @@ impl Periods {
         let changed = self.update(netdir, keys, now)?;
         // Only a period with a new HSDir needs a round.
         for live in &mut self.live {
-            live.has_moved =
-                live.round.as_ref().is_some_and(|round| !round.has_hsdirs(&live.period, netdir));
-            if live.has_moved {
-                live.times.want(Urgency::Turn, now);
+            live.has_new_hsdirs =
+                live.round.as_ref().is_some_and(|round| !round.covers_hsdirs(&live.period, netdir));
+            if live.has_new_hsdirs {
+                live.timetable.want(Urgency::Paced, now);
             }
         }
         Ok(changed)
@@ -92,21 +94,27 @@ impl Periods {
         let mut changed = false;
         let mut live = Vec::new();
         for ring in live_rings(netdir) {
-            let same = |known: &Live| known.period.time_period() == ring.time_period();
+            let same = |known: &LivePeriod| known.period.time_period() == ring.time_period();
             match self.live.iter().position(same) {
                 Some(index) => {
                     let mut known = self.live.swap_remove(index);
                     if known.period.ring != ring {
                         known.period.ring = ring;
-                        known.times.want(Urgency::Turn, now);
+                        known.timetable.want(Urgency::Paced, now);
                     }
                     live.push(known);
                 }
                 None => {
                     changed = true;
                     let period = Period::derive(keys, ring)?;
-                    let times = Timetable::new(now);
-                    live.push(Live { period, round: None, times, failed: None, has_moved: false });
+                    let timetable = Timetable::new(now);
+                    live.push(LivePeriod {
+                        period,
+                        round: None,
+                        timetable,
+                        failed: None,
+                        has_new_hsdirs: false,
+                    });
                 }
             }
         }
@@ -124,14 +132,15 @@ impl Periods {
     pub(super) fn renew(&mut self, keys: &ServiceKeys, now: Instant) {
         for live in &mut self.live {
             let could_publish = live.can_publish();
+            // `leaves_live`: these keys leave the credentials of live periods in place.
             if could_publish && keys.leaves_live() {
                 continue;
             }
-            let of_period = &mut live.period.keys;
-            of_period.credentials = keys.period(of_period.public.clone());
+            let period_keys = &mut live.period.keys;
+            period_keys.credentials = keys.period(period_keys.public.clone());
             if !could_publish && live.can_publish() {
                 live.failed = None;
-                live.times.want(Urgency::Turn, now);
+                live.timetable.want(Urgency::Paced, now);
             }
         }
     }
@@ -148,13 +157,13 @@ impl Periods {
     }
 
     /// Why a live period has no credentials, if one has none.
-    pub(super) fn lacks(&self) -> Option<&NoCredentials> {
+    pub(super) fn missing_credentials(&self) -> Option<&NoCredentials> {
         self.live.iter().find_map(|live| live.period.keys.credentials.as_ref().err())
     }
 
     /// Whether there are live periods, and credentials for none of them.
-    pub(super) fn has_none(&self) -> bool {
-        !self.live.is_empty() && !self.live.iter().any(Live::can_publish)
+    pub(super) fn lacks_all_credentials(&self) -> bool {
+        !self.live.is_empty() && !self.live.iter().any(LivePeriod::can_publish)
     }
 
     /// Drop subcredentials of descriptors that have expired everywhere; returns whether there were
@@ -180,9 +189,10 @@ impl Periods {
 
     /// Returns the status of the last round of each period.
     pub(super) fn status(&self) -> Vec<DescriptorStatus> {
-        let shown = |live: &Live| {
-            let next = live.times.next_round().into_iter().chain(live.times.republish_at()).min();
-            live.round.as_ref().map(|round| round.status_until(next))
+        let shown = |live: &LivePeriod| {
+            let timetable = &live.timetable;
+            let next = timetable.next_round().into_iter().chain(timetable.republish_at()).min();
+            live.round.as_ref().map(|round| round.status_with_next_round(next))
         };
         self.live.iter().filter_map(shown).collect()
     }
@@ -192,19 +202,21 @@ impl Periods {
     }
 
     /// Whether a period's HSDirs have changed, and the round for the new HSDirs is about to begin.
-    pub(super) fn awaits_other_hsdirs(&self) -> bool {
-        self.live.iter().any(|live| live.has_moved && live.can_publish() && live.failed.is_none())
+    pub(super) fn awaits_round_for_new_hsdirs(&self) -> bool {
+        self.live
+            .iter()
+            .any(|live| live.has_new_hsdirs && live.can_publish() && live.failed.is_none())
     }
 
     pub(super) fn want(&mut self, urgency: Urgency, now: Instant) {
-        self.live.iter_mut().for_each(|live| live.times.want(urgency, now));
+        self.live.iter_mut().for_each(|live| live.timetable.want(urgency, now));
     }
 
     /// Requests a round for the period with this blinded key, if it is live.
-    pub(super) fn want_of(&mut self, key: HsBlindId, now: Instant) {
-        let is_match = |live: &&mut Live| live.period.blinded_id() == key;
+    pub(super) fn want_for_key(&mut self, key: HsBlindId, now: Instant) {
+        let is_match = |live: &&mut LivePeriod| live.period.blinded_id() == key;
         if let Some(live) = self.live.iter_mut().find(is_match) {
-            live.times.want(Urgency::Turn, now);
+            live.timetable.want(Urgency::Paced, now);
         }
     }
 
@@ -213,26 +225,26 @@ impl Periods {
     /// and descriptors expire meanwhile.
     pub(super) fn poll(&mut self, now: Now) {
         for live in &mut self.live {
-            live.times.poll(now.instant);
-            if live.round.is_some() && live.runs_out(now) {
-                live.times.want(Urgency::Turn, now.instant);
+            live.timetable.poll(now.instant);
+            if live.round.is_some() && live.is_expiring(now) {
+                live.timetable.want(Urgency::Paced, now.instant);
             }
         }
     }
 
     /// Whether the last descriptor of the period at `index` is about to expire, or none exists.
-    pub(super) fn runs_out(&self, index: usize, now: Now) -> bool {
-        self.live[index].runs_out(now)
+    pub(super) fn is_expiring(&self, index: usize, now: Now) -> bool {
+        self.live[index].is_expiring(now)
     }
 
     /// Returns when the next requested round may begin. Periods without credentials are skipped.
     pub(super) fn next_round(&self) -> Option<Instant> {
         let able = self.live.iter().filter(|live| live.can_publish());
-        able.filter_map(|live| live.times.next_round()).min()
+        able.filter_map(|live| live.timetable.next_round()).min()
     }
 
     pub(super) fn republish_at(&self) -> Option<Instant> {
-        self.live.iter().filter_map(|live| live.times.republish_at()).min()
+        self.live.iter().filter_map(|live| live.timetable.republish_at()).min()
     }
 
     pub(super) fn next_attempt(&self) -> Option<Instant> {
@@ -242,8 +254,8 @@ impl Periods {
     /// Returns the indexes of the periods whose requested rounds begin now, and clears the
     /// requests.
     pub(super) fn take_due(&mut self, now: Instant) -> Vec<usize> {
-        let due = |(index, live): (usize, &mut Live)| {
-            (live.can_publish() && live.times.take(now)).then_some(index)
+        let due = |(index, live): (usize, &mut LivePeriod)| {
+            (live.can_publish() && live.timetable.take(now)).then_some(index)
         };
         self.live.iter_mut().enumerate().filter_map(due).collect()
     }
@@ -252,8 +264,8 @@ impl Periods {
         &self.live[index].period
     }
 
-    /// Records the new round of the period at `index`, and schedules its next round apart from the
-    /// rounds of other periods.
+    /// Records the new round of the period at `index`, and schedules its next round at a distance
+    /// from the rounds of other periods.
     pub(super) fn note_begun(
         &mut self,
         index: usize,
@@ -263,18 +275,18 @@ impl Periods {
     ) {
         let others = self.live.iter().enumerate().filter(|(other, _)| *other != index);
         let others: Vec<Instant> =
-            others.filter_map(|(_, live)| live.times.republish_at()).collect();
+            others.filter_map(|(_, live)| live.timetable.republish_at()).collect();
         let live = &mut self.live[index];
         let was_refused = live.round.as_ref().is_some_and(Round::was_refused);
-        live.times.note_begun(was_refused, &others, now, rng);
-        (live.round, live.failed, live.has_moved) = (Some(round), None, false);
+        live.timetable.note_begun(was_refused, &others, now, rng);
+        (live.round, live.failed, live.has_new_hsdirs) = (Some(round), None, false);
     }
 
     /// The round of the period with this index could not be built.
     pub(super) fn note_failed(&mut self, index: usize, error: &RoundError, now: Instant) {
         let live = &mut self.live[index];
         live.failed = Some(error.to_string());
-        live.times.note_failed(now);
+        live.timetable.note_failed(now);
     }
 
     /// Why the last round of a period could not be built, if one could not.
@@ -295,8 +307,9 @@ impl Periods {
         now: Now,
         rng: &mut dyn CryptoRng,
     ) -> Option<SuspectHsDir> {
-        let is_match =
-            |live: &&mut Live| live.round.as_ref().is_some_and(|round| round.has_upload(done.name));
+        let is_match = |live: &&mut LivePeriod| {
+            live.round.as_ref().is_some_and(|round| round.has_upload(done.name))
+        };
         let live = self.live.iter_mut().find(is_match)?;
         let round = live.round.as_mut()?;
         let period = round.period();
@@ -304,7 +317,7 @@ impl Periods {
             return None;
         };
         if first {
-            live.times.note_refused(now.instant);
+            live.timetable.note_refused(now.instant);
         }
         Some(SuspectHsDir { period, relay })
     }

@@ -14,11 +14,12 @@ pub(super) struct NetworkView {
     pub(super) proof_of_fast_clock: Option<String>,
     /// Why no relay can be reached, in words, if none can.
     pub(super) unreachable: Option<String>,
+    /// Whether a guard has recently refused several circuits.
     pub(super) is_refused_circuits: bool,
 }
 
 /// Formats a skew of our clock, such as "90 s slow". A positive skew means that it is behind.
-pub(super) fn in_words(skew_ms: i64) -> String {
+pub(super) fn format_skew(skew_ms: i64) -> String {
     let side = if skew_ms > 0 { "slow" } else { "fast" };
     format!("{} s {side}", skew_ms.unsigned_abs() / 1000)
 }
@@ -26,7 +27,7 @@ pub(super) fn in_words(skew_ms: i64) -> String {
 impl NetworkView {
     /// Returns a message for the operator if our clock is too far ahead to publish.
     pub(super) fn fast_clock(&self) -> Option<String> {
-        let skew = in_words(self.clock_skew_ms?);
+        let skew = format_skew(self.clock_skew_ms?);
         let proof = self.proof_of_fast_clock.as_ref()?;
         Some(format!(
             "this machine's clock is {skew}, as {proof}: nothing is published until it is set"
@@ -34,7 +35,7 @@ impl NetworkView {
     }
 
     /// Returns `obstacle`, followed by the reason if no relay can be reached.
-    pub(super) fn explained(&self, obstacle: &str) -> String {
+    pub(super) fn with_cause(&self, obstacle: &str) -> String {
         match &self.unreachable {
             Some(why) => format!("{obstacle}: {why}"),
             None => obstacle.to_owned(),

@@ -1,8 +1,9 @@
-//! Decides when a round of uploads may begin. Changes are collected for a moment; a burst of rounds
-//! may follow each other directly, and then one round a minute. Lost instances and nodes have a
-//! separate allowance of two rounds a minute. Changes of the effort or of the authorized clients
-//! have a third allowance, of four a minute. Knows nothing about descriptors; takes the time as an
-//! argument, so that a test can drive it.
+//! Decides when a round of uploads may begin. Changes are collected for a moment (the *debounce*).
+//! After a burst of rounds, one round a minute may begin. Lost instances and nodes have a separate
+//! allowance of two rounds a minute. Changes of the proof-of-work effort or of the authorized
+//! clients have a third allowance, of four a minute.
+//!
+//! Knows nothing about descriptors; takes the time as an argument, so that a test can drive it.
 
 use std::time::{Duration, Instant};
 

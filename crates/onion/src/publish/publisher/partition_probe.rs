@@ -2,15 +2,14 @@
 //! does not answer. The other nodes may still publish, so this machine does not replace their
 //! descriptor for as long as the HSDirs show that clients find a working one.
 //!
-//! ```text
-//!   alone --a wait of its own--> ask two HSDirs of each period that clients ask
-//!     ^                             | a descriptor that is not old: ask the relays of its points,
-//!     |                             |   as far as they are not ours
-//!     |                             |     | one is there, or does not answer: probe again later
-//!     |                             |     | all are gone
-//!     |                             | none, or an old one
-//!     '-- the permit is withheld <--'-----'-- publish one round, above all counters seen
-//! ```
+//! 1. After a wait that depends on its rank among the machines, this machine downloads each
+//!    period's descriptor from two of the HSDirs that clients use.
+//! 2. If a period has no descriptor, or only one that is about to expire, this machine publishes.
+//! 3. Otherwise it asks the relays of the other machines' points in those descriptors. If all these
+//!    points are gone, it publishes. If one exists or its relay is silent, it probes again later.
+//!
+//! It publishes a single round, with a revision counter above all that it has seen, and then gives
+//! up the permit again. The limits of the probe are called `ISLAND_*`.
 //!
 //! Two machines that cannot reach each other therefore publish in turns, and never compete. When
 //! they reconnect, the cluster chooses one publisher.
@@ -25,7 +24,7 @@ use tor_netdoc::doc::hsdesc::IntroPointDesc;
 
 use super::Publisher;
 use super::action::PublisherAction;
-use super::live_periods::Live;
+use super::live_periods::LivePeriod;
 use super::network_view::NetworkView;
 use super::now::Now;
 use super::probe_request::{ProbeRequest, ProbeResult};
@@ -38,6 +37,7 @@ use crate::service::permit::Reason;
 /// The state of the probes while this machine is alone.
 #[derive(Default)]
 pub(super) struct PartitionProbe {
+    /// The number of the last probe.
     number: u64,
     /// When the next probe is due.
     due: Option<Instant>,
@@ -46,15 +46,15 @@ pub(super) struct PartitionProbe {
     /// For each HSDir that has answered: the blinded key, and whether its descriptor is recent.
     found: Vec<(HsBlindId, bool)>,
     /// Other machines' points in the descriptors found, whose relays are to be asked.
-    others: Vec<IntroPointDesc>,
-    /// How often the relays of `others` were asked, and when they may be asked again.
+    other_points: Vec<IntroPointDesc>,
+    /// How often the relays of `other_points` were asked, and when they may be asked again.
     asked: (u32, Option<Instant>),
     /// Probes in a row that no HSDir has answered.
     unanswered: u32,
     /// When this machine began to publish because clients found no working descriptor.
     publishes_since: Option<Instant>,
     /// When this machine last published because the points of all other machines were gone.
-    left_out_at: Option<Instant>,
+    others_gone_at: Option<Instant>,
 }
 
 impl PartitionProbe {
@@ -63,7 +63,7 @@ impl PartitionProbe {
             return Some(since + Duration::from_secs(limits::ISLAND_ROUND_SECONDS_MAX));
         }
         let (_, again) = self.asked;
-        let again = again.filter(|_| !self.others.is_empty() && self.waiting == 0);
+        let again = again.filter(|_| !self.other_points.is_empty() && self.waiting == 0);
         self.due.into_iter().chain(again).min()
     }
 }
@@ -89,6 +89,7 @@ impl Publisher {
         rng: &mut dyn CryptoRng,
     ) -> Vec<PublisherAction> {
         let permit = &self.service.publish_right;
+        // An earlier probe has found that no node publishes, so this one does.
         if permit.is_unpublished() {
             let since = *self.partition_probe.publishes_since.get_or_insert(now.instant);
             if self.is_uploaded(since)
@@ -101,20 +102,20 @@ impl Publisher {
         }
         let netdir = view.netdir.as_ref().filter(|_| permit.is_withheld(Reason::Alone));
         let Some(netdir) = netdir else {
-            let PartitionProbe { number, left_out_at, .. } = self.partition_probe;
+            let PartitionProbe { number, others_gone_at, .. } = self.partition_probe;
             self.partition_probe =
-                PartitionProbe { number, left_out_at, ..PartitionProbe::default() };
+                PartitionProbe { number, others_gone_at, ..PartitionProbe::default() };
             return Vec::new();
         };
         let (times, again) = self.partition_probe.asked;
         if self.partition_probe.waiting == 0
-            && !self.partition_probe.others.is_empty()
+            && !self.partition_probe.other_points.is_empty()
             && again.is_none_or(|at| at <= now.instant)
         {
             self.partition_probe.asked = (times + 1, None);
             self.partition_probe.waiting = 1;
             let number = self.partition_probe.number;
-            let points = self.partition_probe.others.clone();
+            let points = self.partition_probe.other_points.clone();
             return vec![PublisherAction::Probe(ProbeRequest::Points { number, points })];
         }
         let fence = &self.fence;
@@ -131,7 +132,7 @@ impl Publisher {
         self.partition_probe.due = Some(now.instant + between(rng, pause));
         self.partition_probe.number += 1;
         self.partition_probe.found.clear();
-        self.partition_probe.others.clear();
+        self.partition_probe.other_points.clear();
         self.partition_probe.asked = (0, None);
         let number = self.partition_probe.number;
         let mut actions = Vec::new();
@@ -139,6 +140,7 @@ impl Publisher {
             self.periods.live.iter().filter(|live| live.period.keys.credentials.is_ok());
         for live in publishable {
             let Ok(hsdirs) = live.period.hsdirs(netdir) else { continue };
+            // Keep the HSDirs that clients ask.
             let asked = hsdirs.into_iter().enumerate();
             let asked = asked.filter(|(index, _)| RingPosition::of(*index, netdir).asked);
             let asked: Vec<OwnedCircTarget> = asked.map(|(_, hsdir)| hsdir).collect();
@@ -157,7 +159,7 @@ impl Publisher {
     /// Whether every live period has a round that began at `since` or later, and that all HSDirs
     /// have accepted.
     fn is_uploaded(&self, since: Instant) -> bool {
-        let is_uploaded = |live: &Live| {
+        let is_uploaded = |live: &LivePeriod| {
             let round = live.round.as_ref();
             round.is_some_and(|round: &Round| round.began_at() >= since && round.is_done())
         };
@@ -189,9 +191,9 @@ impl Publisher {
                     _ => {}
                 }
                 let found = &self.partition_probe.found;
-                let lives =
-                    |key: &HsBlindId| found.iter().any(|(other, lives)| other == key && *lives);
-                let is_lost = found.iter().any(|(key, _)| !lives(key));
+                let has_recent =
+                    |key: &HsBlindId| found.iter().any(|(other, recent)| other == key && *recent);
+                let is_lost = found.iter().any(|(key, _)| !has_recent(key));
                 (is_lost && self.partition_probe.waiting == 0)
                     .then_some("clients find no descriptor")
             }
@@ -199,7 +201,7 @@ impl Publisher {
                 let (times, _) = self.partition_probe.asked;
                 let pause = Duration::from_secs(limits::ISLAND_PROBE_SECONDS) * times;
                 self.partition_probe.asked = (times, Some(now.instant + pause));
-                self.partition_probe.left_out_at = are_gone.then_some(now.instant);
+                self.partition_probe.others_gone_at = are_gone.then_some(now.instant);
                 are_gone.then_some("their introduction points are gone")
             }
         };
@@ -208,28 +210,28 @@ impl Publisher {
                 service = self.service.settings.name,
                 "the other nodes do not answer, and {reason}: this node publishes"
             );
-            self.partition_probe.others.clear();
+            self.partition_probe.other_points.clear();
             self.service.publish_right.note_unpublished(true);
         }
     }
 
     fn note_held(&mut self, key: HsBlindId, held: &Held, now: Now) {
-        let lives = match held {
+        let is_recent = match held {
             Held::Unreachable(_) => None,
             Held::Nothing | Held::Unreadable(_) => Some(false),
             Held::Descriptor(descriptor) => {
                 let revision = descriptor.revision.unwrap_or_default();
                 self.revisions.note_seen(key, revision, now.seconds());
-                self.note_others(&descriptor.points, now.instant);
+                self.queue_other_points(&descriptor.points, now.instant);
                 Some(!self.is_old(key, revision, now))
             }
         };
-        self.partition_probe.found.extend(lives.map(|lives| (key, lives)));
+        self.partition_probe.found.extend(is_recent.map(|is_recent| (key, is_recent)));
     }
 
     /// Queues the points of other machines among `points` for a probe. Queues nothing if this
     /// machine has recently published because such points were gone, and one of `points` is ours.
-    fn note_others(&mut self, points: &[IntroPointDesc], now: Instant) {
+    fn queue_other_points(&mut self, points: &[IntroPointDesc], now: Instant) {
         let is_among = |point: &IntroPointDesc, list: &[IntroPointDesc]| {
             list.iter().any(|other| other.ipt_sid_key() == point.ipt_sid_key())
         };
@@ -239,13 +241,14 @@ impl Publisher {
             instance_points.iter().any(|entry| is_among(point, &entry.points))
         };
         let pause = Duration::from_secs(limits::ISLAND_LEFT_OUT_SECONDS);
-        let is_recent = self.partition_probe.left_out_at.is_some_and(|at| now - at < pause);
-        if is_recent && points.iter().any(is_ours) {
+        let has_just_published =
+            self.partition_probe.others_gone_at.is_some_and(|at| now - at < pause);
+        if has_just_published && points.iter().any(is_ours) {
             return;
         }
         for point in points {
-            if !is_ours(point) && !is_among(point, &self.partition_probe.others) {
-                self.partition_probe.others.push(point.clone());
+            if !is_ours(point) && !is_among(point, &self.partition_probe.other_points) {
+                self.partition_probe.other_points.push(point.clone());
             }
         }
     }

@@ -16,18 +16,19 @@ impl Publisher {
             if let Some((before, puzzle)) = before.zip(puzzle)
                 && before != puzzle
             {
+                // A new seed is published at the normal rate, a new effort sooner.
                 let is_same_effort = before.effort == puzzle.effort;
                 live.want(
-                    if is_same_effort { Urgency::Turn } else { Urgency::Access },
+                    if is_same_effort { Urgency::Paced } else { Urgency::AccessChange },
                     now.instant,
                 );
             }
         }
     }
 
-    /// Whether descriptors suggest an effort above 0. A change of points may then be a flood's
-    /// renewal, on any node.
-    pub(super) fn asks_for_work(&self) -> bool {
+    /// Whether descriptors suggest an effort above 0. A change of points may then mean that some
+    /// node has renewed its points because of a flood.
+    pub(super) fn is_effort_suggested(&self) -> bool {
         let mut puzzles = self.periods.live.iter().filter_map(|live| live.period.keys.puzzle);
         puzzles.any(|puzzle| puzzle.effort > 0)
     }
@@ -35,7 +36,7 @@ impl Publisher {
     /// The puzzle of each live period; `None` if the service has no proof of work on this node.
     fn own_puzzles(&mut self, now: Now) -> Option<Vec<Option<Puzzle>>> {
         let pow = self.service.pow.as_ref()?;
-        let has_all_keys = self.periods.lacks().is_none();
+        let has_all_keys = self.periods.missing_credentials().is_none();
         self.pow.poll(
             &self.service.settings,
             &self.service.table,
@@ -48,7 +49,8 @@ impl Publisher {
         Some(self.pow.puzzles(pow, periods, now.instant, now.seconds()))
     }
 
-    /// The puzzle of each live period that other nodes verify, if any do.
+    /// The puzzle of each live period, when only other nodes have proof of work; `None` for each
+    /// period if no node has.
     fn puzzles_of_others(&mut self, now: Now) -> Vec<Option<Puzzle>> {
         let effort = self.service.cluster_terms().pow_effort;
         let periods = self.periods.live.iter().map(|live| &live.period.keys);

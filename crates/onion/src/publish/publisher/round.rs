@@ -22,7 +22,7 @@ use super::verification::Question;
 use crate::descriptor::hash_ring::RingPosition;
 use crate::descriptor::period::{Period, PeriodError, ReadKeys};
 use crate::descriptor::spread::Spread;
-use crate::descriptor::{self, Descriptor, DescriptorError, DescriptorTerms, point_name};
+use crate::descriptor::{self, Descriptor, DescriptorError, DescriptorTerms, point_id};
 use crate::limits;
 use crate::publish::hsdir::HeldDescriptor;
 use crate::publish::published::Digest;
@@ -63,10 +63,11 @@ pub(super) struct DueUpload {
 
 #[derive(Clone, Debug)]
 pub(super) enum UploadEnd {
+    /// The HSDir has accepted the descriptor.
     Taken,
-    /// The HSDir refused, and would refuse again. Has the descriptor that the HSDir holds, if any.
+    /// The HSDir refused, and would refuse again. With the descriptor that the HSDir holds, if any.
     Refused(Option<(HsBlindId, HeldDescriptor)>),
-    /// The descriptor was sent, and no response arrived. Has the descriptor that the HSDir holds,
+    /// The descriptor was sent, and no response arrived. With the descriptor that the HSDir holds,
     /// if any.
     NoReceipt(Option<(HsBlindId, HeldDescriptor)>),
     Failed,
@@ -161,6 +162,7 @@ pub(super) struct Round {
     keys: ReadKeys,
     /// The revision counter of all documents of the round.
     revision: u64,
+    /// The round's documents: several, if the points do not fit into one.
     variants: Vec<Descriptor>,
     targets: Vec<UploadTarget>,
     /// The points in the documents, with the numbers of their instances.
@@ -168,6 +170,7 @@ pub(super) struct Round {
     published_at: SystemTime,
     /// `published_at` by the monotonic clock.
     built_at: Instant,
+    /// Whether an HSDir has refused a document of this round.
     refused: bool,
     announcing: Announcing,
     /// Why the cluster last refused the announcement, if it did.
@@ -211,8 +214,7 @@ pub(super) fn next_revision(
 }
 
 impl Round {
-    /// Build the descriptor of a period with these points, these terms and this
-    /// counter.
+    /// Builds a period's descriptors, one for each set of points in `spread`.
     pub(super) fn build(
         period: &Period,
         spread: Spread<IntroPointDesc>,
@@ -286,6 +288,7 @@ impl Round {
 
     /// Stops the round's uploads, because another machine has replaced the round.
     pub(super) fn give_up(&mut self) {
+        // Uploads wait for the announcement, which stays `Running`.
         (self.announcing, self.refusal) = (Announcing::Running, None);
     }
 
@@ -345,7 +348,7 @@ impl Round {
     /// Returns the numbers of distinct points and of distinct instances in all documents.
     fn count(&self) -> (usize, usize) {
         let listed = || self.spread.sets.iter().flatten();
-        let points: BTreeSet<_> = listed().map(|(_, point)| point_name(point)).collect();
+        let points: BTreeSet<_> = listed().map(|(_, point)| point_id(point)).collect();
         let instances: BTreeSet<usize> = listed().map(|(instance, _)| *instance).collect();
         (points.len(), instances.len())
     }
@@ -364,7 +367,7 @@ impl Round {
             position: target.position(),
             keys: self.keys,
             revision: self.revision,
-            has_taken: target.progress == UploadProgress::Done,
+            has_accepted: target.progress == UploadProgress::Done,
         };
         self.targets.iter().enumerate().map(question).collect()
     }
@@ -399,7 +402,7 @@ impl Round {
     }
 
     /// Whether this round of `period` uploads to all of the period's current HSDirs.
-    pub(super) fn has_hsdirs(&self, period: &Period, netdir: &Arc<NetDir>) -> bool {
+    pub(super) fn covers_hsdirs(&self, period: &Period, netdir: &Arc<NetDir>) -> bool {
         let Ok(current) = period.hsdirs(netdir) else { return true };
         let known = |hsdir: &OwnedCircTarget| {
             self.targets.iter().any(|target| hsdir.same_relay_ids(&target.ids))
@@ -510,12 +513,12 @@ impl Round {
 
     /// Whether the uploads to more than half of the HSDirs have failed. With fewer failures, the
     /// descriptor counts as published once the other uploads have ended.
-    pub(super) fn has_failed(&self) -> bool {
+    pub(super) fn has_mostly_failed(&self) -> bool {
         self.targets.iter().filter(|target| target.error.is_some()).count() * 2 > self.targets.len()
     }
 
     /// Returns the status, with `next` as the time of the next round.
-    pub(super) fn status_until(&self, next: Option<Instant>) -> DescriptorStatus {
+    pub(super) fn status_with_next_round(&self, next: Option<Instant>) -> DescriptorStatus {
         let time = |at: Instant| self.published_at + at.saturating_duration_since(self.built_at);
         DescriptorStatus { replaced_at: next.map(time), ..self.status() }
     }

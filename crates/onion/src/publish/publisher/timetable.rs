@@ -15,15 +15,15 @@ use crate::limits;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Urgency {
     /// When the rate allows it.
-    Turn,
+    Paced,
     /// Earlier, from rounds of their own: the effort or the authorized clients have changed.
-    Access,
+    AccessChange,
     /// Earlier, from the rounds for losses: an instance is lost.
-    Soon,
+    InstanceLost,
     /// Regardless of the rate: no point that clients know works any more.
-    Now,
+    Unpaced,
     /// The same, without a wait for further changes: this machine publishes in another one's place.
-    AtOnce,
+    Takeover,
 }
 
 #[derive(Debug)]
@@ -48,11 +48,11 @@ impl Timetable {
 
     pub(super) fn want(&mut self, urgency: Urgency, now: Instant) {
         match urgency {
-            Urgency::Turn => self.pacing.want(now),
-            Urgency::Access => self.pacing.want_for_access(now),
-            Urgency::Soon => self.pacing.want_soon(now),
-            Urgency::Now => self.pacing.want_now(now),
-            Urgency::AtOnce => self.pacing.want_at_once(now),
+            Urgency::Paced => self.pacing.want(now),
+            Urgency::AccessChange => self.pacing.want_for_access(now),
+            Urgency::InstanceLost => self.pacing.want_soon(now),
+            Urgency::Unpaced => self.pacing.want_now(now),
+            Urgency::Takeover => self.pacing.want_at_once(now),
         }
     }
 
@@ -203,7 +203,7 @@ mod tests {
         clock.pass(Duration::from_secs(30 * 60));
         clock.begun.clear();
         for period in &mut clock.periods {
-            period.want(Urgency::Soon, clock.now);
+            period.want(Urgency::InstanceLost, clock.now);
         }
         let lost = clock.now;
         clock.pass(Duration::from_secs(10));

@@ -15,15 +15,15 @@ use super::live_periods::SuspectHsDir;
 use super::network_view::NetworkView;
 use super::now::Now;
 use super::round::{Round, RoundError, UploadDone, UploadEnd, next_revision};
-use crate::descriptor::spread::{Board, spread};
-use crate::descriptor::{self, DescriptorError, short_name};
+use crate::descriptor::spread::{SetLayout, spread};
+use crate::descriptor::{self, DescriptorError, short_point_id};
 use crate::limits::{ACCEPTED_BY_ALL_SECONDS_MAX, DESCRIPTOR_BYTES_GOOD_MAX};
 use crate::publish::hsdir::HeldDescriptor;
 use crate::status::DescriptorStatus;
 
 impl Publisher {
     pub(super) fn begin_rounds(&mut self, view: &NetworkView, now: Now, rng: &mut dyn CryptoRng) {
-        // Checked first: without a directory the wanted rounds stay wanted.
+        // Checked first, so that without a directory the requests for rounds are kept.
         let Some(netdir) = &view.netdir else { return };
         for index in self.periods.take_due(now.instant) {
             self.begin_round(index, netdir, now, rng);
@@ -46,9 +46,9 @@ impl Publisher {
                 }
                 self.warn_of_size(&round);
                 self.service.note_published_points(round.points());
-                // A client's removal during the build did not retire these points, which were not
-                // published yet.
-                self.service.clients.retire_points_for(readers.as_deref());
+                // If a client was removed during the build, these points were not retired then,
+                // because they were not published yet.
+                self.service.clients.retire_points_if_revoked(readers.as_deref());
                 self.published.record(round.digests(), now.seconds());
                 self.verifier.note_published(now.instant, rng);
                 self.periods.note_begun(index, round, now.instant, rng);
@@ -96,15 +96,16 @@ impl Publisher {
         let clients = self.authorized_clients();
         let settings = &self.service.settings;
         let number = |value: i32| usize::try_from(value).unwrap_or(1).max(1);
-        let mut board = Board {
+        let mut layout = SetLayout {
             replicas: number(params.hsdir_n_replicas.get()),
             asked: number(params.hsdir_spread_fetch.get().min(params.hsdir_spread_store.get())),
             points_max: usize::from(settings.intro_points_max),
             may_differ: settings.distinct_descriptors,
         };
         let period = self.periods.period(index);
+        // An urgent round is published even if its counter cannot be written to disk.
         let is_urgent = match &self.fence {
-            None => self.periods.runs_out(index, now) || self.is_dead(index),
+            None => self.periods.is_expiring(index, now) || self.has_period_lost_all_points(index),
             // If this node's disk is full, leave publishing to another node, unless the last
             // announced descriptor is about to expire.
             Some(fence) => {
@@ -120,13 +121,13 @@ impl Publisher {
             is_single_onion,
         };
         loop {
-            let dealt = spread(&instance_points, board, descriptor::at_same_relay);
-            match Round::build(period, dealt, terms, revision, netdir, now, rng) {
+            let point_sets = spread(&instance_points, layout, descriptor::at_same_relay);
+            match Round::build(period, point_sets, terms, revision, netdir, now, rng) {
                 Err(RoundError::Descriptor(DescriptorError::TooLarge {
                     points, bytes, ..
                 })) if points > 1 => {
-                    board.points_max = points - points.div_ceil(4);
-                    let fewer = board.points_max;
+                    layout.points_max = points - points.div_ceil(4);
+                    let fewer = layout.points_max;
                     tracing::warn!(
                         "a descriptor with {points} introduction points is too large ({bytes} \
                          bytes); using at most {fewer} points in each"
@@ -138,14 +139,14 @@ impl Publisher {
     }
 
     /// Whether all points in the last descriptor of the period at `index` are gone.
-    fn is_dead(&self, index: usize) -> bool {
+    fn has_period_lost_all_points(&self, index: usize) -> bool {
         let round = self.periods.live[index].round.as_ref();
-        round.is_some_and(|round| self.is_gone(round))
+        round.is_some_and(|round| self.has_lost_all_points(round))
     }
 
     pub(super) fn take_uploads(&mut self, now: Instant) -> Vec<PublisherAction> {
         let mut actions = Vec::new();
-        if self.is_elsewhere() {
+        if self.has_other_publisher() {
             return actions;
         }
         let periods = &mut self.periods;
@@ -175,8 +176,8 @@ impl Publisher {
         }
     }
 
-    /// Reports the points that clients can find, once all HSDirs that clients ask have each
-    /// period's descriptor. Half of the HSDirs are enough after [`ACCEPTED_BY_ALL_SECONDS_MAX`].
+    /// Reports the published points to the service, once each period's descriptor is on all HSDirs
+    /// that clients use. Half of them are enough after [`ACCEPTED_BY_ALL_SECONDS_MAX`].
     pub(super) fn report_accepted(&self, now: Instant) {
         let status = self.status.borrow();
         let patience = Duration::from_secs(ACCEPTED_BY_ALL_SECONDS_MAX);
@@ -192,7 +193,7 @@ impl Publisher {
             && status.descriptors.iter().all(is_accepted)
         {
             let points = self.periods.rounds().flat_map(Round::points);
-            names.extend(points.map(|point| short_name(point.ipt_sid_key())));
+            names.extend(points.map(|point| short_point_id(point.ipt_sid_key())));
             names.sort_unstable();
             names.dedup();
         }
@@ -200,7 +201,7 @@ impl Publisher {
     }
 
     /// Records the counter of the descriptor that an HSDir holds instead of ours, so that the next
-    /// counter is higher. Logs it if the descriptor is foreign.
+    /// counter is higher. Logs a descriptor that we did not publish.
     fn note_conflict(&mut self, key: HsBlindId, held: &HeldDescriptor, now_seconds: u64) {
         let Some(counter) = held.revision else { return };
         let is_new = self.revisions.note_seen(key, counter, now_seconds);

@@ -1,17 +1,15 @@
 //! Checks whether the HSDirs hold our descriptors, and whether another publisher uses our key.
 //!
-//! ```text
-//!   idle -- time, or the operator --> asking, some HSDirs at a time -- all have answered --> idle
-//!                                                                             |
-//!                      a descriptor signed with our key that we did not publish: alarm
-//!                      an older one of ours, or none: that HSDir gets the newest again
-//! ```
+//! A *check* downloads the descriptor from some HSDirs, a few at a time. An HSDir that has an older
+//! descriptor of ours, or none, gets the newest again. A *foreign* descriptor, which is signed with
+//! our key but which we did not publish, raises an alarm.
 //!
 //! An HSDir sees which descriptor is requested, though not from where, and other services never
 //! fetch their own descriptors. So the publisher asks as few HSDirs as necessary ([`Scope`]):
 //! * all HSDirs, on the operator's request, at a configured interval, and during an alarm;
 //! * a *suspect* HSDir, which refused a descriptor and may hold a higher counter, once, later;
-//! * a single HSDir every few hours, which suffices because a second publisher uploads to all.
+//! * a single HSDir every few hours (the *theft check*), which suffices because a second publisher
+//!   uploads to all.
 //!
 //! While a node of the cluster does not answer, an unknown descriptor may be that node's. Such a
 //! descriptor is *unclaimed* until all nodes answer or [`limits::UNCLAIMED_SECONDS_MAX`] have
@@ -56,12 +54,15 @@ pub(super) struct Question {
     pub(super) keys: ReadKeys,
     /// The counter that the HSDir should hold. A descriptor of ours with a higher counter is fine.
     pub(super) revision: u64,
-    pub(super) has_taken: bool,
+    /// Whether the HSDir has accepted our newest descriptor.
+    pub(super) has_accepted: bool,
 }
 
 /// An HSDir's answer to a [`Question`].
 pub(super) struct HsdirAnswer {
+    /// The number of the check.
     check: u64,
+    /// The index of the question in that check.
     question: usize,
     held: Held,
 }
@@ -87,7 +88,7 @@ struct Check {
     number: u64,
     scope: Scope,
     /// The number of the latest operator request that this check answers.
-    answers: u64,
+    latest_request: u64,
     questions: Vec<Question>,
     /// How many of `questions` were sent.
     asked: usize,
@@ -103,7 +104,7 @@ pub(super) struct Verifier {
     next: Option<Instant>,
     next_theft: Option<Instant>,
     /// The time that was left until `next_theft` when another node began to publish.
-    theft_after: Option<Duration>,
+    theft_wait_left: Option<Duration>,
     /// Suspect HSDirs, by period and relay, and when each is checked.
     suspects: BTreeMap<(u64, String), Instant>,
     /// Checks so far, of any scope.
@@ -119,10 +120,10 @@ pub(super) struct Verifier {
     alarm: Option<u32>,
     foreign_total: u64,
     /// Whether all other nodes of the cluster answer.
-    hears_all: bool,
-    /// Since when HSDirs have held descriptors that a silent node may have published.
+    all_nodes_answer: bool,
+    /// Since when HSDirs have held descriptors that may be from a node that does not answer.
     unclaimed: Option<Instant>,
-    /// Whether the list of published descriptors lacks those of an earlier use of the key.
+    /// Whether the key may have been used before, for descriptors of which we have no record.
     pub(super) has_unknown_history: bool,
 }
 
@@ -135,7 +136,7 @@ impl Verifier {
             theft_interval,
             next: None,
             next_theft: None,
-            theft_after: None,
+            theft_wait_left: None,
             suspects: BTreeMap::new(),
             number: 0,
             full_checks: 0,
@@ -144,16 +145,16 @@ impl Verifier {
             last: None,
             alarm: None,
             foreign_total: 0,
-            hears_all: true,
+            all_nodes_answer: true,
             unclaimed: None,
             has_unknown_history: false,
         }
     }
 
     /// Sets whether all other nodes of the cluster answer. Applies to later answers of HSDirs.
-    pub(super) fn note_others(&mut self, hears_all: bool) {
-        self.hears_all = hears_all;
-        if hears_all {
+    pub(super) fn set_all_nodes_answer(&mut self, all_nodes_answer: bool) {
+        self.all_nodes_answer = all_nodes_answer;
+        if all_nodes_answer {
             self.unclaimed = None;
         }
     }
@@ -164,7 +165,7 @@ impl Verifier {
             self.next = self.next_time(now, rng);
         }
         if self.next_theft.is_none() {
-            let left = self.theft_after.take().map(|left| now + left);
+            let left = self.theft_wait_left.take().map(|left| now + left);
             self.next_theft = left.or_else(|| self.next_theft_time(now, rng));
         }
     }
@@ -188,16 +189,16 @@ impl Verifier {
         times.into_iter().flatten().min().filter(|_| self.check.is_none())
     }
 
-    /// Which check has to begin now, if any; `wanted` is the number of the operator's latest
-    /// request.
-    pub(super) fn due(&self, wanted: u64, now: Instant) -> Option<Scope> {
+    /// Which check has to begin now, if any. `latest_request` is the number of the operator's
+    /// latest request for a check.
+    pub(super) fn due(&self, latest_request: u64, now: Instant) -> Option<Scope> {
         if self.check.is_some() {
             return None;
         }
         let answered = self.last.as_ref().map_or(0, |last| last.answers);
         let is_past = |at: Option<Instant>| at.is_some_and(|at| at <= now);
         match () {
-            () if wanted > answered || is_past(self.next) => Some(Scope::All),
+            () if latest_request > answered || is_past(self.next) => Some(Scope::All),
             () if is_past(self.suspects.values().min().copied()) => Some(Scope::SuspectHsDirs),
             // During an alarm, frequent checks of all HSDirs replace the theft checks.
             () if self.alarm.is_none() && is_past(self.next_theft) => Some(Scope::One),
@@ -212,7 +213,7 @@ impl Verifier {
         scope: Scope,
         questions: Vec<Question>,
         current: Option<u64>,
-        wanted: u64,
+        latest_request: u64,
         now: Now,
         rng: &mut dyn CryptoRng,
     ) {
@@ -237,8 +238,7 @@ impl Verifier {
         self.number += 1;
         let found = questions.iter().map(|_| None).collect();
         let number = self.number;
-        let answers = wanted;
-        self.check = Some(Check { number, scope, answers, questions, asked: 0, found });
+        self.check = Some(Check { number, scope, latest_request, questions, asked: 0, found });
         self.finish_if_answered(now, rng);
     }
 
@@ -258,19 +258,19 @@ impl Verifier {
             match before.remove(&name) {
                 None => {}
                 Some(at) if at > now => drop(self.suspects.insert(name, at)),
-                Some(_) if question.has_taken => asked.push(question),
+                Some(_) if question.has_accepted => asked.push(question),
                 Some(_) => drop(self.suspects.insert(name, suspect_time(now, rng))),
             }
         }
         asked
     }
 
-    /// Ends all checks, whose results mean nothing while another process publishes. `comes_back`
-    /// means that the permit may return, as in a cluster. The wait for the next theft check then
-    /// resumes where it stopped, so HSDirs see as many checks as from a single machine.
-    pub(super) fn give_up(&mut self, now: Instant, comes_back: bool) {
-        if comes_back && let Some(at) = self.next_theft {
-            self.theft_after = Some(at.saturating_duration_since(now));
+    /// Ends all checks, whose results mean nothing while another process publishes. `may_resume`
+    /// means that this process may publish again, as in a cluster. The wait for the next theft
+    /// check then resumes where it stopped, so HSDirs see as many checks as from a single machine.
+    pub(super) fn give_up(&mut self, now: Instant, may_resume: bool) {
+        if may_resume && let Some(at) = self.next_theft {
+            self.theft_wait_left = Some(at.saturating_duration_since(now));
         }
         self.check = None;
         (self.next, self.next_theft) = (None, None);
@@ -311,7 +311,7 @@ impl Verifier {
         if found.state == HeldState::Foreign && self.has_unknown_history && is_older {
             found.state = HeldState::Older;
         }
-        if found.state == HeldState::Foreign && !self.hears_all && !is_late {
+        if found.state == HeldState::Foreign && !self.all_nodes_answer && !is_late {
             found.state = HeldState::Unclaimed;
         }
         let remedy = match (found.state, found.revision) {
@@ -321,7 +321,7 @@ impl Verifier {
                 Some(Remedy::Exceed(question.keys.blinded, theirs))
             }
             (HeldState::Newest | HeldState::Unreachable, _) => None,
-            _ if question.has_taken => Some(Remedy::Upload(question.name)),
+            _ if question.has_accepted => Some(Remedy::Upload(question.name)),
             _ => None,
         };
         let state = found.state;
@@ -375,7 +375,7 @@ impl Verifier {
         self.full_checks += 1;
         let done = Verification {
             number: self.full_checks,
-            answers: check.answers,
+            answers: check.latest_request,
             checked_at,
             hsdirs: check.found.into_iter().flatten().collect(),
         };

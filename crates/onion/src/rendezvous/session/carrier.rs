@@ -23,7 +23,7 @@ use tor_proto::stream::{
 #[derive(Clone)]
 pub(super) enum ClientCircuit {
     Native(Arc<NativeCircuit>),
-    /// A circuit on arti, with the guard that counts it as open on its link.
+    /// A circuit on arti, with the value that counts it as open on its link until it is dropped.
     Arti(Arc<(ServiceOnionServiceDataTunnel, CountedCircuit)>),
 }
 

@@ -1,12 +1,9 @@
 //! Sets up a client's circuit: builds a circuit to the rendezvous point, adds the client as the
 //! last hop with the keys of its INTRODUCE2 handshake, and sends RENDEZVOUS1.
 //!
-//! ```text
-//!   ClientHandshake::receive (the point's core)
-//!            |  handed to a core
-//!            v
-//!   RendezvousCircuit::build, again if it fails --> RendezvousCircuit::meet --> Session
-//! ```
+//! The core of the introduction point has decrypted the INTRODUCE2 (`ClientHandshake::receive`).
+//! The core that serves the client calls [`RendezvousCircuit::build`], again after a failure, and
+//! then [`RendezvousCircuit::join_client`].
 //!
 //! See rend-spec-v3, sections 3.3 and 4.
 
@@ -51,7 +48,7 @@ fn capabilities(congestion_control: bool) -> Protocols {
 /// Returns the consensus's parameters, with C tor's default for slow start in place of arti's. The
 /// public network sets no value; by default C tor doubles its window in a round trip, and arti adds
 /// half.
-fn as_c_tor(params: &NetParameters) -> NetParameters {
+fn with_c_tor_slow_start(params: &NetParameters) -> NetParameters {
     /// `cc_cwnd_inc_pct_ss` by default in arti, and in C tor (`CWND_INC_PCT_SS_DFLT`).
     const SLOW_START_PERCENT: (i32, i32) = (50, 100);
     let mut params = params.clone();
@@ -64,7 +61,7 @@ fn as_c_tor(params: &NetParameters) -> NetParameters {
 
 /// Why a client's circuit could not be built or joined.
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum MeetingError {
+pub(crate) enum ClientCircuitError {
     #[error(transparent)]
     Native(#[from] NativeError),
     /// An error of arti's engine, or from before either engine was called.
@@ -75,21 +72,22 @@ pub(crate) enum MeetingError {
     Handshake,
 }
 
-impl MeetingError {
+impl ClientCircuitError {
     /// Whether the circuit was throttled, because too many circuits wait or are being built.
-    pub(crate) fn is_braked(&self) -> bool {
+    pub(crate) fn is_throttled(&self) -> bool {
         match self {
-            MeetingError::Circuit(error) => error.is_braked(),
-            other => matches!(other, MeetingError::Native(NativeError::Braked)),
+            ClientCircuitError::Circuit(error) => error.is_braked(),
+            other => matches!(other, ClientCircuitError::Native(NativeError::TooManyBuilds)),
         }
     }
 
     /// Whether the attempt failed before it reached the rendezvous point.
     pub(crate) fn is_before_point(&self) -> bool {
         match self {
-            MeetingError::Native(error) => error.is_of_stem(),
-            MeetingError::Circuit(error) => error.is_refused(),
-            MeetingError::Handshake => false,
+            // The stem is the part of the circuit before the rendezvous point.
+            ClientCircuitError::Native(error) => error.is_stem_failure(),
+            ClientCircuitError::Circuit(error) => error.is_refused(),
+            ClientCircuitError::Handshake => false,
         }
     }
 }
@@ -115,17 +113,17 @@ impl RendezvousCircuit {
     /// limit.
     ///
     /// # Errors
-    /// [`MeetingError`].
+    /// [`ClientCircuitError`].
     pub(crate) async fn build(
         pool: &CircuitPool,
         netdir: &Arc<NetDir>,
         target: &VerbatimLinkSpecCircTarget<OwnedCircTarget>,
-    ) -> Result<RendezvousCircuit, MeetingError> {
+    ) -> Result<RendezvousCircuit, ClientCircuitError> {
         if let Some(engine) = native::of_pool(pool) {
             let circuit = engine.circuit_to(netdir, target).await?;
             return Ok(RendezvousCircuit::Native(circuit, Arc::clone(netdir)));
         }
-        let params = onion_circparams_from_netparams(&as_c_tor(netdir.params()))
+        let params = onion_circparams_from_netparams(&with_c_tor_slow_start(netdir.params()))
             .map_err(|_| CircuitError::Parameters)?;
         let tunnel = pool.circuits().get_or_launch_svc_rend(netdir, target.clone());
         let tunnel = pool.build(Box::pin(tunnel)).await.map_err(CircuitError::from)?;
@@ -138,7 +136,7 @@ impl RendezvousCircuit {
         pool: &CircuitPool,
         netdir: &Arc<NetDir>,
         target: &VerbatimLinkSpecCircTarget<OwnedCircTarget>,
-    ) -> Option<Result<RendezvousCircuit, MeetingError>> {
+    ) -> Option<Result<RendezvousCircuit, ClientCircuitError>> {
         let built = native::of_pool(pool)?.direct_circuit_to(netdir, target).await?;
         let built = built.map(|circuit| RendezvousCircuit::Native(circuit, Arc::clone(netdir)));
         Some(built.map_err(Into::into))
@@ -147,39 +145,41 @@ impl RendezvousCircuit {
     /// Adds the client as the last hop, allows its streams, and sends RENDEZVOUS1.
     ///
     /// # Errors
-    /// [`MeetingError`]; the circuit is closed then.
-    pub(crate) async fn meet(
+    /// [`ClientCircuitError`]; the circuit is closed then.
+    pub(crate) async fn join_client(
         self,
         client: ClientHandshake,
         congestion_control: bool,
         cookie: RendCookie,
         streams_max: u32,
-    ) -> Result<Session, MeetingError> {
-        let (keys, answer) = client.into_parts().ok_or(MeetingError::Handshake)?;
-        let answer = answer.first_chunk().ok_or(MeetingError::Handshake)?;
+    ) -> Result<Session, ClientCircuitError> {
+        let (keys, answer) = client.into_parts().ok_or(ClientCircuitError::Handshake)?;
+        let answer = answer.first_chunk().ok_or(ClientCircuitError::Handshake)?;
         let (tunnel, begun) = match self {
             RendezvousCircuit::Native(circuit, netdir) => {
-                let keys = keys.first_chunk().ok_or(MeetingError::Handshake)?;
+                let keys = keys.first_chunk().ok_or(ClientCircuitError::Handshake)?;
                 let cookie = cookie.into();
-                let params = as_c_tor(netdir.params());
+                let params = with_c_tor_slow_start(netdir.params());
                 circuit.meet((&cookie, answer, keys), &params, congestion_control, streams_max)?;
                 let circuit = Arc::new(circuit);
                 (ClientCircuit::Native(Arc::clone(&circuit)), BegunStreams::Native(circuit))
             }
             // Boxed, to keep this large future out of the caller's future.
             RendezvousCircuit::Arti(circuit) => {
+                let keys = HopKeys(keys);
                 let joining =
-                    circuit.meet(HopKeys(keys), answer, congestion_control, cookie, streams_max);
+                    circuit.join_client(keys, answer, congestion_control, cookie, streams_max);
                 Box::pin(joining).await?
             }
         };
         let streams_max = streams_max as usize;
-        Ok(Session { tunnel, begun, served: Arc::new(Semaphore::new(streams_max)), streams_max })
+        let stream_permits = Arc::new(Semaphore::new(streams_max));
+        Ok(Session { tunnel, begun, stream_permits, streams_max })
     }
 }
 
 impl ArtiCircuit {
-    async fn meet(
+    async fn join_client(
         self,
         keys: HopKeys,
         answer: &[u8; ANSWER_BYTES],

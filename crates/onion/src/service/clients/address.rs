@@ -20,11 +20,12 @@ use crate::limits::{CLIENTS_MAX, OTHERS_CLIENTS_SECONDS};
 /// The clients of an address, and the forms that serve it.
 #[derive(Debug)]
 pub(crate) struct AddressClients {
-    /// The service's name in the newest form.
+    /// The service's name in the newest configuration.
     service_name: String,
     /// Where the `*.auth` files are; `None` for a public service.
     directory: Option<PathBuf>,
-    /// The directory of the list's file, once that was read. Until then no client is authorized.
+    /// The directory of the client list's file. `None` until the list is read; until then no client
+    /// is authorized.
     state_dir: Option<PathBuf>,
     /// The client list. For a public service, it has the clients that other nodes authorize.
     book: ClientBook,
@@ -77,7 +78,8 @@ impl AddressClients {
         self.directory.is_some()
     }
 
-    /// Returns the keys in the list, regardless of when another node last sent them.
+    /// Returns all keys in the list. Unlike [`Self::published`], ignores how long ago another node
+    /// last sent them.
     pub(crate) fn keys(&self) -> Vec<ClientKey> {
         self.book.clients().map(|(_, key)| key).collect()
     }
@@ -166,15 +168,15 @@ impl AddressClients {
             }
             address.merge_in_memory(&update.entries);
         });
-        // If the service's name and directory have changed, the new process sends no removal for a
-        // client that it lacks.
+        // After a change of the service's name and directory, the new process has a new list, with
+        // no removal entry for a client that only this process knows.
         let is_theirs = |key| update.entries.values().any(|entry| entry.key == Some(key));
         if !self.book.clients().all(|(_, key)| is_theirs(key)) {
             self.forms().for_each(|form| form.revoke(false));
         }
     }
 
-    /// Merges the list's file, which another process owns.
+    /// Merges the stored client list, which another process owns, into the list in memory.
     pub(crate) fn follow_file(&mut self) -> Result<(), ClientsError> {
         let Some((_, path)) = self.paths() else { return Ok(()) };
         if let Some(stored) = ClientBook::load(&path)? {
@@ -197,25 +199,26 @@ impl AddressClients {
     /// Runs `work`, and updates the descriptors, points and circuits of all forms to match.
     fn change<T>(&mut self, work: impl FnOnce(&mut AddressClients) -> T) -> T {
         let was_public = self.directory.is_none();
-        let readers = self.published();
+        let old_keys = self.published();
         let before = self.book.clone();
         let result = work(self);
-        let now = self.published();
+        let new_keys = self.published();
         let has_turned_private = was_public && self.directory.is_some();
         for form in self.forms() {
-            form.dispatcher.set_private(now.is_some());
+            form.dispatcher.set_private(new_keys.is_some());
         }
-        if now == readers && !has_turned_private {
+        if new_keys == old_keys && !has_turned_private {
             return result;
         }
         self.forms().for_each(|form| form.republish());
-        let Some(now) = now else { return result };
-        let gone: Vec<_> = before.clients().filter(|(_, key)| !now.contains(key)).collect();
-        if has_turned_private || readers.is_none() || !gone.is_empty() {
-            let asks =
+        let Some(new_keys) = new_keys else { return result };
+        let gone: Vec<_> = before.clients().filter(|(_, key)| !new_keys.contains(key)).collect();
+        if has_turned_private || old_keys.is_none() || !gone.is_empty() {
+            let wants_disconnect =
                 |name: &String| self.book.entries.get(name).is_some_and(|entry| entry.disconnects);
             // A circuit from the time when the service was public could open streams indefinitely.
-            let disconnects = has_turned_private || gone.iter().any(|(name, _)| asks(name));
+            let disconnects =
+                has_turned_private || gone.iter().any(|(name, _)| wants_disconnect(name));
             self.forms().for_each(|form| form.revoke(disconnects));
             self.revocations += 1;
         }
@@ -223,7 +226,7 @@ impl AddressClients {
         tracing::info!(
             service,
             "{} clients are authorized; {} were removed",
-            now.len(),
+            new_keys.len(),
             gone.len()
         );
         result

@@ -33,7 +33,8 @@ pub(super) struct ServiceForm {
     pub(super) dispatcher: Arc<Dispatcher>,
     /// Whether the clients have changed since the publisher last asked.
     has_changed: AtomicBool,
-    /// The ends of the first and the last pending grace period, after which all circuits close.
+    /// When the first and the last pending grace period end. A revocation starts a grace period, in
+    /// which the retired points still answer; all circuits close after it.
     disconnect_after: Mutex<Option<(Instant, Instant)>>,
 }
 
@@ -94,10 +95,11 @@ impl ServiceClients {
         Sha3_256::digest(keys.concat()).into()
     }
 
-    /// Retire the points if one of the `readers` of earlier descriptors is no longer authorized.
-    pub(crate) fn retire_points_for(&self, readers: Option<&[ClientKey]>) {
-        let Some(now) = self.published() else { return };
-        if readers.is_none_or(|readers| readers.iter().any(|key| !now.contains(key))) {
+    /// Retires the points if one of the `readers` is no longer authorized. These are the keys for
+    /// which earlier descriptors were encrypted; `None` stands for public descriptors.
+    pub(crate) fn retire_points_if_revoked(&self, readers: Option<&[ClientKey]>) {
+        let Some(authorized) = self.published() else { return };
+        if readers.is_none_or(|readers| readers.iter().any(|key| !authorized.contains(key))) {
             self.form.revoke(false);
         }
     }

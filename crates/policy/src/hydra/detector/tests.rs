@@ -56,7 +56,7 @@ impl Instance {
         counts.waiting = second.waiting;
         counts.busy += Duration::from_millis(second.busy * 10);
         self.now += Duration::from_secs(1);
-        self.detector.look(self.counts, self.now, &self.rules);
+        self.detector.poll(self.counts, self.now, &self.rules);
         self.detector.is_flooded()
     }
 
@@ -226,7 +226,7 @@ fn what_has_come_while_the_machine_slept_is_no_flood() {
 fn what_is_usual_is_known_from_the_instance_whose_place_is_taken() {
     let busy = Second { introductions: 100, useless: 60, ..Second::default() };
     let mut successor = Instance::new(0.0);
-    successor.detector.expect(50.0);
+    successor.detector.raise_baseline(50.0);
     assert_eq!(successor.flooded_after(busy), None);
 }
 

@@ -6,8 +6,8 @@ use rand::rngs::SmallRng;
 use rand::{RngExt as _, SeedableRng as _};
 use rustbalance_types::role::Role;
 
-use super::{Left, Refused, RoleChanges, SeenLocalInstance, Swaps};
-use crate::hydra::peers::NodeTurn;
+use super::{Refused, RoleChanges, SeenLocalInstance, Swaps, UpdatedHsDirs};
+use crate::hydra::peers::NodeStanding;
 use crate::hydra::{Hydra, HydraMode, HydraState};
 use crate::limits;
 
@@ -22,21 +22,21 @@ struct World {
     /// The time.
     now: Instant,
     /// Whether HSDirs take descriptors.
-    hsdirs: Left,
+    hsdirs: UpdatedHsDirs,
     /// Whether descriptors name the machine.
-    turn: NodeTurn,
+    turn: NodeStanding,
 }
 
 /// An instance that stands by and has three points.
 fn standby(number: usize) -> SeenLocalInstance {
-    let (role, left) = (Role::Standby, Left::All);
+    let (role, updated_hsdirs) = (Role::Standby, UpdatedHsDirs::All);
     SeenLocalInstance {
         number,
         role,
         points: 3,
         keeps_points: true,
         flooded: false,
-        left,
+        updated_hsdirs,
         is_published_by_another: false,
         announced_at: None,
     }
@@ -47,8 +47,8 @@ impl World {
     fn new(instances: usize, standby_wanted: u16) -> World {
         let rules = Hydra { mode: HydraMode::Auto, standby: standby_wanted, ..Hydra::default() };
         let seen = (0..instances).map(standby).collect();
-        let (swaps, now, hsdirs) = (Swaps::default(), Instant::now(), Left::All);
-        World { swaps, seen, rules, now, hsdirs, turn: NodeTurn::Named }
+        let (swaps, now, hsdirs) = (Swaps::default(), Instant::now(), UpdatedHsDirs::All);
+        World { swaps, seen, rules, now, hsdirs, turn: NodeStanding::Selected }
     }
 
     /// Change roles as the service does.
@@ -64,13 +64,14 @@ impl World {
     fn pass(&mut self) -> HydraState {
         self.now += Duration::from_secs(1);
         for one in &mut self.seen {
-            one.left = if one.role == Role::Named { Left::Not } else { self.hsdirs };
+            one.updated_hsdirs =
+                if one.role == Role::Named { UpdatedHsDirs::Zero } else { self.hsdirs };
             one.keeps_points = one.role != Role::Closed;
             // Fresh ones are up at once, and come back when a core has died.
             one.points = if one.role == Role::Closed { 0 } else { 3 };
         }
         let seen = (&self.seen[..], self.turn);
-        let (changes, state) = self.swaps.look(seen, &self.rules, self.now);
+        let (changes, state) = self.swaps.poll(seen, &self.rules, self.now);
         self.apply(changes);
         state
     }
@@ -100,7 +101,7 @@ fn a_flooded_instance_goes_when_its_standby_is_published_and_comes_back_when_it_
     assert_eq!((world.with(Role::Named), world.with(Role::Standby)), (vec![0, 1, 2], vec![3]));
     assert_eq!(world.pass(), HydraState::Calm);
     world.seen[1].flooded = true;
-    world.hsdirs = Left::Some;
+    world.hsdirs = UpdatedHsDirs::Some;
     assert_eq!(world.pass(), HydraState::Swapping);
     assert_eq!((world.with(Role::Named), world.with(Role::Replaced)), (vec![0, 2, 3], vec![1]));
     // Too few HSDirs have the descriptor: the points stay for a while.
@@ -119,12 +120,12 @@ fn a_flooded_instance_goes_when_its_standby_is_published_and_comes_back_when_it_
 fn without_a_flood_points_stay_until_the_last_hsdir_has_the_descriptor_or_is_given_up() {
     let (all, half) = (limits::HYDRA_ALL_UPLOADS_SECONDS_MAX, limits::HYDRA_UPLOADS_SECONDS_MAX);
     let cases = [
-        (None, Left::All, 1),
-        (None, Left::Half, all),
-        (None, Left::Some, all + half),
-        (Some(0), Left::Half, 1),
-        (Some(0), Left::Some, half),
-        (Some(1), Left::Half, 1),
+        (None, UpdatedHsDirs::All, 1),
+        (None, UpdatedHsDirs::Half, all),
+        (None, UpdatedHsDirs::Some, all + half),
+        (Some(0), UpdatedHsDirs::Half, 1),
+        (Some(0), UpdatedHsDirs::Some, half),
+        (Some(1), UpdatedHsDirs::Half, 1),
     ];
     for (flooded, hsdirs, seconds) in cases {
         let mut world = World::new(3, 1);
@@ -144,11 +145,11 @@ fn without_a_flood_points_stay_until_the_last_hsdir_has_the_descriptor_or_is_giv
 fn the_swap_of_a_node_does_not_wait_for_the_last_hsdir_of_an_instance() {
     let mut world = World::new(3, 1);
     world.pass();
-    world.hsdirs = Left::Half;
+    world.hsdirs = UpdatedHsDirs::Half;
     world.swap(0).expect("a standby is ready");
     world.pass_all(5);
     assert_eq!(world.with(Role::Replaced), [0]);
-    world.turn = NodeTurn::Replaced { is_auto: false };
+    world.turn = NodeStanding::Replaced { is_auto: false };
     let is_closed = |_| {
         world.pass();
         world.with(Role::Closed).contains(&1)
@@ -160,17 +161,19 @@ fn the_swap_of_a_node_does_not_wait_for_the_last_hsdir_of_an_instance() {
 fn its_points_stay_while_no_hsdir_takes_a_descriptor_and_while_its_heir_has_none() {
     let mut world = World::new(3, 1);
     world.pass();
-    world.hsdirs = Left::Not;
+    world.hsdirs = UpdatedHsDirs::Zero;
     world.swap(0).expect("a standby is ready");
     assert_eq!(world.swap(1), Err(Refused::Swapping));
     world.pass_all(3600);
     assert_eq!(world.with(Role::Replaced), [0]);
     world.seen[2].points = 0;
-    let (changes, _) = world.swaps.look((&world.seen, NodeTurn::Named), &world.rules, world.now);
+    let (changes, _) =
+        world.swaps.poll((&world.seen, NodeStanding::Selected), &world.rules, world.now);
     world.apply(changes);
     assert_eq!(world.with(Role::Named), [0, 1, 2], "clients find it again");
     // Of the three, the one without points goes.
-    let (changes, _) = world.swaps.look((&world.seen, NodeTurn::Named), &world.rules, world.now);
+    let (changes, _) =
+        world.swaps.poll((&world.seen, NodeStanding::Selected), &world.rules, world.now);
     assert_eq!(changes, [(2, Role::Replaced)]);
 }
 
@@ -193,7 +196,7 @@ fn nothing_is_replaced_without_a_standby_or_where_all_are_flooded_or_too_often()
     world.seen[1].flooded = false;
     world.seen[2].points = 3;
     assert_eq!(world.pass(), HydraState::Attack);
-    assert_eq!(world.swap(2), Err(Refused::NotNamed));
+    assert_eq!(world.swap(2), Err(Refused::NotPublished));
 }
 
 #[test]
@@ -204,7 +207,7 @@ fn a_flooded_instance_of_a_node_that_is_not_published_rests_until_it_is_over() {
     assert_eq!(world.pass(), HydraState::NoStandby);
     assert_eq!(world.with(Role::Named), [0], "no other is left");
     // The cluster has another node published.
-    world.turn = NodeTurn::Replaced { is_auto: false };
+    world.turn = NodeStanding::Replaced { is_auto: false };
     world.pass_all(2);
     assert_eq!(world.with(Role::Closed), [0]);
     world.pass_all(600);
@@ -218,13 +221,13 @@ fn a_flooded_instance_of_a_node_that_is_not_published_rests_until_it_is_over() {
 fn a_node_that_is_replaced_without_a_flood_gets_fresh_points_once_hsdirs_have_left_it() {
     let mut world = World::new(2, 0);
     world.rules.mode = HydraMode::Manual;
-    for unreported in [Left::Unknown, Left::Not] {
-        world.turn = NodeTurn::Named;
+    for unreported in [UpdatedHsDirs::Unknown, UpdatedHsDirs::Zero] {
+        world.turn = NodeStanding::Selected;
         world.pass();
-        (world.turn, world.hsdirs) = (NodeTurn::Replaced { is_auto: false }, unreported);
+        (world.turn, world.hsdirs) = (NodeStanding::Replaced { is_auto: false }, unreported);
         world.pass_all(600);
         assert_eq!(world.with(Role::Replaced), [0, 1], "clients may know no other points");
-        world.hsdirs = Left::Half;
+        world.hsdirs = UpdatedHsDirs::Half;
         world.pass();
         assert_eq!(world.with(Role::Closed), [0, 1]);
         world.pass();
@@ -240,13 +243,14 @@ fn a_node_that_is_replaced_without_a_flood_gets_fresh_points_once_hsdirs_have_le
 fn a_replaced_node_keeps_its_points_where_the_published_nodes_die_in_the_swap() {
     let mut world = World::new(2, 0);
     world.pass();
-    (world.turn, world.hsdirs) = (NodeTurn::Replaced { is_auto: false }, Left::Unknown);
+    (world.turn, world.hsdirs) =
+        (NodeStanding::Replaced { is_auto: false }, UpdatedHsDirs::Unknown);
     world.pass_all(100);
-    world.turn = NodeTurn::Found;
+    world.turn = NodeStanding::Independent;
     world.pass();
     assert_eq!(world.with(Role::Named), [0, 1]);
     // The published nodes are heard again.
-    (world.turn, world.hsdirs) = (NodeTurn::Replaced { is_auto: false }, Left::Half);
+    (world.turn, world.hsdirs) = (NodeStanding::Replaced { is_auto: false }, UpdatedHsDirs::Half);
     world.pass_all(2);
     assert_eq!(world.with(Role::Closed), [0, 1], "the published points close after all");
 }
@@ -256,7 +260,7 @@ fn a_replaced_node_keeps_its_points_where_the_published_nodes_die_in_the_swap() 
 #[test]
 fn points_that_no_cluster_has_published_stay_on_a_node_that_was_replaced_earlier() {
     let mut world = World::new(2, 0);
-    for turn in [NodeTurn::Found, NodeTurn::Replaced { is_auto: false }].repeat(3) {
+    for turn in [NodeStanding::Independent, NodeStanding::Replaced { is_auto: false }].repeat(3) {
         world.turn = turn;
         for _ in 0..20 {
             world.pass();
@@ -271,7 +275,7 @@ fn a_flood_closes_no_point_of_a_waiting_node_in_manual_mode() {
     for (mode, is_auto, closed) in [(Manual, false, 0), (Manual, true, 1), (Auto, false, 1)] {
         let mut world = World::new(2, 0);
         world.pass();
-        (world.rules.mode, world.turn) = (mode, NodeTurn::Waits { is_auto });
+        (world.rules.mode, world.turn) = (mode, NodeStanding::Standby { is_auto });
         world.seen[0].flooded = true;
         world.pass_all(100);
         assert_eq!(world.with(Role::Closed).len(), closed, "{mode:?} {is_auto}");
@@ -316,7 +320,7 @@ fn where_another_machine_publishes_points_close_after_it_has_announced_descripto
     for (announces, closes) in [(true, 10..=11), (false, 70..=71)] {
         let mut world = World::new(3, 1);
         world.pass_all(5);
-        world.hsdirs = Left::Unknown;
+        world.hsdirs = UpdatedHsDirs::Unknown;
         world.seen.iter_mut().for_each(|one| one.is_published_by_another = true);
         let gone = world.seen.iter().find(|one| one.role == Role::Named).expect("two are").number;
         // Before the swap.
@@ -354,8 +358,12 @@ fn instances_and_standbys_may_come_and_go_at_any_time_and_clients_find_some() {
                 2 => world.rules.standby = rng.random_range(0..4),
                 3..8 => world.seen[at].flooded ^= true,
                 8 => {
-                    world.hsdirs =
-                        [Left::Not, Left::Some, Left::Half, Left::All][rng.random_range(0..4)]
+                    world.hsdirs = [
+                        UpdatedHsDirs::Zero,
+                        UpdatedHsDirs::Some,
+                        UpdatedHsDirs::Half,
+                        UpdatedHsDirs::All,
+                    ][rng.random_range(0..4)]
                 }
                 9 => drop(world.swap(world.seen[at].number)),
                 10 => world.seen[at].points = 0,
@@ -370,7 +378,7 @@ fn instances_and_standbys_may_come_and_go_at_any_time_and_clients_find_some() {
         }
         // In quiet times there are as many as shall be.
         world.seen.iter_mut().for_each(|one| one.flooded = false);
-        world.hsdirs = Left::All;
+        world.hsdirs = UpdatedHsDirs::All;
         world.pass_all(60);
         let wanted = usize::from(world.rules.standby).min(world.seen.len() - 1);
         assert_eq!(world.with(Role::Standby).len(), wanted, "seed {seed}: {:?}", world.seen);

@@ -13,7 +13,7 @@ use crate::circuits::CircuitError;
 struct PointHandler<F> {
     /// Signalled when INTRO_ESTABLISHED arrives; `None` afterwards.
     established: Option<oneshot::Sender<()>>,
-    introduced: F,
+    on_introduce: F,
 }
 
 impl<F: FnMut(Introduce2) + Send> MsgHandler for PointHandler<F> {
@@ -31,7 +31,7 @@ impl<F: FnMut(Introduce2) + Send> MsgHandler for PointHandler<F> {
                 None => unexpected(RelayCmd::INTRO_ESTABLISHED),
             },
             AnyRelayMsg::Introduce2(message) if self.established.is_none() => {
-                (self.introduced)(message);
+                (self.on_introduce)(message);
                 Ok(MetaCellDisposition::Consumed)
             }
             other => unexpected(other.cmd()),
@@ -43,7 +43,7 @@ impl<F: FnMut(Introduce2) + Send> MsgHandler for PointHandler<F> {
 pub(super) async fn establish(
     tunnel: &ServiceOnionServiceIntroTunnel,
     encode: impl FnOnce(HsMacKey<'_>) -> Result<Vec<u8>, CircuitError>,
-    introduced: impl FnMut(Introduce2) + Send + 'static,
+    on_introduce: impl FnMut(Introduce2) + Send + 'static,
 ) -> Result<(), CircuitError> {
     let binding = tunnel
         .binding_key(TargetHop::LastHop)
@@ -52,7 +52,7 @@ pub(super) async fn establish(
         .ok_or(CircuitError::NoBindingKey)?;
     let message = Unrecognized::new(RelayCmd::ESTABLISH_INTRO, encode(binding.hs_mac())?);
     let (established, answer) = oneshot::channel();
-    let handler = PointHandler { established: Some(established), introduced };
+    let handler = PointHandler { established: Some(established), on_introduce };
     let _conversation = tunnel
         .start_conversation(Some(AnyRelayMsg::Unrecognized(message)), handler, TargetHop::LastHop)
         .await
@@ -85,11 +85,11 @@ mod tests {
     fn introductions_come_once_the_relay_has_consented_and_it_consents_once() {
         let (sender, mut receiver) = oneshot::channel();
         let mut count = 0;
-        let introduced = |message: Introduce2| {
+        let on_introduce = |message: Introduce2| {
             assert_eq!(message.encrypted_body(), [7; 200]);
             count += 1;
         };
-        let mut handler = PointHandler { established: Some(sender), introduced };
+        let mut handler = PointHandler { established: Some(sender), on_introduce };
         // An error closes the circuit.
         assert!(handler.handle_msg(introduce2()).is_err());
         assert!(receiver.try_recv().is_err());

@@ -1,5 +1,5 @@
-//! An introduction point on a circuit of the engine. A task takes its messages in batches and never
-//! waits for their receiver, so a flood does not stop the link.
+//! An introduction point on a circuit of the engine. A task reads the circuit's INTRODUCE2 messages
+//! in batches and passes them on without waiting, so a flood does not stop the link.
 
 use std::sync::Arc;
 
@@ -16,7 +16,7 @@ use crate::engine::point_paths::{PathSlot, PointPath};
 use crate::engine::{CoreEngine, NO_GUARD, NativeCircuit, NativeError};
 use crate::load::CircuitLaunchError;
 
-/// Closes the circuit when it is dropped, which ends the task.
+/// A point's circuit. Dropping this closes the circuit, which ends the task that reads it.
 pub(super) struct NativePoint {
     pub(super) circuit: Arc<NativeCircuit>,
     /// Empty for a circuit of one hop.
@@ -36,7 +36,8 @@ impl NativePoint {
             |error| {
                 tracing::debug!("no circuit to an introduction point: {error}");
                 match error {
-                    // The stem has failed, which says nothing about the point's relay.
+                    // The stem has failed, which says nothing about the point's relay. So report
+                    // `Braked`, the error for a build that was never started.
                     NativeError::Guard
                     | NativeError::Stem(_)
                     | NO_GUARD
@@ -52,7 +53,7 @@ impl NativePoint {
     pub(super) async fn establish(
         &self,
         encode: impl FnOnce(HsMacKey<'_>) -> Result<Vec<u8>, CircuitError>,
-        mut introduced: impl FnMut(Introduce2) + Send + 'static,
+        mut on_introduce: impl FnMut(Introduce2) + Send + 'static,
     ) -> Result<(), CircuitError> {
         let circuit = Arc::clone(&self.circuit);
         let binding = circuit.binding().ok_or(CircuitError::Closed("ESTABLISH_INTRO"))?;
@@ -63,7 +64,7 @@ impl NativePoint {
                 for data in messages {
                     // A malformed header ends the circuit, as it does in arti.
                     match Introduce2::decode_from_reader(&mut Reader::from_slice(&data)) {
-                        Ok(message) => introduced(message),
+                        Ok(message) => on_introduce(message),
                         Err(_) => return circuit.close(),
                     }
                 }

@@ -48,11 +48,11 @@ use crate::serving::http::site::Site;
     components(schemas(Refusal)),
     security(("token" = []))
 )]
-struct Described;
+struct ApiDocument;
 
 /// Returns the routes of the API, and the document that describes them.
 pub(in super::super) fn routes() -> (Router<Arc<Site>>, OpenApi) {
-    let mut document = Described::openapi();
+    let mut document = ApiDocument::openapi();
     let token = HttpBuilder::new().scheme(HttpAuthScheme::Bearer).build();
     let components = document.components.get_or_insert_default();
     components.add_security_scheme("token", SecurityScheme::Http(token));

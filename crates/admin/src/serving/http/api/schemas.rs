@@ -35,7 +35,7 @@ pub(super) enum Refusals {
 }
 
 /// Declares schemas that have only a description; `docs/reference/` explains their fields.
-macro_rules! explained {
+macro_rules! description_only_schemas {
     ($($(#[doc = $text:literal])* $name:ident;)*) => {$(
         $(#[doc = $text])*
         pub(super) struct $name;
@@ -50,7 +50,7 @@ macro_rules! explained {
     )*};
 }
 
-explained! {
+description_only_schemas! {
     /// The status document, field by field in docs/reference/status.md. Fields are added, never
     /// renamed; what is not known is null.
     StatusDocument;

@@ -4,7 +4,7 @@ use std::time::{Duration, SystemTime};
 
 use maud::{Markup, html};
 
-use super::csrf::token;
+use super::csrf::csrf_field;
 use super::service::swaps;
 use super::words::{Tone, UNKNOWN, ahead, count, cut, known, length, pace, state};
 use crate::status::{
@@ -112,7 +112,7 @@ fn roulette(roulette: &RouletteStatus, csrf: &str, now: SystemTime) -> Markup {
             }
         }
         form .commands method="post" action="/actions/roulette" {
-            (token(csrf))
+            (csrf_field(csrf))
             @for (level, value, word) in levels {
                 button .plain name="level" value=(value) disabled[level == roulette.level]
                     aria-label={ "Roulette: " (word) } { (word) }

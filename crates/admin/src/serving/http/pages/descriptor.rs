@@ -15,7 +15,8 @@ use crate::status::{
 /// Leading characters of a relay's identity that are shown; enough to distinguish relays.
 const RELAY_CHARS: usize = 12;
 
-pub(super) fn blocks(view: &PageView<'_>, service: &ServiceStatus, now: SystemTime) -> Markup {
+/// Renders a service's descriptors; if another node publishes them, only their revisions.
+pub(super) fn section(view: &PageView<'_>, service: &ServiceStatus, now: SystemTime) -> Markup {
     let announced = view.status.cluster.iter().flat_map(|cluster| &cluster.published);
     let own = view.published.iter().find(|published| published.service == service.name);
     let descriptors = own.map_or(&[][..], |own| &own.descriptors);
@@ -34,7 +35,7 @@ pub(super) fn blocks(view: &PageView<'_>, service: &ServiceStatus, now: SystemTi
         } @else {
             div .scroll { (table(descriptors, now)) }
             @for published in descriptors.iter().filter(|published| !published.hsdirs.is_empty()) {
-                (receipts(published, now))
+                (uploads(published, now))
             }
             (verification(&service.verification, now))
         }
@@ -69,7 +70,7 @@ fn table(descriptors: &[PublishedDescriptor], now: SystemTime) -> Markup {
                 }))
                 (row("Size", &|column| html! { (bytes(column.descriptor.size_bytes)) }))
                 (row("Points", &|column| html! { (column.descriptor.intro_points) }))
-                (row("by instance", &shares))
+                (row("by instance", &points_by_instance))
             }
         }
     }
@@ -85,7 +86,7 @@ fn hsdirs(descriptor: &DescriptorStatus) -> Markup {
 
 /// Renders each instance's number of introduction points. If the descriptor has several variants,
 /// shows the instance's largest number in any variant.
-fn shares(published: &PublishedDescriptor) -> Markup {
+fn points_by_instance(published: &PublishedDescriptor) -> Markup {
     let mut shares = std::collections::BTreeMap::<usize, usize>::new();
     let variants = published.documents.iter();
     for Share { instance, points } in variants.flat_map(|variant| &variant.points) {
@@ -101,7 +102,7 @@ fn shares(published: &PublishedDescriptor) -> Markup {
 }
 
 /// Renders the state of the upload to each HSDir.
-fn receipts(published: &PublishedDescriptor, now: SystemTime) -> Markup {
+fn uploads(published: &PublishedDescriptor, now: SystemTime) -> Markup {
     html! {
         details .receipts data-key=(published.descriptor.period) {
             summary { "Uploads for time period " (published.descriptor.period) }
@@ -115,14 +116,14 @@ fn receipts(published: &PublishedDescriptor, now: SystemTime) -> Markup {
                             th scope="col" { "Upload" }
                         }
                     }
-                    tbody { @for upload in &published.hsdirs { (receipt(upload, now)) } }
+                    tbody { @for upload in &published.hsdirs { (upload_row(upload, now)) } }
                 }
             }
         }
     }
 }
 
-fn receipt(upload: &UploadStatus, now: SystemTime) -> Markup {
+fn upload_row(upload: &UploadStatus, now: SystemTime) -> Markup {
     let relay: String = upload.hsdir.relay.chars().take(RELAY_CHARS).collect();
     let (tone, word) = match upload.state {
         UploadState::Waiting => (Tone::Soon, "waiting"),

@@ -12,15 +12,15 @@ use crate::limits;
 use crate::status::{ClusterStatus, EventStatus, ProcessStatus, ServiceState};
 
 /// Introductions count as a flood above this multiple of their usual number.
-const FLOOD_TIMES: u64 = 4;
+const FLOOD_FACTOR: u64 = 4;
 
 /// Up to this many introductions a minute never count as a flood: one core handles that many in a
 /// second.
-const FLOOD_MIN: u64 = 100;
+const NO_FLOOD_MAX: u64 = 100;
 
-/// Up to this many failed decryptions or replays in an hour are normal: clients resend some
-/// introductions.
-const STRAY_MIN: u64 = 100;
+/// Up to this many failed decryptions, replays, refused streams or dropped cells in an hour are
+/// normal. For example, clients resend some introductions.
+const NORMAL_MAX: u64 = 100;
 
 /// Renders this node's health in one line: the state of its worst service, with the reason.
 pub(super) fn health(status: &ProcessStatus) -> Markup {
@@ -51,7 +51,7 @@ pub(super) fn health(status: &ProcessStatus) -> Markup {
 
 /// Renders the alarms that need the operator's attention now.
 pub(super) fn alarms(status: &ProcessStatus, now: SystemTime) -> Markup {
-    let stolen = status.services.iter().filter(|service| service.verification.alarm);
+    let with_key_alarm = status.services.iter().filter(|service| service.verification.alarm);
     html! {
         @if let Some(trouble) = &status.network.trouble {
             p .notice.bad {
@@ -61,7 +61,7 @@ pub(super) fn alarms(status: &ProcessStatus, now: SystemTime) -> Markup {
                 }
             }
         }
-        @for service in stolen {
+        @for service in with_key_alarm {
             p .notice.bad {
                 b { "Another process seems to have the key of " (service.name) ". " }
                 "HSDirs hold a descriptor that is signed with this key and was not published here."
@@ -82,7 +82,7 @@ struct Sign {
 }
 
 /// Renders the signs of an attack in the last hour.
-pub(super) fn signs(view: &PageView<'_>) -> Markup {
+pub(super) fn attack_signs(view: &PageView<'_>) -> Markup {
     let series = view.history.process();
     let banned = view.status.services.iter().map(|service| service.circuits.banned).sum();
     let introductions = series.sum(SeriesKind::Introductions);
@@ -92,12 +92,12 @@ pub(super) fn signs(view: &PageView<'_>) -> Markup {
     };
     let signs = [
         introductions_sign(series),
-        in_hour("Failed decryptions", SeriesKind::Invalid, STRAY_MIN.max(introductions / 20)),
-        in_hour("Replays", SeriesKind::Replays, STRAY_MIN.max(introductions / 20)),
+        in_hour("Failed decryptions", SeriesKind::Invalid, NORMAL_MAX.max(introductions / 20)),
+        in_hour("Replays", SeriesKind::Replays, NORMAL_MAX.max(introductions / 20)),
         in_hour("Circuits closed for memory", SeriesKind::Closed, 0),
-        in_hour("Streams refused by limits", SeriesKind::Refused, STRAY_MIN),
+        in_hour("Streams refused by limits", SeriesKind::Refused, NORMAL_MAX),
         in_hour("Uses of an overused rendezvous point", SeriesKind::Overused, 0),
-        in_hour("Dropped cells and padded answers", SeriesKind::Signals, STRAY_MIN),
+        in_hour("Dropped cells and padded answers", SeriesKind::Signals, NORMAL_MAX),
         in_hour("Outages of links or circuits", SeriesKind::Outages, 0),
         Sign { title: "Circuits banned now", number: count(banned), high: false },
     ];
@@ -127,11 +127,12 @@ pub(super) fn signs(view: &PageView<'_>) -> Markup {
     }
 }
 
-/// Introductions, compared with the usual number.
+/// Compares the last minute's introductions with their usual number.
 fn introductions_sign(series: &Series) -> Sign {
     let now = series.last(SeriesKind::Introductions);
     let usual = series.usual(SeriesKind::Introductions);
-    let high = usual.is_some_and(|usual| now > FLOOD_MIN.max(usual.saturating_mul(FLOOD_TIMES)));
+    let high =
+        usual.is_some_and(|usual| now > NO_FLOOD_MAX.max(usual.saturating_mul(FLOOD_FACTOR)));
     let number = match usual {
         Some(usual) => format!("{}, usually {}", count(now), count(usual)),
         None => count(now),
@@ -139,6 +140,7 @@ fn introductions_sign(series: &Series) -> Sign {
     Sign { title: "Introductions a minute", number, high }
 }
 
+/// Renders the table of links to guards, and a warning in single onion mode.
 pub(super) fn links(status: &ProcessStatus) -> Markup {
     html! {
         @if status.single_onion {
@@ -187,7 +189,8 @@ fn link_row(link: &LinkStatus) -> Markup {
     }
 }
 
-pub(super) fn facts(status: &ProcessStatus) -> Markup {
+/// Renders the process's version, id, memory, clock skew and other figures.
+pub(super) fn details(status: &ProcessStatus) -> Markup {
     let memory = &status.memory;
     let held = memory.held_bytes.map_or_else(|| UNKNOWN.to_owned(), bytes);
     let skew = status.clock_skew_ms.map(|skew| match skew {
@@ -225,14 +228,14 @@ pub(super) fn events(events: &[EventStatus]) -> Markup {
         } @else {
             ol .events.scroll {
                 @for event in events.iter().rev().take(limits::PAGES_EVENTS_MAX) {
-                    li data-key=(event.number) { (entry(event)) }
+                    li data-key=(event.number) { (event_entry(event)) }
                 }
             }
         }
     }
 }
 
-fn entry(event: &EventStatus) -> Markup {
+fn event_entry(event: &EventStatus) -> Markup {
     let (tone, word) = match &*event.level {
         "error" => (Tone::Bad, "error"),
         "warn" => (Tone::Warn, "warning"),

@@ -5,7 +5,7 @@ use std::time::SystemTime;
 use maud::{Markup, html};
 use rustbalance_proxy::status::{BackendState, BackendStatus};
 
-use super::csrf::token;
+use super::csrf::csrf_field;
 use super::view::PageView;
 use super::words::{Tone, UNKNOWN, ago, ahead, count, cut, known, pace, plural, state};
 use super::{charts, descriptor, turbo};
@@ -17,31 +17,31 @@ use crate::status::{
 
 /// With up to this many instances the backend table is below the instance table; with more, it
 /// moves to the other column.
-const ROWS_BESIDE_MAX: usize = 12;
+const INSTANCE_ROWS_MAX: usize = 12;
 
 /// Renders all services. If there are many, only the services that are not ready are unfolded.
 pub(super) fn sections(view: &PageView<'_>, csrf: &str, now: SystemTime) -> Markup {
     let services = &view.status.services;
     let few = services.len() <= limits::PAGES_SERVICES_OPEN_MAX;
     html! {
-        @for (at, service) in services.iter().enumerate() {
+        @for (index, service) in services.iter().enumerate() {
             section .service.several[services.len() > 1] data-key=(service.name)
-                aria-labelledby={ "service-" (at) } {
+                aria-labelledby={ "service-" (index) } {
                 details open[few || service.state != ServiceState::Ready] {
-                    summary { (heading(view, service, at)) }
+                    summary { (heading(view, service, index)) }
                     @if let Some(reason) = &service.reason { p .reason { (cut(reason)) } }
                     @if let Some(series) = view.history.service(&service.name)
                         && services.len() > 1 {
                         div .charts { (charts::row(series)) }
                     }
                     div .columns {
-                        @let many = service.instances.len() > ROWS_BESIDE_MAX;
+                        @let many = service.instances.len() > INSTANCE_ROWS_MAX;
                         div {
                             (instances(view, service, csrf, now))
                             @if !many { (backends(service, csrf)) }
                         }
                         div {
-                            (descriptor::blocks(view, service, now))
+                            (descriptor::section(view, service, now))
                             @if let Some(status) = &service.pow { (pow(status, now)) }
                             (keys(&service.vault, now))
                             @if many { (backends(service, csrf)) }
@@ -54,13 +54,13 @@ pub(super) fn sections(view: &PageView<'_>, csrf: &str, now: SystemTime) -> Mark
 }
 
 /// Renders a service's heading, which stays visible while the service is folded.
-fn heading(view: &PageView<'_>, service: &ServiceStatus, at: usize) -> Markup {
+fn heading(view: &PageView<'_>, service: &ServiceStatus, index: usize) -> Markup {
     let serving =
         service.instances.iter().filter(|instance| instance.state == InstanceState::Serving);
     let streams = service.instances.iter().filter_map(|instance| instance.streams_open).sum();
-    let paces =
+    let rates =
         service.instances.iter().map(|instance| view.history.pace(&service.name, instance.id));
-    let out = paces.filter_map(|pace| pace.bytes_out).sum();
+    let out = rates.filter_map(|rate| rate.bytes_out).sum();
     let (tone, word) = match service.state {
         ServiceState::Starting => (Tone::Soon, "starting"),
         ServiceState::Publishing => (Tone::Soon, "publishing"),
@@ -69,7 +69,7 @@ fn heading(view: &PageView<'_>, service: &ServiceStatus, at: usize) -> Markup {
         ServiceState::Draining => (Tone::Idle, "draining"),
     };
     html! {
-        h2 id={ "service-" (at) } { (service.name) }
+        h2 id={ "service-" (index) } { (service.name) }
         (state(tone, word))
         span .fact { (serving.count()) "/" (plural(service.instances.len() as u64, "instance")) }
         span .fact { (plural(streams, "stream")) }
@@ -128,6 +128,7 @@ fn keys(vault: &VaultStatus, now: SystemTime) -> Markup {
     }
 }
 
+/// Renders Hydra's state and the table of a service's instances.
 fn instances(view: &PageView<'_>, service: &ServiceStatus, csrf: &str, now: SystemTime) -> Markup {
     let hydra = &service.hydra;
     html! {
@@ -206,7 +207,7 @@ fn role(service: &ServiceStatus, instance: &InstanceStatus, csrf: &str) -> Marku
             Some(InstanceRole::Grace) => span .why { "old introduction points close soon" },
             Some(InstanceRole::Named) if !service.hydra.standby.is_empty() => {
                 form .commands method="post" action="/actions/swap" {
-                    (token(csrf))
+                    (csrf_field(csrf))
                     input type="hidden" name="service" value=(service.name);
                     button .plain name="instance" value=(instance.id)
                         aria-label={ "Replace instance " (instance.id) } { "Replace" }
@@ -324,7 +325,7 @@ fn backend_row(service: &ServiceStatus, backend: &BackendStatus, csrf: &str) -> 
             }
             td {
                 form .commands method="post" action="/actions/backend" {
-                    (token(csrf))
+                    (csrf_field(csrf))
                     input type="hidden" name="service" value=(service.name);
                     input type="hidden" name="port" value=(backend.virtual_port);
                     input type="hidden" name="address" value=(backend.address);

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use maud::{Markup, html};
 
-use super::csrf::token;
+use super::csrf::csrf_field;
 use super::words::{self, plural};
 use crate::limits;
 use crate::status::{ChosenBy, Engine, InstanceState, ProcessStatus, ServiceStatus, TurboStatus};
@@ -26,11 +26,11 @@ pub(super) fn section(status: &ProcessStatus, csrf: &str) -> Markup {
         section #turbo .turbo aria-labelledby="turbo-title" {
             h2 #turbo-title .hidden { "Turbo Mode" }
             @if turbo.instances_max > 0 {
-                (switch(turbo, csrf))
+                (controls(turbo, csrf))
             } @else {
                 p .quiet { "The number of instances of this process cannot change." }
             }
-            (strip(status))
+            (state_boxes(status))
             div #status-lines role="status" {
                 @match status.services.len() {
                     0 => p .line { b { "Status:" } " No service yet." },
@@ -42,15 +42,16 @@ pub(super) fn section(status: &ProcessStatus, csrf: &str) -> Markup {
     }
 }
 
-/// Renders the Turbo form. `script.js` keeps slider and number equal; without it, the server
-/// compares with the hidden field `shown` to find which of the two the operator has changed.
-fn switch(turbo: &TurboStatus, csrf: &str) -> Markup {
+/// Renders the Turbo form. `script.js` keeps slider and number equal; without it, the server finds
+/// out which of the two the operator has changed from the hidden field `shown`, which keeps the
+/// original number.
+fn controls(turbo: &TurboStatus, csrf: &str) -> Markup {
     let wanted_end = turbo.cores.saturating_mul(2).max(turbo.instances).max(SLIDER_END_MIN);
     let end = wanted_end.min(turbo.instances_max);
     html! {
         div .controls {
             form #turbo-form method="post" action="/actions/turbo" {
-                (token(csrf))
+                (csrf_field(csrf))
                 label .switch {
                     input #turbo-enabled type="checkbox" name="enabled" value="on"
                         autocomplete="off" checked[turbo.enabled];
@@ -72,11 +73,11 @@ fn switch(turbo: &TurboStatus, csrf: &str) -> Markup {
                         autocomplete="off" aria-describedby="turbo-plan";
                 }
                 button #turbo-apply .main { "Apply" }
-                p #turbo-plan .quiet { (plan(turbo)) }
+                p #turbo-plan .quiet { (progress(turbo)) }
             }
             @if turbo.chosen_by == ChosenBy::Operator {
                 form #turbo-reset method="post" action="/actions/turbo/reset" {
-                    (token(csrf))
+                    (csrf_field(csrf))
                     button { "Reset to the configured number" }
                 }
             }
@@ -93,7 +94,7 @@ fn scale(end: u16) -> impl Iterator<Item = u16> {
 }
 
 /// Renders the progress towards the chosen number of instances, and where the choice comes from.
-fn plan(turbo: &TurboStatus) -> Markup {
+fn progress(turbo: &TurboStatus) -> Markup {
     let wanted = if turbo.enabled { turbo.instances } else { 1 };
     let cores = turbo.cores;
     html! {
@@ -111,8 +112,9 @@ fn plan(turbo: &TurboStatus) -> Markup {
     }
 }
 
-/// Renders one cell for each instance of this machine, in its worst state at any service.
-fn strip(status: &ProcessStatus) -> Markup {
+/// Renders a row of boxes, one for each instance of this machine. A box's colour is the worst state
+/// that the instance has at any service.
+fn state_boxes(status: &ProcessStatus) -> Markup {
     let mut cells = BTreeMap::<u16, InstanceState>::new();
     let is_local = |engine| matches!(engine, Engine::Arti | Engine::Ctor);
     let instances = status.services.iter().flat_map(|service| &service.instances);
@@ -141,6 +143,7 @@ fn severity(state: InstanceState) -> u8 {
     }
 }
 
+/// Returns the colour in which an instance's state is shown.
 pub(super) fn tone(state: InstanceState) -> words::Tone {
     match state {
         InstanceState::Serving => words::Tone::Good,

@@ -12,7 +12,7 @@ use super::{Question, Remedy, Scope, Verifier};
 use crate::descriptor::Offer;
 use crate::descriptor::hash_ring::live_rings;
 use crate::descriptor::period::Period;
-use crate::descriptor::spread::{Board, InstancePoints, spread};
+use crate::descriptor::spread::{InstancePoints, SetLayout, spread};
 use crate::descriptor::tests::point;
 use crate::limits;
 use crate::publish::hsdir::{Held, HeldDescriptor};
@@ -144,11 +144,11 @@ fn build(periods: &[Period], revisions: &mut Revisions, netdir: &Arc<NetDir>) ->
         points: Arc::new(vec![point(instance as u8)]),
         share: 1,
     };
-    let board = Board { replicas: 2, asked: 3, points_max: 16, may_differ: true };
+    let layout = SetLayout { replicas: 2, asked: 3, points_max: 16, may_differ: true };
     let now = Now { instant: Instant::now(), wall: netdir.lifetime().valid_after() };
     let offer = Offer { congestion_control: Some(31) };
     let mut round = |period| {
-        let spread = spread(&[entry(0), entry(1)], board, |_, _| false);
+        let spread = spread(&[entry(0), entry(1)], layout, |_, _| false);
         let revision = next_revision(period, revisions, netdir, now, false).expect("it is kept");
         Round::build(period, spread, (&offer).into(), revision, netdir, now, &mut rand::rng())
             .expect("it can be built")
@@ -256,7 +256,7 @@ fn while_a_node_is_silent_a_foreign_descriptor_may_be_its_own_for_an_hour() {
     for comes_back in [true, false] {
         let mut verifier = Verifier::new(None, None);
         let begun = Instant::now();
-        verifier.note_others(false);
+        verifier.set_all_nodes_answer(false);
         let remedies = bench.ask(&mut verifier, Scope::All, begun, |_| foreign(high));
         assert!(matches!(remedies[0], Remedy::Exceed(_, counter) if counter == high));
         assert_eq!(count(&verifier, HeldState::Unclaimed), 16);
@@ -269,7 +269,7 @@ fn while_a_node_is_silent_a_foreign_descriptor_may_be_its_own_for_an_hour() {
             // What was found is replaced, and comes again: the time counts on.
             bench.ask(&mut verifier, Scope::All, next, |question| bench.faithful(question));
         }
-        verifier.note_others(comes_back);
+        verifier.set_all_nodes_answer(comes_back);
         bench.ask(&mut verifier, Scope::All, late, |_| foreign(high));
         assert_eq!(count(&verifier, HeldState::Foreign), 16);
         assert!(verifier.alarm().is_some());

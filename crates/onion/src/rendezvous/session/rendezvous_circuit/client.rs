@@ -18,7 +18,7 @@ pub(super) fn client(point: &PointKeys, subcredential: Subcredential) -> HsNtorC
 
 /// Returns the body of the INTRODUCE2 that the point's relay forwards for this client. It equals
 /// the client's INTRODUCE1 (rend-spec-v3, section 3.2.1).
-pub(super) fn passed_on(
+pub(super) fn forwarded_body(
     client: &HsNtorClientState,
     point: &PointKeys,
     plaintext: &[u8],
@@ -45,5 +45,5 @@ pub(crate) fn introduce2(
     subcredential: Subcredential,
     plaintext: &[u8],
 ) -> Vec<u8> {
-    passed_on(&client(point, subcredential), point, plaintext)
+    forwarded_body(&client(point, subcredential), point, plaintext)
 }

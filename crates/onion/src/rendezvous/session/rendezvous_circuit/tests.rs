@@ -5,7 +5,7 @@ use std::sync::Arc;
 use tor_hscrypto::Subcredential;
 use tor_proto::client::circuit::handshake::KeyGenerator as _;
 
-use super::client::{client, introduce2, parsed, passed_on};
+use super::client::{client, forwarded_body, introduce2, parsed};
 use crate::intro_point::PointKeys;
 use crate::rendezvous_request::handshake::{ClientHandshake, HOP_KEY_BYTES};
 
@@ -23,7 +23,8 @@ fn both_ends_have_the_same_keys_in_every_live_period() {
     let live = [[1; 32], [2; 32]].map(Subcredential::from);
     for subcredential in live {
         let client = client(&point, subcredential);
-        let message = parsed(&passed_on(&client, &point, b"hello")).expect("it is well-formed");
+        let message =
+            parsed(&forwarded_body(&client, &point, b"hello")).expect("it is well-formed");
         let received = ClientHandshake::receive(&point, &live, &message);
         let (ours, plaintext) = received.expect("it decrypts");
         assert!(plaintext.starts_with(b"hello"));
@@ -55,7 +56,7 @@ fn another_period_another_point_and_another_message_do_not_decrypt() {
 fn slow_start_is_that_of_c_tor_unless_the_consensus_has_another() {
     let percent = |line: &str| {
         let params = super::NetParameters::from_map(&line.parse().expect("they are parameters"));
-        super::as_c_tor(&params).cc_cwnd_inc_pct_ss.as_percent().get()
+        super::with_c_tor_slow_start(&params).cc_cwnd_inc_pct_ss.as_percent().get()
     };
     assert_eq!((percent("cc_alg=2"), percent("cc_cwnd_inc_pct_ss=75")), (100, 75));
 }

@@ -11,7 +11,7 @@ use tor_linkspec::RelayIds;
 
 use super::clients::VisitAttempt;
 use crate::config::PowSettings;
-use crate::descriptor::short_name;
+use crate::descriptor::short_point_id;
 use crate::intro::pow::effort::EffortControl;
 use crate::intro::pow::nonces::{NonceKey, SpentNonces};
 use crate::intro::pow::queue::{Priority, SharedEffortQueue};
@@ -171,7 +171,7 @@ impl SimulatedService {
         self.updated_at = now;
         let superseded = self.store.superseded();
         let is_listed =
-            |point: &Arc<PointKeys>| superseded.contains(&short_name(&point.session_id()));
+            |point: &Arc<PointKeys>| superseded.contains(&short_point_id(&point.session_id()));
         if self.uploads.is_empty() && !self.accepted.points.iter().any(is_listed) {
             self.store.end_superseded(now);
         }
@@ -181,7 +181,12 @@ impl SimulatedService {
             self.pacing.want_for_access(now);
         }
         let can_renew = superseded.is_empty() && self.uploads.is_empty();
-        let signs = FloodSigns { suggested, outbid: load.outbid, can_renew, swapped_at: None };
+        let signs = FloodSigns {
+            suggested,
+            stuck_effort_max: load.stuck_effort_max,
+            can_renew,
+            swapped_at: None,
+        };
         if self.renewal.is_due(signs, now) {
             self.store.supersede();
             self.renewals += 1;
@@ -228,6 +233,6 @@ impl SimulatedService {
         let lasts =
             self.rng.random_range(INTRODUCTIONS_PER_POINT_MIN..=INTRODUCTIONS_PER_POINT_MAX);
         let place = PointPlace { instance: 0, slot: Some(0), ends: now + Duration::from_hours(18) };
-        self.store.add(KnownPoint::new(PointKeys::lasting(lasts), RelayIds::empty(), place))
+        self.store.add(KnownPoint::new(PointKeys::with_limit(lasts), RelayIds::empty(), place))
     }
 }
