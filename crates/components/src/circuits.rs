@@ -54,7 +54,7 @@ pub fn set_verdict(
         }
         is_set
     };
-    let count = registry.with_planes(may_have_circuit).iter().filter(set).count();
+    let count = registry.one_per_plane(may_have_circuit).iter().filter(set).count();
     if verdict != Verdict::Banned {
         return count;
     }

@@ -199,7 +199,9 @@ async fn cluster() -> (Process, [Process; 5]) {
     let (_serves, serves) = watch::channel(Arc::default());
     let mut served = original.served();
     tokio::select! {
-        _ = founder.clone().send_reports(original.id(), reports, serves) => panic!("both stay members"),
+        _ = founder.clone().send_reports(original.id(), reports, serves) => {
+            panic!("both stay members")
+        }
         told = served.wait_for(|all| !all.is_empty()) => drop(told),
     }
     (receiver, [unknown, evicted, copy, keyless, member])

@@ -21,8 +21,8 @@ const POLL: Duration = Duration::from_millis(50);
 const QUIET: Duration = Duration::from_millis(limits::DRAIN_QUIET_MS);
 
 impl ControlCore {
-    /// Wait for the command to end; then drain the clients, and stop this process's part in the
-    /// cluster.
+    /// Wait until the process is told to stop; then drain the clients, and stop this process's part
+    /// in the cluster.
     pub(super) async fn drain_on_command(&self) {
         self.wait_for_command(RunCommand::Stopping).await;
         let clients = async {

@@ -12,9 +12,9 @@
 //! gets short buffers, and serves sockets with small messages: requests, answers, cells. For bulk
 //! data, single receives fill long buffers.
 //!
-//! **A full long buffer ends the read-ahead.** Bytes that wait in the socket's queue leave the CPU
-//! cache, and are copied once more. So further bytes stay in the kernel until the reader has
-//! emptied the queue. They are then received directly into a new *piece*, a vector of the queue,
+//! **A full long buffer ends the read-ahead.** Bytes that wait in this process's queue for the
+//! socket leave the CPU cache, and are copied once more. So further bytes stay in the kernel until
+//! the reader has emptied the queue. They then go directly into a *piece*, a new queued `Vec`,
 //! until a receive returns less than a long buffer. A receive into a piece never waits, so an idle
 //! socket holds no piece. A reader that consumes its pieces quickly gets larger pieces.
 //!

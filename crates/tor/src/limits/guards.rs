@@ -1,8 +1,8 @@
 //! The bounds on probes and draws of guards, on late stems, and on failures at the hops after a
 //! guard.
 
-/// A probe waits this long for one link, which is arti's time for one attempt. A request waits as
-/// long for the probe, and then fails.
+/// How long a probe waits for one link: as long as arti gives one attempt. A request waits as long
+/// for the probe, and then fails.
 pub(crate) const GUARD_PROBE_MS_MAX: u64 = 5_000;
 
 /// Time between two rounds of a probe, and so the longest delay in noticing that the network is
@@ -35,5 +35,6 @@ pub(crate) const PATH_BIAS_STEMS: u32 = 150;
 /// `pb_warnpct`).
 pub(crate) const PATH_BIAS_BUILT_PERCENT_MIN: u32 = 50;
 
-/// Guards whose stems are counted; arti's sample has fewer. Beyond this limit all counts are reset.
+/// The most guards whose stems are counted. arti's sample is smaller; beyond the limit all counts are
+/// reset.
 pub(crate) const PATH_BIAS_GUARDS_MAX: usize = 64;

@@ -1,4 +1,6 @@
 //! Four or eight Keccak states side by side, with the same lane of all states in one vector.
+//!
+//! A *proof* is a value, such as [`Avx2`], that exists only if the CPU has those instructions.
 
 use std::arch::x86_64::*;
 use std::hint;

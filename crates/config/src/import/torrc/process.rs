@@ -230,7 +230,7 @@ fn effective_lines<'lines>(
 }
 
 /// Returns `[single_onion]` for the lines that enable single onion mode. tor needs two options for
-/// that mode, so only one of them is an error.
+/// that mode, so one without the other is an error.
 fn single_onion_table(lines: &[&TorrcLine], report: &mut TorrcReport) -> String {
     match lines {
         [] => String::new(),

@@ -1,6 +1,7 @@
 //! Re-establishes introduction points that are inherited from before a reload or a restart and have
 //! no slot: they were already lingering, or their slot or instance is gone. They stay open (linger)
-//! for clients that have an older descriptor.
+//! for clients that have an older descriptor. A *slot* is a place for one of the points that an
+//! instance publishes.
 
 use std::time::Instant;
 
@@ -21,7 +22,7 @@ impl Points {
         let mut has_yielded = false;
         loop {
             let phase = self.store.phase();
-            // While a newer form or process takes the points over, and once more afterwards.
+            // Release while a newer form or process takes the points over, and once afterwards.
             if std::mem::replace(&mut has_yielded, phase == FormPhase::Yielded) || has_yielded {
                 self.lingering.release_closed();
             }

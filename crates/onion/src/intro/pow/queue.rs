@@ -6,8 +6,8 @@
 //! give up. *Unpaid* clients, whose solution is missing or below the suggested effort, have a
 //! separate rate, which is lowered during a flood.
 //!
-//! A *turn* is one client's token under a rate. A full queue stores its lowest priority in an
-//! atomic, so cores refuse a flood without taking the lock.
+//! A client's *turn* comes when the rate limit lets it be served. A full queue stores its lowest
+//! priority in an atomic, so cores refuse a flood without taking the lock.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::Ordering::Relaxed;
