@@ -43,7 +43,7 @@ fn parse(text: &str) -> Result<Bounds> {
 #[cfg(test)]
 mod tests {
     use std::collections::BTreeSet;
-    use std::path::Path;
+    use std::path::{Path, PathBuf};
 
     use super::{Bounds, parse};
     use crate::bounds::{FILE, measured};
@@ -51,13 +51,20 @@ mod tests {
     /// The page with the figures.
     const PAGE: &str = "docs/performance.md";
 
+    /// The README's chart.
+    const CHART: &str = "docs/pictures/figures.svg";
+
     /// What the page has in place of a figure that no run has.
     const NOT_MEASURED: &str = "not measured";
 
-    /// A file of the repository.
+    /// The path of a file of the repository.
+    fn path(file: &str) -> PathBuf {
+        Path::new(env!("CARGO_MANIFEST_DIR")).join("../..").join(file)
+    }
+
+    /// The text of a file of the repository.
     fn text(file: &str) -> String {
-        let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../..").join(file);
-        std::fs::read_to_string(path).unwrap_or_else(|error| panic!("{file}: {error}"))
+        std::fs::read_to_string(path(file)).unwrap_or_else(|error| panic!("{file}: {error}"))
     }
 
     /// The cells of each row of the first table below a heading, without the table's head.
@@ -130,5 +137,50 @@ mod tests {
         for row in rows(&readme, "## Figures") {
             assert!(figures.contains(&row), "{PAGE} does not have {row:?}");
         }
+    }
+
+    /// Draws the rows of a table as groups of bars, each group to a scale of its own.
+    fn chart(rows: &[Vec<&str>]) -> String {
+        const SUBJECTS: [(&str, &str); 3] = [
+            ("RustBalance", "#0072b2"),
+            ("C tor", "#e69f00"),
+            ("2 C tor, OnionBalance, HAProxy", "#999999"),
+        ];
+        const LONGEST_BAR: f64 = 440.0;
+        let mut shapes = String::new();
+        let mut y = 0;
+        for row in rows {
+            y += 28;
+            shapes += &format!("<text x='12' y='{y}' font-weight='bold'>{}</text>\n", row[0]);
+            let bars = SUBJECTS.iter().zip(&row[1..]).filter(|(_, cell)| !cell.is_empty());
+            let value = |cell: &str| cell.parse::<f64>().expect("a figure is a number");
+            let highest = bars.clone().map(|(_, cell)| value(cell)).fold(0.0, f64::max);
+            for ((subject, colour), cell) in bars {
+                y += 19;
+                let width = (value(cell) / highest * LONGEST_BAR).round();
+                shapes += &format!(
+                    "<text x='232' y='{y}' text-anchor='end'>{subject}</text>\
+                     <rect x='240' y='{}' width='{width}' height='15' fill='{colour}'/>\
+                     <text x='{}' y='{y}'>{cell}</text>\n",
+                    y - 12,
+                    246.0 + width
+                );
+            }
+        }
+        format!(
+            "<svg xmlns='http://www.w3.org/2000/svg' viewBox='0 0 740 {}' font-size='13' \
+             font-family='sans-serif'>\n<rect width='100%' height='100%' fill='white'/>\n\
+             {shapes}</svg>\n",
+            y + 16
+        )
+    }
+
+    #[test]
+    fn the_chart_shows_the_figures_of_the_readme() {
+        let drawn = chart(&rows(&text("README.md"), "## Figures"));
+        if std::env::var_os("RUSTBALANCE_BLESS").is_some() {
+            std::fs::write(path(CHART), &drawn).expect("the repository is writable");
+        }
+        assert!(text(CHART) == drawn, "run this test with RUSTBALANCE_BLESS=1 to draw {CHART}");
     }
 }

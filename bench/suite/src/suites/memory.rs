@@ -105,7 +105,10 @@ fn added_services(bench: &Bench) -> Result<Values> {
 /// Start so many, have them do the same work, and see what they take.
 fn one(bench: &Bench, count: usize, daemons: bool) -> Result<Values> {
     let (site, started) = (&bench.site, Instant::now());
-    let kind = if daemons { Kind::CTor } else { Kind::rustbalance(count) };
+    // The small lab of a smoke run has too few relays for the default, full vanguards.
+    let vanguards = bench.level.pick("lite", "full", "full");
+    let ours = Kind::RustBalance { instances: count, stacks: 1, vanguards, io: "auto" };
+    let kind = if daemons { Kind::CTor } else { ours };
     let processes = if daemons { count } else { 1 };
     let subjects = (0..processes).map(|_| kind.start(site)).collect::<Result<Vec<_>>>()?;
     for subject in &subjects {

@@ -35,6 +35,6 @@ pub(crate) const PATH_BIAS_STEMS: u32 = 150;
 /// `pb_warnpct`).
 pub(crate) const PATH_BIAS_BUILT_PERCENT_MIN: u32 = 50;
 
-/// The most guards whose stems are counted. arti's sample is smaller; beyond the limit all counts are
-/// reset.
+/// The most guards whose stems are counted; arti's sample is smaller. Beyond this limit all counts
+/// are reset.
 pub(crate) const PATH_BIAS_GUARDS_MAX: usize = 64;
