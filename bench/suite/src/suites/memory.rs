@@ -2,7 +2,7 @@
 //! services that are added at run time.
 
 use std::process::Command;
-use std::time::{Duration, Instant};
+use std::time::{Duration, Instant, SystemTime};
 
 use anyhow::{Context as _, Result, ensure};
 use rustbalance_lab::client::fresh_user;
@@ -89,7 +89,11 @@ fn added_services(bench: &Bench) -> Result<Values> {
     })?;
     let published = begun.elapsed().as_secs_f64();
     // The last uploads follow the first ones by a round.
-    std::thread::sleep(Duration::from_secs(bench.level.pick(0, 60, 60)));
+    if bench.level != Level::Smoke {
+        std::thread::sleep(Duration::from_secs(60));
+        let now = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH)?;
+        std::thread::sleep(Duration::from_secs(seconds_until_rest(now.as_secs())));
+    }
     let ((), at_rest) = cost_of(&subject.tree, || {
         std::thread::sleep(Duration::from_millis(bench.level.pick(200, 60_000, 60_000)));
         Ok(())
@@ -100,6 +104,17 @@ fn added_services(bench: &Bench) -> Result<Values> {
         (ADDED_CPU, at_rest.cpu_seconds * 100.0 / at_rest.seconds),
         ("seconds_until_published", published),
     ]))
+}
+
+/// Returns the wait until a minute in which no new descriptor is due.
+///
+/// The lab has a new time period or a new shared random value at each multiple of four minutes, the
+/// public network every twelve hours. All services then upload, which is over two minutes later.
+fn seconds_until_rest(unix_seconds: u64) -> u64 {
+    match unix_seconds % 240 {
+        120..=175 => 0,
+        second => (360 - second) % 240,
+    }
 }
 
 /// Start so many, have them do the same work, and see what they take.
