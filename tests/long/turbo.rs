@@ -10,6 +10,7 @@ use rustbalance_lab::{Client, Lab, Size, measure, wait_until};
 use support::instances::{data_threads, order, serves_with, turbo};
 use support::recovery::Fetched;
 use support::service::{Service, Spec, sum_of_instances};
+use support::upgrading::{GIVEN_UP, LoggedClient};
 
 /// How long a request may take.
 const PATIENCE: Duration = Duration::from_secs(60);
@@ -19,7 +20,7 @@ const CHANGES: usize = 20;
 const BODY_BYTES: usize = 100_000_000;
 /// The client keeps a circuit for a minute, not for ten: the circuits that are open follow the
 /// machine's speed, and those of ten minutes may take more memory than [`GROWTH_BYTES_MAX`].
-const SHORT_CIRCUITS: &str = "MaxCircuitDirtiness 60";
+const SHORT_CIRCUITS: &str = "MaxCircuitDirtiness 60\n";
 /// After this time as many circuits end as come.
 const QUIET: Duration = Duration::from_secs(180);
 /// How much more memory the process may hold after all changes than before them.
@@ -46,16 +47,17 @@ fn memory_and_circuits(service: &Service) -> (u64, u64) {
 #[test]
 fn twenty_changes_under_load_lose_no_request_and_leave_nothing_behind() {
     let lab = Lab::shared(Size::Full).expect("a lab can be had");
-    let client = lab.client_with("turbo", SHORT_CIRCUITS).expect("a client starts");
+    let tor = LoggedClient::start(&lab, "turbo", SHORT_CIRCUITS);
     let service = Service::start(&lab, &Spec { instances: 1, ..Spec::default() });
-    let ((), quiet) = fetched_during(&client, &service.onion, || {
+    let ((), quiet) = fetched_during(&tor.client, &service.onion, || {
         let over = Instant::now() + QUIET;
         let passed = || (Instant::now() >= over).then_some(());
         wait_until("a while without a change", QUIET.as_secs() + 60, passed).expect("time passes");
     });
     let mut held = vec![memory_and_circuits(&service)];
     eprintln!("without changes: {} requests, {:#?}", quiet.count, quiet.failed);
-    let (took, fetched) = fetched_during(&client, &service.onion, || {
+    let given_up_before = tor.count(GIVEN_UP);
+    let (took, fetched) = fetched_during(&tor.client, &service.onion, || {
         let begun = Instant::now();
         for change in 0..CHANGES {
             let instances = if change % 2 == 0 { 4 } else { 1 };
@@ -67,8 +69,13 @@ fn twenty_changes_under_load_lose_no_request_and_leave_nothing_behind() {
     });
     let count = fetched.count;
     eprintln!("{CHANGES} changes in {took:.0?}, {count} requests; bytes and circuits: {held:?}");
-    // What fails without a change is not for the changes.
-    assert!(fetched.failed.len() <= quiet.failed.len(), "{fetched:#?}\n{}", service.log());
+    // The changes last almost as long as one of the lab's time periods. At the start of a period,
+    // C tor's client may give up a request: see `upgrading`.
+    let given_up = tor.count(GIVEN_UP) - given_up_before;
+    eprintln!("{} failed, {given_up} given up by the client", fetched.failed.len());
+    // As many failures as without a change are not caused by the changes.
+    let failed_max = quiet.failed.len() + given_up.min(1);
+    assert!(fetched.failed.len() <= failed_max, "{fetched:#?}\n{}", service.log());
     // Threads stay only for links that other cores use.
     wait_until("threads without a link have ended", 300, || {
         let status = service.status();
