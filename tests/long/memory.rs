@@ -38,7 +38,8 @@ fn near_the_memory_budget_new_clients_are_refused_and_the_largest_circuits_close
     let service = Service::start(&lab, &Spec { top_lines: budget(max), ..spec });
     let impatient = client.clone().with_timeout(std::time::Duration::from_secs(10));
     let (mut users, mut open, mut unread) = (Vec::new(), Vec::new(), Vec::new());
-    wait_until("new clients are refused", 240, || {
+    // Filling that room takes hundreds of clients, one after another: minutes on a busy machine.
+    wait_until("new clients are refused", 900, || {
         let user = rustbalance_lab::client::fresh_user();
         if let Ok(stream) = impatient.stream(&service.onion, 80, &user) {
             open.push(stream);
