@@ -107,6 +107,8 @@ pub(crate) struct Record {
     pub(crate) dir_authorities: String,
     /// The namespaces, if it has any.
     pub(crate) namespaces: Option<Namespaces>,
+    /// Seconds between two consensuses.
+    pub(crate) voting_seconds: u32,
     /// The process that holds it.
     pub(crate) holder: u32,
 }
@@ -219,6 +221,12 @@ impl Lab {
     /// The relays, authorities first.
     pub fn relays(&self) -> &[Relay] {
         &self.record.relays
+    }
+
+    /// Returns the seconds from a new time period to the next shared random value, and from that to
+    /// the next time period: twelve voting intervals. Both begin at multiples of this Unix time.
+    pub fn half_period_seconds(&self) -> u64 {
+        12 * u64::from(self.record.voting_seconds)
     }
 
     /// Whether the relays have the public network's DoS defence: see [`LabOptions::netns`].

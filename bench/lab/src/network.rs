@@ -172,6 +172,7 @@ pub(crate) fn bring_up(
         relays,
         dir_authorities,
         namespaces,
+        voting_seconds: voting_seconds(options),
         holder: std::process::id(),
     })
 }

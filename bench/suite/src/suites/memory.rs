@@ -24,6 +24,9 @@ pub const ADDED_MEMORY: &str = "memory_mb_per_service";
 /// The CPU that the process takes with all of them and without clients, in percent of a core.
 pub const ADDED_CPU: &str = "idle_cpu_percent";
 
+/// The length of the measurement of [`ADDED_CPU`].
+const REST_SECONDS: u64 = 60;
+
 /// How many instances, or daemons.
 pub fn counts(level: Level) -> &'static [usize] {
     level.pick(&[1], &[1, 2], &[1, 2, 4, 8, 16])
@@ -92,10 +95,12 @@ fn added_services(bench: &Bench) -> Result<Values> {
     if bench.level != Level::Smoke {
         std::thread::sleep(Duration::from_secs(60));
         let now = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH)?;
-        std::thread::sleep(Duration::from_secs(seconds_until_rest(now.as_secs())));
+        let wait = seconds_until_rest(now.as_secs(), site.lab.half_period_seconds());
+        std::thread::sleep(Duration::from_secs(wait));
     }
     let ((), at_rest) = cost_of(&subject.tree, || {
-        std::thread::sleep(Duration::from_millis(bench.level.pick(200, 60_000, 60_000)));
+        let rest = Duration::from_secs(REST_SECONDS);
+        std::thread::sleep(bench.level.pick(Duration::from_millis(200), rest, rest));
         Ok(())
     })?;
     let after = subject.tree.memory_bytes() as f64;
@@ -106,15 +111,18 @@ fn added_services(bench: &Bench) -> Result<Values> {
     ]))
 }
 
-/// Returns the wait until a minute in which no new descriptor is due.
+/// Returns the wait until a measurement at rest may begin.
 ///
-/// The lab has a new time period or a new shared random value at each multiple of four minutes, the
-/// public network every twelve hours. All services then upload, which is over two minutes later.
-fn seconds_until_rest(unix_seconds: u64) -> u64 {
-    match unix_seconds % 240 {
-        120..=175 => 0,
-        second => (360 - second) % 240,
+/// All services upload descriptors after each multiple of `half_period` seconds: four minutes in
+/// the lab, twelve hours on the public network. The first half of that interval is left to the
+/// uploads, and the measurement has to end within the second half.
+fn seconds_until_rest(unix_seconds: u64, half_period: u64) -> u64 {
+    let second = unix_seconds % half_period;
+    let earliest = half_period / 2;
+    if second >= earliest && second + REST_SECONDS < half_period {
+        return 0;
     }
+    (half_period + earliest - second) % half_period
 }
 
 /// Start so many, have them do the same work, and see what they take.
@@ -160,4 +168,21 @@ fn work(site: &Site, subjects: &[Subject], count: usize, level: Level) -> Result
             _ => site.fetch_page(at, onion, &fresh_user()).map(|_| ()),
         }
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{REST_SECONDS, seconds_until_rest};
+
+    #[test]
+    fn a_measurement_at_rest_lies_in_the_second_half_between_two_uploads() {
+        for half_period in [240, 3600] {
+            for now in 0..2 * half_period {
+                let wait = seconds_until_rest(now, half_period);
+                let begin = (now + wait) % half_period;
+                assert!(begin >= half_period / 2 && begin + REST_SECONDS < half_period, "{now}");
+                assert!(wait < half_period / 2 + REST_SECONDS + 1, "{now}");
+            }
+        }
+    }
 }
