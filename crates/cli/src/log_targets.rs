@@ -81,8 +81,7 @@ fn split_by_crate(directive: &str) -> Option<String> {
         Some(rest) if !rest.starts_with("::") => (CORE, rest),
         in_core => {
             let path = in_core.or(directive.strip_prefix("rustbalance"))?.strip_prefix("::")?;
-            let rows = SPLIT.iter().filter_map(|(old, new)| Some((*new, strip_module(path, old)?)));
-            rows.min_by_key(|(_, rest)| rest.len())?
+            longest_match(SPLIT, path)?
         }
     };
     let directives = targets.iter().map(|target| format!("{PREFIX}{target}{rest}"));
@@ -120,9 +119,15 @@ fn target_and_rest(directive: &str) -> Option<(&str, &str)> {
 
 /// Returns the current path of a module of release 9a7d4dd.
 fn current_path(path: &str) -> String {
-    let rows = MOVED.iter().filter_map(|(old, new)| Some((*new, strip_module(path, old)?)));
-    let (module, rest) = rows.min_by_key(|(_, rest)| rest.len()).unwrap_or((path, ""));
+    let (module, rest) = longest_match(MOVED, path).unwrap_or((path, ""));
     format!("{module}{rest}")
+}
+
+/// Finds the row of `table` whose module is the longest prefix of `path`. Returns the row's value,
+/// and the rest of `path` after that module.
+fn longest_match<'a, T: Copy>(table: &[(&str, T)], path: &'a str) -> Option<(T, &'a str)> {
+    let rows = table.iter().filter_map(|(old, new)| Some((*new, strip_module(path, old)?)));
+    rows.min_by_key(|(_, rest)| rest.len())
 }
 
 /// Returns the rest of `path` after `module`, if `path` is that module or a submodule of it.
