@@ -66,7 +66,7 @@ pub(super) static FAMILIES: &[Family] = &[
         "port_refused_streams",
         Unitless,
         PORT,
-        "Streams that timed out in a port's queue, found the queue full, or were evicted from it.",
+        "Streams that timed out in a port's queue, found the queue full, or were dropped from it.",
         |status, out| each_port(status, out, |one| one.queue_refused_total),
     ),
     counter(
