@@ -1,7 +1,8 @@
-//! One onion address on every core of a machine, and then on many machines, inside your program.
+//! Runs Tor onion services inside your program. One onion address is served by every core of a
+//! machine, or by a cluster of machines.
 //!
 //! Build a [`FullConfig`], give it to [`Launch`], and keep the [`Running`] that it returns. The
-//! service runs on threads of its own, so the program needs no particular runtime.
+//! service runs on threads of its own, so the program needs no particular async runtime.
 //!
 //! ```no_run
 //! use rustbalance::{ConfigBuilder, Handlers, Launch, PortBuilder, ServiceBuilder};
@@ -34,18 +35,19 @@
 //!
 //! | to | use |
 //! |---|---|
-//! | configure | [`ConfigBuilder`], or [`FullConfig::load`] for the binary's file |
+//! | configure | [`ConfigBuilder`], or [`FullConfig::load`] for a configuration file |
 //! | start | [`Launch`]; it reports [`Notice`]s, or fails with a [`LaunchError`] |
-//! | take streams | [`Handlers`], [`Inbox`], [`HandlerStream`]; for axum, `OnionListener` |
+//! | accept streams | [`Handlers`], [`Inbox`], [`HandlerStream`]; for axum, `OnionListener` |
 //! | change services and ports | [`Running::apply_full`], [`Running::set_ports`] |
 //! | add and remove services at run time | [`Running::add_service`], [`NewService`] |
 //! | slow down or close a client | [`Running::set_verdict`], [`Running::close_circuit`] |
-//! | change the number of instances | [`Running::turbo`] |
-//! | watch | [`Running::progress`], [`Running::full_status`] |
-//! | end | [`Running::drain`] or [`Running::stop`], then [`Running::join`] |
+//! | change the number of instances (one for each core in use) | [`Running::turbo`] |
+//! | read progress and status | [`Running::progress`], [`Running::full_status`] |
+//! | shut down | [`Running::drain`] or [`Running::stop`], then [`Running::join`] |
 //!
 //! [`Config`] and [`ProcessStatus`] never gain a field, so that a program that builds or matches
-//! them keeps compiling. [`FullConfig`] and [`FullStatus`] contain them, and get the new fields.
+//! them keeps compiling. [`FullConfig`] and [`FullStatus`] contain them, and get the fields that
+//! later releases add.
 //!
 //! # What the program has to do
 //!
@@ -63,9 +65,9 @@
 //! |---|---|---|
 //! | `axum` | `OnionListener`, `OnionPeer` and `OnionOrigin` | no |
 //! | `admin` | admin socket, dashboard, API, metrics | with `cli` |
-//! | `sealed`, `cluster` | sealed keys; clusters | yes |
+//! | `sealed`, `cluster` | encrypted key files; clusters of machines | yes |
 //! | `pow` | proof of work, with crates under LGPL-3.0 | yes |
-//! | `cli`, `top` | the binary | yes |
+//! | `cli`, `top` | the `rustbalance` binary; its `top` command | yes |
 //!
 //! The crates named `rustbalance-*` are this library's parts, and their interfaces may change in
 //! any release.

@@ -1,4 +1,5 @@
-//! The `rustbalance` binary: the allocator, the C library's name service, and the command line.
+//! The `rustbalance` binary. It installs the allocator, keeps a statically linked glibc from
+//! loading name service (NSS) modules, and runs the command line of `rustbalance_cli`.
 
 #![expect(
     unsafe_code,
@@ -14,15 +15,16 @@ use std::process::ExitCode;
 #[global_allocator]
 static ALLOCATOR: rustbalance_cli::Allocator = rustbalance_cli::Allocator;
 
-/// Runs before mimalloc's own constructor (priority 101), which takes the first memory: a huge page
-/// that is there by then would stay.
+/// A constructor that turns transparent huge pages off. It runs before mimalloc's constructor
+/// (priority 101), which allocates the first memory, because a huge page that the process already
+/// has would stay.
 #[used]
 // SAFETY: the C library calls each function of this section once, before `main` and in the order of
 // their numbers, with arguments that this one leaves alone (ELF gABI, "Initialization and
 // Termination Functions"). It makes system calls and writes an atomic, so it needs nothing that
 // another constructor sets up, and it does not unwind.
 #[unsafe(link_section = ".init_array.00090")]
-static FIRST: extern "C" fn() = refuse_huge_pages;
+static EARLY_CONSTRUCTOR: extern "C" fn() = refuse_huge_pages;
 
 extern "C" fn refuse_huge_pages() {
     rustbalance_cli::refuse_huge_pages();

@@ -1,4 +1,5 @@
-//! The released names below `rustbalance::admin`.
+//! Re-exports that keep the paths of earlier releases under `rustbalance::admin` working. In
+//! `A as B`, `A` is the current name and `B` the released one.
 
 #[cfg(feature = "admin")]
 pub use rustbalance_admin::compat::serve;

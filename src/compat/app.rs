@@ -1,4 +1,5 @@
-//! The released names below `rustbalance::app`.
+//! Re-exports that keep the paths of earlier releases under `rustbalance::app` working. In
+//! `A as B`, `A` is the current name and `B` the released one.
 
 pub use rustbalance_node::{
     ChangeError, Changes, Launch, LaunchError, Notice, Options, PassedSocket, PassedSockets,

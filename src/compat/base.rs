@@ -1,4 +1,4 @@
-//! The released names below `rustbalance::base`.
+//! Re-exports that keep the paths of earlier releases under `rustbalance::base` working.
 
 pub mod allowance {
     pub use rustbalance_types::allowance::Allowance;

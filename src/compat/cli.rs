@@ -1,4 +1,5 @@
-//! The released names below `rustbalance::cli`.
+//! Re-exports that keep the paths of earlier releases under `rustbalance::cli` working. In
+//! `A as B`, `A` is the current name and `B` the released one.
 
 pub use rustbalance_cli::{Allocator, main, refuse_huge_pages};
 

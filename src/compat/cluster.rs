@@ -1,4 +1,5 @@
-//! The released names below `rustbalance::cluster`.
+//! Re-exports that keep the paths of earlier releases under `rustbalance::cluster` working. In
+//! `A as B`, `A` is the current name and `B` the released one.
 
 pub mod clock {
     pub use rustbalance_cluster::clock::{now, until_next};

@@ -1,4 +1,5 @@
-//! The released names below `rustbalance::config`.
+//! Re-exports that keep the paths of earlier releases under `rustbalance::config` working. In
+//! `A as B`, `A` is the current name and `B` the released one.
 
 pub use rustbalance_config::{
     Admin, CircuitEngine, Cluster, ClusterHydra, ClusterPace, Config, ConfigError, Ctor,

@@ -1,4 +1,6 @@
-//! The released names below `rustbalance::ctor`.
+//! Re-exports that keep the paths of earlier releases under `rustbalance::ctor` working. In
+//! `A as B`, `A` is the current name and `B` the released one. *Ctor* stands for the managed C tor
+//! daemons.
 
 pub use rustbalance_ctor::{
     Carried, Close, DaemonReport, DaemonReport as Heard, DaemonSettings, HiddenPort, HiddenService,

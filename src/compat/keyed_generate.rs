@@ -1,4 +1,5 @@
-//! `app::generate`: as `config::generate`, but it reads the services' keys itself.
+//! The deprecated `app::generate`, kept for programs that were written against an earlier release.
+//! It reads the services' keys itself, and then calls `rustbalance_config::generate`.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -13,7 +14,7 @@ use rustbalance_vault::{KeyError, MasterKey, ServiceKeys};
 pub use self::ReleasedGenerateError as GenerateError;
 pub use rustbalance_config::generate::{GenerateRequest as Request, Generated as Report};
 
-/// [`current::GenerateError`], with sentences for the configuration's problems.
+/// The released form of [`current::GenerateError`], in which `Config` holds plain strings.
 #[derive(Debug, thiserror::Error)]
 pub enum ReleasedGenerateError {
     #[error("{}", .0.join("\n"))]
@@ -30,31 +31,38 @@ pub enum ReleasedGenerateError {
     Io { action: &'static str, path: PathBuf, source: std::io::Error },
 }
 
-/// Make the stack for `config`. A service without a key file gets a new key.
+/// Write the files with which C tor, OnionBalance and HAProxy serve `config`. A service
+/// without a key file gets a new key.
 ///
 /// # Errors
-/// As [`current::generate`]; `Config` also for a key that is sealed, and for credentials.
+/// As [`current::generate`]; also `Config` if a service's key file is sealed (encrypted), or holds
+/// credentials for some time periods instead of the master key.
 #[deprecated = "use `rustbalance::generate::generate`"]
 pub fn generate(config: &Config, request: &GenerateRequest) -> Result<Generated, GenerateError> {
-    use current::GenerateError as Now;
+    use current::GenerateError as CurrentError;
 
-    let found = existing_keys(config, &Unlocker::closed())
-        .map_err(|all| GenerateError::Config(all.into_iter().map(|one| one.text).collect()))?;
+    let found = existing_keys(config, &Unlocker::closed()).map_err(|problems| {
+        GenerateError::Config(problems.into_iter().map(|problem| problem.text).collect())
+    })?;
     let keys = config.services.iter().zip(found);
-    let keys = keys.map(|(service, found)| found.map(|found| master(service, found)).transpose());
+    let keys =
+        keys.map(|(service, found)| found.map(|found| master_key(service, found)).transpose());
     let keys = keys.collect::<Result<_, _>>()?;
     current::generate(config, keys, request).map_err(|error| match error {
-        Now::Config(all) => GenerateError::Config(all.iter().map(ToString::to_string).collect()),
-        Now::NotEmpty { path } => GenerateError::NotEmpty { path },
-        Now::Open { path } => GenerateError::Open { path },
-        Now::Torrc(error) => error.into(),
-        Now::Key(error) => error.into(),
-        Now::Io { action, path, source } => GenerateError::Io { action, path, source },
+        CurrentError::Config(problems) => {
+            GenerateError::Config(problems.iter().map(ToString::to_string).collect())
+        }
+        CurrentError::NotEmpty { path } => GenerateError::NotEmpty { path },
+        CurrentError::Open { path } => GenerateError::Open { path },
+        CurrentError::Torrc(error) => error.into(),
+        CurrentError::Key(error) => error.into(),
+        CurrentError::Io { action, path, source } => GenerateError::Io { action, path, source },
     })
 }
 
-/// The master key of a service. A new key in place of a sealed one would be another address.
-fn master(service: &Service, found: Found) -> Result<MasterKey, GenerateError> {
+/// Returns the master key in `found`. A sealed key or credentials are an error, because generating
+/// a new key in their place would change the service's onion address.
+fn master_key(service: &Service, found: Found) -> Result<MasterKey, GenerateError> {
     if let Found::Keys(keys) = found
         && let Some(ServiceKeys::Master(master)) = Arc::into_inner(keys)
     {

@@ -1,4 +1,6 @@
-//! The constants that `limits` had in a release. Each crate has its own now.
+//! Re-exports that keep the constants of earlier releases under `rustbalance::limits` working. Each
+//! crate now defines and documents its own limits. In `A as B`, `A` is the current name and `B` the
+//! released one.
 
 pub use rustbalance_admin::limits::{
     ADMIN_ANSWER_BYTES_MAX, ADMIN_CONNECTIONS_MAX, ADMIN_REQUEST_BYTES_MAX, ADMIN_SECONDS_MAX,
@@ -174,7 +176,7 @@ pub use rustbalance_vault::limits::{
     SECRET_STACK_BYTES, SHARED_BYTES_MAX,
 };
 
-// These bound nothing any more, and keep the values that they were released with.
+// These constants are no longer used. They keep the values that they were released with.
 #[deprecated = "`onion::eviction` closes circuits by the bytes that they hold"]
 pub const MEMORY_CLOSE_ONE_OF: usize = 16;
 #[deprecated = "use `MEMORY_QUEUES_PERCENT`"]
@@ -184,7 +186,7 @@ pub const PUBLISH_ROUNDS_RESERVED: u32 = 3;
 #[deprecated = "use `verify_interval` of `onion::ServiceSettings::new`"]
 pub const VERIFY_SECONDS_DEFAULT: u64 = 3600;
 
-/// The released values, in a build without the crate that has them.
+/// Copies of the released constants of `rustbalance_cli`, for a build without that crate.
 #[cfg(not(feature = "cli"))]
 mod without_cli {
     pub const CORE_HUNG_SECONDS_MAX: u64 = 60;
@@ -203,7 +205,7 @@ mod without_cli {
 #[cfg(not(feature = "cli"))]
 pub use self::without_cli::*;
 
-/// The released values, in a build without the crate that has them.
+/// Copies of the released constants of `rustbalance_cluster`, for a build without that crate.
 #[cfg(not(feature = "cluster"))]
 mod without_cluster {
     use super::{CLUSTER_MEMBERS_MAX, DOCUMENTS_PER_PERIOD_MAX, PERIODS_LIVE_MAX, SERVICES_MAX};

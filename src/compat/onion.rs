@@ -1,4 +1,6 @@
-//! The released names below `rustbalance::onion`.
+//! Re-exports that keep the paths of earlier releases under `rustbalance::onion` working. In
+//! `A as B`, `A` is the current name and `B` the released one. An empty module keeps only its own
+//! path: its items were not kept.
 
 pub use rustbalance_onion::{
     ExternalConfig as GuestConfig, ExternalInstance as Guest, Instance, InstanceEntry, Instances,

@@ -1,4 +1,6 @@
-//! The released names below `rustbalance::plane`.
+//! Re-exports that keep the paths of earlier releases under `rustbalance::plane` working. In
+//! `A as B`, `A` is the current name and `B` the released one. *Plane* is the former name of the
+//! proxy, which joins clients' streams with backends.
 
 pub use rustbalance_proxy::{Plane, StreamOutcome};
 

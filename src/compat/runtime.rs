@@ -1,4 +1,5 @@
-//! The released names below `rustbalance::runtime`.
+//! Re-exports that keep the paths of earlier releases under `rustbalance::runtime` working. In
+//! `A as B`, `A` is the current name and `B` the released one.
 
 pub use rustbalance_link::CoreRuntime;
 pub use rustbalance_runtime::{

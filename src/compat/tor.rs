@@ -1,4 +1,4 @@
-//! The released names below `rustbalance::tor`.
+//! Re-exports that keep the paths of earlier releases under `rustbalance::tor` working.
 
 pub use rustbalance_tor::{
     ArtiSettings, ArtiSettingsError, GuardPlan, GuardShare, OnionClient, QueueQuota, StackError,

@@ -1,4 +1,5 @@
-//! The released names below `rustbalance::vault`.
+//! Re-exports that keep the paths of earlier releases under `rustbalance::vault` working. In
+//! `A as B`, `A` is the current name and `B` the released one.
 
 pub use rustbalance_vault::{
     Credentials, CredentialsError, Ending, FileProtection as Guard, KeyError, KeyFormat,

@@ -1,12 +1,13 @@
 //! Keeps a statically linked glibc from loading NSS modules (nsswitch.conf(5)). Such a module
-//! brings a second C library into the process, and `libnss_systemd` then crashes it. arti looks up
-//! its user's group, and backends may have names, so every start would be at risk.
+//! brings a second C library into the process, and `libnss_systemd` then crashes the process. Every
+//! start would be at risk, because arti looks up the group of the process's user, and backends may
+//! have host names.
 //!
 //! glibc has the sources `files` and `dns` built in from version 2.34 on, and only these are used.
 
 use std::ffi::{CStr, c_char, c_int};
 
-/// The databases of glibc besides `hosts`.
+/// The NSS databases of glibc other than `hosts`.
 const DATABASES: [&CStr; 13] = [
     c"aliases",
     c"ethers",
@@ -25,7 +26,8 @@ const DATABASES: [&CStr; 13] = [
 
 // SAFETY: the declaration is that of glibc's <nss.h>.
 unsafe extern "C" {
-    /// Replaces the line of a database, and keeps glibc from reading nsswitch.conf again.
+    /// Overrides the nsswitch.conf line of `database` with `sources`, and keeps glibc from reading
+    /// nsswitch.conf again.
     fn __nss_configure_lookup(database: *const c_char, sources: *const c_char) -> c_int;
 }
 
@@ -40,19 +42,20 @@ pub fn use_built_in_sources() {
     }
 }
 
-/// The built-in sources that come nearest to the line `hosts` of this nsswitch.conf. A machine that
-/// keeps names away from DNS, so that they do not leak, sends none there through this process
-/// either.
+/// Returns the built-in sources that best match the `hosts` line of `nsswitch`, the text of
+/// nsswitch.conf. If that line avoids DNS, so that host names do not leak, the result avoids DNS
+/// too.
 fn sources_of_hosts(nsswitch: &str) -> &'static CStr {
     let lines = nsswitch.lines().filter_map(|line| line.split('#').next()?.split_once(':'));
-    // The last line counts; without one, glibc's default.
+    // The last `hosts` line counts. If there is none, glibc's default applies.
     let Some((_, line)) = lines.rev().find(|(database, _)| database.trim() == "hosts") else {
         return c"files dns";
     };
     let line = line.to_lowercase();
     let words: Vec<&str> =
-        line.split([' ', '\t', '[', ']']).filter(|one| !one.is_empty()).collect();
-    // systemd-resolved reads /etc/hosts, and answers DNS at the address in /etc/resolv.conf.
+        line.split([' ', '\t', '[', ']']).filter(|word| !word.is_empty()).collect();
+    // The source `resolve` (systemd-resolved) counts as `files dns`: it reads /etc/hosts, and
+    // answers DNS queries at the address in /etc/resolv.conf.
     let Some(dns) = words.iter().position(|word| ["dns", "resolve"].contains(word)) else {
         return c"files";
     };

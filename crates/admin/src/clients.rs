@@ -1,4 +1,6 @@
-//! Commands about the clients that may read a service's descriptor.
+//! The commands that list, add and remove a service's authorized clients, and their answers. An
+//! authorized client has a key that decrypts the service's descriptor. The commands arrive on the
+//! admin socket.
 
 use serde::{Deserialize, Serialize};
 
@@ -54,8 +56,10 @@ pub struct AuthorizedClient {
     pub key: String,
 }
 
-/// Why a command about clients has failed. Nothing has changed, unless the text says that the old
-/// process of an upgrade was not reached.
+/// Why a command about clients has failed, as a message for the operator.
+///
+/// Nothing has changed, with one exception. After an upgrade, a removal is also forwarded to the
+/// old process while that still runs. If only the forwarding has failed, the message says so.
 #[derive(Debug, thiserror::Error)]
 #[error("{0}")]
 pub struct ClientsRefused(pub String);

@@ -8,12 +8,22 @@
 //! | a browser, Prometheus | the module `http`: dashboard, API and metrics |
 //! | OnionBalance's monitoring tools | the module `onionbalance`, which has its own socket |
 //!
-//! All of them reach the running process through the trait `StatusSource`, which the crate
+//! These modules reach the running process through the trait `StatusSource`, which the crate
 //! `rustbalance-node` implements.
 //!
-//! This file and [`status`] hold plain values: the status, and the commands that an embedding
-//! program can give too. Every module in the table needs the feature `admin`, which also derives
-//! the API's schemas of those values.
+//! The modules in the table need the Cargo feature `admin`. The commands in this file and the types
+//! in [`status`] are plain data that a program which embeds RustBalance can use without the
+//! feature. With the feature, OpenAPI schemas are derived for the types that the API uses.
+//!
+//! The commands use these terms:
+//!
+//! - An *instance* is a set of introduction points and circuits that carries part of a service.
+//! - *Turbo* runs several instances in one process.
+//! - A *standby* is an instance, or a node of a cluster, whose introduction points are not
+//!   published. In a *swap* it replaces a published instance or node.
+//! - *Roulette* publishes a different selection of a cluster's nodes at intervals.
+//! - *Credentials* are the keys that publishing needs for some time periods, without the master
+//!   key.
 
 #[cfg(feature = "admin")]
 mod clients;
@@ -33,7 +43,7 @@ pub use rustbalance_types::stream::CircuitId;
 
 /// A change of the number of in-process instances, for `Running::turbo`. The choice is stored in
 /// the state directory and overrides the configuration until [`TurboCommand::Reset`], or until
-/// a configuration with another `[turbo]` is applied.
+/// a configuration with a different `[turbo]` section is applied.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum TurboCommand {
@@ -53,7 +63,7 @@ pub enum TurboRefused {
     /// The process has no instances that Turbo can add or remove.
     #[error("this process has no instances that Turbo can add or remove")]
     Fixed,
-    /// The number is out of bounds.
+    /// The requested number of instances is out of bounds.
     #[error("there can be 1 to {most} instances")]
     OutOfBounds {
         /// The largest number allowed.
@@ -92,7 +102,7 @@ pub struct SwapAnswer {
     pub services: Vec<String>,
 }
 
-/// Why no instance is replaced.
+/// Why a [`SwapRequest`] was refused; no instance is replaced.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum SwapRefused {
     /// There is no such instance, or no such service.
@@ -101,7 +111,7 @@ pub enum SwapRefused {
     /// Another process is taking over, or this process is shutting down.
     #[error("this process is shutting down or being upgraded; try again in a minute")]
     Ending,
-    /// A service cannot swap now.
+    /// One of the services cannot replace the instance now.
     #[error("service {service}: {why}")]
     NotNow {
         /// The service's name.

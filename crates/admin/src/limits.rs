@@ -3,8 +3,8 @@
 pub(crate) use rustbalance_policy::limits::*;
 pub(crate) use rustbalance_types::limits::*;
 
-/// Longest request on the admin socket that is not HTTP. Applies to the JSON line, and to a
-/// passphrase that follows the line.
+/// Besides HTTP, the admin socket accepts requests that are a line of JSON. This is the longest
+/// such line, and the longest passphrase that may follow a line.
 pub const ADMIN_REQUEST_BYTES_MAX: usize = 4 << 10;
 
 /// Longest answer that the client of the admin socket reads.
@@ -17,13 +17,15 @@ pub const ADMIN_SECONDS_MAX: u64 = 10;
 /// The new process fetches a directory and builds circuits in this time.
 pub const HANDOVER_SECONDS_MAX: u64 = 1_800;
 
-/// Longest line that the old process of an upgrade reads from the new one (see `revocations`). A
-/// list of 1,024 authorized clients takes 400 kB at most. A longer line is answered with an error.
+/// Longest revocation line; a longer line is answered with an error. With such a line the new
+/// process of an upgrade makes the old process remove authorized clients, set a verdict on a
+/// circuit, or close a circuit. A list of 1,024 authorized clients takes 400 kB at most.
 #[cfg(feature = "admin")]
 pub(crate) const REVOCATION_BYTES_MAX: u64 = 1 << 20;
 
 /// How long the new process of an upgrade waits for the old one to answer a revocation; then the
-/// command fails. Longer than a managed C tor daemon may take to close a circuit.
+/// operator's command fails. It exceeds the time that a managed C tor daemon may take to close a
+/// circuit.
 pub(crate) const REVOCATION_SECONDS_MAX: u64 = 5;
 
 const _: () = assert!(REVOCATION_SECONDS_MAX < HTTP_REQUEST_SECONDS_MAX);
@@ -58,8 +60,8 @@ pub const HTTP_REQUEST_SECONDS_MAX: u64 = ADMIN_SECONDS_MAX;
 /// Replaces [`HTTP_REQUEST_SECONDS_MAX`] for a request that queries HSDirs.
 pub const HTTP_VERIFY_SECONDS_MAX: u64 = VERIFY_SECONDS_WAIT_MAX + ADMIN_SECONDS_MAX;
 
-/// Lifetime of a connection; afterwards it takes no further request. A browser opens the next one
-/// by itself.
+/// Lifetime of an HTTP connection; afterwards it accepts no further request. A browser then opens a
+/// new connection by itself.
 pub const HTTP_CONNECTION_SECONDS_MAX: u64 = 3600;
 
 /// After the last answer on a connection, further bytes from the client are read and discarded for
@@ -81,7 +83,7 @@ pub const HTTP_EVENT_INTERVAL_MS: u64 = 1_000;
 /// Interval between two samples for the dashboard's charts.
 pub const HTTP_HISTORY_INTERVAL_SECONDS: u64 = 10;
 
-/// Most concurrent logins; a further login ends the least recently used login.
+/// Most browser logins at the dashboard; a further login ends the least recently used login.
 pub const HTTP_LOGINS_MAX: usize = 64;
 
 /// A login ends after this long without use. An open page counts as use.
@@ -90,12 +92,12 @@ pub const HTTP_LOGIN_IDLE_SECONDS: u64 = 3600;
 /// Lifetime of a login.
 pub const HTTP_LOGIN_SECONDS_MAX: u64 = 24 * 3600;
 
-/// This many wrong tokens in quick succession are answered without delay. The correct token is
-/// always accepted at once.
+/// This many HTTP requests with a wrong access token are answered without delay, even in quick
+/// succession. The correct token is always accepted at once.
 pub const HTTP_GUESSES_BURST: u32 = 5;
-/// After the burst, at most one wrong token is answered in each such interval.
+/// Beyond [`HTTP_GUESSES_BURST`], the answers to wrong tokens are delayed to be this far apart.
 pub const HTTP_GUESS_INTERVAL_MS: u64 = 1_000;
-/// A wrong token whose answer would wait longer than this gets 429.
+/// If the answer to a wrong token would be delayed for longer than this, 429 is sent at once.
 pub const HTTP_GUESS_WAIT_MS_MAX: u64 = 5_000;
 
 /// `/readyz`, which needs no login, caches its answer for this long.
@@ -111,19 +113,19 @@ pub const PAGES_HISTORY_MINUTES: usize = 60;
 /// too.
 pub const PAGES_EVENTS_MAX: usize = 100;
 
-/// With up to this many services the dashboard unfolds all of them; with more, only the services
-/// that are not ready.
+/// With up to this many services, the dashboard shows the section of each service expanded. With
+/// more, it expands only the sections of services that are not ready.
 pub const PAGES_SERVICES_OPEN_MAX: usize = 2;
 
-/// Most instances for which the dashboard shows a row of coloured boxes, one for each instance,
-/// below the Turbo switch.
+/// The dashboard shows a strip of coloured boxes, one for the state of each instance. With more
+/// instances than this, the strip is left out.
 pub const PAGES_STRIP_MAX: usize = 64;
 
-/// Most characters that a page shows of a text that it does not write itself: an error, a reason or
-/// an event.
+/// The dashboard truncates error messages, reasons and event texts to this many characters.
 pub const PAGES_TEXT_CHARS_MAX: usize = 500;
 
-/// Longest lifetime of a verdict on a circuit: a day. No client's circuit lives longer.
+/// Longest lifetime of a verdict, which bans or prefers a client's circuit. It is a day, because no
+/// client's circuit lives longer.
 pub const VERDICT_SECONDS_MAX: u64 = 24 * 3600;
 
 /// How long unlocking sealed keys may take: scrypt takes seconds for each service.
@@ -133,7 +135,7 @@ pub const UNLOCK_SECONDS_MAX: u64 = 120;
 pub const VERIFY_SECONDS_WAIT_MAX: u64 = 180;
 
 const _: () = assert!(CLUSTER_TICKET_BYTES_MAX < HTTP_BODY_BYTES_MAX);
-// All events take a few megabytes at most, and fit into one answer even if each byte is escaped.
+// All stored log events fit into one answer, even if JSON escapes each byte as six bytes.
 const _: () = assert!(EVENTS_MAX * EVENT_TEXT_BYTES_MAX * 6 <= ADMIN_ANSWER_BYTES_MAX);
 // Event streams must leave connections free for other requests, such as health checks.
 const _: () = assert!(HTTP_EVENT_STREAMS_MAX < HTTP_CONNECTIONS_MAX / 2);

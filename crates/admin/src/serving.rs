@@ -1,12 +1,18 @@
-//! The admin socket: requests from other processes of this machine, and the answers.
+//! The admin socket, on which other processes of this machine send requests. This file defines
+//! [`StatusSource`], the trait through which all admin interfaces reach the running process.
 //!
 //! The admin socket is a unix socket in the state directory. Its mode is 0600, so only a user who
 //! may read the master key can connect. It serves the API of [`http`], which the `rustbalance`
-//! subcommands call through [`client`]. Two kinds of request begin with a line of JSON instead: the
-//! requests of an upgrade ([`upgrade`], [`revocations`]), and requests that carry a secret
-//! (`{"command":"unlock"}`, [`services`]), since an HTTP server would leave copies in its buffers.
+//! subcommands call through [`client`]. Two kinds of request begin with a line of JSON instead of
+//! HTTP:
+//!
+//! - The requests that a new process sends to the old one in an upgrade ([`upgrade`],
+//!   [`revocations`]).
+//! - Requests that carry a secret (`{"command":"unlock"}`, [`services`]). An HTTP server would
+//!   leave copies of the secret in its buffers.
+//!
 //! A request's length and duration and the number of connections are bounded. The server runs on
-//! the control core, and accesses the rest of the process only through a [`StatusSource`].
+//! the control core, the thread that carries no client traffic.
 
 pub mod client;
 pub mod compat;
@@ -38,13 +44,13 @@ use crate::{
 const NOT_A_NODE: &str = "this process is not a cluster node";
 
 /// The running process, as the admin socket, the API, the dashboard and the metrics see it. A
-/// method named `order_*` applies an operator's command.
+/// method named `order_*` or `command_*` applies an operator's command.
 pub trait StatusSource: Send + Sync + 'static {
     /// Returns the status of the whole process.
     fn status(&self) -> status::ProcessStatus;
 
-    /// Returns the status with the fields of [`status::StatusExtension`]; by default these are
-    /// empty.
+    /// Returns the status together with the additional fields of [`status::StatusExtension`]. By
+    /// default the additional fields are empty.
     fn full_status(&self) -> status::FullStatus {
         self.status().into()
     }
@@ -67,16 +73,17 @@ pub trait StatusSource: Send + Sync + 'static {
         None
     }
 
-    /// Called in the old process of an upgrade: revoke the authorized clients that the new process
-    /// has revoked. Returns whether this process serves `onion`; by default `false`.
+    /// Revoke the authorized clients of the address `onion` that the new process of an upgrade has
+    /// revoked. Called in the old process. Returns whether this process serves `onion`; by default
+    /// `false`.
     #[doc(hidden)]
     fn follow_clients(&self, onion: &str, update: &ClientsUpdate) -> bool {
         let _ = (onion, update);
         false
     }
 
-    /// Change the number of in-process instances; returns the new target without waiting for it. By
-    /// default the command is refused.
+    /// Change the number of in-process instances. Returns the status with the new target number,
+    /// without waiting until that number is reached. By default the command is refused.
     ///
     /// # Errors
     /// [`TurboRefused`]; nothing has changed then.
@@ -85,8 +92,9 @@ pub trait StatusSource: Send + Sync + 'static {
         Err(TurboRefused::Fixed)
     }
 
-    /// Replace a published instance with a standby, either at all requested services or at none.
-    /// Does not wait for new descriptors. By default the request is refused.
+    /// Replace a published instance with a standby: an instance whose introduction points are not
+    /// published yet. The replacement happens in all requested services or in none. Does not wait
+    /// for new descriptors. By default the request is refused.
     ///
     /// # Errors
     /// [`SwapRefused`]; nothing has changed then.
@@ -95,7 +103,7 @@ pub trait StatusSource: Send + Sync + 'static {
         Err(SwapRefused::Unknown)
     }
 
-    /// Lock, unlock or remove sealed keys. By default there are none.
+    /// Lock, unlock or remove sealed (encrypted) keys. By default the command is refused.
     fn order_vault(
         &self,
         command: VaultCommand,
@@ -123,7 +131,7 @@ pub trait StatusSource: Send + Sync + 'static {
         ready(Err(ClusterRefused(NOT_A_NODE.to_owned()))).boxed()
     }
 
-    /// List, add or remove authorized clients. By default no service has any.
+    /// List, add or remove authorized clients. By default the command is refused.
     fn command_clients(
         &self,
         command: ClientsCommand,
@@ -132,7 +140,8 @@ pub trait StatusSource: Send + Sync + 'static {
         ready(Err(ClientsRefused("no service has client authorization".to_owned()))).boxed()
     }
 
-    /// Returns the newest events whose number is above `after`, the oldest first. By default none.
+    /// Returns the recent log events whose sequence number is above `after`, oldest first. By
+    /// default there are none.
     fn events(&self, after: u64) -> Vec<status::EventStatus> {
         let _ = after;
         Vec::new()
@@ -145,7 +154,7 @@ pub trait StatusSource: Send + Sync + 'static {
     }
 
     /// Set the log's filter directives until the configuration is read again, or the process ends.
-    /// By default there is no log to change.
+    /// By default the request is refused.
     ///
     /// # Errors
     /// [`LevelRefused`]; nothing has changed then.
@@ -154,14 +163,15 @@ pub trait StatusSource: Send + Sync + 'static {
         Err(LevelRefused::NoLogBook)
     }
 
-    /// Apply a command to backends; returns how many matched. By default none does.
+    /// Take backends out of service, or put them back. Returns the number of backends that match
+    /// the request; by default 0.
     fn order_backend(&self, request: &BackendRequest) -> usize {
         let _ = request;
         0
     }
 
-    /// Set a verdict on a client's circuit. Returns the number of services that stored the verdict;
-    /// by default 0.
+    /// Set the verdict on a client's circuit: normal, preferred or banned. Returns the number of
+    /// services that stored the verdict; by default 0.
     fn set_verdict(&self, request: &VerdictRequest) -> usize {
         let _ = request;
         0
@@ -173,7 +183,8 @@ pub trait StatusSource: Send + Sync + 'static {
         ready(false).boxed()
     }
 
-    /// Returns the published descriptors of each service; by default without their HSDirs.
+    /// Returns the published descriptors of each service. By default they are taken from the
+    /// status, and so lack the state of the upload to each HSDir.
     fn descriptors(&self) -> Vec<PublishedStatus> {
         let descriptor = |descriptor| PublishedDescriptor {
             descriptor,
@@ -188,8 +199,8 @@ pub trait StatusSource: Send + Sync + 'static {
         self.status().services.into_iter().map(published).collect()
     }
 
-    /// Ask the HSDirs of each service, or of the service with this name, which descriptors they
-    /// hold. By default the result is empty.
+    /// Ask the HSDirs of the service named `service` which descriptors they hold; `None` means all
+    /// services. By default the result is empty.
     fn verify(&self, service: Option<String>) -> BoxFuture<'static, Vec<VerifiedStatus>> {
         let _ = service;
         ready(Vec::new()).boxed()

@@ -1,6 +1,12 @@
-//! The status document (`rustbalance status --json`), field by field; `docs/reference/status.md`
-//! explains them. An unknown value is `null`. The types here are released and never get new fields:
-//! a new field goes into [`StatusExtension`].
+//! The types of the status document, which `rustbalance status --json` prints.
+//!
+//! `docs/reference/status.md` explains each field. An unknown value is `null`. The types here are
+//! released and never get new fields: a new field goes into [`StatusExtension`].
+//!
+//! An *instance* is a set of introduction points and circuits that carries part of a service. It is
+//! *local* if it runs in this process, on one of the threads that carry clients (the *data cores*).
+//! Otherwise it is *external*. *Turbo* is the mode with several local instances. A *link* is a TLS
+//! connection to a relay.
 
 mod cluster;
 mod full;
@@ -45,7 +51,7 @@ pub struct ProcessStatus {
     pub log_lines_lost_total: u64,
     /// Whether in-process instances run.
     pub turbo: bool,
-    /// The target number of instances, and the progress towards it.
+    /// The target number of in-process instances, and the progress towards it.
     #[serde(default)]
     pub turbo_status: TurboStatus,
     /// The I/O back end of the data cores: `uring`, `epoll`, or `mixed`.
@@ -68,19 +74,19 @@ pub struct ProcessStatus {
     /// Async tasks on all cores: a few for each circuit, stream and link.
     #[serde(default)]
     pub tasks: u64,
-    /// The cores: the control core, then the data cores.
+    /// The cores: first the control core, which publishes descriptors, then the data cores.
     #[serde(default)]
     pub cores: Vec<CoreStatus>,
     /// Memory in use, and the memory limit.
     #[serde(default)]
     pub memory: MemoryStatus,
-    /// Look-ups of backends' names.
+    /// Look-ups of backends' host names.
     #[serde(default)]
     pub look_ups: LookUpsStatus,
     /// Links to relays.
     pub links: Vec<LinkStatus>,
-    /// In single onion mode, the number of further links, which go directly to rendezvous and
-    /// introduction points.
+    /// In single onion mode, the number of links that go directly to rendezvous and introduction
+    /// points. They are not listed in `links`.
     #[serde(default)]
     pub direct_links: u64,
     /// The managed C tor daemons.
@@ -91,7 +97,7 @@ pub struct ProcessStatus {
     /// Listeners for connections that other programs, such as C tor, forward.
     #[serde(default)]
     pub listens: Vec<ListenStatus>,
-    /// The cluster, as this node knows it; `None` where this process is not a node.
+    /// The cluster, as this node knows it; `None` if this process is not a cluster node.
     #[serde(default)]
     pub cluster: Option<ClusterStatus>,
 }
@@ -172,8 +178,9 @@ pub struct CoreStatus {
 pub struct DaemonStatus {
     /// The daemon's name, which is also the `name` of its instances.
     pub name: String,
-    /// Numbers of the guards that the daemon has links to. A number means the same guard for all
-    /// daemons, but is unrelated to the guard numbers in `links`.
+    /// The guards to which the daemon has links, each identified by a number. A number means the
+    /// same guard for all daemons, but is unrelated to the guard numbers in
+    /// [`ProcessStatus::links`].
     pub guards: Vec<u64>,
 }
 
@@ -190,14 +197,15 @@ pub struct MemoryStatus {
     /// The part of `held_bytes` that is shared memory.
     #[serde(default)]
     pub shared_bytes: Option<u64>,
-    /// Resident bytes of mapped files. They do not count, because the kernel can reclaim them.
+    /// Resident bytes of mapped files. They are not part of `held_bytes`, because the kernel can
+    /// reclaim them.
     #[serde(default)]
     pub files_bytes: Option<u64>,
     /// Whether new clients are refused because memory is short.
     pub refusing: bool,
     /// Clients that were refused because memory was short.
     pub refused_total: u64,
-    /// Circuits that were closed to make room, for whatever reason.
+    /// Circuits that were closed to free memory. The next three fields divide them by kind.
     pub circuits_closed_total: u64,
     /// Closed circuits that never had a stream.
     #[serde(default)]
@@ -205,12 +213,13 @@ pub struct MemoryStatus {
     /// Closed circuits that had no stream any more.
     #[serde(default)]
     pub circuits_closed_idle_total: u64,
-    /// Closed circuits that had open streams. This counts circuits, not bytes.
+    /// Closed circuits that had open streams, and were chosen because they held the most bytes.
+    /// This counts circuits, not bytes.
     #[serde(default)]
     pub circuits_closed_bytes_total: u64,
 }
 
-/// Look-ups of backends' names by the system's resolver.
+/// Look-ups of backends' host names by the system's resolver.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LookUpsStatus {
     /// Look-ups that have timed out and still occupy a thread.
@@ -235,16 +244,16 @@ pub struct ServiceStatus {
     pub reason: Option<String>,
     /// The summary line: `Aggregating 4/4 Instances. Master Onion: ...`.
     pub summary: String,
-    /// The local and external instances, by number.
+    /// The local and external instances, in the order of their numbers.
     pub instances: Vec<InstanceStatus>,
-    /// The published descriptors, one for each live time period.
+    /// The published descriptors, one for each time period that is published now.
     pub descriptors: Vec<DescriptorStatus>,
     /// The backends of all ports.
     pub backends: Vec<BackendStatus>,
-    /// How often per-circuit limits and verdicts have caused a refusal.
+    /// How often streams were refused because their circuit was over a limit, or was banned.
     #[serde(default)]
     pub circuits: CircuitsStatus,
-    /// The result of the last verification of the HSDirs.
+    /// The result of the last check of which descriptors the HSDirs hold.
     #[serde(default)]
     pub verification: VerificationStatus,
     /// The numbers of descriptor uploads, by outcome.
@@ -256,13 +265,14 @@ pub struct ServiceStatus {
     /// The kind and state of the service's keys.
     #[serde(default)]
     pub vault: VaultStatus,
-    /// Hydra: standby instances, floods and swaps.
+    /// The state of Hydra, which replaces a flooded instance with a standby instance.
     #[serde(default)]
     pub hydra: HydraStatus,
-    /// Roulette: which nodes are published, and when the next draw is.
+    /// The state of Roulette, which periodically draws the cluster nodes that are published.
     #[serde(default)]
     pub roulette: RouletteStatus,
-    /// The publisher's name, if it is another node; `descriptors` is then empty.
+    /// The name of the cluster node that publishes the descriptors, if that is another node.
+    /// `descriptors` is then empty.
     #[serde(default)]
     pub published_by: Option<String>,
     /// The state of proof of work, if it is enabled.
@@ -278,14 +288,16 @@ pub struct ServiceStatus {
 pub struct ClientsStatus {
     /// The number of authorized clients.
     pub count: u64,
-    /// The descriptor's `auth-client` lines, including the service's own line and the padding.
+    /// The number of `auth-client` lines in the descriptor, including the service's own line and
+    /// the lines that are padding.
     pub lines: u64,
 }
 
 /// The kind and state of a service's keys, and when they expire.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct VaultStatus {
-    /// The master key, or credentials for a window of time periods.
+    /// Whether the process has the master key, or only *credentials*: what publishing needs for a
+    /// limited number of time periods.
     pub kind: KeysKind,
     /// Whether descriptors can be signed.
     pub state: KeysState,
@@ -313,8 +325,8 @@ pub struct VerificationStatus {
     pub older: u64,
     /// HSDirs that held a descriptor that is signed with our key, but that we did not publish.
     pub foreign: u64,
-    /// HSDirs that held such a descriptor while a cluster node that may have published it did not
-    /// answer. They are not counted in `foreign`.
+    /// HSDirs that held a descriptor that looks foreign, but that may come from a node of our
+    /// cluster that did not answer. They are not counted in `foreign`.
     #[serde(default)]
     pub unclaimed: u64,
     /// HSDirs that held no descriptor, or a document that our key did not sign.
@@ -323,10 +335,10 @@ pub struct VerificationStatus {
     pub unreachable: u64,
     /// Foreign descriptors that were found so far.
     pub foreign_total: u64,
-    /// Whether another process seems to have the key.
+    /// Whether another process seems to have the service's key.
     pub alarm: bool,
-    /// Checks of single HSDirs ("looks") so far: of one HSDir every few hours, and of HSDirs that
-    /// refused a descriptor.
+    /// Checks of single HSDirs ("looks") so far. One HSDir is checked every few hours, and an HSDir
+    /// that has refused a descriptor is checked too.
     #[serde(default)]
     pub looks_total: u64,
     /// When the last check of a single HSDir ended (RFC 3339, UTC).
@@ -369,10 +381,10 @@ pub struct VerifiedStatus {
     /// A problem, as a sentence for the operator: nothing is published, or another process has the
     /// key.
     pub reason: Option<String>,
-    /// Whether another process seems to have the key.
+    /// Whether another process seems to have the service's key.
     pub alarm: bool,
-    /// The names of the cluster's other nodes. The key is the instance number under which a node's
-    /// introduction points are listed.
+    /// The names of the cluster's other nodes. The map's key is the instance number under which a
+    /// node's introduction points are listed.
     #[serde(default)]
     pub nodes: BTreeMap<usize, String>,
     /// The result for each HSDir; `None` if no HSDir could be asked.
@@ -389,8 +401,8 @@ impl ProcessStatus {
 }
 
 impl ServiceStatus {
-    /// Whether clients can connect: the service serves, and each descriptor is on at least one
-    /// HSDir or another node publishes.
+    /// Whether clients can connect. The state has to be `Ready` or `Degraded`. In addition, each
+    /// descriptor has to be on at least one HSDir, unless another node publishes the descriptors.
     pub fn is_ready(&self) -> bool {
         let serves = matches!(self.state, ServiceState::Ready | ServiceState::Degraded);
         let published = self.descriptors.iter().all(|descriptor| descriptor.hsdirs_ok > 0);
@@ -433,10 +445,11 @@ pub struct InstanceStatus {
     pub state: InstanceState,
     /// Introduction points that are up.
     pub intro_points: u64,
-    /// Whether a local instance is published, a standby, or replaced.
+    /// Whether a local instance is published, is a standby with unpublished introduction points, or
+    /// was replaced by a standby.
     #[serde(default)]
     pub role: Option<InstanceRole>,
-    /// Hydra's baseline: the usual number of introductions a second.
+    /// The usual number of introductions a second: the baseline for the detection of floods.
     #[serde(default)]
     pub baseline_per_second: Option<f64>,
     /// The name of an external instance.
@@ -456,8 +469,8 @@ pub struct InstanceStatus {
     pub changed_at: Option<String>,
     /// Introductions (INTRODUCE2 cells) that arrived.
     pub introductions_total: Option<u64>,
-    /// Introductions at points that no descriptor has named, which means that these points have
-    /// leaked.
+    /// Introductions at introduction points that were never published. Such an introduction means
+    /// that the point has leaked.
     #[serde(default)]
     pub unnamed_introductions_total: Option<u64>,
     /// Rendezvous that are being built or open.
@@ -480,7 +493,7 @@ pub struct InstanceStatus {
     /// Introductions that could not be decrypted or parsed.
     #[serde(default)]
     pub introductions_invalid_total: Option<u64>,
-    /// Replays that were refused.
+    /// Introductions that were refused as replays.
     #[serde(default)]
     pub replays_refused_total: Option<u64>,
     /// Introductions that were dropped because a queue was full.
@@ -500,7 +513,7 @@ pub struct InstanceStatus {
     /// Rendezvous that are being built.
     #[serde(default)]
     pub rendezvous_building: Option<u64>,
-    /// Introductions that could not be served because this process had no directory.
+    /// Introductions that could not be served because this process had no Tor directory.
     #[serde(default)]
     pub introductions_no_directory_total: Option<u64>,
     /// Introductions on which this process's own code panicked.

@@ -1,5 +1,7 @@
-//! Queues of plaintext bytes. A queue holds memory only while it is not empty, and wipes bytes once
-//! they are consumed.
+//! Queues of plaintext bytes, for a stream's unread data and a circuit's unsent cells.
+//!
+//! A [`Buffer`] holds memory only while it is not empty, and wipes bytes once they are consumed.
+//! All buffers of one circuit engine take their vectors from the same [`Memory`].
 
 use crate::{copy, limits};
 
@@ -12,16 +14,16 @@ pub(crate) struct Buffer {
     start: usize,
 }
 
-/// Counts the memory of an engine's buffers, and keeps empty vectors for reuse.
+/// Counts the memory that a circuit engine uses, and keeps empty vectors for reuse.
 #[derive(Default)]
 pub(crate) struct Memory {
-    /// Bytes in use by buffers and stream tables.
+    /// Bytes in use by the buffers, and by the circuits' tables of streams.
     pub(crate) used_bytes: usize,
     /// Empty vectors that are kept for reuse.
     spare: Vec<Vec<u8>>,
 }
 
-/// Overwrite bytes that are not read again.
+/// Overwrite bytes with zeros. `black_box` keeps the compiler from removing the writes.
 pub(crate) fn wipe(bytes: &mut [u8]) {
     bytes.fill(0);
     std::hint::black_box(bytes);
@@ -61,7 +63,8 @@ impl Buffer {
         }
     }
 
-    /// Take the vector with all its bytes; `None` if some bytes were already consumed.
+    /// Move the whole vector out without a copy, which leaves the buffer empty. Returns `None` if
+    /// the vector begins with bytes that were already consumed.
     pub(crate) fn take_whole(&mut self, memory: &mut Memory) -> Option<Vec<u8>> {
         let bytes = (self.start == 0).then(|| std::mem::take(&mut self.bytes))?;
         memory.used_bytes -= bytes.capacity();
@@ -83,10 +86,10 @@ impl Buffer {
             wipe(used);
             return self.bytes.truncate(queued);
         }
-        // With the rounding in `take`, a small vector grows fourfold, which saves copies, and a
-        // large vector doubles.
+        // `Memory::allocate` rounds up to a power of two. Together with this headroom, a small
+        // vector grows fourfold, which saves copies, and a large vector doubles.
         let headroom = if queued < limits::SMALL_BUFFER_BYTES { queued } else { queued / 2 };
-        let mut bytes = memory.take(queued + headroom + more);
+        let mut bytes = memory.allocate(queued + headroom + more);
         copy::append(&mut bytes, self.as_slice());
         self.clear(memory);
         self.bytes = bytes;
@@ -102,7 +105,7 @@ impl Drop for Buffer {
 impl Memory {
     /// Returns an empty vector with a capacity of at least `length` bytes, and less than twice
     /// that.
-    fn take(&mut self, length: usize) -> Vec<u8> {
+    fn allocate(&mut self, length: usize) -> Vec<u8> {
         let capacity = length.next_power_of_two();
         let spare = self.spare.iter().rposition(|bytes| bytes.capacity() == capacity);
         let bytes = spare.map_or_else(|| Vec::with_capacity(capacity), |at| self.spare.remove(at));
@@ -110,7 +113,8 @@ impl Memory {
         bytes
     }
 
-    /// Keep a wiped vector for reuse, evicting the oldest spare vector if the list is full.
+    /// Stop counting a wiped vector as used, and keep it for reuse unless it is too large. If
+    /// `spare` is full, its oldest vector is freed.
     fn give_back(&mut self, mut bytes: Vec<u8>) {
         self.used_bytes -= bytes.capacity();
         if (1..=limits::SPARE_BUFFER_BYTES_MAX).contains(&bytes.capacity()) {

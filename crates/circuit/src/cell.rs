@@ -1,7 +1,7 @@
 //! Cells of fixed length, as in link protocols 4 and 5 (tor-spec, "Cell format").
 //!
 //! ```text
-//!   circuit ID: 4 | command: 1 | body: 509
+//!   circuit ID (4 bytes) | command (1 byte) | body (509 bytes)
 //! ```
 
 /// Bytes of a cell.
@@ -13,7 +13,8 @@ pub const BODY_AT: usize = 5;
 /// Bytes of a cell's body.
 pub const BODY_BYTES: usize = CELL_BYTES - BODY_AT;
 
-/// A cell in wire format. A slice of cells has the same bytes as the link carries.
+/// A cell in wire format. A slice of cells can be written to a link (a connection to a relay) as
+/// it is.
 pub type Cell = [u8; CELL_BYTES];
 
 /// The commands of cells.
@@ -28,7 +29,8 @@ pub mod command {
     pub const CREATE_FAST: u8 = 5;
     /// The answer to `CREATE_FAST`.
     pub const CREATED_FAST: u8 = 6;
-    /// The first cell in each direction; the only variable-length cell with a command below 128.
+    /// The first cell that each side sends on a link. It is the only variable-length cell with a
+    /// command below 128.
     pub const VERSIONS: u8 = 7;
     /// Ends a link's handshake.
     pub const NETINFO: u8 = 8;
@@ -38,11 +40,11 @@ pub mod command {
     pub const CREATE2: u8 = 10;
     /// The answer to `CREATE2`.
     pub const CREATED2: u8 = 11;
-    /// Cells with this command or a higher command have a variable length.
+    /// The start of the range of commands whose cells have a variable length.
     pub const VARIABLE: u8 = 128;
-    /// Carries the certificates of a link's relay.
+    /// Carries the relay's certificates in a link's handshake.
     pub const CERTS: u8 = 129;
-    /// A challenge that only a relay answers.
+    /// A challenge to authenticate in a link's handshake. Only relays answer it; clients do not.
     pub const AUTH_CHALLENGE: u8 = 130;
 }
 
@@ -51,8 +53,8 @@ pub fn circuit_id(cell: &[u8]) -> u32 {
     u32::from_be_bytes([cell[0], cell[1], cell[2], cell[3]])
 }
 
-/// Returns a cell whose body is zero. As a DESTROY it has the reason NONE, which is what clients
-/// send.
+/// Returns a cell whose body is all zeros. In a DESTROY cell, that body means the reason NONE,
+/// which is the reason that Tor clients send.
 pub fn empty(circuit_id: u32, command: u8) -> Cell {
     let mut cell = [0; CELL_BYTES];
     cell[..COMMAND_AT].copy_from_slice(&circuit_id.to_be_bytes());

@@ -1,4 +1,9 @@
-//! The state of one circuit: its relays' layers, and its client or its introduction point.
+//! The state that the circuit engine keeps for one circuit.
+//!
+//! A [`Circuit`] has a layer of encryption for each of its relays. A rendezvous circuit also has a
+//! [`Client`]: the state of the *virtual hop*, which is the end-to-end layer between the service
+//! and its client. The cells for the client wait in a queue. The engine moves the cells of several
+//! circuits into a *batch*, encrypts them together, and sends them on the *link* to the guard.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Instant;
@@ -19,12 +24,12 @@ use crate::stream::{EndedFlow, Stream};
 
 /// Memory of an entry in a circuit's stream table, including the B-tree's overhead.
 pub(crate) const SLOT_BYTES: usize = 64;
-/// Range of the number of DATA cells between two cells with random padding, as in C tor. Without
-/// random bytes, a client that knows the content of its download could compute the SENDME tags, and
-/// acknowledge cells that it has not read.
-const RANDOM_AFTER_CELLS: std::ops::Range<u16> = 50..100;
+/// The number of DATA cells between two cells with random padding is drawn from this range, as in C
+/// tor. Without random bytes, a client that knows the content of its download could compute the
+/// SENDME tags, and acknowledge cells that it has not read.
+const CELLS_BETWEEN_PADDING: std::ops::Range<u16> = 50..100;
 /// Bytes of data in a DATA cell that leaves room for random padding.
-const RANDOM_CELL_DATA_BYTES: usize = DATA_BYTES_MAX - message::PADDING_GAP_BYTES - 16;
+const PADDED_CELL_DATA_BYTES: usize = DATA_BYTES_MAX - message::PADDING_GAP_BYTES - 16;
 
 /// A circuit that has not closed.
 pub(crate) struct Circuit {
@@ -34,8 +39,9 @@ pub(crate) struct Circuit {
     pub(crate) id: u32,
     /// The layer of each relay that has completed its handshake, the guard first.
     pub(crate) layers: Vec<RelayLayer>,
-    /// The pending handshake with the next relay, and the consensus's `cc_sendme_inc`.
-    pub(crate) extending: Option<(Box<Handshake>, u8)>,
+    /// While the circuit is being extended: the handshake with the next relay, and the value of the
+    /// consensus parameter `cc_sendme_inc`.
+    pub(crate) pending_handshake: Option<(Box<Handshake>, u8)>,
     /// KH of the last relay: the handshake's output that authenticates an ESTABLISH_INTRO.
     pub(crate) binding: Binding,
     /// Set once the last relay was asked to be an introduction point.
@@ -51,7 +57,7 @@ pub(crate) enum PointState {
     Established,
 }
 
-/// The state of a stream ID that is in use.
+/// An entry in a circuit's stream table: the state of a stream ID that is in use.
 pub(crate) enum Slot {
     /// A stream that neither side has ended.
     Open(StreamKey),
@@ -69,36 +75,36 @@ const _: () = assert!(2 * size_of::<(u16, Slot)>() <= SLOT_BYTES);
 
 /// The service's state for the client of a rendezvous circuit: the virtual hop and its streams.
 pub(crate) struct Client {
-    /// The hop's keys; `None` while they are lent to a batch.
+    /// The virtual hop's keys; `None` while the engine has moved them out to process a batch.
     pub(crate) hop: Option<Box<VirtualHop>>,
-    /// The hop's congestion window.
+    /// The virtual hop's congestion window.
     pub(crate) window: Window,
     /// Cells that wait for the link.
     queue: CellQueue,
     /// When the link last took cells from the queue, or when the empty queue received a cell.
     pub(crate) served_at: Instant,
-    /// Whether the circuit waits for a turn on its link, in the link's `ready` or `sparse` queue.
+    /// Whether the circuit is in one of its link's queues of circuits that have cells to send.
     pub(crate) is_scheduled: bool,
     /// If the last queued cell is DATA: its stream ID, and the bytes that still fit into it.
     /// Otherwise `(0, 0)`.
-    tail: (u16, usize),
+    last_data_cell: (u16, usize),
     /// Full DATA cells that remain before the next cell with random padding.
-    until_random: u16,
-    /// Streams by ID.
+    cells_until_padding: u16,
+    /// The stream table, by stream ID.
     pub(crate) slots: BTreeMap<u16, Slot>,
     /// When `slots` reaches this size, expired slots are removed.
-    sweep_at: usize,
-    /// Streams that the caller has not ended.
-    pub(crate) streams: u32,
-    /// The limit of `streams`; a further BEGIN is refused.
+    sweep_at_len: usize,
+    /// The number of open streams.
+    pub(crate) stream_count: u32,
+    /// The limit of `stream_count`; a further BEGIN is refused.
     pub(crate) streams_max: u32,
     /// The number of streams with too many unread bytes. While it is above 0, the circuit's SENDMEs
     /// are held back.
     overfull_streams: u32,
-    /// Streams that wait for room in the window or the queue.
-    pub(crate) writers: VecDeque<StreamKey>,
-    /// Whether the engine has a timer for `writers`.
-    pub(crate) has_timer: bool,
+    /// Streams whose writes wait for room in the congestion window or in `queue`.
+    pub(crate) blocked_writers: VecDeque<StreamKey>,
+    /// Whether the engine has set a timer that wakes `blocked_writers`.
+    pub(crate) has_writers_timer: bool,
 }
 
 impl Circuit {
@@ -134,27 +140,28 @@ impl Client {
             queue: CellQueue::new(circuit_id),
             served_at: now,
             is_scheduled: false,
-            tail: (0, 0),
-            until_random: RANDOM_AFTER_CELLS.start,
+            last_data_cell: (0, 0),
+            cells_until_padding: CELLS_BETWEEN_PADDING.start,
             slots: BTreeMap::new(),
-            sweep_at: 0,
-            streams: 0,
+            sweep_at_len: 0,
+            stream_count: 0,
             streams_max,
             overfull_streams: 0,
-            writers: VecDeque::new(),
-            has_timer: false,
+            blocked_writers: VecDeque::new(),
+            has_writers_timer: false,
         }
     }
 
-    /// Cells that wait for the link.
+    /// Returns the number of cells that wait for the link.
     pub(crate) fn queued_cells(&self) -> usize {
         self.queue.cells()
     }
 
-    /// Returns how many DATA cells the window, pacing and the queue allow now.
+    /// Returns how many DATA cells may be queued now. The congestion window, pacing and the length
+    /// of the queue each limit that number.
     pub(crate) fn room(&self, now: Instant) -> usize {
-        let in_queue = limits::QUEUED_DATA_CELLS_MAX.saturating_sub(self.queued_cells());
-        self.window.paced_room(now).min(in_queue)
+        let queue_room = limits::QUEUED_DATA_CELLS_MAX.saturating_sub(self.queued_cells());
+        self.window.paced_room(now).min(queue_room)
     }
 
     /// Returns the bytes that the cell queue and the stream table use.
@@ -165,13 +172,14 @@ impl Client {
     /// Queue a message other than DATA.
     pub(crate) fn queue_message(&mut self, message: &Message<'_>, memory: &mut Memory) {
         self.queue.push(message, memory);
-        self.tail = (0, 0);
+        self.last_data_cell = (0, 0);
     }
 
-    /// Queue the SENDMEs that the circuit owes, unless an overfull stream holds them back.
+    /// Queue the SENDMEs that are due for received cells, unless a stream has too many unread
+    /// bytes.
     pub(crate) fn queue_sendmes(&mut self, memory: &mut Memory) {
         while self.overfull_streams == 0
-            && let Some(tag) = self.window.take_owed()
+            && let Some(tag) = self.window.take_owed_tag()
         {
             let mut data = [0; 23];
             // Version 1, and the tag's length in two bytes.
@@ -185,23 +193,27 @@ impl Client {
     /// Update `overfull_streams` after `stream`'s unread bytes or state have changed, and queue the
     /// circuit's SENDMEs if no stream holds them back any more.
     pub(crate) fn update_overfull(&mut self, stream: &mut Stream, memory: &mut Memory) {
-        let holds = stream.is_overfull();
-        let held = std::mem::replace(&mut stream.holds_sendmes, holds);
-        self.overfull_streams = self.overfull_streams + u32::from(holds) - u32::from(held);
+        let is_overfull = stream.is_overfull();
+        let was_overfull = std::mem::replace(&mut stream.holds_sendmes, is_overfull);
+        self.overfull_streams =
+            self.overfull_streams + u32::from(is_overfull) - u32::from(was_overfull);
         self.queue_sendmes(memory);
     }
 
     /// Queue the SENDMEs, XON or XOFF that are due for a stream's amount of unread bytes.
-    pub(crate) fn queue_signals(&mut self, stream: &mut Stream, memory: &mut Memory) {
+    pub(crate) fn queue_flow_control(&mut self, stream: &mut Stream, memory: &mut Memory) {
         self.update_overfull(stream, memory);
         while let Some((command, data)) = stream.next_signal() {
             self.queue_message(&Message { command, stream: stream.id, data }, memory);
         }
     }
 
-    /// Queue bytes of a stream: fill the last queued cell if it is the stream's, then add at most
-    /// `cells_max` cells. Returns the number of new cells and of queued bytes. If `bytes` is a
-    /// slice of `owner`, a large write is queued by reference instead of being copied.
+    /// Queue `bytes` as DATA cells of `stream`. First fills the last queued cell, if that cell
+    /// belongs to the stream; then adds at most `cells_max` cells. Returns the number of new cells,
+    /// and the number of bytes that were queued.
+    ///
+    /// `owner` is the reference-counted buffer of which `bytes` is a slice, if there is one. A
+    /// large write is then *shared*: the queue keeps a reference instead of copying the bytes.
     pub(crate) fn queue_data(
         &mut self,
         stream: u16,
@@ -211,8 +223,8 @@ impl Client {
         memory: &mut Memory,
         rng: &mut impl Rng,
     ) -> (usize, usize) {
-        let mut rest = &bytes[self.fill_tail(stream, bytes)..];
-        let cells_max = cells_max.min(rest.len().div_ceil(RANDOM_CELL_DATA_BYTES));
+        let mut rest = &bytes[self.fill_last_cell(stream, bytes)..];
+        let cells_max = cells_max.min(rest.len().div_ceil(PADDED_CELL_DATA_BYTES));
         let may_share = self.queue.memory_bytes() < limits::SHARED_BYTES_MAX;
         let owner = owner.filter(|_| may_share && cells_max >= limits::SHARED_CELLS_MIN);
         if owner.is_none() {
@@ -221,11 +233,11 @@ impl Client {
         let mut cells = 0;
         while cells < cells_max && !rest.is_empty() {
             let mut room = DATA_BYTES_MAX;
-            let full_cells =
-                (rest.len() / room).min(cells_max - cells).min(self.until_random.into());
-            if self.until_random == 0 {
-                room = RANDOM_CELL_DATA_BYTES;
-                self.until_random = rng.random_range(RANDOM_AFTER_CELLS);
+            let full_cells = (rest.len() / room).min(cells_max - cells);
+            let full_cells = full_cells.min(self.cells_until_padding.into());
+            if self.cells_until_padding == 0 {
+                room = PADDED_CELL_DATA_BYTES;
+                self.cells_until_padding = rng.random_range(CELLS_BETWEEN_PADDING);
             }
             // A run of full cells is queued by reference; otherwise one cell is copied.
             let owner = owner.filter(|_| full_cells > 0);
@@ -236,8 +248,8 @@ impl Client {
                 Some(owner) => self.queue.push_shared(stream, owner.slice_ref(data)),
                 None => self.queue.push(&Message { command: command::DATA, stream, data }, memory),
             }
-            self.tail = (stream, count * room - data.len());
-            self.until_random -= count as u16;
+            self.last_data_cell = (stream, count * room - data.len());
+            self.cells_until_padding -= count as u16;
             cells += count;
         }
         if owner.is_some() {
@@ -247,7 +259,7 @@ impl Client {
         (cells, bytes.len() - rest.len())
     }
 
-    /// Pad at most `cells_max` cells, and move them from the queue to a batch.
+    /// Move at most `cells_max` cells from the queue to `batch`, and fill in their padding.
     pub(crate) fn dequeue(
         &mut self,
         cells_max: usize,
@@ -257,14 +269,14 @@ impl Client {
     ) {
         self.queue.take(cells_max, batch, memory, rng);
         if self.queue.cells() == 0 {
-            self.tail = (0, 0);
+            self.last_data_cell = (0, 0);
         }
     }
 
     /// Set the state of a stream ID.
     pub(crate) fn set_slot(&mut self, id: u16, slot: Slot, memory: &mut Memory, now: Instant) {
-        if self.slots.len() >= self.sweep_at {
-            self.sweep(memory, now);
+        if self.slots.len() >= self.sweep_at_len {
+            self.remove_expired_slots(memory, now);
         }
         memory.used_bytes += self.slots.insert(id, slot).map_or(SLOT_BYTES, |_| 0);
     }
@@ -276,8 +288,8 @@ impl Client {
 
     /// Remove expired slots, and free unused capacity.
     pub(crate) fn trim(&mut self, memory: &mut Memory, now: Instant) {
-        self.sweep(memory, now);
-        self.writers.shrink_to_fit();
+        self.remove_expired_slots(memory, now);
+        self.blocked_writers.shrink_to_fit();
         self.window.trim();
         self.queue.trim();
     }
@@ -292,23 +304,24 @@ impl Client {
         })
     }
 
-    /// Remove the slots that have expired.
-    fn sweep(&mut self, memory: &mut Memory, now: Instant) {
+    /// Remove the slots of half-closed streams whose time has expired.
+    fn remove_expired_slots(&mut self, memory: &mut Memory, now: Instant) {
         let before = self.slots.len();
         self.slots.retain(|_, old| !matches!(old, Slot::HalfClosed { until, .. } if *until < now));
         memory.used_bytes -= (before - self.slots.len()) * SLOT_BYTES;
-        self.sweep_at = 2 * self.slots.len() + 4;
+        self.sweep_at_len = 2 * self.slots.len() + 4;
     }
 
     /// Put bytes into the last cell of the queue, if that cell belongs to `stream`; returns how
     /// many.
-    fn fill_tail(&mut self, stream: u16, bytes: &[u8]) -> usize {
-        let more = if self.tail.0 == stream { self.tail.1.min(bytes.len()) } else { 0 };
+    fn fill_last_cell(&mut self, stream: u16, bytes: &[u8]) -> usize {
+        let (last_stream, free_bytes) = self.last_data_cell;
+        let more = if last_stream == stream { free_bytes.min(bytes.len()) } else { 0 };
         if let (1.., Some(cell)) = (more, self.queue.last_copied()) {
             let length = message::length_before(DATA_AT, cell);
             cell[DATA_AT + length..][..more].copy_from_slice(&bytes[..more]);
             message::set_length_before(DATA_AT, cell, length + more);
-            self.tail.1 -= more;
+            self.last_data_cell.1 -= more;
         }
         more
     }

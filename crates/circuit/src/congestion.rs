@@ -1,7 +1,9 @@
-//! The window of a circuit's virtual hop, and its SENDMEs (tor-spec, "Flow control").
+//! Circuit-level flow control between the service and a client (tor-spec, "Flow control"): the send
+//! window, and the SENDMEs in both directions. Each joined rendezvous circuit has one [`Window`].
 //!
-//! Only DATA cells count. After every `increment` cells the receiver sends a SENDME with the tag of
-//! the last cell, which proves that the receiver has read these cells.
+//! Only DATA cells count. After a fixed number of cells, the receiver sends a SENDME. The SENDME
+//! carries the authentication tag of the last cell, which proves that the receiver has read these
+//! cells.
 
 mod pacing;
 mod vegas;
@@ -18,7 +20,7 @@ use crate::event::CloseCause;
 use crate::limits;
 use crate::parameters::{Parameters, VegasParameters};
 
-/// Cells for each SENDME without congestion control.
+/// The number of cells that one SENDME acknowledges on a circuit without congestion control.
 const FIXED_INCREMENT: u32 = 100;
 
 /// The flow-control state of one circuit, for both directions.
@@ -27,25 +29,25 @@ pub(crate) struct Window {
     vegas: Option<Vegas>,
     /// Spreads the cells of a large window over time.
     pacer: Pacer,
-    /// The window size in cells, without congestion control.
-    fixed: u32,
-    /// Cells for each SENDME.
+    /// The window size in cells, if the circuit has no congestion control.
+    fixed_window: u32,
+    /// The number of cells that one SENDME acknowledges.
     increment: u32,
-    /// Cells that wait for the link.
-    queued: u32,
+    /// Cells that are queued, and not yet sent to the guard.
+    queued_cells: u32,
     /// Cells that were sent and are not acknowledged.
     in_flight: u32,
     /// The total of acknowledged cells; wraps around.
-    pub(crate) acknowledged: u32,
+    pub(crate) acknowledged_cells: u32,
     /// The tags of the expected SENDMEs, each with the time at which its cell was sent.
-    expected: VecDeque<(Tag, Instant)>,
+    expected_sendmes: VecDeque<(Tag, Instant)>,
     /// Cells that were received since our last SENDME.
-    received: u32,
-    /// The tags of the SENDMEs that we owe.
-    owed: VecDeque<Tag>,
-    /// Whether the last write has found the window too small. If so, the whole window is reported
-    /// to Vegas as in use: several SENDMEs may arrive before the next write, and `in_flight` would
-    /// then make the window look unused.
+    received_cells: u32,
+    /// The tags of the SENDMEs that are due for received cells, and that we have not queued yet.
+    owed_sendmes: VecDeque<Tag>,
+    /// Whether the window was too small for the last write to a stream. If so, the whole window is
+    /// reported to Vegas as in use. `in_flight` would mislead then: several SENDMEs may arrive
+    /// before the next write, which would make the window look unused.
     pub(crate) is_limiting: bool,
 }
 
@@ -55,39 +57,40 @@ impl Window {
         Window {
             vegas: parameters.vegas.map(Vegas::new),
             pacer: Pacer::new(now),
-            fixed: parameters.fixed_window,
+            fixed_window: parameters.fixed_window,
             increment: parameters.vegas.map_or(FIXED_INCREMENT, |vegas| vegas.sendme_inc.max(1)),
-            queued: 0,
+            queued_cells: 0,
             in_flight: 0,
-            acknowledged: 0,
-            expected: VecDeque::new(),
-            received: 0,
-            owed: VecDeque::new(),
+            acknowledged_cells: 0,
+            expected_sendmes: VecDeque::new(),
+            received_cells: 0,
+            owed_sendmes: VecDeque::new(),
             is_limiting: false,
         }
     }
 
-    /// The parameters of congestion control, if the circuit has it.
+    /// Returns the parameters of congestion control, if the circuit has it.
     pub(crate) fn congestion_control(&self) -> Option<&VegasParameters> {
         self.vegas.as_ref().map(Vegas::parameters)
     }
 
-    /// Whether the shortest round trip is known to be so long that a short delay, to share a batch
-    /// with other circuits, hardly matters.
-    pub(crate) fn is_slow(&self) -> bool {
-        let round_trip_us = self.vegas.as_ref().map_or(0, Vegas::least_round_trip_us);
+    /// Whether the circuit's minimum round-trip time is known, and is long. A short extra delay
+    /// then hardly matters, so the circuit's cells may wait to be encrypted together with those of
+    /// other circuits.
+    pub(crate) fn has_long_round_trip(&self) -> bool {
+        let round_trip_us = self.vegas.as_ref().map_or(0, Vegas::min_round_trip_us);
         round_trip_us >= 1000 * limits::SLOW_ROUND_TRIP_MS
     }
 
     /// Returns the number of sent cells for which a SENDME is expected.
-    pub(crate) fn unacknowledged(&self) -> usize {
-        self.expected.len() * self.increment as usize
+    pub(crate) fn unacknowledged_cells(&self) -> usize {
+        self.expected_sendmes.len() * self.increment as usize
     }
 
     /// Returns how many cells the window allows to be queued now.
     pub(crate) fn room(&self) -> usize {
-        let window = self.vegas.as_ref().map_or(self.fixed, Vegas::window);
-        window.saturating_sub(self.in_flight + self.queued) as usize
+        let window = self.vegas.as_ref().map_or(self.fixed_window, Vegas::window);
+        window.saturating_sub(self.in_flight + self.queued_cells) as usize
     }
 
     /// Returns how many cells both the window and pacing allow now.
@@ -95,7 +98,8 @@ impl Window {
         self.room().min(self.pacer.room(now) as usize)
     }
 
-    /// Returns when pacing allows enough cells to wake a writer, if that is after `now`.
+    /// Returns the time at which pacing will allow enough cells to wake a blocked stream; `None` if
+    /// it allows them already.
     pub(crate) fn paced_until(&self, now: Instant) -> Option<Instant> {
         self.pacer.waits_until(now)
     }
@@ -105,64 +109,66 @@ impl Window {
         self.pacer.spend(cells as u32, now);
     }
 
-    /// Record that `cells` more cells wait for the link.
+    /// Record that `cells` more cells were queued for sending.
     pub(crate) fn note_queued(&mut self, cells: usize) {
-        self.queued += cells as u32;
+        self.queued_cells += cells as u32;
     }
 
     /// Record that a DATA cell with this tag was sent.
     pub(crate) fn note_sent(&mut self, tag: &Tag, now: Instant) {
-        self.queued -= 1;
+        self.queued_cells -= 1;
         self.in_flight += 1;
         if self.in_flight.is_multiple_of(self.increment) {
-            self.expected.push_back((*tag, now));
+            self.expected_sendmes.push_back((*tag, now));
         }
     }
 
-    /// Handle a received SENDME. `is_blocked` is true while the circuit's link accepts no cells.
+    /// Handle a received SENDME; fails if none was expected, or if its tag is wrong. `is_blocked`
+    /// is true while the connection to the guard accepts no cells.
     pub(crate) fn acknowledge(
         &mut self,
         tag: &[u8],
         is_blocked: bool,
         now: Instant,
     ) -> Result<(), CloseCause> {
-        let (expected, sent_at) = self.expected.pop_front().ok_or(CloseCause::Sendme)?;
+        let (expected, sent_at) = self.expected_sendmes.pop_front().ok_or(CloseCause::Sendme)?;
         if !bool::from(expected[..].ct_eq(tag)) {
             return Err(CloseCause::Sendme);
         }
         if let Some(vegas) = &mut self.vegas {
             vegas.acknowledge(&Signals {
                 round_trip: now.saturating_duration_since(sent_at),
-                used: if self.is_limiting { vegas.window() } else { self.in_flight },
+                used_cells: if self.is_limiting { vegas.window() } else { self.in_flight },
                 is_blocked,
             });
-            self.pacer.set_rate(vegas.window(), vegas.least_round_trip_us());
+            self.pacer.set_rate(vegas.window(), vegas.min_round_trip_us());
         }
         self.in_flight -= self.increment;
-        self.acknowledged = self.acknowledged.wrapping_add(self.increment);
+        self.acknowledged_cells = self.acknowledged_cells.wrapping_add(self.increment);
         Ok(())
     }
 
     /// Free the unused capacity of the tag queues.
     pub(crate) fn trim(&mut self) {
-        self.expected.shrink_to_fit();
-        self.owed.shrink_to_fit();
+        self.expected_sendmes.shrink_to_fit();
+        self.owed_sendmes.shrink_to_fit();
     }
 
-    /// Record that a DATA cell with this tag was received.
+    /// Record that a DATA cell with this tag was received. Fails if the client has sent too many
+    /// cells that we have not acknowledged.
     pub(crate) fn note_received(&mut self, tag: &Tag) -> Result<(), CloseCause> {
-        self.received += 1;
-        let unacknowledged = self.owed.len() as u32 * self.increment + self.received;
-        if self.received == self.increment {
-            self.received = 0;
-            self.owed.push_back(*tag);
+        self.received_cells += 1;
+        let unacknowledged = self.owed_sendmes.len() as u32 * self.increment + self.received_cells;
+        if self.received_cells == self.increment {
+            self.received_cells = 0;
+            self.owed_sendmes.push_back(*tag);
         }
-        let is_within = unacknowledged <= u32::from(limits::IN_FLIGHT_CELLS_MAX);
-        is_within.then_some(()).ok_or(CloseCause::Window)
+        let is_within_limit = unacknowledged <= u32::from(limits::IN_FLIGHT_CELLS_MAX);
+        is_within_limit.then_some(()).ok_or(CloseCause::Window)
     }
 
     /// Take the tag for the next SENDME that we owe.
-    pub(crate) fn take_owed(&mut self) -> Option<Tag> {
-        self.owed.pop_front()
+    pub(crate) fn take_owed_tag(&mut self) -> Option<Tag> {
+        self.owed_sendmes.pop_front()
     }
 }

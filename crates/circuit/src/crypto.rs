@@ -1,8 +1,10 @@
-//! The cryptography of relay cells, in batches (tor-spec, "Routing relay cells"; proposal 359).
+//! Encrypts, decrypts and authenticates batches of relay cells for the circuit engine (tor-spec,
+//! "Routing relay cells"; proposal 359).
 //!
-//! A circuit has one [`RelayLayer`] for each relay and one [`VirtualHop`] for the client. Both keep
-//! keys only: round keys and powers of hash keys are computed for each batch, on the stack. Nothing
-//! here allocates, locks, or lets a branch or a memory address depend on a key.
+//! A circuit has one [`RelayLayer`] for each relay and one [`VirtualHop`] for the end-to-end layer
+//! with the client. Both store only the plain keys: AES round keys and the powers of POLYVAL keys
+//! are computed again for each batch, on the stack. Nothing here allocates, locks, or lets a branch
+//! or a memory address depend on a key.
 
 mod backend;
 mod cgo;
@@ -23,7 +25,8 @@ pub use relay_layer::RelayLayer;
 pub use virtual_hop::{Run, VirtualHop, open, seal};
 pub(crate) use virtual_hop::{locate, seal_parts};
 
-/// Identifies the cell that a SENDME acknowledges: the first 20 bytes of the running digest.
+/// Identifies the cell that a SENDME acknowledges: the first 20 bytes of the hop's running digest
+/// after that cell.
 pub type Tag = [u8; 20];
 
 /// A block of AES, and an element of POLYVAL's field.

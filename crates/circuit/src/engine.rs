@@ -1,4 +1,5 @@
-//! The circuit engine: the circuits of one core.
+//! The circuit engine, which holds the circuits of one core and does no I/O itself. A *link* is a
+//! TLS connection to a relay (a channel, in tor-spec).
 //!
 //! The caller begins a circuit with [`Engine::create`] and adds relays with [`Engine::extend`];
 //! [`Event::Extended`] reports each completed hop. The circuit then gets one of two uses:
@@ -8,10 +9,10 @@
 //! * [`Engine::establish`] makes its last relay an introduction point. After
 //!   [`Event::Established`], [`Engine::poll_introduction`] returns the introductions.
 //!
-//! After any call the caller takes the events ([`Engine::poll_event`]) and, for each link that
-//! [`Engine::has_cells`], a batch ([`Engine::transmit`]). Cells are encrypted only when they are
-//! sent, so a link that accepts no cells stops the streams, and a circuit's cells never change
-//! their order.
+//! After any call, the caller takes the events with [`Engine::poll_event`]. For each link for which
+//! [`Engine::has_cells`] is true, it takes a batch of cells with [`Engine::transmit`], and sends
+//! it. Streams' cells are encrypted only in that call. So a link that accepts no cells blocks the
+//! streams' writes, and a circuit's cells never change their order.
 
 mod answers;
 mod build;
@@ -58,7 +59,7 @@ pub struct Engine {
     introductions: VecDeque<(CircuitKey, Vec<u8>)>,
     /// Timers that wake blocked writers.
     timers: BTreeSet<(Instant, Timer)>,
-    /// The count of buffer memory, and the spare buffers.
+    /// Counts the bytes that buffers use, and keeps empty buffers for reuse.
     memory: Memory,
     /// When buffers use more bytes than this, circuits are closed.
     memory_bytes_max: usize,
@@ -73,10 +74,10 @@ pub struct Engine {
 struct Link {
     /// This engine's circuits on the link, by circuit ID.
     circuits: HashMap<u32, CircuitKey>,
-    /// Finished cells that build or end a circuit, at most two for each circuit. They are sent
-    /// first.
-    control: VecDeque<Cell>,
-    /// Circuits with cells for their clients, in the order of their turns.
+    /// Cells that build or end a circuit, ready to send; at most two for each circuit. They are
+    /// sent before all other cells.
+    control_cells: VecDeque<Cell>,
+    /// Circuits that have cells for their clients, in round-robin order.
     ready: VecDeque<CircuitKey>,
     /// Circuits that were idle and have few cells, like the sparse flows of fq_codel. They are
     /// served before the circuits in `ready`.
@@ -86,7 +87,8 @@ struct Link {
 }
 
 impl Link {
-    /// Add the link to `sendable`, unless it is there already.
+    /// Add the link to `sendable`, the engine's queue of links with cells to send, unless it is
+    /// there already.
     fn mark_sendable(&mut self, key: LinkKey, sendable: &mut VecDeque<LinkKey>) {
         if !std::mem::replace(&mut self.is_in_sendable, true) {
             sendable.push_back(key);
@@ -94,30 +96,30 @@ impl Link {
     }
 }
 
-/// The target of a timer.
+/// The stream or circuit that a timer wakes.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Timer {
-    /// A stream whose rate allows it to send again.
+    /// Wakes a stream that has waited for the rate limit of its client's XON.
     Rate(StreamKey),
-    /// A circuit whose blocked streams get their turn to write.
+    /// Wakes the streams of a circuit whose writes are blocked.
     Writers(CircuitKey),
 }
 
 /// Scratch space for one batch of cells.
 #[derive(Default)]
 struct Batch {
-    /// Inbound: one entry for each sequence of consecutive cells of one circuit. It has the
-    /// circuit, an index into the `pieces` of [`Engine::receive_together`], and the cells' range in
-    /// that piece.
-    order: Vec<(CircuitKey, usize, Range<usize>)>,
+    /// Inbound: one entry for each sequence of consecutive cells of one circuit. An entry has the
+    /// circuit, an index into the `inputs` of [`Engine::receive_together`], and the range of the
+    /// cells in that input.
+    segments: Vec<(CircuitKey, usize, Range<usize>)>,
     /// Inbound: the cells, grouped by circuit.
     cells: Vec<Cell>,
-    /// The cells of each circuit for its virtual hop.
+    /// For each circuit, its range of cells (a *run*) and the keys of its virtual hop.
     runs: Vec<Run>,
-    /// The circuit of each run and, inbound, the cause that closes the circuit after the run, if
-    /// any.
+    /// The circuit of each run. Inbound, also the cause for which the circuit must be closed once
+    /// the run's cells are handled, if there is one.
     circuits: Vec<(CircuitKey, Option<CloseCause>)>,
-    /// The tag of each cell.
+    /// The tag of each cell: the digest with which a SENDME acknowledges it.
     tags: Vec<Tag>,
     /// Outbound: whether each cell is DATA.
     is_data: Vec<bool>,
@@ -169,7 +171,8 @@ impl Engine {
         self.events.pop_front()
     }
 
-    /// Returns the data of the next INTRODUCE2, with its circuit. Poll introductions before events.
+    /// Returns the data of the next INTRODUCE2, with its circuit. Call this before
+    /// [`Engine::poll_event`], because [`Event::Closed`] makes the circuit's key invalid.
     pub fn poll_introduction(&mut self) -> Option<(CircuitKey, Vec<u8>)> {
         self.introductions.pop_front()
     }
@@ -190,7 +193,7 @@ impl Engine {
                 }
                 Some((_, Timer::Writers(key))) => {
                     let Some(client) = client(&mut self.circuits, key) else { continue };
-                    client.has_timer = false;
+                    client.has_writers_timer = false;
                     self.wake_writers(key, now);
                 }
                 None => {}
@@ -240,14 +243,14 @@ impl Engine {
         if let Some(link) = self.links.get_mut(circuit.link.0) {
             link.circuits.remove(&circuit.id);
             if !cause.is_remote() {
-                link.control.push_back(cell::empty(circuit.id, cell::command::DESTROY));
+                link.control_cells.push_back(cell::empty(circuit.id, cell::command::DESTROY));
                 link.mark_sendable(circuit.link, &mut self.sendable);
             }
         }
         let streams = circuit.client.map(|client| client.close(&mut self.memory));
         for key in streams.into_iter().flatten() {
             let Some(stream) = self.streams.get_mut(key.0) else { continue };
-            note_end(key, stream, StreamError::Closed(cause), &mut self.events);
+            mark_ended(key, stream, StreamError::Closed(cause), &mut self.events);
             if !cause.is_remote() {
                 self.discard_unread(key, cause);
             }
@@ -275,8 +278,8 @@ impl Engine {
                 usage.insert(CircuitKey(key), (client.memory_bytes(), Vec::new()));
             }
         }
-        let buffering = self.streams.iter().filter(|(_, stream)| stream.unread.capacity() > 0);
-        for (key, stream) in buffering {
+        let with_unread = self.streams.iter().filter(|(_, stream)| stream.unread.capacity() > 0);
+        for (key, stream) in with_unread {
             let (bytes, streams) = usage.entry(stream.circuit).or_default();
             *bytes += stream.unread.capacity();
             streams.push(StreamKey(key));
@@ -297,23 +300,23 @@ fn client(circuits: &mut Table<Circuit>, key: CircuitKey) -> Option<&mut Client>
     circuits.get_mut(key.0)?.client.as_deref_mut()
 }
 
-/// Set the timer of a circuit whose writers wait for pacing.
-fn wait_for_pacing(
+/// If pacing delays a circuit's blocked writers, set a timer for when the circuit may send again.
+fn set_pacing_timer(
     key: CircuitKey,
     client: &mut Client,
     timers: &mut BTreeSet<(Instant, Timer)>,
     now: Instant,
 ) {
-    if !client.writers.is_empty()
+    if !client.blocked_writers.is_empty()
         && let Some(at) = client.window.paced_until(now)
-        && !std::mem::replace(&mut client.has_timer, true)
+        && !std::mem::replace(&mut client.has_writers_timer, true)
     {
         timers.insert((at, Timer::Writers(key)));
     }
 }
 
 /// Mark a stream as ended in both directions, and wake its reader and its writer.
-fn note_end(key: StreamKey, stream: &mut Stream, end: StreamError, events: &mut VecDeque<Event>) {
+fn mark_ended(key: StreamKey, stream: &mut Stream, end: StreamError, events: &mut VecDeque<Event>) {
     stream.end = Some(end);
     wake_reader(key, stream, events);
     wake_writer(key, stream, events);

@@ -1,13 +1,15 @@
-//! The events and errors that an engine reports, and the keys that identify its links, circuits and
-//! streams.
+//! The events and errors that an engine reports, and the keys that identify its links (connections
+//! to relays), circuits and streams. A *key* here is a handle into one of the engine's tables, not
+//! a cryptographic key.
 
-/// The delivery progress of the cells that a circuit sends to its client.
+/// How many of a circuit's cells its client has acknowledged with SENDMEs, and how many are
+/// outstanding.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Delivery {
     /// The total of cells that the client has acknowledged; wraps around.
     pub acknowledged_cells: u32,
-    /// Cells that wait for the link or for a SENDME. The last sent cells do not count if they are
-    /// too few to trigger a SENDME.
+    /// Cells that are queued for sending, or were sent and wait for a SENDME. The last sent cells
+    /// do not count if they are too few to trigger a SENDME.
     pub unacknowledged_cells: usize,
 }
 
@@ -20,15 +22,16 @@ impl Delivery {
     }
 }
 
-/// A link of one engine.
+/// Identifies a link within one engine.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct LinkKey(pub(crate) Key);
 
-/// A circuit of one engine. After [`Event::Closed`] the key is invalid.
+/// Identifies a circuit within one engine. After [`Event::Closed`] the key is invalid.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct CircuitKey(pub(crate) Key);
 
-/// A stream of one engine. It outlives its circuit, until the caller ends it.
+/// Identifies a stream within one engine. The key stays valid until the caller ends the stream,
+/// even after the circuit has closed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct StreamKey(pub(crate) Key);
 
@@ -75,7 +78,7 @@ pub enum Event {
         port: u16,
     },
     /// A BEGIN was refused, since the circuit has reached its limit of streams.
-    Refused(CircuitKey),
+    StreamRefused(CircuitKey),
     /// A read that was blocked can be tried again.
     Readable(StreamKey),
     /// A write that was blocked can be tried again.
@@ -119,7 +122,8 @@ pub enum CloseCause {
     /// An XON or XOFF arrived although we have not sent enough data to cause it.
     #[error("a wrong XON or XOFF")]
     XonXoff,
-    /// More data than the window allows, or than can have been in flight.
+    /// The client has sent more DATA than its window allows, or more than
+    /// [`crate::limits::IN_FLIGHT_CELLS_MAX`] cells after it should have stopped.
     #[error("data beyond the window")]
     Window,
     /// More cells of the circuit wait for the link than [`crate::limits::QUEUED_CELLS_MAX`].

@@ -1,7 +1,10 @@
 //! The initiator's side of the handshakes that add a relay to a circuit (tor-spec, "CREATE and
 //! CREATED cells"). It builds and parses handshake data; the caller handles the cells that carry
-//! it. The specification calls the initiator the client, and so do `ntor` and `ntor_v3`.
-//! [`Introduced`] is the service's side of the handshake with an onion service's client.
+//! it. The specification calls the initiator the client, and so do the modules `ntor` and
+//! `ntor_v3`.
+//!
+//! The module also exports [`Introduced`], for a different handshake: the one between an onion
+//! service and its client, in which we are the service.
 
 mod error;
 mod hs_ntor;
@@ -35,13 +38,14 @@ const VERIFICATION: &[u8] = b"circuit extend";
 
 /// The extension that asks for congestion control.
 const CC_REQUEST: u8 = 1;
-/// The extension that grants it, with the relay's `sendme_inc`.
+/// The extension that grants congestion control, with the relay's `sendme_inc`.
 const CC_RESPONSE: u8 = 2;
 /// The extension that asks for subprotocol capabilities.
 const SUBPROTOCOL_REQUEST: u8 = 3;
-/// The subprotocol `Relay`.
+/// The ID of the subprotocol `Relay`.
 const RELAY: u8 = 2;
-/// The version of `Relay` that means CGO.
+/// The version of `Relay` that stands for Counter Galois Onion (CGO), the relay encryption of
+/// proposal 359.
 const RELAY_CRYPT_CGO: u8 = 6;
 
 /// KH in tor-spec: a secret output of the handshake with a relay. Authenticating a message with it
@@ -51,13 +55,13 @@ pub type Binding = Zeroizing<[u8; 20]>;
 /// The type of a handshake, and the extensions that it requests.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum HandshakeKind {
-    /// ntor, which gives a layer of tor1.
+    /// ntor. The hop uses tor1, Tor's original relay encryption.
     Ntor,
     /// ntor-v3 without extensions.
     NtorV3,
     /// ntor-v3 with congestion control.
     NtorV3Congestion,
-    /// ntor-v3 with congestion control and a layer of CGO.
+    /// ntor-v3 with congestion control. The hop uses CGO instead of tor1.
     NtorV3Cgo,
 }
 
@@ -73,7 +77,7 @@ enum State {
 }
 
 impl Handshake {
-    /// Appends `htype | hlen | hdata` to `request`.
+    /// Starts a handshake, and appends `htype | hlen | hdata` of a CREATE2 or EXTEND2 to `request`.
     ///
     /// # Errors
     /// [`HandshakeError::WeakKey`]; `request` is unchanged then.
@@ -102,8 +106,8 @@ impl Handshake {
         Ok(Self { kind, state })
     }
 
-    /// Checks `reply`, which is `hdata`, and returns the hop's layer and KH. `sendme_inc` is the
-    /// value from the consensus.
+    /// Checks `reply`, the `hdata` of a CREATED2 or EXTENDED2. Returns the hop's layer of
+    /// encryption, and its KH (see [`Binding`]). `sendme_inc` is the value from the consensus.
     ///
     /// # Errors
     /// When the reply is not authentic, or grants something other than what was asked for.
@@ -120,25 +124,26 @@ impl Handshake {
         let mut keys = Zeroizing::new([0; 160 + size_of::<Binding>()]);
         let tor1_bytes = 72 + size_of::<Binding>();
         let is_cgo = self.kind == HandshakeKind::NtorV3Cgo;
-        let needed = if is_cgo { &mut keys[..] } else { &mut keys[..tor1_bytes] };
+        let material = if is_cgo { &mut keys[..] } else { &mut keys[..tor1_bytes] };
         match &self.state {
-            State::Ntor(state) => state.finish(reply, needed)?,
+            State::Ntor(state) => state.finish(reply, material)?,
             State::NtorV3(state) => {
-                let extensions = state.finish(reply, needed)?;
+                let extensions = state.finish(reply, material)?;
                 self.kind.check_extensions(&extensions, sendme_inc)?;
             }
         }
-        let binding = Binding::new(*bytes_at(needed, needed.len() - size_of::<Binding>()));
+        let binding = Binding::new(*bytes_at(material, material.len() - size_of::<Binding>()));
         let layer = match is_cgo {
-            true => RelayLayer::cgo(backend, bytes_at(needed, 0)),
-            false => RelayLayer::tor1(backend, bytes_at(needed, 0)),
+            true => RelayLayer::cgo(backend, bytes_at(material, 0)),
+            false => RelayLayer::tor1(backend, bytes_at(material, 0)),
         };
         Ok((layer, binding))
     }
 }
 
 impl HandshakeKind {
-    /// Returns the extension message of ntor-v3: `n | n * (type | length | body)`, sorted by type.
+    /// Returns the extensions that ntor-v3 sends, or `None` for ntor. The format is a count, and
+    /// then `type | length | body` for each extension, sorted by type.
     fn extensions(self) -> Option<&'static [u8]> {
         match self {
             Self::Ntor => None,
@@ -158,8 +163,8 @@ impl HandshakeKind {
             ([] | [0], false) => Ok(()),
             ([] | [0], true) => Err(HandshakeError::NoCongestionControl),
             (&[1, CC_RESPONSE, 1, granted], true) => {
-                let fits = granted != 0 && granted.abs_diff(sendme_inc) <= 1;
-                fits.then_some(()).ok_or(HandshakeError::SendmeIncrement)
+                let is_valid = granted != 0 && granted.abs_diff(sendme_inc) <= 1;
+                is_valid.then_some(()).ok_or(HandshakeError::SendmeIncrement)
             }
             ([0, ..], _) | ([1, CC_RESPONSE, ..], true) => Err(HandshakeError::Malformed),
             _ => Err(HandshakeError::UnrequestedExtension),

@@ -1,18 +1,18 @@
-//! Rendezvous and introduction circuits of an onion service, without I/O: cells and the time go in;
-//! cells, events and the next deadline come out.
+//! Rendezvous and introduction circuits of an onion service, without I/O: the caller passes in
+//! received cells and the current time, and takes out cells to send, events and the next deadline.
 //!
 //! ```text
 //!   Engine -- link -- guard -- vanguards -- middle -- rendezvous point == client (virtual hop)
 //! ```
 //!
-//! Each core has one engine. Engines and arti's circuits share the TLS links to relays: the crate
-//! `rustbalance_link` routes a link's cells among them by circuit ID, on the core that owns the
-//! link.
+//! Each core has one engine. A *link* is a TLS connection to a relay (a channel, in tor-spec), and
+//! may carry circuits of several engines and of arti. The crate `rustbalance_link` routes each cell
+//! by its circuit ID, on the core that owns the link.
 //!
-//! An [`Engine`] builds circuits along the relays that its caller has chosen, joins each with a
-//! client, and carries the client's streams. If a client or relay breaks the protocol, the engine
-//! closes only that circuit, with a [`CloseCause`]. `rustbalance_tor::engine` drives the engine and
-//! does its I/O.
+//! An [`Engine`] builds circuits along the relays that its caller has chosen, joins each circuit
+//! with a client's circuit, and carries the client's streams. If a client or relay breaks the
+//! protocol, the engine closes only that circuit, with a [`CloseCause`]. `rustbalance_tor::engine`
+//! drives the engine and does its I/O.
 
 mod buffer;
 pub mod cell;

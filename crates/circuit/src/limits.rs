@@ -1,7 +1,11 @@
-//! The bounds of the engine, each with what happens when it is reached.
+//! The bounds of the circuit engine, each with what happens when it is reached.
+//!
+//! Each circuit queues its outgoing cells. When its link (the connection to its first relay) has
+//! room, the engine takes cells from the link's circuits round-robin, and encrypts them as one
+//! *batch*. A *writer* or *reader* is the caller that writes to a stream or reads from it.
 
-/// A circuit may put at least this many cells into a batch in one turn: with fewer, the vector
-/// (SIMD) code is poorly used.
+/// The smallest round-robin quantum: a circuit may add at least this many cells to a batch at a
+/// time. With fewer, the vector (SIMD) code is poorly used.
 pub const QUANTUM_CELLS_MIN: usize = 8;
 
 /// Most cells that a circuit queues for the link before writes to its streams block: 64 KiB.
@@ -12,13 +16,14 @@ pub const QUEUED_DATA_CELLS_MAX: usize = 127;
 pub(crate) const QUEUED_DATA_CELLS_LOW: usize = 16;
 
 /// Most DATA cells that a circuit with congestion control sends at once: half as many as a relay
-/// queues for a circuit. Further cells are paced.
+/// queues for a circuit. Further cells are *paced*: spread over time.
 pub const BURST_CELLS_MAX: u32 = 500;
 
 /// The writers of a paced circuit are woken when it may send this many cells.
 pub(crate) const PACED_CELLS_MIN: u32 = 32;
 
-/// Circuits that the widest vector code hashes at once, and links that are encrypted together.
+/// The number of circuits that the widest vector code hashes at once. It is also the most links
+/// whose batches are encrypted together.
 pub const CIRCUITS_TOGETHER_MAX: usize = 8;
 
 /// A write of at least this many cells may be *shared*: the circuit's queue keeps a reference to
@@ -29,19 +34,21 @@ pub(crate) const SHARED_CELLS_MIN: usize = 16;
 /// engine's memory.
 pub const SHARED_BUFFER_BYTES_MAX: usize = 64 * 1024;
 
-/// Once a circuit's queue counts this much memory, further writes are copied instead of shared.
+/// Once a circuit's queue accounts for this much of the engine's memory, further writes are copied
+/// instead of shared.
 pub(crate) const SHARED_BYTES_MAX: usize = 2 * SHARED_BUFFER_BYTES_MAX;
 
-/// For this long after a batch, slow downloads (see `SLOW_ROUND_TRIP_MS`) wait for other circuits,
-/// so that they share one pass of the vector code and one write to the link. C tor's scheduler
-/// writes to its links at this interval too (`KISTSchedRunInterval`).
+/// For this long after a batch, slow downloads (see `SLOW_ROUND_TRIP_MS`) wait for cells of other
+/// circuits. All these cells are then encrypted together, and written to the link at once. C tor's
+/// scheduler writes to its links at this interval too (`KISTSchedRunInterval`).
 pub const GATHER_MS: u64 = 2;
 
 /// Slow downloads stop waiting when this many circuits have cells: as many as the 256-bit vector
 /// code hashes at once.
 pub(crate) const GATHERED_CIRCUITS: usize = 4;
 
-/// A download is slow if its circuit's shortest round trip is at least this long.
+/// A download counts as *slow* if its circuit's shortest round trip is at least this long. A delay
+/// of [`GATHER_MS`] then hardly matters.
 pub(crate) const SLOW_ROUND_TRIP_MS: u64 = 20 * GATHER_MS;
 
 /// A reader takes a stream's buffer without a copy if its length is in this range. Fewer bytes are
@@ -52,40 +59,41 @@ pub(crate) const TAKE_UNREAD_BYTES: std::ops::RangeInclusive<usize> = 4 * 1024..
 /// How many received cells are decrypted together: few enough to stay in the processor's cache.
 pub const RECEIVED_TOGETHER_CELLS: usize = 512;
 
-/// Most queued cells of one circuit, including all answers to its client. If a client causes more
-/// while the link accepts no cells, its circuit is closed.
+/// Most queued cells of one circuit, including the messages with which we answer its client, such
+/// as SENDME and END. If a client provokes more while the link accepts no cells, its circuit is
+/// closed.
 pub const QUEUED_CELLS_MAX: usize = 4096;
 
-/// Most unread bytes of a stream beyond the amount that caused its XOFF. With more, the circuit's
-/// SENDMEs are held back. An XOFF alone does not stop C tor: it still sends all bytes that it has
-/// read from its application, which may be a whole upload.
+/// We send XOFF when a stream has too many unread bytes. If this many more pile up, we also hold
+/// back the circuit's SENDMEs. An XOFF alone does not stop C tor: it still sends all bytes that it
+/// has read from its application, which may be a whole upload.
 pub const AFTER_XOFF_BYTES_MAX: usize = 1024 * 1024;
 
 /// DATA cells that a client may still send while our SENDMEs are held back, or on a stream after
-/// our END: more than a congestion window at 30 Mbit/s over a round trip of a second. A further
-/// cell closes the circuit.
+/// our END. The value exceeds the congestion window at 30 Mbit/s over a round trip of a second. A
+/// further cell closes the circuit.
 pub const IN_FLIGHT_CELLS_MAX: u16 = 8192;
 
-/// For this long after our END, cells that the open stream would have accepted are dropped. A later
-/// cell closes the circuit.
+/// For this long after our END, the client's cells for the stream are silently dropped, provided
+/// that they would have been valid on the open stream. A later cell closes the circuit.
 pub const HALF_CLOSED_SECONDS: u64 = 120;
 
 /// A circuit whose cells have waited this long for the link counts as blocked in congestion
 /// control.
 pub(crate) const BLOCKED_MS: u64 = 100;
 
-/// Streams that wait for a window get their turn after this time, even if the streams before them
-/// have not used their turns.
+/// The blocked writers of a circuit are woken in order, as many as there is room for. The remaining
+/// writers are considered again after this time, even if those before them have written nothing.
 pub(crate) const TURN_MS_MAX: u64 = 100;
 
-/// Empty buffers that an engine keeps for reuse; further buffers are freed.
+/// The most empty buffers that an engine keeps for reuse; further buffers are freed.
 pub(crate) const SPARE_BUFFERS_MAX: usize = 32;
 
 /// An empty buffer that is larger than this is freed, not kept for reuse.
 pub(crate) const SPARE_BUFFER_BYTES_MAX: usize = 256 * 1024;
 
-/// From this many queued bytes on, a buffer grows to less than three times its content; a smaller
-/// buffer grows faster.
+/// A full buffer with fewer bytes than this grows about fourfold, which saves copies. A larger
+/// buffer grows to less than three times its content.
 pub(crate) const SMALL_BUFFER_BYTES: usize = 64 * 1024;
 
 /// An engine above its memory limit closes circuits, the largest first, until it uses this

@@ -1,4 +1,7 @@
-//! Relay messages in the body of a cell (tor-spec, "Relay cells"; proposal 359).
+//! Parses and builds the relay message in the body of a cell (tor-spec, "Relay cells").
+//!
+//! The format depends on the hop's encryption: tor1, Tor's original one, or Counter Galois Onion
+//! (CGO, proposal 359). The virtual hop, between service and client, has the format of tor1.
 //!
 //! ```text
 //!   tor1, and the virtual hop:  command | recognized: 2 | stream: 2 | digest: 4 | length: 2 | data

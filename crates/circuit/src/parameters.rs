@@ -1,15 +1,18 @@
 //! The consensus's parameters for flow control (param-spec; proposal 324).
 
-/// What the virtual hop of a circuit runs by. Windows and thresholds are in cells.
+/// The flow-control parameters between the service and one client, on the circuit's virtual hop.
+/// Windows and thresholds are in cells.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Parameters {
     /// `circwindow`: the window without congestion control.
     pub fixed_window: u32,
-    /// `None` where the client has not asked for congestion control, or `cc_alg` is not Vegas.
+    /// The parameters of congestion control. `None` if the client has not asked for congestion
+    /// control, or `cc_alg` is not Vegas.
     pub vegas: Option<VegasParameters>,
 }
 
-/// The parameters `cc_*`, with the values for onion services where there are two.
+/// The consensus parameters `cc_*` of Vegas congestion control. Where the consensus has one value
+/// for exits and another for onion services, the field holds the value for onion services.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[expect(missing_docs, reason = "each field has the name of its parameter")]
 pub struct VegasParameters {
@@ -39,7 +42,7 @@ pub struct VegasParameters {
 }
 
 impl VegasParameters {
-    /// As the public network has them, for tests and benchmarks.
+    /// The values of the public Tor network, for tests and benchmarks.
     pub const PUBLIC_NETWORK: VegasParameters = VegasParameters {
         sendme_inc: 31,
         cwnd_init: 124,

@@ -1,4 +1,5 @@
-//! The cells of one circuit that wait for the link, not yet padded or encrypted.
+//! The send queue of one circuit. Its cells are not yet padded or encrypted. They wait here until
+//! the engine moves them into a *batch*: the bytes of the next write to the circuit's first relay.
 //!
 //! ```text
 //!   copied:  [ CONNECTED ]                  [ DATA, not full ] [ END ]
@@ -8,7 +9,7 @@
 //! The queue has two parts, which the drawing shows in sending order, from left to right.
 //! Ordinarily a cell is *copied* into the queue. The full DATA cells of a large write are *shared*:
 //! their bytes stay in the writer's buffer. They are copied only once, from there directly into the
-//! link's batch.
+//! batch.
 
 use std::collections::VecDeque;
 
@@ -21,7 +22,7 @@ use crate::message::{self, DATA_AT, DATA_BYTES_MAX, Message, command};
 
 /// A FIFO queue of cells.
 pub(crate) struct CellQueue {
-    /// The circuit's ID on its link.
+    /// The circuit ID for the cells' headers.
     circuit_id: u32,
     /// Whole cells that were copied into the queue.
     copied: Buffer,
@@ -37,7 +38,7 @@ struct SharedCells {
     copied_before: usize,
     stream: u16,
     data: Bytes,
-    /// The bytes that count as used memory until these cells are sent.
+    /// The bytes that are charged to the engine's [`Memory`] until these cells are sent.
     memory_bytes: usize,
 }
 
@@ -69,7 +70,8 @@ impl CellQueue {
         self.cells += 1;
     }
 
-    /// Append the DATA cells that `data` fills exactly.
+    /// Append `data` as shared DATA cells, without copying it. Its length must be a multiple of a
+    /// cell's capacity.
     pub(crate) fn push_shared(&mut self, stream: u16, data: Bytes) {
         debug_assert!(!data.is_empty() && data.len().is_multiple_of(DATA_BYTES_MAX));
         let earlier: usize = self.shared.iter().map(|cells| cells.copied_before).sum();
@@ -78,7 +80,8 @@ impl CellQueue {
         self.shared.push_back(SharedCells { copied_before, stream, data, memory_bytes: 0 });
     }
 
-    /// Count the writer's buffer as used until the last shared cell is sent.
+    /// Charge `bytes` to `memory` for the writer's buffer, which the queue keeps alive. The charge
+    /// is released when the shared cells that were pushed last are sent.
     pub(crate) fn charge_shared(&mut self, bytes: usize, memory: &mut Memory) {
         if let Some(last) = self.shared.back_mut() {
             last.memory_bytes += bytes;
@@ -99,12 +102,14 @@ impl CellQueue {
         memory: &mut Memory,
         rng: &mut impl Rng,
     ) {
-        let mut left = cells_max.min(self.cells);
-        self.cells -= left;
-        while left > 0 {
-            left -= match self.shared.front() {
-                Some(SharedCells { copied_before: 0, .. }) => self.take_shared(left, batch, memory),
-                _ => self.take_copied(left, batch, memory, rng),
+        let mut remaining = cells_max.min(self.cells);
+        self.cells -= remaining;
+        while remaining > 0 {
+            remaining -= match self.shared.front() {
+                Some(SharedCells { copied_before: 0, .. }) => {
+                    self.take_shared(remaining, batch, memory)
+                }
+                _ => self.take_copied(remaining, batch, memory, rng),
             };
         }
     }

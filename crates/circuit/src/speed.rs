@@ -20,11 +20,11 @@ pub use crate::crypto::Backend;
 use crate::handshake::{self, Handshake, HandshakeKind, RelayKeys};
 use crate::{Engine, Event, LinkKey, StreamKey};
 
-/// Circuits that send at a time, each with one stream.
+/// The number of circuits that send at once, each with one stream.
 const CIRCUITS: usize = 8;
-/// Bytes of one write, as a stream reads them from its backend.
+/// Bytes of one write: as many as a real stream reads at a time from the server behind it.
 const WRITE_BYTES: usize = 32 * 1024;
-/// Cells of one batch, as the driver gives them to a link.
+/// Cells of one batch: as many as a running service writes to a relay's connection at a time.
 const BATCH_CELLS: usize = 252;
 /// The period of a stream's byte pattern: a prime, so that a misplaced cell has different bytes.
 const PERIOD_BYTES: usize = 251;
@@ -38,7 +38,7 @@ pub struct Throughput {
     pub engine_time: Duration,
 }
 
-/// The engine does not work on this machine.
+/// Why a measurement failed. Each case means that the engine does not work on this machine.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum SpeedError {
@@ -53,22 +53,22 @@ pub enum SpeedError {
     WrongBytes,
 }
 
-/// An engine with its circuits.
+/// The engine under test, with its circuits and their simulated far ends.
 struct Workload {
     /// The engine under test.
     engine: Engine,
-    /// The engine's only link.
+    /// The engine's only link (connection to a relay), which carries all circuits.
     link: LinkKey,
     /// The stream of each circuit, and its position in the byte pattern.
     streams: Vec<(StreamKey, usize)>,
-    /// The relays and the client of each circuit.
-    far: Vec<FarCircuit>,
+    /// The simulated relays and client of each circuit.
+    far_ends: Vec<FarCircuit>,
     /// The byte pattern, long enough for a whole write from any position in the period.
     payload: Bytes,
-    /// The batch for the link.
+    /// The batch of cells that the engine has sent last.
     cells: Vec<u8>,
-    /// The SENDMEs from the link.
-    answers: Vec<Cell>,
+    /// The clients' SENDMEs that the engine has not received yet.
+    sendmes: Vec<Cell>,
 }
 
 /// Send data until the time `until`, through circuits that each have `relays` relays. Data sent
@@ -107,13 +107,13 @@ pub fn handshakes(backend: Backend, relays: u8) -> Option<Duration> {
     let mut time = Duration::ZERO;
     for _ in 0..relays {
         let mut request = Vec::new();
-        let begun = Instant::now();
+        let start = Instant::now();
         let handshake = Handshake::begin(HandshakeKind::Ntor, &keys, rng, &mut request).ok()?;
-        time += begun.elapsed();
+        time += start.elapsed();
         let (reply, _) = handshake::answer_ntor(&onion_secret, &[2; 32], &request[HANDSHAKE_AT..])?;
-        let begun = Instant::now();
+        let start = Instant::now();
         handshake.finish(backend, &reply, 0).ok()?;
-        time += begun.elapsed();
+        time += start.elapsed();
     }
     Some(time)
 }
@@ -125,27 +125,35 @@ impl Workload {
         let mut engine = Engine::new(backend, [0; 32], usize::MAX);
         let link = engine.add_link();
         let mut streams = Vec::new();
-        let mut far = Vec::new();
+        let mut far_ends = Vec::new();
         for _ in 0..CIRCUITS {
             let built = FarCircuit::build(&mut engine, link, backend, relays);
             let (circuit, stream) = built.ok_or(SpeedError::Build)?;
             streams.push((stream, 0));
-            far.push(circuit);
+            far_ends.push(circuit);
         }
         let payload = (0..PERIOD_BYTES + WRITE_BYTES).map(|at| (at % PERIOD_BYTES) as u8).collect();
-        Ok(Workload { engine, link, streams, far, payload, cells: Vec::new(), answers: Vec::new() })
+        Ok(Workload {
+            engine,
+            link,
+            streams,
+            far_ends,
+            payload,
+            cells: Vec::new(),
+            sendmes: Vec::new(),
+        })
     }
 
     /// Write to every stream, and deliver all cells.
     fn round(&mut self, total: &mut Throughput) -> Result<(), SpeedError> {
         let before = total.bytes;
-        let begun = Instant::now();
-        self.write(begun);
-        total.engine_time += begun.elapsed();
-        while self.engine.has_cells(self.link) || !self.answers.is_empty() {
-            let begun = Instant::now();
-            self.exchange(begun)?;
-            total.engine_time += begun.elapsed();
+        let start = Instant::now();
+        self.write(start);
+        total.engine_time += start.elapsed();
+        while self.engine.has_cells(self.link) || !self.sendmes.is_empty() {
+            let start = Instant::now();
+            self.exchange(start)?;
+            total.engine_time += start.elapsed();
             total.bytes += self.deliver()?;
         }
         if total.bytes == before { Err(SpeedError::Stalled) } else { Ok(()) }
@@ -162,9 +170,9 @@ impl Workload {
 
     /// Give the engine the SENDMEs, and take its next batch.
     fn exchange(&mut self, now: Instant) -> Result<(), SpeedError> {
-        if !self.answers.is_empty() {
-            self.engine.receive(self.link, &self.answers, now);
-            self.answers.clear();
+        if !self.sendmes.is_empty() {
+            self.engine.receive(self.link, &self.sendmes, now);
+            self.sendmes.clear();
         }
         self.cells.clear();
         self.engine.transmit(self.link, &mut self.cells, BATCH_CELLS, now);
@@ -176,15 +184,16 @@ impl Workload {
         Ok(())
     }
 
-    /// Take the batch to the clients; returns the bytes that they have verified.
+    /// Pass the batch to the simulated relays and clients; returns the bytes that they have
+    /// verified.
     fn deliver(&mut self) -> Result<u64, SpeedError> {
         let mut bytes = 0;
         let batch: &mut [Cell] = self.cells.as_chunks_mut().0;
         for cells in batch.chunk_by_mut(|cell, next| cell[..COMMAND_AT] == next[..COMMAND_AT]) {
             let id = cell::circuit_id(&cells[0]);
-            let circuit = self.far.iter_mut().find(|circuit| circuit.id == id);
+            let circuit = self.far_ends.iter_mut().find(|circuit| circuit.id == id);
             let verified = circuit
-                .and_then(|circuit| circuit.receive(cells, &self.payload, &mut self.answers));
+                .and_then(|circuit| circuit.receive(cells, &self.payload, &mut self.sendmes));
             bytes += verified.ok_or(SpeedError::WrongBytes)? as u64;
         }
         Ok(bytes)

@@ -1,6 +1,8 @@
-//! One stream: the data received from the client, and the stream's flow control. That is XON and
-//! XOFF on a circuit with congestion control (proposal 324, section 4), and SENDME windows on any
-//! other circuit.
+//! The circuit engine's state for one stream: the data received from the client, and flow control.
+//!
+//! On a circuit with congestion control, a stream's flow control uses XON and XOFF (proposal 324,
+//! section 4). On any other circuit it uses SENDME windows. This file calls all three messages
+//! *signals*. "We" are the onion service, and "the caller" is the code that drives the engine.
 
 use std::time::{Duration, Instant};
 
@@ -16,12 +18,14 @@ const WINDOW_CELLS: u16 = 500;
 const INCREMENT_CELLS: u16 = 50;
 /// Stream-level SENDMEs are withheld while at least this many bytes are unread.
 const UNREAD_BYTES_MAX: usize = 10 * DATA_BYTES_MAX;
-/// Bytes of data that a cell of any format holds: the unit of `cc_xoff_*`.
+/// The consensus parameters `cc_xoff_*` count cells of this many bytes. A cell of any format holds
+/// at least that much data.
 const XOFF_UNIT_BYTES: u64 = 488;
-/// A stream that an XON has rate-limited sends in steps of this many bytes, or fewer at a low rate.
+/// Under the rate limit of an XON, a stream waits until it may send this many bytes at once. The
+/// step is smaller if the rate is low or the stream has less to send.
 const RATE_STEP_BYTES: u64 = 16 * DATA_BYTES_MAX as u64;
 
-/// A stream that the caller has not ended.
+/// The state of a stream, from the client's BEGIN until the caller ends the stream.
 pub(crate) struct Stream {
     /// The circuit that carries the stream.
     pub(crate) circuit: CircuitKey,
@@ -35,19 +39,20 @@ pub(crate) struct Stream {
     pub(crate) end: Option<StreamError>,
     /// Whether our CONNECTED is queued. C tor drops a SENDME or XOFF that arrives before CONNECTED.
     pub(crate) is_accepted: bool,
-    /// Whether the circuit withholds its SENDMEs because this stream [`Stream::is_overfull`].
+    /// Whether the circuit withholds its SENDMEs because this stream has too much unread data (see
+    /// [`Stream::is_overfull`]).
     pub(crate) holds_sendmes: bool,
-    /// Whether a read has had to wait.
+    /// Whether the caller's last read found no data, so the caller waits for an event.
     pub(crate) reader_waits: bool,
-    /// Whether a write has had to wait.
+    /// Whether the caller's last write was blocked, so the caller waits for an event.
     pub(crate) writer_waits: bool,
-    /// Whether the stream is in its circuit's queue of writers.
+    /// Whether the stream is in its circuit's queue of streams that wait to write.
     pub(crate) is_queued: bool,
     /// Whether the engine has a timer for the stream's rate limit.
     pub(crate) has_timer: bool,
     /// Cells that the stream may still write before it yields to the circuit's other streams;
     /// `None` if no other stream waits.
-    pub(crate) turn: Option<usize>,
+    pub(crate) turn_cells_left: Option<usize>,
 }
 
 /// The flow control of a stream.
@@ -68,11 +73,12 @@ pub(crate) enum Flow {
 pub(crate) struct XonXoff {
     /// We send XOFF when more than this many bytes are unread.
     unread_bytes_max: usize,
-    /// Whether the client has to stop: set above `unread_bytes_max`, cleared when all is read.
+    /// Whether the client should stop sending. Set when more than `unread_bytes_max` bytes are
+    /// unread, and cleared when the caller has read all of them.
     wants_xoff: bool,
     /// Whether our last signal was XOFF.
     has_sent_xoff: bool,
-    /// Whether the client's last signal was XOFF.
+    /// Whether the client's last signal was XOFF, so that we must not send.
     is_stopped: bool,
     /// The rate limit from the client's last XON.
     rate: Option<Rate>,
@@ -84,14 +90,17 @@ pub(crate) struct XonXoff {
     advisory_xons: u64,
 }
 
-/// The messages that the client may still send on a stream after our END: as many as the open
-/// stream would have accepted. Any further message could serve as a side channel along the circuit.
+/// Limits the messages that the client may still send on a stream after our END. It may send as
+/// many as the open stream would have accepted. Any further message could serve as a side channel
+/// along the circuit.
 pub(crate) struct EndedFlow {
+    /// DATA cells that the client may still send.
     data_cells: u16,
     signals: EndedSignals,
 }
 
-/// The signals that the client may still send in response to the data of an ended stream.
+/// How many signals of each kind the client may still send in response to the data that we sent
+/// before our END. The variants correspond to those of [`Flow`].
 enum EndedSignals {
     Windows { sendmes: u8 },
     XonXoff { xoffs: u16, advisory_xons: u16, is_stopped: bool },
@@ -102,7 +111,7 @@ enum EndedSignals {
 pub(crate) enum Signal {
     Sendme,
     Xoff,
-    /// With a rate in kB/s, or 0 for none.
+    /// Carries a rate limit in kB/s; 0 means no limit.
     Xon(u32),
 }
 
@@ -110,7 +119,7 @@ pub(crate) enum Signal {
 struct Rate {
     /// The refill rate.
     bytes_per_second: u64,
-    /// When the bucket was empty, or will be.
+    /// Encodes the fill level: the bucket holds the tokens that have accrued since this time.
     empty_at: Instant,
 }
 
@@ -147,7 +156,7 @@ impl Stream {
             writer_waits: false,
             is_queued: false,
             has_timer: false,
-            turn: None,
+            turn_cells_left: None,
         }
     }
 
@@ -232,13 +241,13 @@ impl Flow {
         }
     }
 
-    /// Returns how many of `wanted` bytes may be sent now.
-    pub(crate) fn allowance(&mut self, wanted: usize, now: Instant) -> Allowance {
+    /// Returns how many of `wanted_bytes` may be sent now.
+    pub(crate) fn allowance(&mut self, wanted_bytes: usize, now: Instant) -> Allowance {
         match self {
-            Flow::Windows { package, .. } => Allowance::Now(usize::from(*package), wanted),
+            Flow::Windows { package, .. } => Allowance::Now(usize::from(*package), wanted_bytes),
             Flow::XonXoff(flow) if flow.is_stopped => Allowance::Stopped,
-            Flow::XonXoff(XonXoff { rate: Some(rate), .. }) => rate.allowance(wanted, now),
-            Flow::XonXoff(_) => Allowance::Now(usize::MAX, wanted),
+            Flow::XonXoff(XonXoff { rate: Some(rate), .. }) => rate.allowance(wanted_bytes, now),
+            Flow::XonXoff(_) => Allowance::Now(usize::MAX, wanted_bytes),
         }
     }
 
@@ -281,7 +290,7 @@ impl EndedFlow {
 }
 
 impl Signal {
-    /// Reads a SENDME, XON or XOFF of a stream.
+    /// Parses a stream-level SENDME, XON or XOFF.
     pub(crate) fn parse(message: &Message<'_>) -> Result<Signal, CloseCause> {
         match (message.command, message.data) {
             (command::SENDME, _) => Ok(Signal::Sendme),
@@ -303,18 +312,20 @@ impl Signal {
 }
 
 impl XonXoff {
-    /// Returns how many further XOFFs the client may send. It may send one each time that we have
-    /// sent half of the smallest XOFF threshold that a client may use.
+    /// Returns how many further XOFFs the client may send. A client sends XOFF when its unread data
+    /// passes a threshold. We take the lowest threshold that a client may use, and allow one XOFF
+    /// each time that we have sent half as many bytes.
     fn xoffs_left(&self, vegas: &VegasParameters) -> u64 {
-        let after_bytes = u64::from(vegas.xoff_client.min(vegas.xoff_exit)) * XOFF_UNIT_BYTES / 2;
-        (self.sent_bytes / after_bytes.max(1)).saturating_sub(self.xoffs)
+        let bytes_per_xoff =
+            u64::from(vegas.xoff_client.min(vegas.xoff_exit)) * XOFF_UNIT_BYTES / 2;
+        (self.sent_bytes / bytes_per_xoff.max(1)).saturating_sub(self.xoffs)
     }
 
     /// Returns how many further XONs without a preceding XOFF the client may send. That number
     /// grows with the bytes that we have sent.
     fn advisory_xons_left(&self, vegas: &VegasParameters) -> u64 {
-        let after_bytes = u64::from(vegas.xon_rate) * DATA_BYTES_MAX as u64 / 2;
-        (self.sent_bytes / after_bytes.max(1)).saturating_sub(self.advisory_xons)
+        let bytes_per_xon = u64::from(vegas.xon_rate) * DATA_BYTES_MAX as u64 / 2;
+        (self.sent_bytes / bytes_per_xon.max(1)).saturating_sub(self.advisory_xons)
     }
 
     /// Applies an XOFF. Refuses a repeated or excess XOFF, because it could serve as a side channel
@@ -331,7 +342,7 @@ impl XonXoff {
     /// Applies an XON, whose rate is in kB/s, or 0 for no limit.
     fn resume(
         &mut self,
-        kilobytes: u32,
+        kilobytes_per_second: u32,
         vegas: &VegasParameters,
         now: Instant,
     ) -> Result<(), CloseCause> {
@@ -342,8 +353,8 @@ impl XonXoff {
             self.advisory_xons += 1;
         }
         let empty_at = self.rate.as_ref().map_or(a_second_before(now), |rate| rate.empty_at);
-        let bytes_per_second = u64::from(kilobytes) * 1000;
-        self.rate = (kilobytes > 0).then_some(Rate { bytes_per_second, empty_at });
+        let bytes_per_second = u64::from(kilobytes_per_second) * 1000;
+        self.rate = (kilobytes_per_second > 0).then_some(Rate { bytes_per_second, empty_at });
         Ok(())
     }
 }
@@ -359,16 +370,17 @@ impl Rate {
         Duration::from_nanos((bytes * 1_000_000_000).div_ceil(self.bytes_per_second))
     }
 
-    /// Allows all `wanted` bytes, or as many whole cells as the tokens cover, or nothing until the
-    /// bucket holds enough tokens for one step ([`RATE_STEP_BYTES`]).
-    fn allowance(&mut self, wanted: usize, now: Instant) -> Allowance {
+    /// Returns how many of `wanted_bytes` may be sent now: all of them if the tokens suffice, else
+    /// as many whole cells as the tokens cover. If the bucket holds less than one step
+    /// ([`RATE_STEP_BYTES`]), returns the time at which it will hold one.
+    fn allowance(&mut self, wanted_bytes: usize, now: Instant) -> Allowance {
         self.empty_at = self.empty_at.max(a_second_before(now));
-        let filled = now.saturating_duration_since(self.empty_at).as_nanos();
-        let tokens = (filled * u128::from(self.bytes_per_second) / 1_000_000_000) as u64;
-        let step = RATE_STEP_BYTES.min(self.bytes_per_second / 2).min(wanted as u64);
+        let refill_nanos = now.saturating_duration_since(self.empty_at).as_nanos();
+        let tokens = (refill_nanos * u128::from(self.bytes_per_second) / 1_000_000_000) as u64;
+        let step = RATE_STEP_BYTES.min(self.bytes_per_second / 2).min(wanted_bytes as u64);
         match usize::try_from(tokens).unwrap_or(usize::MAX) {
             _ if tokens < step => Allowance::At(self.empty_at + self.time_for(step)),
-            tokens if tokens >= wanted => Allowance::Now(usize::MAX, wanted),
+            tokens if tokens >= wanted_bytes => Allowance::Now(usize::MAX, wanted_bytes),
             tokens => Allowance::Now(usize::MAX, tokens - tokens % DATA_BYTES_MAX),
         }
     }

@@ -14,14 +14,14 @@ use crate::args::{AdminArgs, AdminSubcommand, EXIT_FAILED, TokenArgs};
 use crate::configuration;
 use crate::target::{TargetError, locate};
 
-/// Run the command.
+/// Runs `rustbalance admin`.
 pub fn run(args: &AdminArgs) -> ExitCode {
     let AdminSubcommand::Token(args) = &args.command;
-    let config = match config(args) {
+    let config = match load_config(args) {
         Ok(config) => config,
         Err(error) => return error.report(),
     };
-    match token(args, &config) {
+    match token_or_url(args, &config) {
         Ok(text) => {
             // A closed standard output is not an error.
             let _ = writeln!(std::io::stdout(), "{text}");
@@ -34,7 +34,9 @@ pub fn run(args: &AdminArgs) -> ExitCode {
     }
 }
 
-fn config(args: &TokenArgs) -> Result<Config, TargetError> {
+/// Loads the configuration, or the default one if no file is given. Without `--state-dir`, its
+/// state directory is that of the process that runs this configuration, if there is one.
+fn load_config(args: &TokenArgs) -> Result<Config, TargetError> {
     let config = configuration::from_files(args.config.as_deref(), args.onionbalance.as_deref());
     let config = config.unwrap_or_else(|| Ok(Config::from_backends(&[], true).into()));
     let overrides = Overrides { state_dir: args.state_dir.clone(), ..Overrides::default() };
@@ -48,40 +50,41 @@ fn config(args: &TokenArgs) -> Result<Config, TargetError> {
     }
 }
 
-fn token(args: &TokenArgs, config: &Config) -> Result<String, String> {
-    let load = |file| {
+/// Returns the text to print: a token, or a login URL that contains the admin token.
+fn token_or_url(args: &TokenArgs, config: &Config) -> Result<String, String> {
+    let load_token = |file| {
         Token::load(&config.state_dir.join(file)).map_err(|error: TokenError| error.to_string())
     };
     if args.metrics {
-        return Ok(load(METRICS_TOKEN)?.text().to_string());
+        return Ok(load_token(METRICS_TOKEN)?.text().to_string());
     }
     if args.url {
-        let address = config.admin.listen.ok_or(NO_ADDRESS)?;
-        return Ok(local_url(address, &load(ADMIN_TOKEN)?).to_string());
+        let address = config.admin.listen.ok_or(NO_ADDRESS_ERROR)?;
+        return Ok(local_url(address, &load_token(ADMIN_TOKEN)?).to_string());
     }
     if args.onion {
         let service =
             config.services.iter().find(|service| service.settings.name == DASHBOARD_SERVICE);
-        let service = service.filter(|_| config.admin.onion).ok_or(NO_ONION)?;
+        let service = service.filter(|_| config.admin.onion).ok_or(NO_ONION_ERROR)?;
         let key = MasterKey::load(&config.key_file(service)).map_err(|error| error.to_string())?;
         let onion = key.onion_address().to_string();
-        return Ok(login_url(&onion, &load(ADMIN_TOKEN)?).to_string());
+        return Ok(login_url(&onion, &load_token(ADMIN_TOKEN)?).to_string());
     }
-    Ok(load(ADMIN_TOKEN)?.text().to_string())
+    Ok(load_token(ADMIN_TOKEN)?.text().to_string())
 }
 
-const NO_ADDRESS: &str =
+const NO_ADDRESS_ERROR: &str =
     "the dashboard has no address; set `listen` under [admin], and give that file with --config";
 
-const NO_ONION: &str = "the dashboard is not an onion service; set `onion = true` under [admin], \
-    and give that file with --config";
+const NO_ONION_ERROR: &str = "the dashboard is not an onion service; set `onion = true` under \
+    [admin], and give that file with --config";
 
 #[cfg(test)]
 mod tests {
     use rustbalance_admin::http::token::{ADMIN_TOKEN, METRICS_TOKEN, Token};
     use rustbalance_vault::MasterKey;
 
-    use super::{config, token};
+    use super::{load_config, token_or_url};
     use crate::args::TokenArgs;
 
     #[test]
@@ -100,7 +103,8 @@ mod tests {
             onionbalance: None,
             state_dir: None,
         };
-        let print = |args: TokenArgs| token(&args, &config(&args).expect("the file is valid"));
+        let print =
+            |args: TokenArgs| token_or_url(&args, &load_config(&args).expect("the file is valid"));
         let missing = print(args(false, false)).expect_err("nothing has started yet");
         assert!(missing.contains("it is made when RustBalance starts"), "{missing}");
         let state = directory.path().join("state");

@@ -1,10 +1,13 @@
-//! The allocator of the binary: mimalloc, by its plain calls where they align well enough.
+//! The binary's global allocator: a thin wrapper around mimalloc.
 //!
-//! A data core allocates some twenty times for each cell; mimalloc's per-thread heaps take no lock.
-//! The `mimalloc` crate makes its aligned calls whatever the alignment. These have a fast path only
-//! for sizes that are a power of two; for others they take a block of a larger class and align
-//! within it. The plain calls align as far as the size requires, up to [`ALIGNMENT_OF_ALL`]: enough
-//! for all but a handful of our types.
+//! A thread that carries clients allocates about twenty times for each cell, and mimalloc's
+//! per-thread heaps take no lock.
+//!
+//! The `mimalloc` crate is not used, because it always calls the `mi_*_aligned` functions. Those
+//! have a fast path only for sizes that are a power of two. For other sizes they take a block of a
+//! larger size class and align within it. This wrapper calls the plain functions, such as
+//! `mi_malloc`, whenever they align well enough. They align to at most [`DEFAULT_ALIGNMENT`], which
+//! suffices for all but a handful of our types.
 
 #![expect(unsafe_code, reason = "the calls of mimalloc")]
 
@@ -15,42 +18,43 @@ use libmimalloc_sys::{
     mi_zalloc_aligned,
 };
 
-/// mimalloc's `MI_MAX_ALIGN_SIZE`: how blocks of at least this size are aligned without being
-/// asked. Smaller ones are aligned to the largest power of two that is not above their size.
-const ALIGNMENT_OF_ALL: usize = 16;
+/// mimalloc's `MI_MAX_ALIGN_SIZE`. `mi_malloc` gives this alignment to every block of at least this
+/// size. A smaller block is aligned to the largest power of two that is not above its size.
+const DEFAULT_ALIGNMENT: usize = 16;
 
-/// mimalloc.
+/// The global allocator, which forwards to mimalloc.
 #[derive(Debug)]
 pub struct Allocator;
 
-// SAFETY: as mimalloc.h declares it; it may be called at any time, by any thread.
+// SAFETY: the signature is that of mimalloc.h, and any thread may call the function at any time.
 unsafe extern "C" {
-    /// Free what the calling thread keeps for later, with `force` all of it.
+    /// Releases free memory that mimalloc has cached for the calling thread; with `force`, all of
+    /// that memory.
     safe fn mi_collect(force: bool);
 }
 
-/// Give back to the kernel what the allocator keeps of the calling thread for later.
+/// Returns to the kernel the free memory that mimalloc has cached for the calling thread. Each core
+/// calls this while memory is short.
 pub(crate) fn trim() {
     mi_collect(true);
 }
 
-/// Whether every block of this layout's size is aligned for it.
-fn is_aligned_anyway(size: usize, alignment: usize) -> bool {
-    alignment <= ALIGNMENT_OF_ALL && alignment <= size
+/// Whether mimalloc's plain functions give every block of `size` bytes at least this `alignment`.
+fn is_aligned_by_default(size: usize, alignment: usize) -> bool {
+    alignment <= DEFAULT_ALIGNMENT && alignment <= size
 }
 
-// SAFETY: mimalloc gives blocks that are unused, at least as large as was asked for, and valid
-// until they are freed, or null; by which of its calls a block was made is of no matter to the
-// others. It never unwinds. The alignment is asked for where `is_aligned_anyway` does not say that
-// it holds.
+// SAFETY: mimalloc returns null, or a block that is unused, at least as large as requested, and
+// valid until it is freed. Its functions accept a block no matter which of them allocated it. It
+// never unwinds. The alignment is requested explicitly unless `is_aligned_by_default` is true.
 unsafe impl GlobalAlloc for Allocator {
     #[inline]
-    // SAFETY: see the trait: the caller asks for at least a byte.
+    // SAFETY: by the trait's contract, the caller asks for at least a byte.
     unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
         let (size, alignment) = (layout.size(), layout.align());
-        // SAFETY: both may be called with any size; an alignment of a layout is a power of two.
+        // SAFETY: both functions accept any size, and a layout's alignment is a power of two.
         let block = unsafe {
-            match is_aligned_anyway(size, alignment) {
+            match is_aligned_by_default(size, alignment) {
                 true => mi_malloc(size),
                 false => mi_malloc_aligned(size, alignment),
             }
@@ -59,12 +63,12 @@ unsafe impl GlobalAlloc for Allocator {
     }
 
     #[inline]
-    // SAFETY: see the trait: the caller asks for at least a byte.
+    // SAFETY: by the trait's contract, the caller asks for at least a byte.
     unsafe fn alloc_zeroed(&self, layout: Layout) -> *mut u8 {
         let (size, alignment) = (layout.size(), layout.align());
-        // SAFETY: as above.
+        // SAFETY: both functions accept any size, and a layout's alignment is a power of two.
         let block = unsafe {
-            match is_aligned_anyway(size, alignment) {
+            match is_aligned_by_default(size, alignment) {
                 true => mi_zalloc(size),
                 false => mi_zalloc_aligned(size, alignment),
             }
@@ -73,19 +77,21 @@ unsafe impl GlobalAlloc for Allocator {
     }
 
     #[inline]
-    // SAFETY: see the trait: the block is one of ours, and no code uses it any more.
+    // SAFETY: by the trait's contract, the block is one of ours, and no code uses it any more.
     unsafe fn dealloc(&self, block: *mut u8, _layout: Layout) {
-        // SAFETY: as the caller says.
+        // SAFETY: the caller guarantees that the block is one of ours and no longer in use.
         unsafe { mi_free(block.cast()) }
     }
 
     #[inline]
-    // SAFETY: see the trait: the block is one of ours, with this layout, and the size is not zero.
+    // SAFETY: by the trait's contract, the block is one of ours, with this layout, and the size is
+    // not zero.
     unsafe fn realloc(&self, block: *mut u8, layout: Layout, size: usize) -> *mut u8 {
         let alignment = layout.align();
-        // SAFETY: as the caller says; the new block is aligned as `alloc` would have it.
+        // SAFETY: the caller guarantees the conditions above. The new block is aligned as `alloc`
+        // would align it.
         let block = unsafe {
-            match is_aligned_anyway(size, alignment) {
+            match is_aligned_by_default(size, alignment) {
                 true => mi_realloc(block.cast(), size),
                 false => mi_realloc_aligned(block.cast(), size, alignment),
             }

@@ -1,10 +1,11 @@
 //! The arguments of the command line, and their help texts.
 //!
-//! One file for each subcommand. Called by `main`. A wrong command line ends with 64
-//! ([`EXIT_USAGE`]), before anything was touched.
+//! Each subcommand has one file in `args/`. `main` calls the parser here first, so a wrong command
+//! line exits with 64 ([`EXIT_USAGE`]) before anything else is done.
 //!
-//! A `pub` type here is released, and gets no field or variant. Before one has to grow, make it
-//! `pub(crate)` and put its released shape into [`crate::compat`].
+//! The `pub` types here belong to the library's released API, so they must not gain a field or a
+//! variant. To extend such a type, make it `pub(crate)`, and put a copy of its released definition
+//! into [`crate::compat`].
 
 mod admin;
 mod backend;
@@ -68,7 +69,7 @@ pub use self::turbo::{TurboArgs, TurboChange, TurboSubcommand};
 pub(crate) use self::upgrade::UpgradeArgs;
 pub(crate) use self::vault::{VaultArgs, VaultSubcommand};
 
-/// Exit code: it failed.
+/// Exit code: the command failed.
 pub const EXIT_FAILED: u8 = 1;
 
 /// Exit code: the command line is wrong (`EX_USAGE` of sysexits.h).
@@ -166,11 +167,11 @@ pub(crate) enum CliCommand {
     Upgrade(UpgradeArgs),
 }
 
-/// Reads the command line `arguments`, the program's name first.
+/// Parses the command line. The first of the `arguments` is the program's name.
 ///
 /// # Errors
-/// The exit code, after the help or the mistake was printed: 0 for `--help` and `--version`,
-/// [`EXIT_USAGE`] for a wrong command line.
+/// Prints the help, the version or the usage error, and returns the exit code: 0 for `--help` and
+/// `--version`, [`EXIT_USAGE`] for a wrong command line.
 pub(crate) fn parse(arguments: impl IntoIterator<Item = OsString>) -> Result<Cli, u8> {
     Cli::try_parse_from(arguments).map_err(print_error)
 }

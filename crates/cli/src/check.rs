@@ -5,7 +5,7 @@ use std::io::Write;
 use std::path::Path;
 use std::process::ExitCode;
 
-use rustbalance_config::import::escape::{shell_word, shown_path};
+use rustbalance_config::import::escape::{printable_path, shell_word};
 use rustbalance_config::import::torrc;
 use rustbalance_config::{Config, ConfigError, Overrides, explain};
 use rustbalance_host::sizing::{chosen_instances, with_auto_counted};
@@ -17,7 +17,7 @@ use rustbalance_vault::unlock::Unlocker;
 use crate::args::{CheckArgs, EXIT_CONFIG, EXIT_FAILED};
 use crate::configuration;
 
-/// Run the command.
+/// Runs `rustbalance check`.
 ///
 /// Exits with 0, or with 78 for a permanent problem. A temporary problem, such as a listener's
 /// address that is in use, is a warning: the running service, or systemd on its behalf, may have
@@ -30,6 +30,7 @@ pub(crate) fn run(args: &CheckArgs) -> ExitCode {
     ExitCode::from(code)
 }
 
+/// Runs the checks, prints their results, and returns the exit code.
 fn check(args: &CheckArgs, out: &mut impl Write, err: &mut impl Write) -> std::io::Result<u8> {
     // clap requires one of the two files.
     let config = configuration::from_files(args.config.as_deref(), args.onionbalance.as_deref());
@@ -41,12 +42,12 @@ fn check(args: &CheckArgs, out: &mut impl Write, err: &mut impl Write) -> std::i
     };
     let file = args.onionbalance.iter().chain(&args.config).next().map(|file| file.display());
     let file = file.expect("a configuration was loaded from one of the files");
-    let found = preflight::problems(&config);
+    let start_problems = preflight::problems(&config);
     let mut problems: Vec<String> = crate::logging::check(&config.log).err().into_iter().collect();
     let mut warnings = config.warnings.clone();
-    warnings.extend(file_warnings(&config, &found));
-    warnings.extend(preflight::cluster_warning(&config, &found));
-    for StartProblem { text, lasts, .. } in found {
+    warnings.extend(file_warnings(&config, &start_problems));
+    warnings.extend(preflight::cluster_warning(&config, &start_problems));
+    for StartProblem { text, lasts, .. } in start_problems {
         match lasts {
             Lasts::Always => problems.push(text),
             Lasts::ForNow => warnings.push(format!("`run` would fail now: {text}")),
@@ -59,7 +60,7 @@ fn check(args: &CheckArgs, out: &mut impl Write, err: &mut impl Write) -> std::i
         writeln!(err, "{file}: warning: {warning}")?;
     }
     for problem in &problems {
-        // A problem in arti's tables already names the file.
+        // The text of a problem in arti's settings already starts with the file's name.
         match problem.starts_with(&format!("{file}: ")) {
             true => writeln!(err, "{problem}")?,
             false => writeln!(err, "{file}: {problem}")?,
@@ -93,7 +94,8 @@ fn check(args: &CheckArgs, out: &mut impl Write, err: &mut impl Write) -> std::i
     Ok(0)
 }
 
-/// Prints the error, and for a torrc the command that converts it. Returns the exit code.
+/// Prints the error, and returns the exit code. If `file` looks like a torrc, also prints the
+/// command that converts it.
 fn print_error(
     error: &ConfigError,
     file: Option<&Path>,
@@ -101,17 +103,17 @@ fn print_error(
 ) -> std::io::Result<u8> {
     writeln!(err, "{error}")?;
     if let Some(file) = file.filter(|file| torrc::is_torrc(file)) {
-        let file = shown_path(file);
+        let file = printable_path(file);
         let import = format!("rustbalance import torrc {}", shell_word(&file));
         writeln!(err, "{file}: this looks like a torrc; convert it with `{import}`")?;
     }
     Ok(EXIT_CONFIG)
 }
 
-/// Returns warnings about file problems that do not keep `run` from starting; none if the state
-/// directory itself has a problem.
-fn file_warnings(config: &Config, found: &[StartProblem]) -> Vec<String> {
-    match found.iter().any(|problem| problem.what == "state_dir") {
+/// Returns warnings about problems with files that do not keep `rustbalance run` from starting.
+/// Returns no warnings if the state directory itself has a problem.
+fn file_warnings(config: &Config, start_problems: &[StartProblem]) -> Vec<String> {
+    match start_problems.iter().any(|problem| problem.what == "state_dir") {
         true => Vec::new(),
         false => FileProblems::find(config).warnings,
     }

@@ -1,4 +1,6 @@
-//! `rustbalance circuit`: ban a client's circuit, prefer it, close it.
+//! `rustbalance circuit`: tells the running process to close a client's circuit, or to give it a
+//! *verdict*: banned, preferred or normal. The verdict selects the backends for the circuit's
+//! streams.
 
 use std::process::ExitCode;
 use std::time::Duration;
@@ -9,17 +11,17 @@ use rustbalance_types::stream::CircuitId;
 use crate::args::{CircuitArgs, CircuitSubcommand, Target, VerdictArgs};
 use crate::status::show;
 
-/// Run the command.
+/// Runs `rustbalance circuit`.
 pub fn run(args: &CircuitArgs) -> ExitCode {
     match &args.command {
         CircuitSubcommand::Ban(VerdictArgs { circuit, seconds, target }) => {
-            say(*circuit, Verdict::Banned, *seconds, target, "is banned")
+            send_verdict(*circuit, Verdict::Banned, *seconds, target, "is banned")
         }
         CircuitSubcommand::Prefer(VerdictArgs { circuit, seconds, target }) => {
-            say(*circuit, Verdict::Preferred, *seconds, target, "is preferred")
+            send_verdict(*circuit, Verdict::Preferred, *seconds, target, "is preferred")
         }
         CircuitSubcommand::Forget { circuit, target } => {
-            say(*circuit, Verdict::Normal, 0, target, "is neither banned nor preferred")
+            send_verdict(*circuit, Verdict::Normal, 0, target, "is neither banned nor preferred")
         }
         CircuitSubcommand::Close { circuit, target } => show(
             target,
@@ -29,12 +31,13 @@ pub fn run(args: &CircuitArgs) -> ExitCode {
     }
 }
 
-fn say(
+/// Sets the circuit's verdict for `seconds`, and prints a confirmation that contains `outcome`.
+fn send_verdict(
     circuit: CircuitId,
     verdict: Verdict,
     seconds: u64,
     target: &Target,
-    what: &str,
+    outcome: &str,
 ) -> ExitCode {
     let lifetime = Duration::from_secs(seconds);
     let request = VerdictRequest { circuit, verdict, lifetime };
@@ -43,8 +46,8 @@ fn say(
         |socket| client::set_verdict(socket, &request),
         |()| {
             Ok(match verdict {
-                Verdict::Normal => format!("{circuit} {what}\n"),
-                _ => format!("{circuit} {what} for {seconds} s\n"),
+                Verdict::Normal => format!("{circuit} {outcome}\n"),
+                _ => format!("{circuit} {outcome} for {seconds} s\n"),
             })
         },
     )

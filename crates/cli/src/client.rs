@@ -12,30 +12,31 @@ use crate::status::{json, row, show, table};
 pub(crate) fn run(args: ClientArgs) -> ExitCode {
     match args.command {
         ClientSubcommand::Add { name, key, target } => {
-            let (key, private) = match key {
+            let (key, private_key) = match key {
                 Some(key) => (key, None),
                 None => {
-                    let (key, private) = generate();
-                    (key.into(), Some(private))
+                    let (key, private_key) = generate();
+                    (key.into(), Some(private_key))
                 }
             };
             let service = target.service.clone();
             let client_name = name.clone();
-            send(&target, &ClientsCommand::Add { service, name, key }, |answer| match private {
+            send(&target, &ClientsCommand::Add { service, name, key }, |answer| match private_key {
                 None => Ok(format!("{client_name} is authorized\n")),
-                Some(private) => {
+                Some(private_key) => {
                     eprintln!(
                         "{client_name} is authorized. This private key is printed once: save it on \
                          the client as {client_name}.auth_private in tor's ClientOnionAuthDir."
                     );
-                    Ok(format!("{}:{}\n", answer.onion.trim_end_matches(".onion"), *private))
+                    Ok(format!("{}:{}\n", answer.onion.trim_end_matches(".onion"), *private_key))
                 }
             })
         }
         ClientSubcommand::Remove { name, disconnect, target } => {
             let service = target.service.clone();
-            let done = format!("{name:?} is removed\n");
-            send(&target, &ClientsCommand::Remove { service, name, disconnect }, |_| Ok(done))
+            let confirmation = format!("{name:?} is removed\n");
+            let command = ClientsCommand::Remove { service, name, disconnect };
+            send(&target, &command, |_| Ok(confirmation))
         }
         ClientSubcommand::List { json: as_json, target } => {
             send(&target, &ClientsCommand::List { service: target.service.clone() }, |answer| {
@@ -47,7 +48,8 @@ pub(crate) fn run(args: ClientArgs) -> ExitCode {
     }
 }
 
-/// Sends a command, and prints the warnings of its answer and the text from `render`.
+/// Sends `command` to the running process. Prints the answer's warnings, and then the answer as
+/// `render` formats it.
 fn send(
     target: &ClientTarget,
     command: &ClientsCommand,

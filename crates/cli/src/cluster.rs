@@ -1,4 +1,9 @@
 //! `rustbalance cluster`: shows and manages the cluster of machines that serve one onion address.
+//!
+//! Each machine is a *node*, and one node at a time, the *publisher*, uploads the descriptors. A
+//! node is *published* while those list its introduction points; otherwise it is a *standby*.
+//! *Roulette* changes the published nodes by a random *draw* after each interval (*epoch*). *Hydra*
+//! detects that a node is flooded, and *swaps* it for a standby.
 
 use std::fs::File;
 use std::io::Read as _;
@@ -16,24 +21,24 @@ use crate::args::{
     ClusterArgs, ClusterGrant as Grant, ClusterSubcommand, EXIT_FAILED, EXIT_USAGE,
     RouletteSubcommand, Target,
 };
-use crate::hydra::swaps;
+use crate::hydra::format_swaps;
 use crate::limits::CLUSTER_TICKET_BYTES_MAX;
 use crate::status::{json, show, show_and_judge, table};
 use crate::target::socket;
 use crate::vault;
 
-/// Run the command.
+/// Runs `rustbalance cluster`.
 pub(crate) fn run(args: &ClusterArgs) -> ExitCode {
     match &args.command {
         ClusterSubcommand::Init { refound: true, target } => {
-            let next = "this node continues without the lost nodes; remove each one that will not \
-                return with `rustbalance cluster evict NODE`\n";
-            send(target, &ClusterCommand::Refound, next)
+            let confirmation = "this node continues without the lost nodes; remove each one that \
+                will not return with `rustbalance cluster evict NODE`\n";
+            send(target, &ClusterCommand::Refound, confirmation)
         }
         ClusterSubcommand::Init { target, .. } => {
-            let next = "this node is the first of its cluster; `rustbalance cluster ticket` lets \
-                another node join\n";
-            send(target, &ClusterCommand::Init, next)
+            let confirmation = "this node is the first of its cluster; `rustbalance cluster \
+                ticket` lets another node join\n";
+            send(target, &ClusterCommand::Init, confirmation)
         }
         ClusterSubcommand::Identity { target } => send(target, &ClusterCommand::Identity, ""),
         ClusterSubcommand::Ticket { holder, ttl, grant, target } => {
@@ -61,21 +66,21 @@ pub(crate) fn run(args: &ClusterArgs) -> ExitCode {
             send(target, &ClusterCommand::Leave, "this node has left its cluster\n")
         }
         ClusterSubcommand::Evict { node, target } => {
-            let done = format!("{node} is out of the cluster\n");
-            send(target, &ClusterCommand::Evict { node: node.clone() }, &done)
+            let confirmation = format!("{node} is out of the cluster\n");
+            send(target, &ClusterCommand::Evict { node: node.clone() }, &confirmation)
         }
         ClusterSubcommand::Swap { node, target } => {
-            let done = format!("a standby replaces {node} in new descriptors\n");
-            match is_unknown(target, node) {
+            let confirmation = format!("a standby replaces {node} in new descriptors\n");
+            match is_unknown_node(target, node) {
                 true => {
                     eprintln!("rustbalance: there is no node {node:?} in the cluster");
                     ExitCode::from(EXIT_USAGE)
                 }
-                false => send(target, &ClusterCommand::Swap { node: node.clone() }, &done),
+                false => send(target, &ClusterCommand::Swap { node: node.clone() }, &confirmation),
             }
         }
-        ClusterSubcommand::Roulette { command, target } => roulette(*command, target),
-        ClusterSubcommand::Status { json: as_json, target } => status(target, *as_json),
+        ClusterSubcommand::Roulette { command, target } => run_roulette(*command, target),
+        ClusterSubcommand::Status { json: as_json, target } => show_status(target, *as_json),
         ClusterSubcommand::Approve { code, target } => {
             vault::send_to_cluster(target, &ClusterVaultCommand::Approve { code: code.clone() })
         }
@@ -83,15 +88,16 @@ pub(crate) fn run(args: &ClusterArgs) -> ExitCode {
 }
 
 /// Whether the running process is in a cluster that has no node of this name or number.
-fn is_unknown(target: &Target, node: &str) -> bool {
+fn is_unknown_node(target: &Target, node: &str) -> bool {
     let status = socket(target).ok().and_then(|socket| client::status(&socket).ok());
     let members = status.and_then(|status| status.process.cluster).map(|cluster| cluster.members);
     let is_match = |member: &NodeStatus| member.node == node || member.member.to_string() == node;
     members.is_some_and(|nodes| !nodes.is_empty() && !nodes.iter().any(is_match))
 }
 
-fn roulette(command: RouletteSubcommand, target: &Target) -> ExitCode {
-    let (level, done) = match command {
+/// Runs `cluster roulette`: sets how often the published nodes change, or shows them.
+fn run_roulette(command: RouletteSubcommand, target: &Target) -> ExitCode {
+    let (level, confirmation) = match command {
         RouletteSubcommand::Off => {
             (RouletteLevel::Off, "all nodes are published, except standbys\n")
         }
@@ -108,13 +114,13 @@ fn roulette(command: RouletteSubcommand, target: &Target) -> ExitCode {
             });
         }
     };
-    send(target, &ClusterCommand::Roulette { level }, done)
+    send(target, &ClusterCommand::Roulette { level }, confirmation)
 }
 
 /// Formats Roulette's state and the nodes that it has drawn.
 fn format_roulette(roulette: &RouletteStatus) -> String {
     let published = roulette.named.join(", ");
-    let next = roulette.next_at.as_deref().unwrap_or("the next draw");
+    let next_draw = roulette.next_at.as_deref().unwrap_or("the next draw");
     match roulette.state {
         RouletteState::Off => format!("Roulette is off; published: {published}\n"),
         RouletteState::PoolTooSmall => format!(
@@ -128,18 +134,19 @@ fn format_roulette(roulette: &RouletteStatus) -> String {
         RouletteState::Running => {
             let RouletteStatus { epoch, relays_today: relays, .. } = roulette;
             format!(
-                "epoch {epoch}, until {next} at the latest; published: {published}; relays that \
-                 have seen the first service today: {relays}\n"
+                "epoch {epoch}, until {next_draw} at the latest; published: {published}; relays \
+                 that have seen the first service today: {relays}\n"
             )
         }
     }
 }
 
-/// Send a command, and print the text of its answer, or else `done`.
-fn send(target: &Target, command: &ClusterCommand, done: &str) -> ExitCode {
+/// Sends `command` to the running process, and prints the text of the answer. If the answer has no
+/// text, prints `confirmation`.
+fn send(target: &Target, command: &ClusterCommand, confirmation: &str) -> ExitCode {
     let ask = |socket: &Path| client::order_cluster(socket, command);
     show(target, ask, |answer| {
-        Ok(answer.text.as_ref().map_or_else(|| done.to_owned(), |text| format!("{text}\n")))
+        Ok(answer.text.as_ref().map_or_else(|| confirmation.to_owned(), |text| format!("{text}\n")))
     })
 }
 
@@ -151,7 +158,9 @@ fn read_ticket(fd: RawFd) -> std::io::Result<String> {
     Ok(text)
 }
 
-fn status(target: &Target, as_json: bool) -> ExitCode {
+/// Runs `cluster status`. Exits with 1 if this process is not a cluster node, if the cluster has no
+/// quorum, or if it cannot publish for lack of keys.
+fn show_status(target: &Target, as_json: bool) -> ExitCode {
     let is_healthy = |status: &Option<ClusterStatus>| {
         status.as_ref().is_some_and(|cluster| cluster.quorum && !lacks_keys(cluster))
     };
@@ -161,7 +170,7 @@ fn status(target: &Target, as_json: bool) -> ExitCode {
         (false, Some(status)) => {
             let problems: String =
                 status.problems().iter().map(|text| format!("{text}\n")).collect();
-            Ok(problems + &human(status))
+            Ok(problems + &format_status(status))
         }
         (false, None) => {
             Ok("this process is not a cluster node: [cluster] is not enabled\n".to_owned())
@@ -170,17 +179,17 @@ fn status(target: &Target, as_json: bool) -> ExitCode {
     show_and_judge(target, ask, render, is_healthy)
 }
 
-/// Whether there is no publisher, and the keys are unlocked on none of the nodes whose key state is
-/// known.
+/// Whether the cluster has no publisher, and no node has usable keys. Only nodes whose key state is
+/// known count, and there must be at least one of them.
 fn lacks_keys(status: &ClusterStatus) -> bool {
-    let mut known = status.members.iter().filter_map(|member| member.keys).peekable();
+    let mut key_states = status.members.iter().filter_map(|member| member.keys).peekable();
     status.publisher.is_none()
-        && known.peek().is_some()
-        && known.all(|keys| keys != KeysState::Open)
+        && key_states.peek().is_some()
+        && key_states.all(|keys| keys != KeysState::Open)
 }
 
 /// Formats the cluster's status as text.
-fn human(status: &ClusterStatus) -> String {
+fn format_status(status: &ClusterStatus) -> String {
     let ClusterStatus { node, publisher, next_draw_at, members, .. } = status;
     let state = match status.role {
         NodeRole::Outside => {
@@ -222,7 +231,7 @@ fn human(status: &ClusterStatus) -> String {
     for peer in members {
         let NodeStatus { node: name, member, points, skew_ms, heard_ms, .. } = peer;
         let is_this_node = Some(*member) == status.member;
-        let for_peers = |value: Option<String>| match is_this_node {
+        let unless_this_node = |value: Option<String>| match is_this_node {
             true => "this node".to_owned(),
             false => value.unwrap_or_else(|| "not yet".to_owned()),
         };
@@ -233,7 +242,7 @@ fn human(status: &ClusterStatus) -> String {
                 + if peer.named { "" } else { ", stands by" }
                 + if peer.flooded { ", flooded" } else { "" },
             points.to_string(),
-            for_peers(heard_ms.map(ago)),
+            unless_this_node(heard_ms.map(format_ago)),
             skew_ms.map_or_else(String::new, |ms| format!("{ms:+} ms")),
         ]);
     }
@@ -243,11 +252,12 @@ fn human(status: &ClusterStatus) -> String {
     state + &missing + &lost + &away + &table(&rows) + &reasons + &format_hydra(&status.hydra)
 }
 
-fn ago(ms: u64) -> String {
+fn format_ago(ms: u64) -> String {
     if ms < 10_000 { format!("{ms} ms ago") } else { format!("{} s ago", ms / 1000) }
 }
 
-/// Formats Hydra's state and its swaps; empty if no node is flooded and none was ever swapped.
+/// Formats the state of flood detection and the number of swaps. Returns an empty string if no node
+/// is flooded and none was ever swapped.
 fn format_hydra(hydra: &NodesHydraStatus) -> String {
     let state = match hydra.state {
         HydraState::Calm if hydra.swaps_total == 0 => return String::new(),
@@ -258,7 +268,7 @@ fn format_hydra(hydra: &NodesHydraStatus) -> String {
         HydraState::All => "all published nodes are flooded",
         HydraState::Exhausted => "a node is flooded, and there were too many swaps already",
     };
-    format!("\n{state}; {}\n", swaps(hydra.swaps_total, hydra.last_swap_at.as_deref()))
+    format!("\n{state}; {}\n", format_swaps(hydra.swaps_total, hydra.last_swap_at.as_deref()))
 }
 
 #[cfg(test)]
@@ -267,7 +277,7 @@ mod tests {
         ClusterStatus, HydraState, NodeRole, NodeState, NodeStatus, NodesHydraStatus,
     };
 
-    use super::human;
+    use super::format_status;
 
     #[test]
     fn people_read_who_publishes_and_which_node_is_silent() {
@@ -297,7 +307,7 @@ mod tests {
             members,
             ..ClusterStatus::default()
         };
-        let text = human(&cluster);
+        let text = format_status(&cluster);
         assert!(
             text.starts_with("a publishes\n1 of 2 nodes answer; b was last heard 9 s"),
             "{text}"
@@ -307,9 +317,9 @@ mod tests {
         assert!(!text.contains("swaps"), "{text}");
         let state = HydraState::Exhausted;
         let hydra = NodesHydraStatus { state, swaps_total: 12, ..NodesHydraStatus::default() };
-        let text = human(&ClusterStatus { hydra, ..cluster.clone() });
+        let text = format_status(&ClusterStatus { hydra, ..cluster.clone() });
         assert!(text.ends_with("too many swaps already; 12 swaps\n"), "{text}");
-        let outside = human(&ClusterStatus { role: NodeRole::Outside, ..cluster });
+        let outside = format_status(&ClusterStatus { role: NodeRole::Outside, ..cluster });
         assert!(outside.contains("cluster init"), "{outside}");
     }
 }

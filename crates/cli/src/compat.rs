@@ -1,10 +1,11 @@
-//! Argument types as earlier releases published them, before they gained flags and subcommands, and
-//! the functions that take them. Only the re-exports in the library's `src/compat/cli.rs` use this
-//! module.
+//! Keeps the command line types of earlier releases in the library's API. Each `Released*` type has
+//! the fields and variants that it was released with, without the flags and subcommands added
+//! since. The functions that take these types are here too. Only the re-exports in the library's
+//! `src/compat/cli.rs` use this module.
 //!
-//! A released type defines no argument and no help text. Its current counterpart in [`crate::args`]
-//! parses the command line, and the result is converted: a newer flag is dropped, and a newer
-//! subcommand is an error.
+//! A released type has no clap attributes or help texts of its own. Its current counterpart in
+//! [`crate::args`] parses the command line, and the result is converted. The conversion drops a
+//! newer flag, and fails for a newer subcommand.
 
 #![expect(missing_docs, reason = "fields and variants are documented at their counterparts")]
 
@@ -30,11 +31,11 @@ use crate::args::{RunArgs, print_error};
 use crate::configuration::{error_lines, from_files, from_run_args};
 use crate::{check, doctor, import, key};
 
-/// Reads the command line `arguments`, the program's name first.
+/// Parses the command line. The first of the `arguments` is the program's name.
 ///
 /// # Errors
-/// The exit code, after the help or the mistake was printed: 0 for `--help` and `--version`,
-/// [`EXIT_USAGE`](crate::args::EXIT_USAGE) for a wrong command line.
+/// Prints the help, the version or the usage error, and returns the exit code: 0 for `--help` and
+/// `--version`, [`EXIT_USAGE`](crate::args::EXIT_USAGE) for a wrong command line.
 pub fn parse<I, T>(arguments: I) -> Result<ReleasedCli, u8>
 where
     I: IntoIterator<Item = T>,
@@ -74,10 +75,10 @@ pub fn configuration(
 }
 
 impl RunArgs {
-    /// Returns the configuration that these arguments make.
+    /// Returns the configuration that `rustbalance run` would use with these arguments.
     ///
     /// # Errors
-    /// A sentence for each mistake, and for each configuration key that [`Config`] cannot hold.
+    /// One message for each mistake, and for each configuration key that [`Config`] cannot hold.
     pub fn config(&self) -> Result<Config, Vec<String>> {
         Config::try_from(from_run_args(self)?).map_err(error_lines)
     }

@@ -1,4 +1,4 @@
-//! `rustbalance completions`: prints what a shell needs to complete our command line.
+//! `rustbalance completions`: prints a shell's completion script for the `rustbalance` command.
 
 use std::io::Write as _;
 use std::process::ExitCode;
@@ -8,7 +8,7 @@ use clap_complete::Shell;
 
 use crate::args::{Cli, CompletionsArgs, EXIT_FAILED};
 
-/// Run the command.
+/// Runs `rustbalance completions`.
 pub fn run(args: &CompletionsArgs) -> ExitCode {
     let written = std::io::stdout().write_all(&script(args.shell));
     match written {

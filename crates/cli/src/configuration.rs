@@ -1,4 +1,4 @@
-//! Loads the configuration that a command line names.
+//! Loads the configuration for a subcommand, from the files or flags on its command line.
 
 use std::path::Path;
 
@@ -8,10 +8,11 @@ use rustbalance_config::{Config, ConfigError, FullConfig};
 use crate::args::RunArgs;
 use crate::onionbalance;
 
-/// Returns the configuration of `rustbalance run`: from its files, or else from its flags alone.
+/// Returns the configuration for `rustbalance run`. Loads it from the files that `args` names, or
+/// builds it from the flags if `args` names no file.
 ///
 /// # Errors
-/// A sentence for each mistake.
+/// One message for each mistake in the configuration.
 pub(crate) fn from_run_args(args: &RunArgs) -> Result<FullConfig, Vec<String>> {
     let config = match (&args.onionbalance, &args.config) {
         (Some(file), _) => onionbalance::config(file.as_deref(), args)?,
@@ -21,21 +22,22 @@ pub(crate) fn from_run_args(args: &RunArgs) -> Result<FullConfig, Vec<String>> {
     config.with_overrides(&args.overrides()).map_err(error_lines)
 }
 
-/// Loads the files of `--config` and `--onionbalance` together; `None` if neither is given.
+/// Loads the files of `--config` and `--onionbalance`; returns `None` if neither is given. If both
+/// are given, OnionBalance's file supplies the services, and the other file the remaining settings.
 pub(crate) fn from_files(
     config: Option<&Path>,
     onionbalance: Option<&Path>,
 ) -> Option<Result<FullConfig, ConfigError>> {
     match (onionbalance, config) {
         (Some(file), base) => {
-            Some(OnionBalance::load(file).and_then(|found| found.into_full_config(base, None)))
+            Some(OnionBalance::load(file).and_then(|parsed| parsed.into_full_config(base, None)))
         }
         (None, Some(file)) => Some(FullConfig::load(file)),
         (None, None) => None,
     }
 }
 
-/// Splits an error into a sentence for each mistake.
+/// Splits an error's text into its lines, one for each mistake.
 pub(crate) fn error_lines(error: ConfigError) -> Vec<String> {
     error.to_string().lines().map(str::to_owned).collect()
 }

@@ -1,5 +1,5 @@
-//! `rustbalance ctor`: writes the files of the classic stack of C tor daemons, OnionBalance and
-//! HAProxy, which the operator runs.
+//! `rustbalance ctor` (for "C tor"): writes the files with which C tor daemons, OnionBalance and
+//! HAProxy serve an onion address instead of RustBalance. The operator starts those programs.
 
 use std::io::Write;
 use std::process::ExitCode;
@@ -17,8 +17,8 @@ use crate::limits::CONFIG_FILE_BYTES_MAX;
 use crate::logging::{print_stderr, warn};
 use crate::passphrase;
 
-/// Runs the command. Exits with 0, with 1 after an error message, or with 78 if the configuration
-/// is wrong.
+/// Runs `rustbalance ctor`. Exits with 0, with 1 after an error message, or with 78 if the
+/// configuration is wrong.
 pub fn run(args: &CtorArgs) -> ExitCode {
     let CtorSubcommand::Generate(args) = &args.command;
     match execute(args, &mut std::io::stdout().lock()) {
@@ -30,8 +30,8 @@ pub fn run(args: &CtorArgs) -> ExitCode {
     }
 }
 
-/// Returns the part of the configuration that the generated programs support, with a warning for
-/// each configuration key that is left out because [`Config`] has no field for it.
+/// Returns the part of the configuration that the generated files can express, which is the part
+/// that [`Config`] has fields for. Adds a warning for each configuration key that is left out.
 fn supported_config(full: FullConfig) -> Config {
     let mut config = full.config.clone();
     for Problem { key, .. } in Config::try_from(full).err().iter().flat_map(ConfigError::problems) {
@@ -40,12 +40,14 @@ fn supported_config(full: FullConfig) -> Config {
     config
 }
 
+/// Writes the files, and prints the onion addresses. An error holds the exit code and the messages.
 fn execute(args: &GenerateArgs, out: &mut impl Write) -> Result<(), (u8, Vec<String>)> {
     let config_error = |errors: Vec<String>| (EXIT_CONFIG, errors);
     let failed = |error: String| (EXIT_FAILED, vec![error]);
     let config = match &args.config {
         Some(file) => {
-            supported_config(FullConfig::load(file).map_err(|error| config_error(lines(&error)))?)
+            let full = FullConfig::load(file).map_err(|error| config_error(error_lines(&error)))?;
+            supported_config(full)
         }
         None => {
             // Look for keys in the output directory. A service without a key there gets a new key.
@@ -54,21 +56,21 @@ fn execute(args: &GenerateArgs, out: &mut impl Write) -> Result<(), (u8, Vec<Str
             config
         }
     };
-    if let Some(private) =
+    if let Some(private_service) =
         config.services.iter().find(|service| service.settings.clients_directory.is_some())
     {
         return Err(config_error(vec![format!(
             "service {:?} has authorized clients, and OnionBalance would publish it to everybody; \
              use `rustbalance run`, which can manage C tor daemons",
-            private.settings.name
+            private_service.settings.name
         )]));
     }
-    let extra = match &args.torrc_extra {
+    let torrc_extra = match &args.torrc_extra {
         Some(file) => read_text(file, CONFIG_FILE_BYTES_MAX)
             .map_err(|error| failed(format!("cannot read {}: {error}", file.display())))?,
         None => String::new(),
     };
-    if let Some(problem) = config.proxy_problem(&extra) {
+    if let Some(problem) = config.proxy_problem(&torrc_extra) {
         return Err(config_error(vec![format!("--torrc-extra: {problem}")]));
     }
     let cpus = match &config.turbo.cores {
@@ -80,7 +82,7 @@ fn execute(args: &GenerateArgs, out: &mut impl Write) -> Result<(), (u8, Vec<Str
         daemons: args.instances,
         cpus,
         debian: args.debian,
-        extra,
+        extra: torrc_extra,
     };
     for warning in &config.warnings {
         warn(warning);
@@ -108,12 +110,14 @@ fn execute(args: &GenerateArgs, out: &mut impl Write) -> Result<(), (u8, Vec<Str
     Ok(())
 }
 
-/// Extracts each service's master key, because OnionBalance cannot use credentials or sealed keys.
+/// Returns each service's master key, or `None` for a service that has no key yet. Fails for a key
+/// that is still sealed (encrypted), and for credentials (keys derived for some time periods),
+/// because OnionBalance can use neither.
 fn master_keys(
     config: &Config,
     keys: Vec<Option<Found>>,
 ) -> Result<Vec<Option<MasterKey>>, Vec<String>> {
-    let master = |(service, found): (&Service, Option<Found>)| {
+    let master_key = |(service, found): (&Service, Option<Found>)| {
         let keys = match found {
             Some(Found::Keys(keys)) => keys,
             None => return Ok(None),
@@ -136,10 +140,10 @@ fn master_keys(
             )]),
         }
     };
-    config.services.iter().zip(keys).map(master).collect()
+    config.services.iter().zip(keys).map(master_key).collect()
 }
 
 /// Splits a configuration error into one sentence for each problem.
-fn lines(error: &ConfigError) -> Vec<String> {
+fn error_lines(error: &ConfigError) -> Vec<String> {
     error.to_string().lines().map(str::to_owned).collect()
 }

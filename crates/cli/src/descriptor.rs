@@ -1,4 +1,8 @@
-//! `rustbalance descriptor`: what was published, and what the HSDirs hold.
+//! `rustbalance descriptor`: `show` prints the descriptors that the running process has published.
+//! `verify` makes the process fetch them back from the HSDirs, and prints what each HSDir holds.
+//!
+//! A descriptor lists introduction points (*points*) of several *instances*, each of which carries
+//! a part of the service.
 
 use std::io::Write as _;
 use std::process::ExitCode;
@@ -12,7 +16,7 @@ use rustbalance_admin::status::{
 use crate::args::{DescriptorArgs, DescriptorSubcommand, EXIT_FAILED, Target, VerifyArgs};
 use crate::status::{Rows, bytes, json, number, row, show_and_judge, table};
 
-/// Run the command.
+/// Runs `rustbalance descriptor`.
 pub fn run(args: &DescriptorArgs) -> ExitCode {
     match &args.command {
         DescriptorSubcommand::Show { service, json, target } => {
@@ -25,50 +29,54 @@ pub fn run(args: &DescriptorArgs) -> ExitCode {
     }
 }
 
+/// Runs `descriptor show`, for one service or for all.
 fn show(service: Option<&str>, as_json: bool, target: &Target) -> ExitCode {
     let ask = |socket: &std::path::Path| {
-        let mut all = client::descriptors(socket)?;
-        all.retain(|one| service.is_none_or(|name| one.service == name));
-        match (service, all.is_empty()) {
+        let mut services = client::descriptors(socket)?;
+        services.retain(|status| service.is_none_or(|name| status.service == name));
+        match (service, services.is_empty()) {
             (Some(name), true) => Err(AskError::Refused {
                 path: socket.to_owned(),
                 text: format!("there is no service {name}"),
             }),
-            _ => Ok(all),
+            _ => Ok(services),
         }
     };
-    let render = |all: &Vec<PublishedStatus>| match as_json {
-        true => json(all),
-        false => Ok(all.iter().map(published).collect::<Vec<_>>().join("\n")),
+    let render = |services: &Vec<PublishedStatus>| match as_json {
+        true => json(services),
+        false => Ok(services.iter().map(format_published).collect::<Vec<_>>().join("\n")),
     };
     show_and_judge(target, ask, render, |_| true)
 }
 
+/// Runs `descriptor verify` once. Exits with 1 unless every HSDir holds the newest descriptor.
 fn verify(args: &VerifyArgs) -> ExitCode {
-    let render = |all: &Vec<VerifiedStatus>| match args.json {
-        true => json(all),
-        false => Ok(all.iter().map(verified).collect::<Vec<_>>().join("\n")),
+    let render = |services: &Vec<VerifiedStatus>| match args.json {
+        true => json(services),
+        false => Ok(services.iter().map(format_verified).collect::<Vec<_>>().join("\n")),
     };
     let ask = |socket: &std::path::Path| client::verify(socket, args.service.as_deref());
-    show_and_judge(&args.target, ask, render, |all| is_good(all))
+    show_and_judge(&args.target, ask, render, |services| is_good(services))
 }
 
-/// `descriptor verify --watch`. Ends when the service does not answer, or the reader has gone.
+/// Runs `descriptor verify --watch`. Returns when the running process does not answer, or when
+/// standard output is closed.
 fn watch(args: &VerifyArgs) -> ExitCode {
     loop {
         let mut alarms = Vec::new();
-        let mut asked = false;
-        let render = |all: &Vec<VerifiedStatus>| {
-            asked = true;
-            alarms.extend(all.iter().filter(|one| one.alarm).filter_map(|one| one.reason.clone()));
+        let mut has_answered = false;
+        let render = |services: &Vec<VerifiedStatus>| {
+            has_answered = true;
+            let alarmed = services.iter().filter(|service| service.alarm);
+            alarms.extend(alarmed.filter_map(|service| service.reason.clone()));
             match args.json {
-                true => serde_json::to_string(all).map(|text| text + "\n"),
-                false => Ok(all.iter().map(in_one_line).collect()),
+                true => serde_json::to_string(services).map(|text| text + "\n"),
+                false => Ok(services.iter().map(format_summary).collect()),
             }
         };
         let ask = |socket: &std::path::Path| client::verify(socket, args.service.as_deref());
         let code = show_and_judge(&args.target, ask, render, |_| true);
-        if !asked {
+        if !has_answered {
             return code;
         }
         for alarm in alarms {
@@ -81,44 +89,47 @@ fn watch(args: &VerifyArgs) -> ExitCode {
     }
 }
 
-/// Whether every HSDir of every service holds the newest.
-fn is_good(all: &[VerifiedStatus]) -> bool {
-    !all.is_empty() && all.iter().all(VerifiedStatus::is_good)
+/// Whether every HSDir of every service holds the newest descriptor, and no service has an alarm.
+fn is_good(services: &[VerifiedStatus]) -> bool {
+    !services.is_empty() && services.iter().all(VerifiedStatus::is_good)
 }
 
-/// Where an HSDir stands.
-fn place(hsdir: &Position) -> String {
-    let asked = if hsdir.asked { "" } else { " (spare)" };
-    format!("{}/{}{asked}", hsdir.replica, hsdir.position)
+/// Formats an HSDir's place on the hash ring as `replica/position`. An HSDir that stores the
+/// descriptor but that clients do not ask is marked as a spare.
+fn format_position(hsdir: &Position) -> String {
+    let spare_mark = if hsdir.asked { "" } else { " (spare)" };
+    format!("{}/{}{spare_mark}", hsdir.replica, hsdir.position)
 }
 
-/// Points by instance: `0:3 1:3`.
-fn shares(shares: &[Share]) -> String {
-    let one = |share: &Share| format!("{}:{}", share.instance, share.points);
+/// Formats how many introduction points each instance has, as `instance:points`: `0:3 1:3`.
+fn format_shares(shares: &[Share]) -> String {
+    let format_share = |share: &Share| format!("{}:{}", share.instance, share.points);
     match shares.is_empty() {
         true => "-".to_owned(),
-        false => shares.iter().map(one).collect::<Vec<_>>().join(" "),
+        false => shares.iter().map(format_share).collect::<Vec<_>>().join(" "),
     }
 }
 
-/// A word of the status document.
-fn word(state: impl std::fmt::Debug) -> String {
+/// Returns the name of an enum variant in lower case, as the JSON output has it.
+fn state_name(state: impl std::fmt::Debug) -> String {
     format!("{state:?}").to_lowercase()
 }
 
-/// What a service has published, for people.
-fn published(service: &PublishedStatus) -> String {
+/// Formats the descriptors that a service has published.
+fn format_published(service: &PublishedStatus) -> String {
     let mut text = format!("{} {}\n", service.service, service.onion);
     if service.descriptors.is_empty() {
         text.push_str("nothing is published yet\n");
     }
-    for one in &service.descriptors {
-        text.push_str(&descriptor(one));
+    for published in &service.descriptors {
+        text.push_str(&format_descriptor(published));
     }
     text
 }
 
-fn descriptor(published: &PublishedDescriptor) -> String {
+/// Formats one time period's descriptor: a summary, a table of its documents, and a table of the
+/// uploads. The documents are variants of the descriptor; each HSDir gets one of them.
+fn format_descriptor(published: &PublishedDescriptor) -> String {
     let PublishedDescriptor { descriptor, documents, hsdirs } = published;
     let mut text = format!(
         "\nperiod {}, revision {}, {} introduction points, on {}/{} HSDirs since {}\n",
@@ -130,70 +141,76 @@ fn descriptor(published: &PublishedDescriptor) -> String {
         descriptor.published_at
     );
     let mut rows: Rows = vec![row(["document", "size", "points of each instance"])];
-    rows.extend(documents.iter().map(|one| {
-        vec![one.variant.to_string(), bytes(Some(one.size_bytes as u64)), shares(&one.points)]
+    rows.extend(documents.iter().map(|document| {
+        vec![
+            document.variant.to_string(),
+            bytes(Some(document.size_bytes as u64)),
+            format_shares(&document.points),
+        ]
     }));
     text.push_str(&table(&rows));
     let mut rows: Rows =
         vec![row(["HSDir", "document", "state", "attempts", "uploaded", "last error"])];
-    rows.extend(hsdirs.iter().map(|one| {
+    rows.extend(hsdirs.iter().map(|upload| {
         vec![
-            place(&one.hsdir),
-            one.variant.to_string(),
-            word(one.state),
-            one.attempts.to_string(),
-            one.uploaded_at.clone().unwrap_or_else(|| "-".to_owned()),
-            one.error.clone().unwrap_or_else(|| "-".to_owned()),
+            format_position(&upload.hsdir),
+            upload.variant.to_string(),
+            state_name(upload.state),
+            upload.attempts.to_string(),
+            upload.uploaded_at.clone().unwrap_or_else(|| "-".to_owned()),
+            upload.error.clone().unwrap_or_else(|| "-".to_owned()),
         ]
     }));
     text.push_str(&table(&rows));
     text
 }
 
-/// What the HSDirs of a service hold, for people.
-fn verified(service: &VerifiedStatus) -> String {
-    let mut text = in_one_line(service);
-    let Some(found) = &service.verification else { return text };
+/// Formats the result of a service's verification: a summary, and a table row for each HSDir.
+fn format_verified(service: &VerifiedStatus) -> String {
+    let mut text = format_summary(service);
+    let Some(verification) = &service.verification else { return text };
     let head = ["period", "HSDir", "holds", "revision", "expected", "points", "of each instance"];
     let mut rows: Rows = vec![row(head)];
-    rows.extend(found.hsdirs.iter().map(|one| {
+    rows.extend(verification.hsdirs.iter().map(|check| {
         let mut cells = vec![
-            one.period.to_string(),
-            place(&one.hsdir),
-            word(one.state),
-            number(one.revision),
-            one.expected_revision.to_string(),
-            one.intro_points.to_string(),
-            shares(&one.points),
+            check.period.to_string(),
+            format_position(&check.hsdir),
+            state_name(check.state),
+            number(check.revision),
+            check.expected_revision.to_string(),
+            check.intro_points.to_string(),
+            format_shares(&check.points),
         ];
-        cells.extend(one.error.clone());
+        cells.extend(check.error.clone());
         cells
     }));
     text.push_str(&table(&rows));
-    text.extend(service.nodes.iter().map(|(at, name)| format!("instance {at} is node {name}\n")));
+    text.extend(service.nodes.iter().map(|(id, name)| format!("instance {id} is node {name}\n")));
     text
 }
 
-fn in_one_line(service: &VerifiedStatus) -> String {
-    let Some(found) = &service.verification else {
+/// Formats one line that counts a service's HSDirs by state, or says why they were not asked.
+fn format_summary(service: &VerifiedStatus) -> String {
+    let Some(verification) = &service.verification else {
         let reason = service.reason.as_deref().unwrap_or("the HSDirs were not asked");
         return format!("{}: {reason}\n", service.service);
     };
     let counts = Verification::states().into_iter().filter_map(|state| {
-        let count = found.count(state);
-        (count > 0).then(|| format!("{count} {}", word(state)))
+        let count = verification.count(state);
+        (count > 0).then(|| format!("{count} {}", state_name(state)))
     });
     let counts: Vec<String> = counts.collect();
     let alarm = if service.alarm { ", ALARM" } else { "" };
-    let (time, all) = (&found.checked_at, found.hsdirs.len());
-    format!("{time} {}: of {all} HSDirs {}{alarm}\n", service.service, counts.join(", "))
+    let time = &verification.checked_at;
+    let total = verification.hsdirs.len();
+    format!("{time} {}: of {total} HSDirs {}{alarm}\n", service.service, counts.join(", "))
 }
 
 #[cfg(test)]
 mod tests {
     use rustbalance_admin::status::{PublishedStatus, VerifiedStatus};
 
-    use super::{in_one_line, is_good, published, verified};
+    use super::{format_published, format_summary, format_verified, is_good};
 
     /// What the admin socket says, as `docs/reference/descriptors.md` shows it.
     const VERIFIED: &str = r#"{ "service": "main", "onion": "x.onion", "reason": null,
@@ -224,7 +241,7 @@ mod tests {
     #[test]
     fn every_hsdir_has_a_line_and_one_that_does_not_hold_the_newest_spoils_it() {
         let mut service: VerifiedStatus = serde_json::from_str(VERIFIED).expect("the contract");
-        let text = verified(&service);
+        let text = format_verified(&service);
         let first = "2026-01-01T00:00:00Z main: of 2 HSDirs 1 newest, 1 unreachable\n";
         assert!(text.starts_with(first), "{text}");
         assert!(text.contains("2/4 (spare)  unreachable  -         124       0       -"), "{text}");
@@ -237,16 +254,16 @@ mod tests {
         assert!(is_good(&[service.clone()]));
         service.alarm = true;
         assert!(!is_good(&[service.clone()]));
-        assert!(in_one_line(&service).ends_with("1 newest, ALARM\n"));
+        assert!(format_summary(&service).ends_with("1 newest, ALARM\n"));
         (service.verification, service.reason) = (None, Some("nothing yet".to_owned()));
         assert!(!is_good(&[service.clone()]));
-        assert_eq!(verified(&service), "main: nothing yet\n");
+        assert_eq!(format_verified(&service), "main: nothing yet\n");
     }
 
     #[test]
     fn every_receipt_has_a_line() {
         let service: PublishedStatus = serde_json::from_str(PUBLISHED).expect("the contract");
-        let text = published(&service);
+        let text = format_published(&service);
         assert!(text.starts_with("main x.onion\n\nperiod 20779, revision 124, 6 int"), "{text}");
         assert!(text.contains("0         14.4 kB  0:3 1:3\n"), "{text}");
         assert!(text.contains("1/1          0         ok      1         2026-01-01T00:00:01Z  -"));

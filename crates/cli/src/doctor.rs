@@ -1,8 +1,8 @@
 //! `rustbalance doctor`: checks this machine and the configuration for problems before a start.
 //!
 //! Each finding is a line: `ok`, `warn` or `fail`, what was checked, what was found, and what to
-//! do. Exits with 1 when anything fails. Starts and writes nothing. The last line reports what
-//! `tune apply` would change.
+//! do. The last line reports what `rustbalance tune apply` would change. The command starts and
+//! writes nothing, and exits with 1 if any check fails.
 
 use std::io::Write as _;
 use std::process::ExitCode;
@@ -20,13 +20,13 @@ use rustbalance_vault::unlock::{Found, Unlocker};
 use crate::args::{DoctorArgs, EXIT_FAILED};
 use crate::configuration;
 
-/// Run the command.
+/// Runs `rustbalance doctor`.
 pub(crate) fn run(args: &DoctorArgs) -> ExitCode {
     let mut findings = machine::findings();
     let loaded = configuration::from_files(args.config.as_deref(), args.onionbalance.as_deref());
     let loaded = loaded.map(|full| Ok(full?.config));
-    let valid = loaded.as_ref().and_then(|loaded| loaded.as_ref().ok());
-    let tuning = machine::tuning(&tune::wanting(valid));
+    let valid_config = loaded.as_ref().and_then(|loaded| loaded.as_ref().ok());
+    let tuning = machine::tuning(&tune::pending_changes(valid_config));
     let defaults = Config::from_backends(&[], true);
     let config = loaded.as_ref().map_or(Some(&defaults), |loaded| loaded.as_ref().ok());
     let capacity = config.map(|config| {
@@ -44,7 +44,8 @@ pub(crate) fn run(args: &DoctorArgs) -> ExitCode {
     exit_code(&findings)
 }
 
-/// Checks the directories, keys and arti's settings of the configuration, or of the default one.
+/// Checks a configuration's directories, keys and settings for arti. Checks the default
+/// configuration if `loaded` is `None`.
 fn configuration_findings(loaded: Option<Result<Config, ConfigError>>) -> Vec<Finding> {
     let config = match loaded {
         Some(Ok(config)) => config,
@@ -52,25 +53,25 @@ fn configuration_findings(loaded: Option<Result<Config, ConfigError>>) -> Vec<Fi
         None => Config::from_backends(&[], true),
     };
     let problems = preflight::problems_without_control_port(&config);
-    let mut findings: Vec<Finding> = problems.iter().map(problem).collect();
-    let is_fine = |what: &str| problems.iter().all(|problem| problem.what != what);
-    if is_fine("state_dir") {
-        let can = if config.state_dir.exists() { "can be used" } else { "can be made" };
-        let text = format!("{} {can}", config.state_dir.display());
+    let mut findings: Vec<Finding> = problems.iter().map(start_problem_finding).collect();
+    let has_no_problem = |what: &str| problems.iter().all(|problem| problem.what != what);
+    if has_no_problem("state_dir") {
+        let usability = if config.state_dir.exists() { "can be used" } else { "can be made" };
+        let text = format!("{} {usability}", config.state_dir.display());
         findings.push(finding(Grade::Ok, "state_dir", text));
     }
-    if is_fine("admin socket") {
+    if has_no_problem("admin socket") {
         let text = format!("{} can be made", config.admin_socket().display());
         findings.push(finding(Grade::Ok, "admin socket", text));
     }
-    if is_fine("listener") {
+    if has_no_problem("listener") {
         findings.extend(config.listens.iter().map(|listen| {
             finding(Grade::Ok, "listener", format!("no other process has {}", listen.address))
         }));
     }
     let cluster = preflight::cluster_warning(&config, &problems);
     findings.extend(cluster.map(|text| finding(Grade::Fail, "cluster", text)));
-    findings.extend(credentials(&config));
+    findings.extend(key_findings(&config));
     let log = crate::logging::check(&config.log).err();
     findings.extend(log.map(|text| finding(Grade::Fail, "log", text)));
     findings.push(machine::rings(sizing::plan(&config).data.len()));
@@ -81,14 +82,16 @@ fn configuration_findings(loaded: Option<Result<Config, ConfigError>>) -> Vec<Fi
     findings
 }
 
-/// Reports when each service's credentials expire. On a cluster node, also warns of each unsealed
-/// master key. Unreadable files are left to [`preflight`].
-fn credentials(config: &Config) -> Vec<Finding> {
+/// Reports when each service's credentials (keys derived for some time periods) expire. On a
+/// cluster node, also warns of each master key that is not sealed (encrypted on disk). Skips the
+/// check if a key file is unreadable, because [`preflight`] reports that.
+fn key_findings(config: &Config) -> Vec<Finding> {
     let keys = preflight::existing_keys(config, &Unlocker::closed()).unwrap_or_default();
     let check_keys = |(service, keys): (&Service, Option<Found>)| {
         let Some(Found::Keys(keys)) = keys else { return None };
         let Some(until) = keys.until() else {
-            return config.cluster.enabled.then(|| unsealed(config, service));
+            // Only a master key has no expiry.
+            return config.cluster.enabled.then(|| unsealed_key_warning(config, service));
         };
         let (grade, text) = match keys.ending(SystemTime::now()) {
             None => (Grade::Ok, format!("they last until {}", rfc3339(until))),
@@ -101,7 +104,7 @@ fn credentials(config: &Config) -> Vec<Finding> {
 }
 
 /// Returns the warning about a node's unsealed master key, with the commands that seal it.
-fn unsealed(config: &Config, service: &Service) -> Finding {
+fn unsealed_key_warning(config: &Config, service: &Service) -> Finding {
     let name = &service.settings.name;
     let file = config.key_file(service);
     let text = format!(
@@ -113,14 +116,15 @@ fn unsealed(config: &Config, service: &Service) -> Finding {
     finding(Grade::Warn, "key", text)
 }
 
-/// Grades a problem that would keep `run` from starting. A running service is only a warning.
-fn problem(found: &StartProblem) -> Finding {
-    match found.lasts {
+/// Converts a problem that would keep `rustbalance run` from starting into a failed finding. If the
+/// problem is only that the service already runs, the finding is a warning.
+fn start_problem_finding(problem: &StartProblem) -> Finding {
+    match problem.lasts {
         Lasts::Running => {
             let text = "the service is running; `rustbalance status` shows its state";
-            finding(Grade::Warn, found.what, text)
+            finding(Grade::Warn, problem.what, text)
         }
-        _ => finding(Grade::Fail, found.what, found.text.clone()),
+        _ => finding(Grade::Fail, problem.what, problem.text.clone()),
     }
 }
 

@@ -1,7 +1,7 @@
 //! Keeps the newest lines of the log, from `info` up, for `rustbalance events` and the dashboard.
 //!
-//! The part of the log that adds events runs on the thread that an event comes from. What
-//! [`crate::log_repeats`] leaves out of the log does not come here either.
+//! [`EventLayer`] stores each event on the thread that logs it. Repeated warnings that
+//! [`crate::log_repeats`] filters out of the log are not stored either.
 
 use std::fmt::{self, Write as _};
 
@@ -11,15 +11,19 @@ use tracing::{Event, Level, Subscriber};
 use tracing_subscriber::Layer;
 use tracing_subscriber::layer::Context;
 
+/// The newest log lines of this process.
 pub(crate) static ENTRIES: Entries = Entries::new();
 
+/// A `tracing` layer that adds each event from `info` up to the given list.
 pub(crate) struct EventLayer(pub(super) &'static Entries);
 
-/// What an event says: its message, then its fields, as the log's lines have them.
+/// Collects the text of one event from its fields.
 #[derive(Default)]
 struct EventText {
+    /// The value of the field `service`, which names an onion service.
     service: Option<String>,
     message: String,
+    /// All other fields, each as ` name=value`, as in a line of the log.
     fields: String,
 }
 
@@ -32,10 +36,10 @@ impl Visit for EventText {
     }
 
     fn record_debug(&mut self, field: &Field, value: &dyn fmt::Debug) {
-        // Writing to a text never fails.
+        // Writing to a `String` never fails.
         let _ = match field.name() {
             "message" => write!(self.message, "{value:?}"),
-            // It was given by its `Debug` or `Display`.
+            // The event has `service = ?name` or `service = %name`; `Debug` adds quotes.
             "service" => {
                 self.service = Some(format!("{value:?}").trim_matches('"').to_owned());
                 Ok(())
@@ -51,10 +55,10 @@ impl<S: Subscriber> Layer<S> for EventLayer {
         if level > Level::INFO {
             return;
         }
-        let mut said = EventText::default();
-        event.record(&mut said);
-        let text = format!("{}{}", said.message, said.fields);
-        self.0.add(level, said.service, text.trim_start());
+        let mut parts = EventText::default();
+        event.record(&mut parts);
+        let text = format!("{}{}", parts.message, parts.fields);
+        self.0.add(level, parts.service, text.trim_start());
     }
 }
 
@@ -63,12 +67,13 @@ mod tests {
     use tracing_subscriber::layer::SubscriberExt as _;
 
     use super::{Entries, EventLayer};
-    use crate::log_repeats::OneAMinute;
+    use crate::log_repeats::RepeatLimiter;
 
     #[test]
     fn an_event_is_a_sentence_with_its_service_apart_and_repeats_are_left_out_as_in_the_log() {
         let entries: &'static Entries = Box::leak(Box::default());
-        let log = tracing_subscriber::registry().with(OneAMinute::new()).with(EventLayer(entries));
+        let log =
+            tracing_subscriber::registry().with(RepeatLimiter::new()).with(EventLayer(entries));
         let address = format!("{}.onion", "b".repeat(56));
         tracing::subscriber::with_default(log, || {
             tracing::info!(service = "main", core = 3, "it {}", "serves");

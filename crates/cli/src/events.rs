@@ -13,14 +13,14 @@ use crate::args::{EXIT_FAILED, EventsArgs};
 use crate::limits;
 use crate::target::socket;
 
-/// Run the command.
+/// Runs `rustbalance events`.
 pub fn run(args: &EventsArgs) -> ExitCode {
     let socket = match socket(&args.target) {
         Ok(socket) => socket,
         Err(error) => return error.report(),
     };
-    let mut printed = Printed::default();
-    let mut events = match fetch_new(&socket, &mut printed) {
+    let mut cursor = EventCursor::default();
+    let mut events = match fetch_new(&socket, &mut cursor) {
         Ok(events) => events,
         Err(error) => {
             eprintln!("rustbalance: {error}");
@@ -38,7 +38,7 @@ pub fn run(args: &EventsArgs) -> ExitCode {
             return ExitCode::SUCCESS;
         }
         std::thread::sleep(Duration::from_millis(limits::WATCH_MS));
-        events = match fetch_new(&socket, &mut printed) {
+        events = match fetch_new(&socket, &mut cursor) {
             Ok(events) => {
                 is_unreachable = false;
                 events
@@ -55,9 +55,9 @@ pub fn run(args: &EventsArgs) -> ExitCode {
 }
 
 /// Fetches the events that have not been printed yet.
-fn fetch_new(socket: &Path, printed: &mut Printed) -> Result<Vec<EventStatus>, AskError> {
+fn fetch_new(socket: &Path, cursor: &mut EventCursor) -> Result<Vec<EventStatus>, AskError> {
     loop {
-        match printed.take(client::events(socket, printed.after())?) {
+        match cursor.advance(client::events(socket, cursor.request_after())?) {
             Some((events, lost)) => {
                 if lost > 0 {
                     eprintln!("rustbalance: {lost} events are missing: they came too fast");
@@ -69,23 +69,26 @@ fn fetch_new(socket: &Path, printed: &mut Printed) -> Result<Vec<EventStatus>, A
     }
 }
 
-/// The position in the event log. Each request includes the last printed event again, to detect a
-/// restart: a new process numbers its events from the start.
+/// How far the event log has been printed.
+///
+/// Each request asks for the last printed event again. That reveals a restart of the service,
+/// because a new process numbers its events from the start.
 #[derive(Default)]
-struct Printed {
+struct EventCursor {
     /// The last printed event; `None` before the first.
     last: Option<EventStatus>,
 }
 
-impl Printed {
-    /// Returns the number after which the next request starts.
-    fn after(&self) -> u64 {
+impl EventCursor {
+    /// Returns the event number for the next request, which fetches all events with a higher one.
+    fn request_after(&self) -> u64 {
         self.last.as_ref().map_or(0, |last| last.number.saturating_sub(1))
     }
 
-    /// Returns the new events of an answer, and how many earlier events were missed. Returns `None`
-    /// if a new process has answered; the next request then starts at its first event.
-    fn take(&mut self, mut events: Vec<EventStatus>) -> Option<(Vec<EventStatus>, u64)> {
+    /// Moves the cursor past the fetched `events`. Returns those that are new, and the number of
+    /// events that the log dropped before they could be fetched. Returns `None` if the service has
+    /// restarted; the next request then starts at the first event of the new process.
+    fn advance(&mut self, mut events: Vec<EventStatus>) -> Option<(Vec<EventStatus>, u64)> {
         let mut lost = 0;
         if let Some(last) = &self.last {
             match events.first() {
@@ -109,22 +112,22 @@ fn print(events: &[EventStatus], as_json: bool) -> std::io::Result<()> {
     for event in events {
         match as_json {
             true => writeln!(out, "{}", serde_json::to_string(event)?)?,
-            false => writeln!(out, "{}", line(event))?,
+            false => writeln!(out, "{}", format_event(event))?,
         }
     }
     out.flush()
 }
 
 /// Formats an event as one line. Control characters are escaped, so that untrusted text cannot move
-/// the cursor.
-fn line(event: &EventStatus) -> String {
+/// the terminal's cursor.
+fn format_event(event: &EventStatus) -> String {
     let EventStatus { at, level, service, text, .. } = event;
     let service = service.as_ref().map(|name| format!("{name}: ")).unwrap_or_default();
     let mut line = format!("{at}  {level:<5}  ");
-    for letter in service.chars().chain(text.chars()) {
-        match letter.is_control() {
-            true => line.extend(letter.escape_default()),
-            false => line.push(letter),
+    for character in service.chars().chain(text.chars()) {
+        match character.is_control() {
+            true => line.extend(character.escape_default()),
+            false => line.push(character),
         }
     }
     line
@@ -134,7 +137,7 @@ fn line(event: &EventStatus) -> String {
 mod tests {
     use rustbalance_admin::status::EventStatus;
 
-    use super::{Printed, line};
+    use super::{EventCursor, format_event};
 
     /// Returns event `number` of `process`.
     fn event(number: u64, process: &str) -> EventStatus {
@@ -154,10 +157,10 @@ mod tests {
 
     #[test]
     fn each_event_is_told_once_also_over_a_change_of_the_process() {
-        let mut printed = Printed::default();
+        let mut cursor = EventCursor::default();
         let mut poll = |process: &str, from, to| {
-            let answer = answer(process, from, to, printed.after());
-            let (new, lost) = printed.take(answer)?;
+            let answer = answer(process, from, to, cursor.request_after());
+            let (new, lost) = cursor.advance(answer)?;
             Some((new.iter().map(|event| event.number).collect::<Vec<_>>(), lost))
         };
         assert_eq!(poll("old", 1, 3), Some((vec![1, 2, 3], 0)));
@@ -173,12 +176,12 @@ mod tests {
 
     #[test]
     fn a_process_without_events_is_asked_again_from_the_beginning() {
-        let mut printed = Printed::default();
-        assert_eq!(printed.take(Vec::new()), Some((Vec::new(), 0)));
-        assert_eq!(printed.after(), 0);
-        assert!(printed.take(vec![event(1, "a")]).is_some());
-        assert_eq!(printed.take(Vec::new()), None, "it had an event");
-        assert_eq!(printed.take(Vec::new()), Some((Vec::new(), 0)));
+        let mut cursor = EventCursor::default();
+        assert_eq!(cursor.advance(Vec::new()), Some((Vec::new(), 0)));
+        assert_eq!(cursor.request_after(), 0);
+        assert!(cursor.advance(vec![event(1, "a")]).is_some());
+        assert_eq!(cursor.advance(Vec::new()), None, "it had an event");
+        assert_eq!(cursor.advance(Vec::new()), Some((Vec::new(), 0)));
     }
 
     #[test]
@@ -186,7 +189,7 @@ mod tests {
         let mut event = event(1, "two\nlines and \u{1b}[31mred");
         event.service = Some("main".to_owned());
         assert_eq!(
-            line(&event),
+            format_event(&event),
             "2026-01-01T00:00:00Z  info   main: two\\nlines and \\u{1b}[31mred 1"
         );
     }

@@ -1,5 +1,9 @@
-//! `rustbalance hydra`: shows the state of flood detection, and replaces an instance with a
-//! standby.
+//! `rustbalance hydra`: shows the state of Hydra, which detects floods of introductions, and swaps
+//! an instance on the operator's command.
+//!
+//! An *instance* is a set of introduction points that carries a part of a service. A *swap*
+//! replaces an instance in the descriptors with a *standby*, an instance whose points are not
+//! published yet.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -17,27 +21,28 @@ use crate::limits;
 use crate::status::{json, row, show, table};
 use crate::target::socket;
 
-/// Run the command.
+/// Runs `rustbalance hydra`.
 pub(crate) fn run(args: &HydraArgs) -> ExitCode {
     match &args.command {
-        HydraSubcommand::Status { json, target } => status(target, *json),
+        HydraSubcommand::Status { json, target } => show_status(target, *json),
         HydraSubcommand::Swap(args) => swap(args),
     }
 }
 
-fn status(target: &Target, as_json: bool) -> ExitCode {
+fn show_status(target: &Target, as_json: bool) -> ExitCode {
     show(target, client::status, |status| match as_json {
-        true => json(&by_name(status)),
-        false => Ok(status.services.iter().map(human).collect::<Vec<_>>().join("\n")),
+        true => json(&hydra_by_service(status)),
+        false => Ok(status.services.iter().map(format_service).collect::<Vec<_>>().join("\n")),
     })
 }
 
 /// Returns each service's Hydra status, by service name.
-fn by_name(status: &ProcessStatus) -> BTreeMap<&str, &HydraStatus> {
+fn hydra_by_service(status: &ProcessStatus) -> BTreeMap<&str, &HydraStatus> {
     status.services.iter().map(|service| (service.name.as_str(), &service.hydra)).collect()
 }
 
-fn human(service: &ServiceStatus) -> String {
+/// Formats a service's Hydra state, and a table of the instances that run in this process.
+fn format_service(service: &ServiceStatus) -> String {
     let hydra = &service.hydra;
     let state = match hydra.state {
         _ if hydra.mode == HydraMode::Off => "flood detection is off",
@@ -48,14 +53,15 @@ fn human(service: &ServiceStatus) -> String {
         HydraState::All => "all instances are flooded",
         HydraState::Exhausted => "an instance is flooded, and there were too many swaps already",
     };
-    let swaps = swaps(hydra.swaps_total, hydra.last_swap_at.as_deref());
+    let swaps = format_swaps(hydra.swaps_total, hydra.last_swap_at.as_deref());
     let mut rows =
         vec![row(["instance", "role", "points", "introductions", "baseline/s", "flooded"])];
+    // Only an instance of this process has a role.
     let local = service.instances.iter().filter(|instance| instance.role.is_some());
     rows.extend(local.map(|instance| {
         vec![
             instance.id.to_string(),
-            instance.role.map_or("-", role).to_owned(),
+            instance.role.map_or("-", role_name).to_owned(),
             instance.intro_points.to_string(),
             instance.introductions_total.unwrap_or(0).to_string(),
             instance
@@ -68,12 +74,12 @@ fn human(service: &ServiceStatus) -> String {
 }
 
 /// Formats the number of swaps and the time of the last swap.
-pub(crate) fn swaps(total: u64, last_at: Option<&str>) -> String {
+pub(crate) fn format_swaps(total: u64, last_at: Option<&str>) -> String {
     let last = last_at.map(|at| format!(", the last at {at}"));
     format!("{total} swaps{}", last.unwrap_or_default())
 }
 
-fn role(role: InstanceRole) -> &'static str {
+fn role_name(role: InstanceRole) -> &'static str {
     match role {
         InstanceRole::Named => "named",
         InstanceRole::Standby => "standby",
@@ -88,7 +94,7 @@ fn swap(args: &SwapArgs) -> ExitCode {
         Ok(socket) => socket,
         Err(error) => return error.report(),
     };
-    let (code, text) = match replace(&socket, args) {
+    let (code, text) = match swap_and_wait(&socket, args) {
         Ok(text) => {
             println!("{text}");
             return ExitCode::SUCCESS;
@@ -118,31 +124,31 @@ impl From<AskError> for SwapError {
     }
 }
 
-/// Send the swap and poll until it is done; returns the line to print.
-fn replace(socket: &Path, args: &SwapArgs) -> Result<String, SwapError> {
+/// Requests the swap, and polls the status until the swap is done. Returns the line to print.
+fn swap_and_wait(socket: &Path, args: &SwapArgs) -> Result<String, SwapError> {
     let selected_services = |status: &ProcessStatus| {
         let is_selected = |service: &&ServiceStatus| {
             args.service.as_ref().is_none_or(|name| service.name == *name)
         };
         status.services.iter().filter(is_selected).cloned().collect::<Vec<_>>()
     };
-    let before = selected_services(&client::status(socket)?.process);
-    if let (Some(name), true) = (&args.service, before.is_empty()) {
+    let services_before = selected_services(&client::status(socket)?.process);
+    if let (Some(name), true) = (&args.service, services_before.is_empty()) {
         return Err(SwapError::Unknown(format!("there is no service {name}")));
     }
-    if !before.iter().any(|service| instance(service, args.instance).is_some()) {
+    if !services_before.iter().any(|service| local_instance(service, args.instance).is_some()) {
         return Err(SwapError::Unknown(format!("there is no instance {} here", args.instance)));
     }
-    let begun = Instant::now();
+    let started_at = Instant::now();
     let request = SwapRequest { instance: args.instance, service: args.service.clone() };
-    let swapped = client::swap(socket, &request)?.services;
+    let swapped_services = client::swap(socket, &request)?.services;
     let timeout = Duration::from_secs(limits::HYDRA_SWAP_SECONDS_WAIT_MAX);
     loop {
         std::thread::sleep(Duration::from_millis(limits::HYDRA_SWAP_POLL_MS));
-        let seconds = begun.elapsed().as_secs_f64();
+        let seconds = started_at.elapsed().as_secs_f64();
         let mut services = client::status(socket)?.process.services;
-        services.retain(|service| swapped.contains(&service.name));
-        match (progress(&services, args.instance), begun.elapsed() < timeout) {
+        services.retain(|service| swapped_services.contains(&service.name));
+        match (progress(&services, args.instance), started_at.elapsed() < timeout) {
             (SwapProgress::Done, _) => {
                 return Ok(format!(
                     "instance {} has left the descriptors after {seconds:.1} s",
@@ -163,31 +169,34 @@ fn replace(socket: &Path, args: &SwapArgs) -> Result<String, SwapError> {
     }
 }
 
-fn instance(service: &ServiceStatus, number: u16) -> Option<&InstanceStatus> {
+/// Returns the service's instance with this number, if the instance runs in this process.
+fn local_instance(service: &ServiceStatus, number: u16) -> Option<&InstanceStatus> {
     service.instances.iter().find(|instance| instance.id == number && instance.role.is_some())
 }
 
+/// How far the replacement of an instance has come.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum SwapProgress {
     /// Clients may still get descriptors with the instance's introduction points.
     Running,
     /// No descriptor has the instance's introduction points.
     Done,
-    /// The instance is published again.
+    /// The instance is published again, because its replacement has lost its introduction points.
     Undone,
 }
 
-/// Returns the progress of the swap of instance `number` across these services.
+/// Returns the progress of the swap of instance `number`. The swap is only done when it is done
+/// for all `services`.
 fn progress(services: &[ServiceStatus], number: u16) -> SwapProgress {
-    let of_service = |service: &ServiceStatus| {
-        let role = instance(service, number).and_then(|found| found.role);
+    let progress_of_service = |service: &ServiceStatus| {
+        let role = local_instance(service, number).and_then(|instance| instance.role);
         match role {
             _ if service.hydra.state == HydraState::Swapping => SwapProgress::Running,
             Some(InstanceRole::Named | InstanceRole::Grace) => SwapProgress::Undone,
             _ => SwapProgress::Done,
         }
     };
-    let states: Vec<SwapProgress> = services.iter().map(of_service).collect();
+    let states: Vec<SwapProgress> = services.iter().map(progress_of_service).collect();
     let worst_first = [SwapProgress::Running, SwapProgress::Undone];
     worst_first.into_iter().find(|state| states.contains(state)).unwrap_or(SwapProgress::Done)
 }

@@ -16,7 +16,7 @@ use rustbalance_vault::{KeyError, KeyFormat, KeyFormatError, MasterKey, OnionAdd
 use crate::args::{EXIT_CONFIG, EXIT_FAILED, ImportArgs, ImportSubcommand};
 use crate::key::GOBALANCE_LEAKS;
 
-/// Runs the command. Exits with 0, or with 78 if the file cannot be read.
+/// Runs `rustbalance import`. Exits with 0, or with 78 if the file cannot be read.
 pub(crate) fn run(args: &ImportArgs) -> ExitCode {
     let mut out = std::io::stdout().lock();
     let mut err = std::io::stderr().lock();
@@ -28,15 +28,20 @@ pub(crate) fn run(args: &ImportArgs) -> ExitCode {
 /// The converted configuration as TOML, and the warnings about it.
 type Imported = Result<(String, Vec<String>), ConfigError>;
 
+/// Converts the file that `command` names, prints the result, and returns the exit code.
 fn import(
     command: &ImportSubcommand,
     out: &mut impl Write,
     err: &mut impl Write,
 ) -> std::io::Result<u8> {
     match command {
-        ImportSubcommand::Onionbalance { file } => print(onionbalance(file, false), out, err),
-        ImportSubcommand::Gobalance { file } => print(onionbalance(file, true), out, err),
-        ImportSubcommand::RustbalanceV0 { file } => print(first_rustbalance(file), out, err),
+        ImportSubcommand::Onionbalance { file } => {
+            print(convert_onionbalance(file, false), out, err)
+        }
+        ImportSubcommand::Gobalance { file } => print(convert_onionbalance(file, true), out, err),
+        ImportSubcommand::RustbalanceV0 { file } => {
+            print(convert_first_rustbalance(file), out, err)
+        }
         ImportSubcommand::Torrc { file, without } => print(torrc::import(file, without), out, err),
     }
 }
@@ -63,7 +68,7 @@ fn print(
 }
 
 /// The comment at the top of a configuration that was converted from GoBalance's.
-const GOBALANCE_HEAD: &str = "\
+const GOBALANCE_HEADER: &str = "\
 # GoBalance has published under these keys. It gives a key in tor's form (96 bytes) away: a holder
 # of one of its descriptors can compute it. Make new keys with `rustbalance key new FILE`, and
 # move to their addresses: no program makes the old ones safe again. Keys in PEM are not concerned.
@@ -71,22 +76,22 @@ const GOBALANCE_HEAD: &str = "\
 ";
 
 /// Runs `import onionbalance` or `import gobalance`: both files have the same format.
-fn onionbalance(file: &Path, is_gobalance: bool) -> Imported {
-    let found = OnionBalance::load(file)?;
+fn convert_onionbalance(file: &Path, is_gobalance: bool) -> Imported {
+    let old_config = OnionBalance::load(file)?;
     let mut warnings: Vec<String> =
-        found.warnings.iter().map(|warning| format!("{}:{warning}", file.display())).collect();
-    for service in &found.services {
-        warnings.extend(private_service(file, &service.key));
-        let loaded = MasterKey::load_with_format(&service.key);
+        old_config.warnings.iter().map(|warning| format!("{}:{warning}", file.display())).collect();
+    for service in &old_config.services {
+        warnings.extend(private_service_warning(file, &service.key));
+        let loaded_key = MasterKey::load_with_format(&service.key);
         // A key that cannot be read may be in tor's format, so it gets the warning too.
-        if is_gobalance && !matches!(loaded, Ok((_, KeyFormat::Pem))) {
+        if is_gobalance && !matches!(loaded_key, Ok((_, KeyFormat::Pem))) {
             let name = &service.name;
             warnings.push(format!("{}: service {name:?}: {GOBALANCE_LEAKS}", file.display()));
         }
-        match loaded {
+        match loaded_key {
             Ok((key, _)) => {
-                let own = key.onion_address();
-                if service.instances.iter().any(|instance| instance.address == own) {
+                let service_address = key.onion_address();
+                if service.instances.iter().any(|instance| instance.address == service_address) {
                     warnings.push(format!(
                         "{}: service {:?}: one of its instances has the address of the service \
                          itself; an instance has an address of its own",
@@ -98,24 +103,24 @@ fn onionbalance(file: &Path, is_gobalance: bool) -> Imported {
             Err(error) => warnings.push(format!("{}: {error}", file.display())),
         }
     }
-    let text = found.to_toml(None);
+    let text = old_config.to_toml(None);
     check_result(&text, file, |_| false)?;
-    let text = if is_gobalance { format!("{GOBALANCE_HEAD}{text}") } else { text };
+    let text = if is_gobalance { format!("{GOBALANCE_HEADER}{text}") } else { text };
     Ok((text, warnings))
 }
 
-/// Runs `import rustbalance-v0`.
-fn first_rustbalance(path: &Path) -> Imported {
-    let found = FirstRustBalance::load(path)?;
-    let file = found.file.display();
+/// Runs `import rustbalance-v0`, which converts the `config.toml` of the first RustBalance.
+fn convert_first_rustbalance(path: &Path) -> Imported {
+    let old_config = FirstRustBalance::load(path)?;
+    let file = old_config.file.display();
     let mut warnings: Vec<String> =
-        found.warnings.iter().map(|warning| format!("{file}: {warning}")).collect();
-    warnings.extend(private_service(&found.file, &found.key));
-    let (address, converted_key) = match MasterKey::load(&found.key) {
+        old_config.warnings.iter().map(|warning| format!("{file}: {warning}")).collect();
+    warnings.extend(private_service_warning(&old_config.file, &old_config.key));
+    let (address, converted_key) = match MasterKey::load(&old_config.key) {
         Ok(key) => (Some(key.onion_address()), None),
         Err(KeyError::Format { source: KeyFormatError::BareSeed, .. }) => {
-            match MasterKey::load_seed(&found.key) {
-                Ok(key) => (Some(key.onion_address()), Some(converted_seed_path(&found.key))),
+            match MasterKey::load_seed(&old_config.key) {
+                Ok(key) => (Some(key.onion_address()), Some(converted_seed_path(&old_config.key))),
                 Err(error) => {
                     warnings.push(format!("{file}: master.identity_key_path: {error}"));
                     (None, None)
@@ -127,7 +132,7 @@ fn first_rustbalance(path: &Path) -> Imported {
             (None, None)
         }
     };
-    if let (Some(address), Some(configured)) = (address, &found.onion)
+    if let (Some(address), Some(configured)) = (address, &old_config.onion)
         && configured.parse::<OnionAddress>().ok() != Some(address)
     {
         warnings.push(format!(
@@ -135,20 +140,22 @@ fn first_rustbalance(path: &Path) -> Imported {
              service will have the key's"
         ));
     }
-    let text = found.to_toml(converted_key.as_deref());
+    let text = old_config.to_toml(converted_key.as_deref());
     // Tolerate missing backends: if the old target cannot be converted, a comment in the output
     // asks for the server's address.
-    check_result(&text, &found.file, |problem| problem.key.ends_with(".backends"))?;
+    check_result(&text, &old_config.file, |problem| problem.key.ends_with(".backends"))?;
     Ok((text, warnings))
 }
 
-/// Returns a warning if C tor has authorized clients for `key`, which the imported `file` names.
-fn private_service(file: &Path, key: &Path) -> Option<String> {
-    AuthorizedClients::beside(key)
+/// Returns a warning if C tor's `authorized_clients` directory is next to the key file `key`, which
+/// means that the service is private. `file` is the configuration that is being imported.
+fn private_service_warning(file: &Path, key: &Path) -> Option<String> {
+    AuthorizedClients::find_next_to(key)
         .map(|clients| format!("{}: {}", file.display(), clients.warning()))
 }
 
-/// Returns the path for a seed's copy in tor's format, in the seed's directory.
+/// Returns the path that the new configuration names for a key that is a bare Ed25519 seed. That
+/// path is in the seed's directory, and is meant for a copy of the key in tor's format.
 fn converted_seed_path(seed: &Path) -> PathBuf {
     seed.with_file_name("hs_ed25519_secret_key")
 }

@@ -1,6 +1,8 @@
-//! The log in the journal's own form: each event is one datagram of fields for journald (systemd's
-//! "Native Journal Protocol"). The log's thread ([`crate::log_writer`]) writes it: journald may
-//! have stopped reading, and no core shall wait for it.
+//! Logs to journald with systemd's "Native Journal Protocol", in which each event is one datagram
+//! of fields.
+//!
+//! [`JournalLayer`] encodes an event and queues it. The log's own thread ([`crate::log_writer`])
+//! then sends it, because a send blocks if journald stops reading, and no other thread may wait.
 
 use std::io::{self, Write};
 use std::os::unix::net::UnixDatagram;
@@ -28,13 +30,13 @@ impl Journal {
     /// Connect to journald.
     ///
     /// # Errors
-    /// When there is none.
+    /// When journald's socket cannot be reached.
     pub(crate) fn open() -> io::Result<Journal> {
-        Journal::at(Path::new(SOCKET))
+        Journal::connect(Path::new(SOCKET))
     }
 
     /// Connect to the socket at `path`.
-    fn at(path: &Path) -> io::Result<Journal> {
+    fn connect(path: &Path) -> io::Result<Journal> {
         let socket = UnixDatagram::unbound()?;
         socket.connect(path)?;
         Ok(Journal { socket, path: path.to_owned() })
@@ -58,16 +60,18 @@ impl Write for Journal {
     }
 }
 
-pub(crate) fn lost(text: &str) -> Vec<u8> {
+/// Encodes `text`, the log thread's report of dropped lines, as a datagram with a warning.
+pub(crate) fn lost_lines_datagram(text: &str) -> Vec<u8> {
     let mut fields = Fields::new(Level::WARN);
     fields.put("MESSAGE", text);
     fields.datagram
 }
 
+/// A `tracing` layer that encodes each event as a datagram, and queues it for the log's thread.
 pub(crate) struct JournalLayer(&'static LogWriter);
 
 impl JournalLayer {
-    /// `writer` has to write to a [`Journal`].
+    /// Creates the layer. `writer` has to write to a [`Journal`].
     pub(crate) fn new(writer: &'static LogWriter) -> JournalLayer {
         JournalLayer(writer)
     }
@@ -84,23 +88,25 @@ impl<S: Subscriber> Layer<S> for JournalLayer {
         }
         event.record(&mut fields);
         let mut writer = self.0;
-        // It never fails.
+        // Writing to a `LogWriter` never fails.
         let _ = writer.write_all(&fields.datagram);
     }
 }
 
+/// Builds the datagram of one event.
 struct Fields {
-    /// As journald reads them.
+    /// The fields so far, in journald's wire format.
     datagram: Vec<u8>,
-    /// Whether values that identify a service, a client or a relay may stand in it.
+    /// Whether the event's level is `debug` or `trace`. Only then may the datagram contain values
+    /// that identify a service, a client or a relay.
     is_debug: bool,
 }
 
 impl Fields {
-    /// Those that every event has.
+    /// Starts a datagram with the fields that every event has.
     fn new(level: Level) -> Fields {
         let mut fields = Fields { datagram: Vec::new(), is_debug: level > Level::INFO };
-        // As syslog(3) counts them.
+        // The priority numbers of syslog(3).
         let priority = match level {
             Level::ERROR => "3",
             Level::WARN => "4",
@@ -113,7 +119,8 @@ impl Fields {
         fields
     }
 
-    /// Add a field, in the form that takes any bytes: its name, its length, its value.
+    /// Appends a field in the protocol's binary form, which allows any bytes in the value: the
+    /// name, the value's length, and the value. An overlong value is truncated.
     fn put(&mut self, name: &str, value: &str) {
         let value = &value[..value.floor_char_boundary(limits::LOG_FIELD_BYTES_MAX)];
         self.datagram.extend_from_slice(name.as_bytes());
@@ -123,9 +130,9 @@ impl Fields {
         self.datagram.push(b'\n');
     }
 
-    /// Add a field of the event's own: `message`, or one that gets `F_` before its name, so that it
-    /// never meets one of journald's.
-    fn put_own(&mut self, name: &str, value: &str) {
+    /// Appends a field of the `tracing` event, redacted unless `is_debug` is set. `message` becomes
+    /// `MESSAGE`. Any other name gets the prefix `F_`, so it cannot collide with journald's fields.
+    fn put_event_field(&mut self, name: &str, value: &str) {
         let value = match self.is_debug {
             true => value.into(),
             false => scrub(value),
@@ -133,23 +140,23 @@ impl Fields {
         if name == "message" {
             return self.put("MESSAGE", &value);
         }
-        let letter = |letter: char| match letter.to_ascii_uppercase() {
-            letter @ ('A'..='Z' | '0'..='9') => letter,
+        let sanitize = |character: char| match character.to_ascii_uppercase() {
+            allowed @ ('A'..='Z' | '0'..='9') => allowed,
             _ => '_',
         };
-        let name: String = "F_".chars().chain(name.chars().map(letter)).collect();
-        // journald takes no longer ones.
+        let name: String = "F_".chars().chain(name.chars().map(sanitize)).collect();
+        // journald accepts field names of at most 64 bytes.
         self.put(&name[..name.len().min(64)], &value);
     }
 }
 
 impl Visit for Fields {
     fn record_str(&mut self, field: &Field, value: &str) {
-        self.put_own(field.name(), value);
+        self.put_event_field(field.name(), value);
     }
 
     fn record_debug(&mut self, field: &Field, value: &dyn std::fmt::Debug) {
-        self.put_own(field.name(), &format!("{value:?}"));
+        self.put_event_field(field.name(), &format!("{value:?}"));
     }
 }
 
@@ -161,7 +168,7 @@ mod tests {
 
     use tracing_subscriber::layer::SubscriberExt as _;
 
-    use super::{Journal, JournalLayer, lost};
+    use super::{Journal, JournalLayer, lost_lines_datagram};
     use crate::limits;
     use crate::log_writer::LogWriter;
 
@@ -182,8 +189,9 @@ mod tests {
 
     /// A writer to this socket.
     fn writer(path: &std::path::Path) -> &'static LogWriter {
-        let journal = Journal::at(path).expect("somebody listens");
-        Box::leak(Box::new(LogWriter::start(journal, lost).expect("threads are left")))
+        let journal = Journal::connect(path).expect("somebody listens");
+        let writer = LogWriter::start(journal, lost_lines_datagram).expect("threads are left");
+        Box::leak(Box::new(writer))
     }
 
     #[test]

@@ -1,5 +1,8 @@
-//! `rustbalance key`: make, import or show a master key, derive credentials from one, and sign a
-//! request for a certificate. Never prints a secret.
+//! `rustbalance key`: makes, imports, shows, seals and unseals a service's master key, derives
+//! credentials from it, and signs a certificate request with it. Never prints a secret.
+//!
+//! A *sealed* file is encrypted in age's format. *Credentials* let a machine publish descriptors
+//! without the master key, but only for a range of time periods, their *window*.
 
 mod csr;
 mod error;
@@ -32,7 +35,7 @@ use crate::args::{EXIT_FAILED, KeyArgs, KeySubcommand, OpeningArgs, PublishedBy}
 use crate::limits::{CREDENTIALS_FILE_BYTES_MAX, KEY_FILE_BYTES_MAX, LINE_FILE_BYTES_MAX};
 use crate::passphrase;
 
-/// Runs the command. Exits with 0, or with 1 after an error message.
+/// Runs `rustbalance key`. Exits with 0, or with 1 after an error message.
 pub(crate) fn run(args: &KeyArgs) -> ExitCode {
     let mut out = std::io::stdout().lock();
     let mut err = std::io::stderr().lock();
@@ -45,13 +48,13 @@ pub(crate) fn run(args: &KeyArgs) -> ExitCode {
     }
 }
 
-/// The warning about a key in tor's format under which GoBalance has published.
+/// The warning for a key in tor's format that GoBalance has used to sign descriptors.
 pub(crate) const GOBALANCE_LEAKS: &str = "GoBalance signs with a nonce that everybody can compute \
     where the key is in tor's form (96 bytes): a holder of one of its descriptors can compute \
     the key, and no other program mends that; make a new key with `rustbalance key new FILE` and \
     move to its address";
 
-/// The warning about a key in PEM under which GoBalance has published.
+/// The warning for a key in PEM format that GoBalance has used to sign descriptors.
 const GOBALANCE_AND_PEM: &str = "GoBalance gives keys away that are in tor's form, and not those \
     in PEM, as this one is; if it has ever had this key in tor's form, make a new key with \
     `rustbalance key new FILE` and move to its address";
@@ -62,12 +65,12 @@ fn execute(
     out: &mut impl Write,
     err: &mut impl Write,
 ) -> anyhow::Result<()> {
-    let unlocker = || unlocker(opening);
-    if let Some(clients) = source_file(command).and_then(AuthorizedClients::beside) {
+    let unlocker = || make_unlocker(opening);
+    if let Some(clients) = source_file(command).and_then(AuthorizedClients::find_next_to) {
         writeln!(err, "warning: {}", clients.warning()).context("cannot print a warning")?;
     }
     match command {
-        KeySubcommand::New { file } => new(file, out),
+        KeySubcommand::New { file } => create_key(file, out),
         KeySubcommand::Import { source, file, published_by } => {
             let format = import(source, file, out, err)?;
             warn_of_leak(*published_by, format, err)
@@ -105,13 +108,16 @@ fn execute(
     }
 }
 
-fn unlocker(opening: &OpeningArgs) -> anyhow::Result<Unlocker> {
+/// Returns an [`Unlocker`] that decrypts sealed files with the age identity or the passphrase from
+/// `opening`. If `opening` has neither, the unlocker prompts for the passphrase.
+fn make_unlocker(opening: &OpeningArgs) -> anyhow::Result<Unlocker> {
     let unlock = opening.identity.clone().map_or(Unlock::Prompt, Unlock::Identity);
     passphrase::unlocker(&unlock, opening.passphrase_fd)
 }
 
-/// Returns the key file that the command copies or derives from, if the command does not also copy
-/// the service's authorized clients.
+/// Returns the key file that the command copies or derives from. The caller warns if authorized
+/// clients are stored next to that file, because they are not copied. Returns `None` if there is no
+/// such file, or if the command does copy the clients.
 fn source_file(command: &KeySubcommand) -> Option<&Path> {
     match command {
         // A directory's clients are copied with its key.
@@ -124,13 +130,13 @@ fn source_file(command: &KeySubcommand) -> Option<&Path> {
     }
 }
 
-/// Warns if the descriptors that were published under the key may leak it.
+/// Warns if GoBalance has used the key, because GoBalance's descriptors can reveal it.
 fn warn_of_leak(
-    published: Option<PublishedBy>,
+    published_by: Option<PublishedBy>,
     format: Option<KeyFormat>,
     err: &mut impl Write,
 ) -> anyhow::Result<()> {
-    let Some(PublishedBy::Gobalance) = published else { return Ok(()) };
+    let Some(PublishedBy::Gobalance) = published_by else { return Ok(()) };
     let text = match format {
         Some(KeyFormat::Pem) => GOBALANCE_AND_PEM,
         _ => GOBALANCE_LEAKS,
@@ -138,7 +144,8 @@ fn warn_of_leak(
     writeln!(err, "warning: {text}").context("cannot print a warning")
 }
 
-fn new(file: &Path, out: &mut impl Write) -> anyhow::Result<()> {
+/// Runs `key new`.
+fn create_key(file: &Path, out: &mut impl Write) -> anyhow::Result<()> {
     let key = MasterKey::generate();
     key.create_new(file).map_err(one_line)?;
     print_address(out, &key)
@@ -152,7 +159,8 @@ fn import(
     out: &mut impl Write,
     err: &mut impl Write,
 ) -> anyhow::Result<Option<KeyFormat>> {
-    // Checked first: any other error message would print the argument, and so the key.
+    // Refuse an argument that is itself a key. This check comes first, because any other error
+    // message would print the argument.
     anyhow::ensure!(
         ![source, file]
             .iter()
@@ -166,15 +174,15 @@ fn import(
         print_address(out, &key)?;
         return Ok(format);
     }
-    let found = ServiceDirectory::read(source)?;
-    found.write(file)?;
-    print_address(out, &found.key)?;
-    if !found.clients.is_empty() {
+    let directory = ServiceDirectory::read(source)?;
+    directory.write(file)?;
+    print_address(out, &directory.key)?;
+    if !directory.clients.is_empty() {
         writeln!(
             err,
             "note: this is a private service; its clients ({}) are copied to {}, which `directory` \
              in [service.clients] has to name",
-            found.clients.len(),
+            directory.clients.len(),
             file.with_file_name(AUTHORIZED_CLIENTS).display()
         )
         .context("cannot print a note")?;
@@ -182,7 +190,8 @@ fn import(
     Ok(Some(KeyFormat::Tor))
 }
 
-/// Reads a key in any format from a file, or from standard input if `source` is `-`.
+/// Reads a key in any format from a file, or from standard input if `source` is `-`. The returned
+/// format is `None` for a bare seed or a key in the control port's format.
 pub(crate) fn read_key(source: &Path) -> anyhow::Result<(MasterKey, Option<KeyFormat>)> {
     let is_stdin = source == Path::new("-") && source.symlink_metadata().is_err();
     let (bytes, protection) = match is_stdin {
@@ -219,6 +228,8 @@ pub(crate) fn read_key(source: &Path) -> anyhow::Result<(MasterKey, Option<KeyFo
     }
 }
 
+/// Runs `key derive`: writes the credentials for `window` to `file`. Seals them if `recipients`
+/// (age public keys) are given.
 fn derive(
     key: &MasterKey,
     file: &Path,
@@ -234,10 +245,11 @@ fn derive(
             create_sealed(file, credentials.as_bytes(), &to, credentials.onion_address())?;
         }
     }
-    print_window(out, &credentials)
+    print_credentials(out, &credentials)
 }
 
-/// Returns the recipients to seal a file to, or a passphrase if there are no recipients.
+/// Chooses how to encrypt a file: to the age `recipients`, or with a passphrase if there are none.
+/// The passphrase is read from `fd`, or else asked for.
 fn seal_to(recipients: &[String], fd: Option<RawFd>) -> anyhow::Result<SealTo> {
     Ok(match (recipients, fd) {
         ([], None) => SealTo::Passphrase(passphrase::ask_new()?),
@@ -247,9 +259,10 @@ fn seal_to(recipients: &[String], fd: Option<RawFd>) -> anyhow::Result<SealTo> {
     })
 }
 
+/// Runs `key seal`: writes an encrypted copy of the key or the credentials in `source` to `file`.
 fn seal(source: &Path, file: &Path, to: &SealTo) -> anyhow::Result<()> {
     let (bytes, protection) = file::read(source, CREDENTIALS_FILE_BYTES_MAX).map_err(one_line)?;
-    // A file that could not be used later is refused now.
+    // Parse the contents first, so that an unusable file is refused before it is sealed.
     let address = match Credentials::is_one(&bytes) {
         true => Credentials::parse(source, bytes.clone(), protection)
             .map(|credentials| credentials.onion_address()),
@@ -258,8 +271,8 @@ fn seal(source: &Path, file: &Path, to: &SealTo) -> anyhow::Result<()> {
     create_sealed(file, &bytes, to, address.map_err(one_line)?)
 }
 
-/// Writes a sealed file, and beside it a file with the onion address, which the service reads when
-/// it starts with the key still locked.
+/// Writes a sealed file, and next to it a plain file with the onion address. The service reads the
+/// address from there if it starts before the key is decrypted.
 fn create_sealed(
     file: &Path,
     contents: &[u8],
@@ -292,7 +305,7 @@ fn show(
     let (bytes, protection) = unlocker.read(file, CREDENTIALS_FILE_BYTES_MAX).map_err(one_line)?;
     if Credentials::is_one(&bytes) {
         let credentials = Credentials::parse(file, bytes, protection).map_err(one_line)?;
-        print_window(out, &credentials)?;
+        print_credentials(out, &credentials)?;
         print_protection(out, credentials.guard())?;
         return Ok(None);
     }
@@ -303,7 +316,8 @@ fn show(
     Ok(Some(format))
 }
 
-/// Prints how the file is protected from other users, unless that is by file permissions.
+/// Prints how a key file is protected from other users. Prints nothing if plain file permissions
+/// protect it.
 fn print_protection(
     out: &mut impl Write,
     protection: Option<FileProtection>,
@@ -317,7 +331,7 @@ fn print_protection(
 }
 
 /// Prints the credentials' address, time periods and expiry.
-fn print_window(out: &mut impl Write, credentials: &Credentials) -> anyhow::Result<()> {
+fn print_credentials(out: &mut impl Write, credentials: &Credentials) -> anyhow::Result<()> {
     let window = credentials.window();
     let until = window.until();
     writeln!(

@@ -3,15 +3,16 @@
 //! | modules | job |
 //! |---|---|
 //! | [`args`] | arguments and help texts |
-//! | [`run`], `process`, `signals`, `systemd`, `passed` | run `rustbalance_node` as a daemon |
+//! | [`run`], `process`, `signals`, `systemd` | run `rustbalance_node` as a daemon |
+//! | `passed` | file descriptors inherited from systemd, or from the old process of an upgrade |
 //! | `logging`, `log_*`, `journal`, `event_log` | the log |
 //! | `configuration`, `onionbalance` | load the configuration that the arguments name |
 //! | `target`, `procfs` | find the running process that a command addresses |
 //! | [`status`], [`turbo`], `top` and others | one subcommand each; most call the admin socket |
-//! | [`compat`] | argument types of earlier releases; no other module calls it |
+//! | [`compat`] | argument types of earlier releases, for the library's public API only |
 //!
-//! Exit codes: 0, 1 (failed), 64 (wrong command line), 78 (wrong configuration), as in
-//! `sysexits.h`.
+//! The exit codes are 0 (success), 1 (failure), 64 (wrong command line) and 78 (wrong
+//! configuration). The last two come from `sysexits.h`.
 
 pub mod admin;
 mod allocator;
@@ -80,7 +81,7 @@ pub fn main() -> ExitCode {
         let _ = writeln!(std::io::stderr(), "rustbalance: cannot switch core dumps off: {error}");
         return ExitCode::FAILURE;
     }
-    // For any command but `run`, this drops the guard and so unblocks the signals.
+    // Only `run` keeps the signals blocked. For other commands, dropping the value unblocks them.
     let blocked_signals = matches!(cli.command, CliCommand::Run(_)).then_some(blocked_signals);
     match cli.command {
         CliCommand::Run(args) => run::run(&args, blocked_signals),

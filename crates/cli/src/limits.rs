@@ -1,4 +1,5 @@
-//! The bounds of this crate, and the relations between them.
+//! The size limits, timeouts and poll intervals of the command line and the log. Assertions at the
+//! end check limits that depend on each other.
 
 pub(crate) use rustbalance_admin::limits::*;
 pub(crate) use rustbalance_components::limits::*;
@@ -10,11 +11,12 @@ pub(crate) use rustbalance_policy::limits::*;
 pub(crate) use rustbalance_types::limits::*;
 pub(crate) use rustbalance_vault::limits::*;
 
-/// How long a core may hang before the process exits, so that its supervisor restarts it. With
-/// `WatchdogSec=30`, systemd's watchdog acts first.
+/// How long a data core or the control core may hang before the process exits, so that its
+/// supervisor restarts it. With `WatchdogSec=30`, systemd's watchdog acts first.
 pub const CORE_HUNG_SECONDS_MAX: u64 = 60;
 
-/// The longest log filter, in bytes. It has to fit into the body of one request.
+/// The longest log filter that `rustbalance log` may set, in bytes. The filter has to fit into the
+/// body of one request to the admin socket.
 pub const LOG_DIRECTIVES_BYTES_MAX: usize = 2048;
 
 /// The poll interval of `rustbalance events --follow` and of `rustbalance turbo`.
@@ -29,7 +31,8 @@ pub const TOP_SECONDS_MAX: u64 = 60;
 /// The longest filter that `rustbalance top` accepts, in characters.
 pub const TOP_FILTER_CHARS_MAX: usize = 64;
 
-/// The capacity of the queue of answers and signals for the event loop of `rustbalance top`.
+/// The capacity of the queue that brings poll results, command results and signals to the event
+/// loop of `rustbalance top`.
 pub const TOP_EVENTS_WAITING_MAX: usize = 8;
 
 /// The most lines that `rustbalance top --once` prints.
@@ -44,21 +47,22 @@ pub(crate) const UPGRADE_POLL_MS: u64 = 100;
 /// The poll interval of `rustbalance service add --wait`.
 pub(crate) const SERVICE_POLL_MS: u64 = 100;
 
-/// How long `rustbalance upgrade` waits for a new process to appear; then the upgrade has failed.
+/// How long `rustbalance upgrade` waits for the new process to appear. If none appears in this
+/// time, the command reports a failed upgrade.
 pub(crate) const UPGRADE_START_SECONDS_MAX: u64 = 30;
 
-/// How long `rustbalance upgrade` waits for the old process to notice a failure.
+/// How long `rustbalance upgrade` waits for the old process to notice that the new one has failed.
 pub(crate) const UPGRADE_ROLLBACK_SECONDS_MAX: u64 = 5;
 
-/// Bytes of reports that `rustbalance upgrade` reads from the new process. After that it polls
-/// `/proc` and the admin socket instead.
+/// The most bytes of progress reports that `rustbalance upgrade` reads from the new process. Beyond
+/// this limit, the command polls `/proc` and the admin socket instead.
 pub(crate) const UPGRADE_REPORTS_BYTES_MAX: u64 = 1 << 20;
 
 /// The capacity of the log thread's queue, in lines. Further lines are dropped.
 pub const LOG_LINES_WAITING_MAX: usize = 1024;
 
-/// Bytes of one field of a journal entry; the rest is cut off. A datagram has several fields, and a
-/// unix socket takes 200 kB at a time by default (`net.core.wmem_default`).
+/// The longest field of a journald entry, in bytes; the rest is cut off. All fields of an entry go
+/// into one datagram, which a unix socket limits to 200 kB by default (`net.core.wmem_default`).
 pub const LOG_FIELD_BYTES_MAX: usize = 32 * 1024;
 
 /// How long an exiting process waits for its last log lines to be written.

@@ -1,4 +1,5 @@
-//! The binary's log book: what the library may read of the log, and change about it.
+//! Implements [`LogBook`] for the binary. Through that trait the admin socket and the dashboard
+//! read the newest log events, and read or change the log level.
 
 use std::sync::Arc;
 
@@ -7,11 +8,11 @@ use rustbalance_types::log_book::{Entry, LevelRefused, LogBook};
 use crate::event_log::ENTRIES;
 use crate::logging;
 
-/// The event log and the log level of this process.
+/// Gives access to the newest log events and the log level of this process.
 #[derive(Debug)]
-pub(crate) struct OfProcess;
+pub(crate) struct ProcessLogBook;
 
-impl LogBook for OfProcess {
+impl LogBook for ProcessLogBook {
     fn entries(&self, after: u64) -> Vec<Arc<Entry>> {
         ENTRIES.after(after)
     }

@@ -1,9 +1,12 @@
-//! Limits equal warnings of libraries, arti's above all, to one a minute, with the number of those
-//! left out. Our own code limits its warnings itself ([`rustbalance_types::repeats`]): it knows
-//! which lines report a new state, and never leaves those out.
+//! A `tracing` layer that rate-limits the warnings and errors of libraries, mainly arti. It lets
+//! identical lines through once a minute, and later logs how many it has suppressed.
 //!
-//! Runs for every event, on the thread that it comes from. Only events of libraries above `info`
-//! cost more than two comparisons.
+//! RustBalance's own lines always pass. The code that logs them limits them itself
+//! ([`rustbalance_types::repeats`]), because only that code knows which lines report a change of
+//! state and so must not be suppressed.
+//!
+//! The layer runs for every event, on the thread that logs it. Except for a library's warning or
+//! error, an event costs at most two comparisons.
 
 use std::fmt::{self, Write as _};
 use std::time::Instant;
@@ -14,37 +17,39 @@ use tracing::{Event, Level, Subscriber};
 use tracing_subscriber::Layer;
 use tracing_subscriber::layer::Context;
 
-/// The beginning of warnings that count as equal.
-const NO_GUARD: &str = "Could not connect to guard";
+/// Warnings that contain this text count as identical, whatever follows it.
+const GUARD_FAILURE: &str = "Could not connect to guard";
 
-/// Logs a line that was left out, with the number of repeats.
-type Tell = fn(&str, LeftOut);
+/// Logs a suppressed line, together with how often it was suppressed.
+type LogRepeats = fn(&str, LeftOut);
 
-/// The part of the log that leaves lines out.
-pub(crate) struct OneAMinute {
+/// The layer that suppresses repeated lines.
+pub(crate) struct RepeatLimiter {
+    /// For each distinct line: when it was last logged, and how often it was suppressed since.
     causes: Causes,
-    tell: Tell,
+    log_repeats: LogRepeats,
 }
 
-impl OneAMinute {
-    /// Reports repeats under the target `rustbalance`.
-    pub(crate) fn new() -> OneAMinute {
-        let tell =
-            |line: &str, more: LeftOut| tracing::warn!(target: "rustbalance", "{line}{more}");
-        OneAMinute { causes: Causes::default(), tell }
+impl RepeatLimiter {
+    /// Returns a layer that logs the numbers of suppressed lines under the target `rustbalance`.
+    pub(crate) fn new() -> RepeatLimiter {
+        let log_repeats =
+            |line: &str, repeats: LeftOut| tracing::warn!(target: "rustbalance", "{line}{repeats}");
+        RepeatLimiter { causes: Causes::default(), log_repeats }
     }
 }
 
-fn is_ours(target: &str) -> bool {
+fn is_rustbalance_target(target: &str) -> bool {
     // The name of each of our crates has this prefix.
     target.starts_with("rustbalance")
 }
 
+/// Collects an event's fields into one string, by which identical lines are recognized.
 struct LineText(String);
 
 impl Visit for LineText {
     fn record_debug(&mut self, field: &Field, value: &dyn fmt::Debug) {
-        // Writing to a text never fails.
+        // Writing to a `String` never fails.
         let _ = match field.name() {
             "message" => write!(self.0, " {value:?}"),
             name => write!(self.0, " {name}={value:?}"),
@@ -52,21 +57,23 @@ impl Visit for LineText {
     }
 }
 
-impl<S: Subscriber> Layer<S> for OneAMinute {
+impl<S: Subscriber> Layer<S> for RepeatLimiter {
     fn event_enabled(&self, event: &Event<'_>, _: Context<'_, S>) -> bool {
         let metadata = event.metadata();
-        if *metadata.level() > Level::WARN || is_ours(metadata.target()) {
+        if *metadata.level() > Level::WARN || is_rustbalance_target(metadata.target()) {
             return true;
         }
         let now = Instant::now();
-        for (line, more) in self.causes.take_quiet(now) {
-            (self.tell)(&line, more);
+        // Report the suppressed repeats of every line whose minute is over.
+        for (line, repeats) in self.causes.take_quiet(now) {
+            (self.log_repeats)(&line, repeats);
         }
         let mut text = LineText(format!("{}:", metadata.target()));
         event.record(&mut text);
-        // Without a network arti says this of dozens of guards, each with its name.
-        if let Some(at) = text.0.find(NO_GUARD) {
-            text.0.truncate(at + NO_GUARD.len());
+        // Without a network, arti warns about dozens of guards. Cut off the guard's name, so that
+        // these warnings count as one.
+        if let Some(at) = text.0.find(GUARD_FAILURE) {
+            text.0.truncate(at + GUARD_FAILURE.len());
         }
         self.causes.say(&text.0, now).is_some()
     }
@@ -81,7 +88,7 @@ mod tests {
     use tracing_subscriber::Layer;
     use tracing_subscriber::layer::{Context, SubscriberExt as _};
 
-    use super::OneAMinute;
+    use super::RepeatLimiter;
 
     /// Counts what comes through.
     #[derive(Clone, Default)]
@@ -96,7 +103,7 @@ mod tests {
     #[test]
     fn equal_warnings_of_others_are_one_and_all_else_comes_through() {
         let count = Count::default();
-        let log = tracing_subscriber::registry().with(OneAMinute::new()).with(count.clone());
+        let log = tracing_subscriber::registry().with(RepeatLimiter::new()).with(count.clone());
         let so_far = || count.0.swap(0, Ordering::Relaxed);
         tracing::subscriber::with_default(log, || {
             for number in 0..500 {

@@ -1,12 +1,15 @@
-//! Translates the log targets of earlier releases, so that a directive in a configuration, in
-//! `RUSTBALANCE_LOG` or of `rustbalance log` keeps selecting the same modules.
+//! Translates the log targets of earlier releases into the current ones. A target is the module
+//! path in a filter directive such as `rustbalance_proxy=debug`, so it changes when code moves.
+//! With the translation, an old directive still selects the same code. `logging` applies it to
+//! `[log] level`, to `RUSTBALANCE_LOG` and to the argument of `rustbalance log`.
 
 /// The prefix of RustBalance's log targets since release 9a7d4dd.
 const PREFIX: &str = "rustbalance_";
 
-/// Maps a target from before release 9a7d4dd, without its crate name, to its targets in 9a7d4dd.
-/// That release split the code into crates. A submodule is listed only if it logs and was renamed.
-const SPLIT: &[(&str, &[&str])] = &[
+/// Release 9a7d4dd split the code into crates. This table maps each earlier target to its targets
+/// in that release. The old targets are written without their crate name, the new ones without
+/// [`PREFIX`]. A submodule is listed only if it logs and was renamed.
+const SPLIT_INTO_CRATES: &[(&str, &[&str])] = &[
     ("admin", &["admin"]),
     ("app", &["control", "node", "policy", "host"]),
     ("app::cluster::naming", &["control::cluster::selection"]),
@@ -43,10 +46,10 @@ const SPLIT: &[(&str, &[&str])] = &[
 ];
 
 /// The crates into which `rustbalance_core` was split.
-const CORE: &[&str] = &["types", "runtime", "tor"];
+const CORE_CRATES: &[&str] = &["types", "runtime", "tor"];
 
 /// Maps the path of a crate or module in release 9a7d4dd to its current path.
-const MOVED: &[(&str, &str)] = &[
+const MOVED_MODULES: &[(&str, &str)] = &[
     ("admin::serving::http::access", "admin::serving::http::guesses"),
     ("admin::serving::succession", "admin::serving::upgrade"),
     ("cluster::member::answering", "cluster::member::answers"),
@@ -78,18 +81,18 @@ pub(crate) fn translate(directives: &str) -> String {
 fn split_by_crate(directive: &str) -> Option<String> {
     let directive = directive.trim_start();
     let (targets, rest) = match directive.strip_prefix("rustbalance_core") {
-        Some(rest) if !rest.starts_with("::") => (CORE, rest),
+        Some(rest) if !rest.starts_with("::") => (CORE_CRATES, rest),
         in_core => {
             let path = in_core.or(directive.strip_prefix("rustbalance"))?.strip_prefix("::")?;
-            longest_match(SPLIT, path)?
+            longest_match(SPLIT_INTO_CRATES, path)?
         }
     };
     let directives = targets.iter().map(|target| format!("{PREFIX}{target}{rest}"));
     Some(directives.collect::<Vec<_>>().join(","))
 }
 
-/// Replaces each target of release 9a7d4dd with its current path. If a submodule has since moved
-/// out of a target, adds a directive that selects the submodule at its new path.
+/// Replaces each target of release 9a7d4dd with its current path. A submodule may since have moved
+/// out of the target's module. In that case, adds a directive for the submodule's new path.
 fn follow_moves(directives: &str) -> String {
     let rename = |directive: &str| match target_and_rest(directive) {
         Some((target, rest)) => format!("{PREFIX}{}{rest}", current_path(target)),
@@ -97,21 +100,21 @@ fn follow_moves(directives: &str) -> String {
     };
     let mut translated: Vec<String> = directives.split(',').map(rename).collect();
     let given_targets = || directives.split(',').filter_map(target_and_rest);
-    for (old, new) in MOVED {
-        let selecting = given_targets().filter(|(target, _)| strip_module(old, target).is_some());
-        let Some((target, rest)) = selecting.max_by_key(|(target, _)| target.len()) else {
+    for (old, new) in MOVED_MODULES {
+        let enclosing = given_targets().filter(|(target, _)| strip_module(old, target).is_some());
+        let Some((target, rest)) = enclosing.max_by_key(|(target, _)| target.len()) else {
             continue;
         };
-        let has_left = strip_module(new, &current_path(target)).is_none();
-        if has_left && given_targets().all(|(target, _)| target != *new) {
+        let has_moved_out = strip_module(new, &current_path(target)).is_none();
+        if has_moved_out && given_targets().all(|(target, _)| target != *new) {
             translated.push(format!("{PREFIX}{new}{rest}"));
         }
     }
     translated.join(",")
 }
 
-/// Splits a directive into its target without [`PREFIX`] and the rest. Returns `None` if the prefix
-/// is missing.
+/// Splits a directive into its target and what follows the target, such as `=debug`. The target is
+/// returned without [`PREFIX`]. Returns `None` if the directive lacks that prefix.
 fn target_and_rest(directive: &str) -> Option<(&str, &str)> {
     let directive = directive.trim_start().strip_prefix(PREFIX)?;
     Some(directive.split_at(directive.find(['[', '=']).unwrap_or(directive.len())))
@@ -119,7 +122,7 @@ fn target_and_rest(directive: &str) -> Option<(&str, &str)> {
 
 /// Returns the current path of a module of release 9a7d4dd.
 fn current_path(path: &str) -> String {
-    let (module, rest) = longest_match(MOVED, path).unwrap_or((path, ""));
+    let (module, rest) = longest_match(MOVED_MODULES, path).unwrap_or((path, ""));
     format!("{module}{rest}")
 }
 
@@ -137,7 +140,7 @@ fn strip_module<'a>(path: &'a str, module: &str) -> Option<&'a str> {
 
 #[cfg(test)]
 mod tests {
-    use super::{MOVED, SPLIT, current_path, translate};
+    use super::{MOVED_MODULES, SPLIT_INTO_CRATES, current_path, translate};
 
     #[test]
     fn a_released_target_selects_the_same_area() {
@@ -197,8 +200,8 @@ mod tests {
 
     #[test]
     fn every_new_target_is_a_module() {
-        let split = SPLIT.iter().flat_map(|(_, targets)| *targets);
-        for released in split.chain(MOVED.iter().map(|(old, _)| old)) {
+        let split = SPLIT_INTO_CRATES.iter().flat_map(|(_, targets)| *targets);
+        for released in split.chain(MOVED_MODULES.iter().map(|(old, _)| old)) {
             let target = current_path(released);
             let (name, module) = target.split_once("::").unwrap_or((&target, "lib"));
             let file = format!("crates/{name}/src/{}.rs", module.replace("::", "/"));

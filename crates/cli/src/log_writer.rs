@@ -1,6 +1,7 @@
-//! Writes the log's lines to standard error or the journal, on a thread of its own. A write can
-//! block (a full pipe, a terminal with Ctrl-S, a journald that hangs), and no core may wait for it.
-//! While the thread's queue is full, lines are dropped; the log later reports their number.
+//! Writes log lines to standard error or the journal, on a thread of its own. A write can block (a
+//! full pipe, a terminal after Ctrl-S, a journald that hangs), and the threads that log must not
+//! wait for it. While the log thread's queue is full, lines are dropped. The log later reports how
+//! many were lost.
 //!
 //! `tracing-appender` does not replace this: it counts dropped lines but writes no line about them,
 //! and it flushes only when its guard is dropped, which `process::exit` does not do.
@@ -21,25 +22,25 @@ enum WriterMessage {
     Flush(SyncSender<()>),
 }
 
-/// The sending end of the log thread's queue. Each write is one line, or several whole ones.
+/// The sending end of the log thread's queue. Each write must consist of whole lines.
 pub(crate) struct LogWriter {
     to_thread: SyncSender<WriterMessage>,
     /// Lines dropped since the last report of lost lines.
     lost: Arc<AtomicU64>,
 }
 
-/// Formats the report of lost lines in the log's output format.
+/// Formats the message that says how many lines were dropped, in the log's output format.
 type FormatLost = fn(&str) -> Vec<u8>;
 
-/// Formats the report of lost lines for standard error.
-pub(crate) fn lost_line(text: &str) -> Vec<u8> {
+/// Formats the message about dropped lines for standard error.
+pub(crate) fn format_lost_for_stderr(text: &str) -> Vec<u8> {
     format!("{text}\n").into_bytes()
 }
 
 static WRITER: OnceLock<LogWriter> = OnceLock::new();
 
 impl LogWriter {
-    /// Start the thread, which writes to `out`.
+    /// Starts a log thread that writes to `out`, and returns the writer that feeds it.
     ///
     /// # Errors
     /// When the thread cannot be started.
@@ -51,7 +52,7 @@ impl LogWriter {
         let lost = Arc::new(AtomicU64::new(0));
         let count = Arc::clone(&lost);
         let thread = std::thread::Builder::new().name("log".to_owned());
-        thread.spawn(move || write_all(&messages, &count, format_lost, out))?;
+        thread.spawn(move || write_queued(&messages, &count, format_lost, out))?;
         Ok(LogWriter { to_thread, lost })
     }
 
@@ -59,7 +60,7 @@ impl LogWriter {
     ///
     /// # Errors
     /// When the thread cannot be started.
-    pub(crate) fn of_process(
+    pub(crate) fn global(
         out: impl Write + Send + 'static,
         format_lost: FormatLost,
     ) -> io::Result<&'static LogWriter> {
@@ -74,7 +75,8 @@ impl LogWriter {
     pub(crate) fn flush_within(&self, timeout: Duration) {
         let (done, is_done) = sync_channel(1);
         if self.to_thread.try_send(WriterMessage::Flush(done)).is_ok() {
-            // If the log's reader has stopped, the process exits anyway.
+            // A timeout means that nothing reads the log. That must not keep the process from
+            // exiting.
             let _ = is_done.recv_timeout(timeout);
         }
     }
@@ -110,7 +112,7 @@ pub(crate) fn flush() {
 }
 
 /// The body of the log thread. Ignores write errors, which mean that the output is closed.
-fn write_all(
+fn write_queued(
     messages: &Receiver<WriterMessage>,
     lost: &AtomicU64,
     format_lost: FormatLost,
@@ -141,13 +143,13 @@ mod tests {
     use std::io::{BufRead as _, BufReader, Write as _};
     use std::time::{Duration, Instant};
 
-    use super::{LogWriter, lost_line};
+    use super::{LogWriter, format_lost_for_stderr};
     use crate::limits;
 
     #[test]
     fn nobody_waits_for_a_reader_that_has_stopped_and_what_is_lost_is_counted() {
         let (reader, writer) = std::io::pipe().expect("descriptors are left");
-        let log = LogWriter::start(writer, lost_line).expect("threads are left");
+        let log = LogWriter::start(writer, format_lost_for_stderr).expect("threads are left");
         let line = [b"x".repeat(1023), b"\n".to_vec()].concat();
         // More than a pipe and the queue have room for.
         let count = limits::LOG_LINES_WAITING_MAX + 200;

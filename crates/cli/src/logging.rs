@@ -1,15 +1,17 @@
 //! Sets up the binary's log: its destination, format and level.
 //!
-//! The log goes to standard error ([`crate::log_writer`]): as plain text on a terminal, as
-//! journald's fields ([`crate::journal`]) if standard error is connected to the journal, else as
-//! JSON lines; `[log] format` overrides that. A library's repeated warning is logged once a minute
-//! ([`crate::log_repeats`]).
+//! The log goes to standard error ([`crate::log_writer`]). Unless `[log] format` is set, the format
+//! is plain text on a terminal, journald's native fields ([`crate::journal`]) if standard error is
+//! connected to the journal, and JSON lines otherwise. A library's repeated warning is logged once
+//! a minute ([`crate::log_repeats`]).
 //!
 //! By default RustBalance logs from `info` up, and arti from `warn` up. `[log] level` takes
 //! tracing's directives, for example `rustbalance=debug,tor_guardmgr=info`. `RUSTBALANCE_LOG`
-//! overrides that key, and `rustbalance log` changes the directives at run time. Lines at `info`
-//! and above also go to the event log ([`crate::event_log`]). Targets of earlier releases are
-//! translated ([`crate::log_targets`]).
+//! overrides that key, and `rustbalance log` changes the directives at run time. A directive may
+//! still name a module by its path in an earlier release ([`crate::log_targets`]).
+//!
+//! Lines at `info` and above also go to the event log ([`crate::event_log`]), which keeps the
+//! newest of them in memory for `rustbalance events`.
 
 use std::io::{IsTerminal as _, Write};
 use std::os::unix::fs::MetadataExt as _;
@@ -26,7 +28,7 @@ use tracing_subscriber::{EnvFilter, Layer, Registry, reload};
 use crate::event_log::{ENTRIES, EventLayer};
 use crate::journal::{self, Journal, JournalLayer};
 use crate::limits;
-use crate::log_repeats::OneAMinute;
+use crate::log_repeats::RepeatLimiter;
 use crate::log_targets::translate;
 use crate::log_writer::{self, LogWriter};
 
@@ -49,10 +51,11 @@ pub(crate) fn check(log: &Log) -> Result<(), String> {
     }
 }
 
+/// Builds the log filter from `RUSTBALANCE_LOG` if that is set and valid, else from `[log] level`.
 fn filter(log: &Log) -> EnvFilter {
-    // `check` has accepted the level; `new` would skip wrong directives. `openraft` is off unless a
-    // directive turns it on: it warns several times a second while a node is absent, and
-    // RustBalance logs the absence itself.
+    // `EnvFilter::new` skips invalid directives, but `check` has already rejected those. `openraft`
+    // is off unless a directive turns it on: it warns several times a second while a cluster node
+    // is absent, and RustBalance logs the absence itself.
     let configured = || EnvFilter::new(format!("openraft=off,{}", translate(&log.level)));
     let Ok(directives) = std::env::var("RUSTBALANCE_LOG") else { return configured() };
     EnvFilter::try_new(translate(&directives)).unwrap_or_else(|error| {
@@ -74,15 +77,16 @@ pub(crate) fn is_journal(descriptor: u8) -> bool {
 }
 
 /// Writes log lines, and redacts identifying values except at levels `debug` and `trace`.
-struct LineWriter(&'static LogWriter);
+struct RedactingWriter(&'static LogWriter);
 
+/// The writer for a single log line.
 struct LogLine {
     writer: &'static LogWriter,
     /// Whether the line is redacted by [`scrub`].
     scrubbed: bool,
 }
 
-impl<'a> MakeWriter<'a> for LineWriter {
+impl<'a> MakeWriter<'a> for RedactingWriter {
     type Writer = LogLine;
 
     fn make_writer(&'a self) -> LogLine {
@@ -127,20 +131,21 @@ pub(crate) fn init(log: &Log) -> Result<(), String> {
     let for_journal = journal.is_some();
     let is_plain_text = format == LogFormat::Human;
     let writer = match journal {
-        Some(journal) => LogWriter::of_process(journal, journal::lost),
-        None => LogWriter::of_process(std::io::stderr(), log_writer::lost_line),
+        Some(journal) => LogWriter::global(journal, journal::lost_lines_datagram),
+        None => LogWriter::global(std::io::stderr(), log_writer::format_lost_for_stderr),
     };
     let writer = writer.map_err(|error| format!("the log: {error}"))?;
     // The layer would print its own errors by `eprintln!`, which panics if standard error is
     // closed.
-    let lines = || fmt::layer().with_writer(LineWriter(writer)).log_internal_errors(false);
+    let line_layer =
+        || fmt::layer().with_writer(RedactingWriter(writer)).log_internal_errors(false);
     let layer = match (for_journal, is_plain_text) {
         (true, _) => JournalLayer::new(writer).boxed(),
-        (false, true) => lines().boxed(),
-        (false, false) => lines().json().boxed(),
+        (false, true) => line_layer().boxed(),
+        (false, false) => line_layer().json().boxed(),
     };
     let (filter, handle) = reload::Layer::new(filter(log));
-    let registry = tracing_subscriber::registry().with(filter).with(OneAMinute::new());
+    let registry = tracing_subscriber::registry().with(filter).with(RepeatLimiter::new());
     if registry.with(layer).with(EventLayer(&ENTRIES)).try_init().is_ok() {
         let _ = FILTER.set(handle);
         let _ = IS_PLAIN_TEXT.set(is_plain_text);
@@ -161,7 +166,7 @@ pub(crate) fn level() -> String {
     directives.unwrap_or_default()
 }
 
-/// Apply the directives of `rustbalance log` until the next [`set_level`].
+/// Applies the directives given to `rustbalance log`. They hold until the next [`set_level`].
 ///
 /// # Errors
 /// A message if the directives are invalid; the filter is then unchanged.

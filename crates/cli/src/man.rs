@@ -17,16 +17,16 @@ use rustbalance_types::no_follow;
 use crate::args::{Cli, EXIT_FAILED, ManArgs};
 
 /// A term and its description.
-type Meaning = (&'static str, &'static str);
+type Definition = (&'static str, &'static str);
 
-const EXIT_CODES: &[Meaning] = &[
+const EXIT_CODES: &[Definition] = &[
     ("0", "Done."),
     ("1", "It failed; standard error says why."),
     ("64", "The command line is wrong. Nothing was touched."),
     ("78", "The configuration is wrong, or a key that it names."),
 ];
 
-const FILES: &[Meaning] = &[
+const FILES: &[Definition] = &[
     (
         "/etc/rustbalance/rustbalance.toml",
         "The configuration, where the service unit looks for it.",
@@ -44,7 +44,7 @@ const FILES: &[Meaning] = &[
 ];
 
 /// Environment variables, each with the commands that read it; an empty list means all commands.
-const ENVIRONMENT: &[(&[&str], Meaning)] = &[
+const ENVIRONMENT: &[(&[&str], Definition)] = &[
     (
         &[],
         ("XDG_STATE_HOME", "Where the state directory is for users who may not write to /var/lib."),
@@ -87,20 +87,20 @@ fn write(directory: &Path) -> Result<Vec<PathBuf>, (PathBuf, io::Error)> {
     let mut paths = Vec::new();
     let mut commands = vec![(root, None)];
     while let Some((command, parent)) = commands.pop() {
-        let path = directory.join(format!("{}.1", name(&command)));
+        let path = directory.join(format!("{}.1", page_name(&command)));
         let page = page(&command, parent.as_deref()).map_err(|error| (path.clone(), error))?;
         let written =
             no_follow::create(&path, 0o666).and_then(|mut file| file.write_all(page.as_bytes()));
         written.map_err(|error| (path.clone(), error))?;
         paths.push(path);
-        let parent = Some(name(&command).to_owned());
+        let parent = Some(page_name(&command).to_owned());
         commands.extend(visible_subcommands(&command).map(|child| (child.clone(), parent.clone())));
     }
     Ok(paths)
 }
 
 /// Returns the name of a command's page, such as `rustbalance-turbo-set`.
-fn name(command: &Command) -> &str {
+fn page_name(command: &Command) -> &str {
     command.get_display_name().unwrap_or_else(|| command.get_name())
 }
 
@@ -111,7 +111,7 @@ fn visible_subcommands(command: &Command) -> impl Iterator<Item = &Command> {
 /// Renders a command's page. `parent` is the name of the parent command's page.
 fn page(command: &Command, parent: Option<&str>) -> io::Result<String> {
     let man = Man::new(command.clone())
-        .title(name(command).to_uppercase())
+        .title(page_name(command).to_uppercase())
         .date(date(std::env::var("SOURCE_DATE_EPOCH").ok().as_deref()))
         .source(concat!("RustBalance ", env!("CARGO_PKG_VERSION")))
         .manual("RustBalance Manual");
@@ -124,17 +124,22 @@ fn page(command: &Command, parent: Option<&str>) -> io::Result<String> {
     if visible_subcommands(command).next().is_some() {
         man.render_subcommands_section(&mut page)?;
     }
-    let mut rest = Roff::new();
-    after_help(&mut rest, command);
-    meanings(&mut rest, "EXIT STATUS", EXIT_CODES.iter());
-    meanings(&mut rest, "FILES", FILES.iter());
-    let words: Vec<&str> = name(command).split('-').collect();
+    let mut extra_sections = Roff::new();
+    add_examples_and_notes(&mut extra_sections, command);
+    add_definitions(&mut extra_sections, "EXIT STATUS", EXIT_CODES.iter());
+    add_definitions(&mut extra_sections, "FILES", FILES.iter());
+    let words: Vec<&str> = page_name(command).split('-').collect();
     let applies =
-        |names: &[&str]| names.is_empty() || words.iter().any(|word| names.contains(word));
-    let variables = ENVIRONMENT.iter().filter(|(names, _)| words.len() == 1 || applies(names));
-    meanings(&mut rest, "ENVIRONMENT", variables.map(|(_, meaning)| meaning));
-    see_also(&mut rest, command, parent);
-    rest.to_writer(&mut page)?;
+        |readers: &[&str]| readers.is_empty() || words.iter().any(|word| readers.contains(word));
+    // The top-level page, whose name is a single word, lists every variable.
+    let variables = ENVIRONMENT.iter().filter(|(readers, _)| words.len() == 1 || applies(readers));
+    add_definitions(
+        &mut extra_sections,
+        "ENVIRONMENT",
+        variables.map(|(_, definition)| definition),
+    );
+    add_see_also(&mut extra_sections, command, parent);
+    extra_sections.to_writer(&mut page)?;
     let page = String::from_utf8_lossy(&page);
     // Drop empty lines and repeated `.br` requests, which would add blank space.
     let mut lines: Vec<&str> =
@@ -153,15 +158,16 @@ fn date(epoch: Option<&str>) -> String {
     date
 }
 
-/// Adds the text that follows the options in `--help`: the examples as EXAMPLES, the rest as NOTES.
-fn after_help(page: &mut Roff, command: &Command) {
+/// Adds the text that `--help` prints after the options. Its examples become the section EXAMPLES,
+/// and the rest becomes NOTES.
+fn add_examples_and_notes(page: &mut Roff, command: &Command) {
     let text = command.get_after_long_help().or_else(|| command.get_after_help());
     let text = text.map(ToString::to_string).unwrap_or_default();
     let (examples, notes): (Vec<_>, Vec<_>) =
         text.split("\n\n").partition(|block| block.starts_with("Examples:"));
     for block in examples {
         page.control("SH", ["EXAMPLES"]);
-        preformatted(page, block.lines().skip(1));
+        add_preformatted(page, block.lines().skip(1));
     }
     // Exit codes have a section of their own.
     let notes = notes.into_iter().filter(|note| !note.starts_with("Exit codes:"));
@@ -172,7 +178,7 @@ fn after_help(page: &mut Roff, command: &Command) {
         };
         // A run of spaces marks a table, whose lines must not be reflowed.
         match note.contains("   ") {
-            true => preformatted(page, note.lines()),
+            true => add_preformatted(page, note.lines()),
             false => {
                 page.text([roman(note)]);
             }
@@ -181,7 +187,7 @@ fn after_help(page: &mut Roff, command: &Command) {
 }
 
 /// Adds lines that roff does not reflow.
-fn preformatted<'a>(page: &mut Roff, lines: impl Iterator<Item = &'a str>) {
+fn add_preformatted<'a>(page: &mut Roff, lines: impl Iterator<Item = &'a str>) {
     page.control("nf", []);
     for line in lines {
         page.text([roman(line.trim())]);
@@ -190,17 +196,21 @@ fn preformatted<'a>(page: &mut Roff, lines: impl Iterator<Item = &'a str>) {
 }
 
 /// Adds a section of terms and their descriptions.
-fn meanings<'a>(page: &mut Roff, title: &str, entries: impl Iterator<Item = &'a Meaning>) {
+fn add_definitions<'a>(
+    page: &mut Roff,
+    title: &str,
+    entries: impl Iterator<Item = &'a Definition>,
+) {
     page.control("SH", [title]);
-    for (term, meaning) in entries {
+    for (term, description) in entries {
         page.control("TP", []);
         page.text([bold(*term)]);
-        page.text([roman(*meaning)]);
+        page.text([roman(*description)]);
     }
 }
 
-fn see_also(page: &mut Roff, command: &Command, parent: Option<&str>) {
-    let subcommands = visible_subcommands(command).map(|child| name(child).to_owned());
+fn add_see_also(page: &mut Roff, command: &Command, parent: Option<&str>) {
+    let subcommands = visible_subcommands(command).map(|child| page_name(child).to_owned());
     let titles = parent.map(str::to_owned).into_iter().chain(subcommands);
     let pages: Vec<String> = titles.map(|title| format!("{title}(1)")).collect();
     if !pages.is_empty() {

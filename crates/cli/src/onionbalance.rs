@@ -36,26 +36,27 @@ struct Environment(Vec<(String, OsString)>);
 /// Loads the configuration of `run --onionbalance FILE`.
 ///
 /// # Errors
-/// One sentence for each mistake.
+/// One message for each mistake in the configuration or the arguments.
 pub(crate) fn config(file: Option<&Path>, args: &RunArgs) -> Result<FullConfig, Vec<String>> {
     let with_prefix = |(name, value): (OsString, OsString)| {
         let name = name.into_string().ok().filter(|name| name.starts_with(PREFIX))?;
         Some((name, value))
     };
     let environment = Environment(std::env::vars_os().filter_map(with_prefix).collect());
-    let in_process = in_process(args)?;
-    let lines = |error: ConfigError| -> Vec<String> {
+    let in_process = in_process_instances(args)?;
+    let error_lines = |error: ConfigError| -> Vec<String> {
         error.to_string().lines().map(str::to_owned).collect()
     };
-    let mut full = OnionBalance::load(&environment.file(file))
-        .and_then(|found| found.into_full_config(args.config.as_deref(), in_process.as_ref()))
-        .map_err(lines)?;
+    let mut full = OnionBalance::load(&environment.config_file(file))
+        .and_then(|loaded| loaded.into_full_config(args.config.as_deref(), in_process.as_ref()))
+        .map_err(error_lines)?;
     full.config = environment.apply(full.config);
     Ok(full)
 }
 
-/// Returns the in-process instances that the command line adds to the file's instances, if any.
-fn in_process(args: &RunArgs) -> Result<Option<InProcess>, Vec<String>> {
+/// Returns the instances that this process runs itself, in addition to those that OnionBalance's
+/// file lists. Returns `None` if the command line asks for none.
+fn in_process_instances(args: &RunArgs) -> Result<Option<InProcess>, Vec<String>> {
     let target = match (args.hello, args.backend.is_empty()) {
         (true, _) => LocalPorts::Hello,
         (false, false) => LocalPorts::Backends(args.backend.clone()),
@@ -77,7 +78,9 @@ impl Environment {
         found.map(|(_, value)| value.as_os_str()).filter(|value| !value.is_empty())
     }
 
-    fn file(&self, argument: Option<&Path>) -> PathBuf {
+    /// Returns the path of OnionBalance's file: `argument`, else [`CONFIG`]'s value, else the
+    /// default.
+    fn config_file(&self, argument: Option<&Path>) -> PathBuf {
         match (argument, self.value(CONFIG)) {
             (Some(argument), _) => argument.to_owned(),
             (None, Some(path)) => PathBuf::from(path),
@@ -105,9 +108,10 @@ impl Environment {
         }
         let known = [CONFIG, STATUS_SOCKET, LOG_LEVEL];
         for (name, _) in self.0.iter().filter(|(name, _)| !known.contains(&name.as_str())) {
-            let why = IGNORED.iter().find(|(ignored, _)| ignored == name).map(|(_, why)| *why);
-            let why = why.unwrap_or("neither OnionBalance nor RustBalance reads it");
-            config.warnings.push(format!("{name}: it has no effect: {why}"));
+            let reason =
+                IGNORED.iter().find(|(ignored, _)| ignored == name).map(|(_, reason)| *reason);
+            let reason = reason.unwrap_or("neither OnionBalance nor RustBalance reads it");
+            config.warnings.push(format!("{name}: it has no effect: {reason}"));
         }
         config
     }
@@ -140,9 +144,9 @@ mod tests {
     #[test]
     fn the_file_is_the_typed_one_then_the_environments_then_the_default() {
         let named = environment(&[(CONFIG, "/etc/ob.yaml")]);
-        assert_eq!(named.file(Some(Path::new("a.yaml"))), Path::new("a.yaml"));
-        assert_eq!(named.file(None), Path::new("/etc/ob.yaml"));
-        assert_eq!(environment(&[(CONFIG, "")]).file(None), Path::new("config.yaml"));
+        assert_eq!(named.config_file(Some(Path::new("a.yaml"))), Path::new("a.yaml"));
+        assert_eq!(named.config_file(None), Path::new("/etc/ob.yaml"));
+        assert_eq!(environment(&[(CONFIG, "")]).config_file(None), Path::new("config.yaml"));
     }
 
     #[test]

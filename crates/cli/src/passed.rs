@@ -1,9 +1,10 @@
-//! Sockets that systemd passes (`sd_listen_fds(3)`), and passing them on to the process that takes
-//! over, with the contents of the sealed keys that are open.
+//! File descriptors that `rustbalance run` inherits. systemd passes sockets (`sd_listen_fds(3)`).
+//! In an upgrade, the old process passes these sockets on to its successor by the same protocol. It
+//! adds one descriptor that holds the sealed (encrypted) keys that it has unlocked.
 //!
-//! systemd sets `LISTEN_FDS`, `LISTEN_FDNAMES`, and in `LISTEN_PID` the number of the process that
-//! they are for. The number of a process that takes over is unknown before it starts: its
-//! `LISTEN_PID` is its parent's number.
+//! systemd sets `LISTEN_FDS` and `LISTEN_FDNAMES`, and puts the receiver's PID into `LISTEN_PID`.
+//! The old process of an upgrade cannot know its successor's PID in advance. So it puts its own PID
+//! there, and the successor compares that with the PID of its parent.
 
 #![expect(
     unsafe_code,
@@ -18,62 +19,70 @@ use command_fds::{CommandFdExt as _, FdMapping};
 use nix::fcntl::{FcntlArg, FdFlag, fcntl};
 use rustbalance_node::{PassedSocket, PassedSockets};
 
-/// The first descriptor, as `SD_LISTEN_FDS_START` has it.
-const FIRST: RawFd = 3;
-const PID: &str = "LISTEN_PID";
-const COUNT: &str = "LISTEN_FDS";
-const NAMES: &str = "LISTEN_FDNAMES";
+/// The number of the first passed descriptor (`SD_LISTEN_FDS_START`).
+const FIRST_FD: RawFd = 3;
+const LISTEN_PID: &str = "LISTEN_PID";
+const LISTEN_FDS: &str = "LISTEN_FDS";
+const LISTEN_FDNAMES: &str = "LISTEN_FDNAMES";
 
-/// What the descriptor with the contents of open keys is called; systemd's names have no space.
-const KEYS: &str = "open keys";
+/// The name of the descriptor that holds the unlocked keys. It cannot clash with a name from
+/// systemd, because those contain no space.
+const KEYS_FD_NAME: &str = "open keys";
 
-pub(crate) struct Passed {
+/// The descriptors that this process has inherited.
+pub(crate) struct PassedDescriptors {
     pub(crate) sockets: PassedSockets,
-    /// Keys that the process before this one had open.
+    /// The descriptor that holds the keys that the old process of an upgrade had unlocked.
     pub(crate) keys: Option<OwnedFd>,
-    /// A warning for each descriptor that is of no use.
-    pub(crate) useless: Vec<String>,
+    /// A warning for each descriptor that is not a usable socket.
+    pub(crate) warnings: Vec<String>,
 }
 
-/// Take what was passed to this process. The environment no longer names it afterwards, and no
-/// child gets a descriptor.
+/// Takes ownership of the inherited descriptors. Removes the `LISTEN_*` variables and sets
+/// close-on-exec, so that no child inherits them. `takes_over` says whether this process is the
+/// successor in an upgrade.
 ///
-/// Called once, before anything else: before a thread is started or a file is opened.
+/// Call this once, before any thread is started or any file is opened.
 ///
 /// # Errors
-/// One sentence, when the environment is wrong about the descriptors.
-pub(crate) fn take(takes_over: bool) -> Result<Passed, String> {
-    let wrong = |error: std::io::Error| format!("{PID} or {COUNT} is wrong: {error}");
-    let mut given: Vec<(RawFd, String)> = named(sd_notify::listen_fds().map_err(wrong)?).collect();
+/// A message, if the `LISTEN_*` variables do not match the open descriptors.
+pub(crate) fn take(takes_over: bool) -> Result<PassedDescriptors, String> {
+    let invalid_environment =
+        |error: std::io::Error| format!("{LISTEN_PID} or {LISTEN_FDS} is wrong: {error}");
+    let mut descriptors: Vec<(RawFd, String)> =
+        with_names(sd_notify::listen_fds().map_err(invalid_environment)?).collect();
     if takes_over {
-        given.extend(inherited());
+        descriptors.extend(from_predecessor());
     }
     // SAFETY: no other thread runs yet, so none reads the environment meanwhile.
     let unset = unsafe { sd_notify::listen_fds_with_names_and_unset_env() };
-    // For its side effect: names without descriptors, as another process's are, are an error to it.
+    // The call is only made to remove the variables. Its result is ignored, because it fails if the
+    // variables were meant for another process.
     drop(unset);
-    let (mut sockets, mut keys, mut useless) = (Vec::new(), None, Vec::new());
-    for (number, name) in given {
+    let (mut sockets, mut keys, mut warnings) = (Vec::new(), None, Vec::new());
+    for (number, name) in descriptors {
         // SAFETY: it is open: its flags were just set, or the same program has put it there just
-        // before this one began (`give`). No other code of this process owns it, as it was there
-        // before the process was, and nothing was opened since.
+        // before this one began (`pass_to_successor`).
+        // No other code of this process owns it, as it was there before the process was, and
+        // nothing was opened since.
         let fd = unsafe { OwnedFd::from_raw_fd(number) };
-        let private = fcntl(&fd, FcntlArg::F_SETFD(FdFlag::FD_CLOEXEC));
-        private.map_err(|error| format!("the descriptor {name:?} was passed: {error}"))?;
-        if takes_over && name == KEYS {
+        let close_on_exec = fcntl(&fd, FcntlArg::F_SETFD(FdFlag::FD_CLOEXEC));
+        close_on_exec.map_err(|error| format!("the descriptor {name:?} was passed: {error}"))?;
+        if takes_over && name == KEYS_FD_NAME {
             keys = Some(fd);
             continue;
         }
         match PassedSocket::new(fd, name.clone()) {
             Ok(socket) => sockets.push(socket),
-            Err(error) => useless.push(format!("the descriptor {name:?} was passed: {error}")),
+            Err(error) => warnings.push(format!("the descriptor {name:?} was passed: {error}")),
         }
     }
-    Ok(Passed { sockets: sockets.into(), keys, useless })
+    Ok(PassedDescriptors { sockets: sockets.into(), keys, warnings })
 }
 
-fn named(numbers: impl Iterator<Item = RawFd>) -> impl Iterator<Item = (RawFd, String)> {
-    let names = std::env::var(NAMES).unwrap_or_default();
+/// Pairs each descriptor number with its name from `LISTEN_FDNAMES`, or with "unknown".
+fn with_names(numbers: impl Iterator<Item = RawFd>) -> impl Iterator<Item = (RawFd, String)> {
+    let names = std::env::var(LISTEN_FDNAMES).unwrap_or_default();
     let unknown = || "unknown".to_owned();
     let names: Vec<String> = match names.as_str() {
         "" => Vec::new(),
@@ -82,43 +91,43 @@ fn named(numbers: impl Iterator<Item = RawFd>) -> impl Iterator<Item = (RawFd, S
     numbers.zip(names.into_iter().chain(std::iter::repeat_with(unknown)))
 }
 
-/// What the process that this one takes over from has passed.
-fn inherited() -> Vec<(RawFd, String)> {
-    let said = |key: &str| std::env::var(key).unwrap_or_default();
-    if said(PID) != nix::unistd::getppid().to_string() {
+/// Returns the numbers and names of the descriptors that the old process of an upgrade has passed.
+fn from_predecessor() -> Vec<(RawFd, String)> {
+    let variable = |key: &str| std::env::var(key).unwrap_or_default();
+    if variable(LISTEN_PID) != nix::unistd::getppid().to_string() {
         return Vec::new();
     }
-    let count = said(COUNT).parse().unwrap_or(0);
-    named(FIRST..).take(count).collect()
+    let count = variable(LISTEN_FDS).parse().unwrap_or(0);
+    with_names(FIRST_FD..).take(count).collect()
 }
 
-/// Pass the sockets and the open keys on to a child that takes over.
+/// Sets up `command`, which starts the successor, to inherit the sockets and the unlocked keys.
 ///
 /// # Errors
-/// When no descriptor is left.
-pub(crate) fn give(
+/// If a socket cannot be duplicated because the process is out of file descriptors.
+pub(crate) fn pass_to_successor(
     command: &mut Command,
     sockets: &PassedSockets,
     keys: Option<OwnedFd>,
 ) -> std::io::Result<()> {
     let mut mappings = Vec::new();
-    for (child_fd, socket) in (FIRST..).zip(sockets.iter()) {
+    for (child_fd, socket) in (FIRST_FD..).zip(sockets.iter()) {
         let parent_fd = socket.as_fd().try_clone_to_owned()?;
         mappings.push(FdMapping { parent_fd, child_fd });
     }
     let mut names: Vec<&str> = sockets.iter().map(PassedSocket::name).collect();
     if let Some(parent_fd) = keys {
-        let child_fd = (FIRST..).nth(mappings.len()).unwrap_or(FIRST);
+        let child_fd = (FIRST_FD..).nth(mappings.len()).unwrap_or(FIRST_FD);
         mappings.push(FdMapping { parent_fd, child_fd });
-        names.push(KEYS);
+        names.push(KEYS_FD_NAME);
     }
     if mappings.is_empty() {
         return Ok(());
     }
     let environment = HashMap::from([
-        (PID, std::process::id().to_string()),
-        (COUNT, mappings.len().to_string()),
-        (NAMES, names.join(":")),
+        (LISTEN_PID, std::process::id().to_string()),
+        (LISTEN_FDS, mappings.len().to_string()),
+        (LISTEN_FDNAMES, names.join(":")),
     ]);
     command.envs(environment);
     command.fd_mappings(mappings).map_err(std::io::Error::other)?;

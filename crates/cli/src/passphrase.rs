@@ -1,5 +1,5 @@
-//! Reads the passphrases of sealed keys: from the terminal without echo, or from a file descriptor.
-//! A passphrase is never in an argument, in the environment or in the log.
+//! Reads the passphrases of sealed (encrypted) key files, either from the terminal without echo or
+//! from a file descriptor. A passphrase is never in an argument, in the environment or in the log.
 
 use std::fs::File;
 use std::os::fd::RawFd;
@@ -19,7 +19,7 @@ use crate::limits::KEY_FILE_BYTES_MAX;
 /// `fd` if given, and otherwise prompts on the terminal.
 pub(crate) fn unlocker(unlock: &Unlock, fd: Option<RawFd>) -> anyhow::Result<Unlocker> {
     match fd {
-        // A wrong passphrase is an error: the calling program cannot answer a prompt.
+        // There is no prompt after a wrong passphrase: a program that passes `fd` cannot answer.
         Some(fd) => Ok(Unlocker::new(unlock.clone()).with_passphrase(from_fd(fd)?)),
         None => Ok(prompting_unlocker(unlock)),
     }
@@ -27,14 +27,16 @@ pub(crate) fn unlocker(unlock: &Unlock, fd: Option<RawFd>) -> anyhow::Result<Unl
 
 /// Returns an unlocker that opens sealed files as `unlock` says, and may prompt on the terminal.
 pub(crate) fn prompting_unlocker(unlock: &Unlock) -> Unlocker {
-    Unlocker::new(unlock.clone()).with_prompt(ask)
+    Unlocker::new(unlock.clone()).with_prompt(prompt_for_file)
 }
 
-fn ask(path: &Path) -> Result<Passphrase, SealedError> {
+/// Prompts for the passphrase of the sealed file at `path`.
+fn prompt_for_file(path: &Path) -> Result<Passphrase, SealedError> {
     let typed = read_hidden(&format!("Passphrase of {}: ", path.display()))?;
     Passphrase::from_bytes(typed.as_bytes())
 }
 
+/// Prompts twice for a new passphrase, and fails if the two entries differ.
 pub(crate) fn ask_new() -> anyhow::Result<Passphrase> {
     let first = read_hidden("New passphrase: ")?;
     let second = read_hidden("Once more: ")?;
@@ -49,12 +51,12 @@ pub(crate) fn read_hidden(prompt: &str) -> Result<Zeroizing<String>, SealedError
 
 /// Reads a passphrase from an inherited file descriptor, up to end of file.
 pub(crate) fn from_fd(fd: RawFd) -> anyhow::Result<Passphrase> {
-    Passphrase::from_bytes(&read(fd)?).with_context(|| format!("--passphrase-fd {fd}"))
+    Passphrase::from_bytes(&read_and_close(fd)?).with_context(|| format!("--passphrase-fd {fd}"))
 }
 
 /// Like [`from_fd`], but returns text that can be sent to the running service.
 pub(crate) fn text_from_fd(fd: RawFd) -> anyhow::Result<SecretText> {
-    let bytes = read(fd)?;
+    let bytes = read_and_close(fd)?;
     let text = std::str::from_utf8(&bytes).ok().filter(|text| !text.trim_end().is_empty());
     let text =
         text.ok_or(SealedError::NoPassphrase).with_context(|| format!("--passphrase-fd {fd}"))?;
@@ -62,7 +64,7 @@ pub(crate) fn text_from_fd(fd: RawFd) -> anyhow::Result<SecretText> {
 }
 
 /// Reads a file descriptor to its end, and closes it so that no child process inherits it.
-fn read(fd: RawFd) -> anyhow::Result<Zeroizing<Vec<u8>>> {
+fn read_and_close(fd: RawFd) -> anyhow::Result<Zeroizing<Vec<u8>>> {
     let failed = || format!("--passphrase-fd: cannot read the descriptor {fd}");
     let file = File::open(format!("/proc/self/fd/{fd}")).with_context(failed)?;
     let bytes = secret::read(file, KEY_FILE_BYTES_MAX + 1).with_context(failed)?;

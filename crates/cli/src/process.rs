@@ -20,8 +20,8 @@ use crate::passed;
 /// # Errors
 /// If the kernel refuses; the caller must then not read any key.
 pub(crate) fn no_core_dumps() -> std::io::Result<()> {
-    // The limit prevents the kernel's core file. The dumpable flag also blocks a handler in
-    // `core_pattern`, and ptrace by other processes.
+    // `RLIMIT_CORE` keeps the kernel from writing a core file. Clearing the dumpable flag also
+    // stops dumps to a handler in `core_pattern`, and ptrace by other processes.
     setrlimit(Resource::RLIMIT_CORE, 0, 0)?;
     set_dumpable(false)?;
     Ok(())
@@ -40,76 +40,79 @@ pub(crate) fn prepare() {
     let _ = rustls::crypto::ring::default_provider().install_default();
 }
 
-/// Starts the binary that is now installed at this program's path, with the same arguments, to take
-/// over from this process. Passes on the inherited sockets and the unlocked keys. Returns whether
-/// `ended` will receive the new process's exit status.
+/// Starts the successor of an upgrade: the binary that is now installed at this program's path,
+/// with the same arguments. The successor inherits `sockets` and the unlocked keys. Returns whether
+/// `exit_sender` will be sent the successor's exit status.
 pub(crate) fn start_successor(
     running: &Running,
     sockets: &PassedSockets,
-    ended: mpsc::Sender<ExitStatus>,
+    exit_sender: mpsc::Sender<ExitStatus>,
 ) -> bool {
     let mut arguments = std::env::args_os();
     let program = arguments.next().unwrap_or_else(|| "rustbalance".into());
     let mut command = Command::new(&program);
     command
-        .args(for_successor(arguments))
+        .args(successor_arguments(arguments))
         .arg(TAKE_OVER)
         // The new process has to feed systemd's watchdog under its own PID.
         .env_remove("WATCHDOG_PID");
-    let given = running.open_keys().and_then(|keys| passed::give(&mut command, sockets, keys));
-    let started = given.and_then(|()| with_huge_pages(|| command.spawn()));
+    let prepared =
+        running.open_keys().and_then(|keys| passed::pass_to_successor(&mut command, sockets, keys));
+    let started = prepared.and_then(|()| with_huge_pages(|| command.spawn()));
     let mut child = match started {
         Ok(child) => child,
         Err(error) => {
-            tracing::error!("cannot start {}: {error}{NOT_STARTED}", program.display());
+            tracing::error!("cannot start {}: {error}{NOT_STARTED_SUFFIX}", program.display());
             return false;
         }
     };
     // The child outlives this process, unless it fails.
-    let waiting = std::thread::Builder::new().name("successor".to_owned()).spawn(move || {
+    let waiter_thread = std::thread::Builder::new().name("successor".to_owned()).spawn(move || {
         if let Ok(status) = child.wait() {
             tracing::warn!("{SUCCESSOR_ENDED}: {status}");
-            let _ = ended.blocking_send(status);
+            let _ = exit_sender.blocking_send(status);
         }
     });
-    waiting
+    waiter_thread
         .inspect_err(|error| tracing::warn!("no thread waits for the new process: {error}"))
         .is_ok()
 }
 
-/// Whether `event` is a failure that [`start_successor`] has logged. Every release logs these
-/// failures with the same text.
+/// Whether the log line `event` is one of the failure messages of [`start_successor`]. The line may
+/// come from an older release; every release uses the same texts.
 pub(crate) fn is_successor_failure(event: &str) -> bool {
     event.starts_with(SUCCESSOR_ENDED)
-        || event.starts_with("cannot start ") && event.ends_with(NOT_STARTED)
+        || event.starts_with("cannot start ") && event.ends_with(NOT_STARTED_SUFFIX)
 }
 
 /// Returns the arguments without `--take-over`, and without `--passphrase-fd`, whose descriptor has
 /// been read already.
-fn for_successor(arguments: impl Iterator<Item = OsString>) -> Vec<OsString> {
-    let mut is_value = false;
-    let is_wanted = |argument: &OsString| {
-        let was_value = std::mem::replace(&mut is_value, argument == PASSPHRASE_FD);
-        let with_value = argument.as_encoded_bytes().starts_with(b"--passphrase-fd=");
-        !(was_value || is_value || with_value || argument == TAKE_OVER)
+fn successor_arguments(arguments: impl Iterator<Item = OsString>) -> Vec<OsString> {
+    let mut is_fd_flag = false;
+    let is_kept = |argument: &OsString| {
+        let follows_fd_flag = std::mem::replace(&mut is_fd_flag, argument == PASSPHRASE_FD);
+        let is_flag_with_value = argument.as_encoded_bytes().starts_with(b"--passphrase-fd=");
+        !(follows_fd_flag || is_fd_flag || is_flag_with_value || argument == TAKE_OVER)
     };
-    arguments.filter(is_wanted).collect()
+    arguments.filter(is_kept).collect()
 }
 
 /// The flag that names the file descriptor of a passphrase.
 const PASSPHRASE_FD: &str = "--passphrase-fd";
 const TAKE_OVER: &str = "--take-over";
+/// The beginning of the log line about a successor that has exited.
 const SUCCESSOR_ENDED: &str = "the process that was started to take over has ended";
-const NOT_STARTED: &str = "; going on";
+/// The end of the log line about a successor that could not be started.
+const NOT_STARTED_SUFFIX: &str = "; going on";
 
 #[cfg(test)]
 mod tests {
-    use super::for_successor;
+    use super::successor_arguments;
 
     #[test]
     fn a_successor_gets_no_descriptor_of_a_passphrase() {
         let pass = |text: &str| {
-            let arguments = for_successor(text.split(' ').map(Into::into));
+            let arguments = successor_arguments(text.split(' ').map(Into::into));
             let text = arguments.iter().map(|argument| argument.to_string_lossy().into_owned());
             text.collect::<Vec<_>>().join(" ")
         };

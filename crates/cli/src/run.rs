@@ -1,8 +1,10 @@
-//! `rustbalance run`: serves until a signal stops the process.
+//! `rustbalance run`: serves until a signal stops the process. Also handles reloads and upgrades.
+//! In an upgrade, this process starts a successor with `--take-over`, hands its services over to
+//! that child, and exits once its open streams have ended.
 //!
 //! The configuration, key files, state directory and arti's settings are checked before anything is
-//! written. Standard output carries only the lines `onion ADDRESS` and `ready`; if it is the
-//! journal, the address is redacted as in the log. Everything else goes to standard error.
+//! written. Standard output carries only the lines `onion ADDRESS` and `ready`. If standard output
+//! is the journal, the address is redacted. All other output goes to standard error.
 
 use std::io::Write as _;
 use std::process::{ExitCode, ExitStatus};
@@ -26,6 +28,7 @@ use crate::{allocator, configuration, log_book, log_writer, passed, passphrase, 
 enum Failure {
     /// The configuration is wrong: one sentence for each mistake.
     Config(Vec<String>),
+    /// Any other failure, with its message.
     Failed(String),
 }
 
@@ -33,6 +36,7 @@ enum Failure {
 pub fn run(args: &RunArgs, blocked_signals: Option<BlockedSignals>) -> ExitCode {
     // Take the inherited descriptors before any thread starts or any file is opened.
     let passed = passed::take(args.take_over).map_err(Failure::Failed);
+    // A successor reports its progress to the `rustbalance upgrade` command, if one listens.
     let mut reports = if args.take_over { ReportSender::connect() } else { Default::default() };
     let end = passed.and_then(|passed| serve(args, blocked_signals, passed, &mut reports));
     log_writer::flush();
@@ -50,41 +54,43 @@ pub fn run(args: &RunArgs, blocked_signals: Option<BlockedSignals>) -> ExitCode 
 fn serve(
     args: &RunArgs,
     blocked_signals: Option<BlockedSignals>,
-    passed: passed::Passed,
+    passed: passed::PassedDescriptors,
     reports: &mut ReportSender,
 ) -> Result<(), Failure> {
-    let passed::Passed { sockets, keys, useless } = passed;
-    let failed =
+    let passed::PassedDescriptors { sockets, keys, warnings: socket_warnings } = passed;
+    let signal_failure =
         |error: std::io::Error| Failure::Failed(format!("cannot listen for signals: {error}"));
-    let runtime =
-        tokio::runtime::Builder::new_current_thread().enable_all().build().map_err(failed)?;
+    let runtime = tokio::runtime::Builder::new_current_thread()
+        .enable_all()
+        .build()
+        .map_err(signal_failure)?;
     let signals = {
         let _context = runtime.enter();
-        Signals::new().map_err(failed)?
+        Signals::new().map_err(signal_failure)?
     };
     drop(blocked_signals);
     let config = configuration::from_run_args(args).map_err(Failure::Config)?;
     logging::check(&config.log).map_err(|error| Failure::Config(vec![error]))?;
     check_predecessor(args, &config).map_err(|error| Failure::Config(vec![error]))?;
     logging::init(&config.log).map_err(Failure::Failed)?;
-    for warning in config.warnings.iter().chain(&useless) {
+    for warning in config.warnings.iter().chain(&socket_warnings) {
         warn(warning);
     }
     crate::process::prepare();
-    let drain = config.drain;
+    let drain_time = config.drain;
     let unlocker = passphrase::unlocker(&config.vault.unlock, args.passphrase_fd)
         .and_then(|unlocker| match keys {
             Some(keys) => unlocker.with_inherited(keys).context("cannot read the open keys"),
             None => Ok(unlocker),
         })
         .map_err(|error| Failure::Failed(format!("{error:#}")))?;
-    let (reloads, reload_requests) = tokio::sync::mpsc::channel(1);
+    let (reload_sender, reload_requests) = tokio::sync::mpsc::channel(1);
     let launch = Launch::new_full(config)
-        .reloads(reloads)
+        .reloads(reload_sender)
         .io(args.io)
         .sockets(sockets.clone())
         .trim(allocator::trim)
-        .log_book(Arc::new(log_book::OfProcess))
+        .log_book(Arc::new(log_book::ProcessLogBook))
         .unlocker(unlocker)
         .take_over(args.take_over);
     let running = launch.start(|notice| log_notice("", notice)).map_err(|error| match error {
@@ -92,14 +98,17 @@ fn serve(
         LaunchError::Failed(error) => Failure::Failed(error),
     })?;
     let serving = async {
-        let signals = signals.with_interrupt().map_err(failed)?.with_reloads(reload_requests);
-        main_loop(&running, signals, drain, &sockets, args, reports).await.map_err(Failure::Failed)
+        let signals =
+            signals.with_interrupt().map_err(signal_failure)?.with_reloads(reload_requests);
+        main_loop(&running, signals, drain_time, &sockets, args, reports)
+            .await
+            .map_err(Failure::Failed)
     };
     runtime.block_on(serving)
 }
 
-/// Refuses to take over from a process that runs another configuration, unless that process is this
-/// process's parent or the operator has given `--state-dir`.
+/// With `--take-over`, fails if the process to be replaced runs another configuration. The check is
+/// skipped if that process has started this one, or if the operator has given `--state-dir`.
 fn check_predecessor(args: &RunArgs, config: &FullConfig) -> Result<(), String> {
     let predecessor = || ProcessId::listening_on(&config.admin_socket()).ok();
     if !args.take_over || args.state_dir.is_some() || predecessor() == Some(ProcessId::own_parent())
@@ -126,7 +135,7 @@ fn reload(running: &Running, args: &RunArgs) -> bool {
         errors.iter().for_each(|error| warn(error));
         false
     };
-    let config = match read_again(args) {
+    let config = match reread_config(args) {
         Ok(config) => config,
         Err(errors) => return refused(errors),
     };
@@ -137,8 +146,8 @@ fn reload(running: &Running, args: &RunArgs) -> bool {
     };
     logging::set_level(&config.log);
     let Changes { added, changed, removed, listeners } = changes;
-    for (names, what) in [(added, "comes"), (changed, "changes"), (removed, "goes")] {
-        names.iter().for_each(|name| inform(&format_args!("SIGHUP: service {name:?} {what}")));
+    for (names, verb) in [(added, "comes"), (changed, "changes"), (removed, "goes")] {
+        names.iter().for_each(|name| inform(&format_args!("SIGHUP: service {name:?} {verb}")));
     }
     if listeners {
         inform(&"SIGHUP: listeners come or go");
@@ -147,7 +156,7 @@ fn reload(running: &Running, args: &RunArgs) -> bool {
     true
 }
 
-fn read_again(args: &RunArgs) -> Result<FullConfig, Vec<String>> {
+fn reread_config(args: &RunArgs) -> Result<FullConfig, Vec<String>> {
     let config = configuration::from_run_args(args)?;
     logging::check(&config.log).map_err(|error| vec![error])?;
     Ok(config)
@@ -157,7 +166,7 @@ fn read_again(args: &RunArgs) -> Result<FullConfig, Vec<String>> {
 async fn main_loop(
     running: &Running,
     mut signals: Signals,
-    drain: Duration,
+    drain_time: Duration,
     sockets: &PassedSockets,
     args: &RunArgs,
     reports: &mut ReportSender,
@@ -165,11 +174,11 @@ async fn main_loop(
     let mut progress = running.progress();
     let mut printer = ProgressPrinter::new();
     let mut systemd = Notifier::new(args.take_over);
-    let (successor_ended, mut successor_ends) = tokio::sync::mpsc::channel(1);
+    let (exit_sender, mut successor_exits) = tokio::sync::mpsc::channel(1);
     let mut watchdog = std::pin::pin!(feed_watchdog(running));
     let mut hung = std::pin::pin!(running.hung_cores(hang_timeout()));
     let mut stop_signals = 0;
-    let mut successors = 0_usize;
+    let mut live_successors = 0_usize;
     loop {
         let current = progress.borrow_and_update().clone();
         printer.print(&current);
@@ -186,13 +195,13 @@ async fn main_loop(
             }
             () = &mut watchdog, if !current.handed_over => {}
             hung = &mut hung => exit_on_hang(&hung),
-            Some(status) = successor_ends.recv() => {
+            Some(status) = successor_exits.recv() => {
                 systemd.forget_status();
-                successors -= 1;
-                // After the hand-over our child is the unit's main process, and systemd notices its
-                // exit only when this process exits too. If another child still runs, the one that
-                // has exited was only a second successor whose take-over was refused.
-                if successors == 0 && current.handed_over && is_supervised() {
+                live_successors -= 1;
+                // After the hand-over the successor is the unit's main process, but systemd sees
+                // its exit only when this process exits too. If another successor still runs, the
+                // one that has exited was a duplicate that never took over.
+                if live_successors == 0 && current.handed_over && is_supervised() {
                     if ExitStatus::success(&status) { running.drain() } else { running.stop() }
                 }
             }
@@ -210,8 +219,8 @@ async fn main_loop(
                     // After the hand-over, only the successor handles upgrades.
                     SignalCommand::Upgrade if current.handed_over => continue,
                     SignalCommand::Upgrade => {
-                        let ended = successor_ended.clone();
-                        successors += usize::from(start_successor(running, sockets, ended));
+                        let sender = exit_sender.clone();
+                        live_successors += usize::from(start_successor(running, sockets, sender));
                         continue;
                     }
                 }
@@ -222,15 +231,15 @@ async fn main_loop(
                     std::process::exit(0);
                 }
                 inform(&"draining; a second signal ends the process at once");
-                systemd.stopping(drain);
+                systemd.stopping(drain_time);
                 running.drain();
             }
         }
     }
 }
 
-/// Exits because these cores hang, so that the supervisor restarts the process. A hung thread
-/// cannot be killed on its own.
+/// Exits because the threads named in `cores` hang, so that the supervisor restarts the process. A
+/// hung thread cannot be killed on its own.
 fn exit_on_hang(cores: &[String]) -> ! {
     let cores = cores.join(", ");
     let seconds = hang_timeout().as_secs();
@@ -243,13 +252,14 @@ fn exit_on_hang(cores: &[String]) -> ! {
 
 /// Prints the onion addresses, `ready` and the progress texts, each only once.
 struct ProgressPrinter {
-    /// Whether standard output is the journal, which is stored and which other users read.
+    /// Whether standard output is the journal. The journal is stored and other users can read it,
+    /// so onion addresses are then redacted.
     in_journal: bool,
     started: Instant,
     printed_onions: Vec<String>,
     printed_ready: bool,
     /// The last progress text that was printed, and when.
-    last: (String, Instant),
+    last_printed: (String, Instant),
 }
 
 /// The shortest time between two progress lines.
@@ -263,13 +273,13 @@ impl ProgressPrinter {
             started: now,
             printed_onions: Vec::new(),
             printed_ready: false,
-            last: (String::new(), now),
+            last_printed: (String::new(), now),
         }
     }
 
     /// Whether the current progress text has not been printed yet.
     fn has_unprinted(&self, progress: &Progress) -> bool {
-        !progress.text.is_empty() && self.last.0 != progress.text
+        !progress.text.is_empty() && self.last_printed.0 != progress.text
     }
 
     fn print(&mut self, progress: &Progress) {
@@ -291,9 +301,9 @@ impl ProgressPrinter {
         }
         // Standard output may be closed; that is no reason to stop serving.
         let _ = stdout.flush();
-        if self.has_unprinted(progress) && self.last.1.elapsed() >= PROGRESS_INTERVAL {
+        if self.has_unprinted(progress) && self.last_printed.1.elapsed() >= PROGRESS_INTERVAL {
             inform(&format_args!("{:?}: {}", progress.state, progress.text));
-            self.last = (progress.text.clone(), Instant::now());
+            self.last_printed = (progress.text.clone(), Instant::now());
         }
     }
 }

@@ -47,18 +47,19 @@ pub(crate) fn run(args: ServiceArgs) -> ExitCode {
 fn add(socket: &Path, args: &AddServiceArgs) -> Result<()> {
     let key = args.key.as_deref().map(key::read_key).transpose()?;
     let key = key.map(|(key, _)| control_port::print(&key));
-    let request = AddRequest { service: settings(args), key, clients: args.client.clone() };
+    let request = AddRequest { service: service_table(args), key, clients: args.client.clone() };
     let added = services::add(socket, request)?;
-    if let Err(error) = print(&added, args.json) {
-        // A new key is printed only here, so the operator could never learn it.
+    if let Err(error) = print_added(&added, args.json) {
+        // A newly generated key is printed only here. If printing fails, the operator can never
+        // learn the key, so the service is removed again.
         services::remove(socket, &added.name)?;
         anyhow::bail!("cannot print the address, so the service is removed: {error}");
     }
     if args.wait { wait_until_reachable(socket, &added.onion) } else { Ok(()) }
 }
 
-/// Returns the service's `[[service]]` table as JSON.
-fn settings(args: &AddServiceArgs) -> Value {
+/// Converts the arguments into the JSON form of a `[[service]]` table of the configuration.
+fn service_table(args: &AddServiceArgs) -> Value {
     let mut backends = BTreeMap::<u16, Vec<String>>::new();
     for (port, backend) in &args.port {
         backends.entry(*port).or_default().push(backend.to_string());
@@ -72,7 +73,8 @@ fn settings(args: &AddServiceArgs) -> Value {
     service
 }
 
-fn print(added: &ListedService, as_json: bool) -> Result<()> {
+/// Prints the onion address of the added service, and its key if the answer contains one.
+fn print_added(added: &ListedService, as_json: bool) -> Result<()> {
     let mut out = std::io::stdout().lock();
     if as_json {
         write!(out, "{}", json(added)?)?;

@@ -1,12 +1,12 @@
-//! The signals that `run` handles.
+//! Turns signals into commands for the main loop of `rustbalance run`: stop, reload or upgrade.
 //!
-//! Signals that would end the process by default are blocked from the first line of `main`. The
-//! handlers are installed before any slow step, and pending signals are handled as soon as the main
-//! loop runs. So a SIGHUP that arrives during a restart does not kill the new process.
+//! SIGHUP, SIGTERM and SIGUSR2 end a process by default, so `main` blocks them in its first line.
+//! The handlers are installed before any slow step, and pending signals are handled as soon as the
+//! main loop runs. So a SIGHUP that arrives during a restart does not kill the new process.
 
 use std::io;
 
-use nix::sys::signal::{SigSet, Signal as Number};
+use nix::sys::signal::{SigSet, Signal as SignalNumber};
 use rustbalance_node::ReloadRequest;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::sync::mpsc;
@@ -17,7 +17,8 @@ pub struct BlockedSignals(SigSet);
 /// Blocks SIGHUP, SIGTERM and SIGUSR2. Call this before a second thread exists. A thread that
 /// starts while the signals are blocked inherits the mask, and never receives them.
 pub(crate) fn block() -> BlockedSignals {
-    let set: SigSet = [Number::SIGHUP, Number::SIGTERM, Number::SIGUSR2].into_iter().collect();
+    let set: SigSet =
+        [SignalNumber::SIGHUP, SignalNumber::SIGTERM, SignalNumber::SIGUSR2].into_iter().collect();
     // If blocking fails, the signals keep their default actions.
     let _ = set.thread_block();
     BlockedSignals(set)
@@ -29,27 +30,28 @@ impl Drop for BlockedSignals {
     }
 }
 
+/// The receivers of all signals that the main loop handles.
 pub(crate) struct Signals {
     terminate: Signal,
     hangup: Signal,
     upgrade: Signal,
     /// SIGINT; `None` until the main loop runs, so that Ctrl-C aborts the start.
     interrupt: Option<Signal>,
-    /// `SIGNAL RELOAD` at the control port.
+    /// Reload requests from clients that send `SIGNAL RELOAD` to the Tor control port.
     reloads: Option<mpsc::Receiver<ReloadRequest>>,
 }
 
 pub(crate) enum SignalCommand {
     /// SIGTERM or SIGINT.
     End,
-    /// SIGHUP, or a request of the control port.
+    /// SIGHUP (`None`), or a reload request from the control port, which expects an answer.
     Reload(Option<ReloadRequest>),
     /// SIGUSR2.
     Upgrade,
 }
 
 impl Signals {
-    /// Install the handlers; needs tokio's context.
+    /// Installs the signal handlers. Must be called inside a tokio runtime.
     ///
     /// # Errors
     /// The error of `sigaction(2)`.

@@ -1,5 +1,7 @@
-//! `rustbalance speed`: runs the circuit engine and introductions in memory on 1, 2, 4 ... all
-//! usable CPUs, in the order in which data cores get them. Opens no socket and writes no file.
+//! `rustbalance speed`: an in-memory benchmark of the circuit engine's throughput and of the
+//! handling of introductions. It measures on 1, 2, 4 ... and finally all usable CPUs, which it
+//! picks in the same order as the service does for its data cores. It opens no socket and writes no
+//! file.
 
 use std::fmt::Write as _;
 use std::io::Write as _;
@@ -18,8 +20,8 @@ use crate::args::{EXIT_FAILED, SpeedArgs};
 /// The total duration of the throughput measurements; the introduction measurements take as long.
 const TOTAL_TIME: Duration = Duration::from_secs(4);
 
-/// The circuit lengths that are measured: with full vanguards, and in single onion mode.
-const RELAYS: [u8; 2] = [5, 1];
+/// The circuit lengths that are measured, in relays: 5 with full vanguards, 1 in single onion mode.
+const CIRCUIT_LENGTHS: [u8; 2] = [5, 1];
 
 /// Costs of a real service that the measurement leaves out.
 const LEFT_OUT: [&str; 5] =
@@ -27,7 +29,7 @@ const LEFT_OUT: [&str; 5] =
 
 #[derive(Debug, Serialize)]
 struct SpeedReport {
-    /// The instructions that the cryptography uses.
+    /// The CPU instruction set that the cryptography uses.
     vector_backend: &'static str,
     /// CPUs that the process may use.
     cpus: usize,
@@ -39,33 +41,35 @@ struct SpeedReport {
     introductions: Vec<IntroductionRun>,
 }
 
-/// One measurement of introductions. Each rate is the sum over all threads of a thread's count
-/// divided by the time that it spent in the service's code.
+/// One measurement of introductions. Each thread divides its count by the time that it has spent in
+/// the service's code. The rates here are the sums over all threads.
 #[derive(Debug, Serialize)]
 struct IntroductionRun {
     /// Threads that ran at once, as instances of one service.
     threads: usize,
-    /// Introductions without proof of work that a full queue has refused.
+    /// Introductions without proof of work that were refused because the client queue was full.
     refusals_per_s: f64,
-    /// Clients that were accepted and answered, with the handshakes of full vanguards.
+    /// Clients that were accepted and answered. The time includes the handshakes for each client's
+    /// rendezvous circuit, with full vanguards.
     clients_per_s: f64,
 }
 
+/// One measurement of the circuit engine's throughput.
 #[derive(Debug, Serialize)]
 struct SpeedRun {
     relays: u8,
-    /// Threads that ran at once, each with an engine.
+    /// Threads that ran at once, each with its own circuit engine.
     threads: usize,
-    /// Bytes of payload that the clients have decrypted and compared.
+    /// Bytes of payload that the simulated clients have decrypted and verified.
     bytes: u64,
-    /// The sum over all threads of a thread's gigabits divided by its time in the engine.
+    /// The sum of the threads' rates. Each rate counts only the time spent in the engine.
     gbit_per_s: f64,
     /// `gbit_per_s` divided by the rate of a single thread.
     speedup: f64,
 }
 
 pub(crate) fn run(args: &SpeedArgs) -> ExitCode {
-    let printed = report().and_then(|report| {
+    let printed = measure_all().and_then(|report| {
         let text =
             if args.json { format!("{}\n", serde_json::json!(report)) } else { table(&report) };
         std::io::stdout().write_all(text.as_bytes()).context("cannot write to standard output")
@@ -79,24 +83,24 @@ pub(crate) fn run(args: &SpeedArgs) -> ExitCode {
     }
 }
 
-fn report() -> anyhow::Result<SpeedReport> {
+fn measure_all() -> anyhow::Result<SpeedReport> {
     let backend = Backend::detect();
     let topology = available_topology();
     let cpus = topology.order();
     let quota_cpus = quota_cpus().filter(|quota| *quota < cpus.len() as f64);
-    let usable = quota_cpus.map_or(cpus.len(), |quota| quota.ceil() as usize);
-    let counts = thread_counts(usable, topology.physical_cores());
-    let time = TOTAL_TIME.div_f64((RELAYS.len() * counts.len()) as f64);
+    let usable_cpus = quota_cpus.map_or(cpus.len(), |quota| quota.ceil() as usize);
+    let thread_steps = thread_counts(usable_cpus, topology.physical_cores());
+    let time_per_run = TOTAL_TIME.div_f64((CIRCUIT_LENGTHS.len() * thread_steps.len()) as f64);
     let cpus_of = |threads: usize| -> Vec<Option<usize>> {
         // Under a CPU quota threads are not pinned, as in the service.
         let cpu = |thread: usize| cpus.get(thread).copied().filter(|_| quota_cpus.is_none());
         (0..threads).map(cpu).collect()
     };
     let mut runs = Vec::new();
-    for relays in RELAYS {
+    for relays in CIRCUIT_LENGTHS {
         let mut single_thread_rate = None;
-        for &threads in &counts {
-            let results = measure_bytes(backend, relays, &cpus_of(threads), time)?;
+        for &threads in &thread_steps {
+            let results = measure_throughput(backend, relays, &cpus_of(threads), time_per_run)?;
             let rate =
                 |result: &Throughput| result.bytes as f64 * 8e-9 / result.engine_time.as_secs_f64();
             let gbit_per_s: f64 = results.iter().map(rate).sum();
@@ -105,8 +109,9 @@ fn report() -> anyhow::Result<SpeedReport> {
             runs.push(SpeedRun { relays, threads, bytes, gbit_per_s, speedup });
         }
     }
-    let introductions =
-        counts.iter().map(|threads| measure_introductions(backend, &cpus_of(*threads), time));
+    let introductions = thread_steps
+        .iter()
+        .map(|threads| measure_introductions(backend, &cpus_of(*threads), time_per_run));
     Ok(SpeedReport {
         introductions: introductions.collect::<anyhow::Result<_>>()?,
         vector_backend: backend.name(),
@@ -125,8 +130,8 @@ fn thread_counts(usable: usize, physical_cores: usize) -> Vec<usize> {
     (1..=usable.max(1)).filter(is_shown).collect()
 }
 
-/// Run an engine on each of these CPUs at once.
-fn measure_bytes(
+/// Runs a circuit engine on each of `cpus` at once, with circuits that are `relays` hops long.
+fn measure_throughput(
     backend: Backend,
     relays: u8,
     cpus: &[Option<usize>],
@@ -157,7 +162,7 @@ fn measure_introductions(
     let refusals_per_s = rate(run_on_cpus(cpus, |thread| Ok(service.refuse(thread, until)?))?);
     let service = MeasuredService::unlimited(threads);
     let until = Instant::now() + time;
-    let build_circuit = || speed::handshakes(backend, RELAYS[0]);
+    let build_circuit = || speed::handshakes(backend, CIRCUIT_LENGTHS[0]);
     let clients_per_s =
         rate(run_on_cpus(cpus, |thread| Ok(service.serve(thread, until, build_circuit)?))?);
     Ok(IntroductionRun { threads: cpus.len(), refusals_per_s, clients_per_s })

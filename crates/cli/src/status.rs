@@ -15,23 +15,24 @@ use crate::target::socket;
 /// Run `status`.
 pub fn run(args: &StatusArgs) -> ExitCode {
     if args.ready {
-        let render = |status: &FullStatus| Ok(readiness(status));
+        let render = |status: &FullStatus| Ok(format_readiness(status));
         return show_and_judge(&args.target, client::status, render, FullStatus::is_ready);
     }
     show(&args.target, client::status, |status| match args.json {
         true => json(status),
-        false => Ok(human(status)),
+        false => Ok(format_status(status)),
     })
 }
 
-/// Formats the output for a health probe: `ready`, or a line for each service that is not ready.
-fn readiness(status: &FullStatus) -> String {
+/// Formats the output of `status --ready`, which health probes read. It is `ready`, or a line for
+/// each cluster problem and each configured service that is not ready.
+fn format_readiness(status: &FullStatus) -> String {
     if status.is_ready() {
         return "ready\n".to_owned();
     }
     let services = status.services.iter().zip(&status.extension.services);
-    let missing = services.filter(|(service, extension)| !extension.added && !service.is_ready());
-    let lines = missing.map(|(service, _)| {
+    let not_ready = services.filter(|(service, extension)| !extension.added && !service.is_ready());
+    let lines = not_ready.map(|(service, _)| {
         let reason = service.reason.as_deref().unwrap_or("its descriptor is not on the HSDirs");
         format!("{}: not ready ({reason})\n", service.name)
     });
@@ -43,27 +44,28 @@ fn cluster_problems(status: &ProcessStatus) -> String {
     status.cluster.iter().flat_map(ClusterStatus::problems).map(|text| text + "\n").collect()
 }
 
-/// Calls `ask` with the target's admin socket, and prints the answer as `render` formats it.
+/// Calls `request` with the admin socket of the process that `target` names. Prints the answer as
+/// `render` formats it, and returns the command's exit code.
 pub(crate) fn show<T>(
     target: &Target,
-    ask: impl FnOnce(&Path) -> Result<T, AskError>,
+    request: impl FnOnce(&Path) -> Result<T, AskError>,
     render: impl FnOnce(&T) -> serde_json::Result<String>,
 ) -> ExitCode {
-    show_and_judge(target, ask, render, |_| true)
+    show_and_judge(target, request, render, |_| true)
 }
 
-/// Like [`show`], but exits with 1 unless `is_good` accepts the answer.
+/// Like [`show`], but the exit code is 1 if `is_success` returns false for the answer.
 pub(crate) fn show_and_judge<T>(
     target: &Target,
-    ask: impl FnOnce(&Path) -> Result<T, AskError>,
+    request: impl FnOnce(&Path) -> Result<T, AskError>,
     render: impl FnOnce(&T) -> serde_json::Result<String>,
-    is_good: impl FnOnce(&T) -> bool,
+    is_success: impl FnOnce(&T) -> bool,
 ) -> ExitCode {
     let socket = match socket(target) {
         Ok(socket) => socket,
         Err(error) => return error.report(),
     };
-    let answer = match ask(&socket) {
+    let answer = match request(&socket) {
         Ok(answer) => answer,
         Err(error) => {
             eprintln!("rustbalance: {error}");
@@ -73,7 +75,7 @@ pub(crate) fn show_and_judge<T>(
     let text = render(&answer).unwrap_or_else(|error| error.to_string());
     // A closed standard output, as with `| head`, is not an error.
     let _ = write!(std::io::stdout(), "{text}");
-    match is_good(&answer) {
+    match is_success(&answer) {
         true => ExitCode::SUCCESS,
         false => ExitCode::from(EXIT_FAILED),
     }
@@ -85,7 +87,7 @@ pub(crate) fn json(value: &impl serde::Serialize) -> serde_json::Result<String> 
 }
 
 /// Formats the whole status as text.
-fn human(status: &FullStatus) -> String {
+fn format_status(status: &FullStatus) -> String {
     let mut text = cluster_problems(status);
     if status.services.is_empty() && text.is_empty() {
         text.push_str("no service; `rustbalance service add` adds one\n");
@@ -106,20 +108,20 @@ fn human(status: &FullStatus) -> String {
         if let Some(error) = &extension.hostname_file_error {
             text.push_str(&format!("hostname_file: {error}\n\n"));
         }
-        text.push_str(&table(&instances(service)));
+        text.push_str(&table(&instance_rows(service)));
         text.push('\n');
         text.push_str(&match &service.published_by {
-            Some(node) => published_by(status, service, node),
-            None => descriptors(service),
+            Some(node) => remote_descriptor_table(status, service, node),
+            None => descriptor_table(service),
         });
         text.push('\n');
         text.push_str(&table(&backends(service)));
         text.push('\n');
     }
-    text.push_str(&table(&links(status)));
+    text.push_str(&table(&link_rows(status)));
     if !status.daemons.is_empty() {
         text.push('\n');
-        text.push_str(&table(&daemons(status)));
+        text.push_str(&table(&daemon_rows(status)));
     }
     let skew = clock_skew(status.clock_skew_ms);
     let memory = &status.memory;
@@ -171,8 +173,8 @@ pub(crate) fn row<const N: usize>(cells: [&str; N]) -> Vec<String> {
     cells.into_iter().map(str::to_owned).collect()
 }
 
-fn instances(service: &ServiceStatus) -> Rows {
-    let head = [
+fn instance_rows(service: &ServiceStatus) -> Rows {
+    let header = [
         "instance",
         "engine",
         "core",
@@ -186,7 +188,7 @@ fn instances(service: &ServiceStatus) -> Rows {
         "out",
         "handed off",
     ];
-    let mut rows = vec![row(head)];
+    let mut rows = vec![row(header)];
     rows.extend(service.instances.iter().map(|instance| {
         vec![
             instance.id.to_string(),
@@ -206,9 +208,9 @@ fn instances(service: &ServiceStatus) -> Rows {
     rows
 }
 
-fn descriptors(service: &ServiceStatus) -> String {
-    let head = ["period", "revision", "points", "size", "HSDirs", "published"];
-    let mut rows = vec![row(head)];
+fn descriptor_table(service: &ServiceStatus) -> String {
+    let header = ["period", "revision", "points", "size", "HSDirs", "published"];
+    let mut rows = vec![row(header)];
     rows.extend(service.descriptors.iter().map(|descriptor| {
         vec![
             descriptor.period.to_string(),
@@ -223,7 +225,7 @@ fn descriptors(service: &ServiceStatus) -> String {
 }
 
 /// Formats a table of the descriptors that another node has published for a service.
-fn published_by(status: &ProcessStatus, service: &ServiceStatus, node: &str) -> String {
+fn remote_descriptor_table(status: &ProcessStatus, service: &ServiceStatus, node: &str) -> String {
     let published = status.cluster.iter().flat_map(|cluster| &cluster.published);
     let mut rows = vec![row(["period", "revision", "published by"])];
     for round in published.filter(|round| round.service == service.name) {
@@ -232,6 +234,7 @@ fn published_by(status: &ProcessStatus, service: &ServiceStatus, node: &str) -> 
     table(&rows)
 }
 
+/// Returns a header and a row for each backend of `service`.
 pub(crate) fn backends(service: &ServiceStatus) -> Rows {
     let mut rows = vec![row(["port", "backend", "state", "open", "failed", "check"])];
     rows.extend(service.backends.iter().map(|backend| {
@@ -247,7 +250,7 @@ pub(crate) fn backends(service: &ServiceStatus) -> Rows {
     rows
 }
 
-fn links(status: &ProcessStatus) -> Rows {
+fn link_rows(status: &ProcessStatus) -> Rows {
     let mut rows = vec![row(["link to guard", "stack", "core", "in", "out"])];
     rows.extend(status.links.iter().map(|link| {
         vec![
@@ -262,7 +265,7 @@ fn links(status: &ProcessStatus) -> Rows {
 }
 
 /// Returns a row for each managed C tor daemon, with its guards.
-fn daemons(status: &ProcessStatus) -> Rows {
+fn daemon_rows(status: &ProcessStatus) -> Rows {
     let mut rows = vec![row(["daemon", "links to its guards"])];
     rows.extend(status.daemons.iter().map(|daemon| {
         let guards: Vec<String> = daemon.guards.iter().map(u64::to_string).collect();
@@ -292,7 +295,7 @@ pub(crate) fn table(rows: &Rows) -> String {
 mod tests {
     use rustbalance_admin::status::{FullStatus, ProcessStatus};
 
-    use super::{bytes, human, readiness, table};
+    use super::{bytes, format_readiness, format_status, table};
 
     /// The document as `docs/reference/status.md` shows it; one instance is a remote one.
     const DOCUMENT: &str = r#"{ "version": "0.1.0", "turbo": true, "io": "epoll",
@@ -320,7 +323,7 @@ mod tests {
     #[test]
     fn people_read_the_summary_first_then_the_reason_and_a_dash_for_what_is_not_known() {
         let status: FullStatus = serde_json::from_str(DOCUMENT).expect("the contract");
-        let text = human(&status);
+        let text = format_status(&status);
         let lines: Vec<&str> = text.lines().collect();
         assert_eq!(lines[0], "Aggregating 1/2 Instances. Master Onion: x.onion");
         assert_eq!(lines[1], "main: degraded (no guard answers)");
@@ -339,9 +342,12 @@ mod tests {
     #[test]
     fn a_probe_reads_which_service_is_not_ready_and_why() {
         let mut status: ProcessStatus = serde_json::from_str(DOCUMENT).expect("the contract");
-        assert_eq!((status.is_ready(), &*readiness(&status.clone().into())), (true, "ready\n"));
+        assert_eq!(
+            (status.is_ready(), &*format_readiness(&status.clone().into())),
+            (true, "ready\n")
+        );
         status.services[0].descriptors[0].hsdirs_ok = 0;
-        let text = readiness(&status.clone().into());
+        let text = format_readiness(&status.clone().into());
         assert_eq!((status.is_ready(), &*text), (false, "main: not ready (no guard answers)\n"));
         status.services[0].descriptors.clear();
         assert!(!status.is_ready(), "nothing is published");

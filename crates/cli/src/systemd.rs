@@ -1,14 +1,16 @@
 //! Reports the process's state to systemd (`sd_notify(3)`). Does nothing without `NOTIFY_SOCKET`.
 //!
 //! * `STATUS=` has the current step or problem, as text.
-//! * `READY=1` is sent once every service has been published, or waits only for the cluster or for
-//!   `vault unlock`. In an upgrade the new process sends `MAINPID=` with it, and the old process
-//!   stops reporting. `MAINPID=` is not sent earlier: if the new process then failed, systemd would
-//!   stop the old process too.
+//! * `READY=1` is sent once each service is published, or waits only for the cluster or for
+//!   `vault unlock`.
+//! * `MAINPID=` is sent by the new process of an upgrade (the successor), together with `READY=1`.
+//!   The old process then stops reporting. If `MAINPID=` were sent earlier and the successor
+//!   failed, systemd would stop the old process too.
 //! * `RELOADING=1` is sent at SIGHUP, and `READY=1` when the configuration has been read again.
-//! * `STOPPING=1` is sent when the main process begins to drain, with the time that this may take.
-//! * `WATCHDOG=1` is sent three times per `WatchdogSec=`, provided that every core has run a task
-//!   since the last time. So if a core hangs, systemd restarts the whole process. A core that has
+//! * `STOPPING=1` is sent when the main process begins to drain (to wait for its open streams to
+//!   end). The same message extends systemd's timeout by the time that the drain may take.
+//! * `WATCHDOG=1` is sent three times per `WatchdogSec=`, but only if every core (worker thread)
+//!   still runs tasks. So if a core hangs, systemd restarts the whole process. A core that has
 //!   died does not hold the message back, because the process restarts that core itself.
 
 use std::time::Duration;
@@ -24,10 +26,11 @@ use crate::limits;
 /// The time that stopping may take beyond the drain.
 const STOP_MARGIN: Duration = Duration::from_secs(10);
 
-/// Sends each state to systemd once.
+/// Remembers what systemd has been sent, so that each state is sent only once.
 #[derive(Debug, Default)]
 pub(crate) struct Notifier {
-    ready: bool,
+    /// Whether `READY=1` has been sent for the end of the start.
+    ready_sent: bool,
     /// Whether this process was started with `--take-over`.
     is_successor: bool,
     /// Whether a successor has become the unit's main process.
@@ -43,7 +46,7 @@ impl Notifier {
 
     /// Whether systemd waits for the end of the unit's start.
     pub(crate) fn is_starting(&self) -> bool {
-        !self.ready && !self.is_successor && is_supervised()
+        !self.ready_sent && !self.is_successor && is_supervised()
     }
 
     /// Sends `STATUS=` if it has changed, and `READY=1` once the start is complete.
@@ -64,14 +67,15 @@ impl Notifier {
             self.status = status;
         }
         let is_ready = has_started(progress) || self.is_starting() && waits_for_unlock(running);
-        if is_ready && !self.ready {
-            self.ready = true;
-            let main = self.is_successor.then(|| NotifyState::MainPid(std::process::id()));
-            send(&main.into_iter().chain([NotifyState::Ready]).collect::<Vec<_>>());
+        if is_ready && !self.ready_sent {
+            self.ready_sent = true;
+            let main_pid = self.is_successor.then(|| NotifyState::MainPid(std::process::id()));
+            send(&main_pid.into_iter().chain([NotifyState::Ready]).collect::<Vec<_>>());
         }
     }
 
-    /// Send `STATUS=` again at the next [`Notifier::notify`]: a successor has overwritten it.
+    /// Makes the next [`Notifier::notify`] send `STATUS=` even if it is unchanged. This is needed
+    /// after a successor has overwritten the unit's status.
     pub(crate) fn forget_status(&mut self) {
         self.status.clear();
     }
@@ -79,7 +83,7 @@ impl Notifier {
     /// Reports the beginning of a reload. Sends nothing during the start, because systemd would
     /// take the reload's `READY=1` for the end of the start.
     pub(crate) fn reloading(&self) {
-        if !self.ready {
+        if !self.ready_sent {
             return;
         }
         match NotifyState::monotonic_usec_now() {
@@ -89,18 +93,19 @@ impl Notifier {
     }
 
     pub(crate) fn reloaded(&self) {
-        if self.ready {
+        if self.ready_sent {
             send(&[NotifyState::Ready]);
         }
     }
 
-    /// Reports a drain that may last for `drain`. Only the unit's main process reports this,
-    /// because systemd then stops the whole unit.
-    pub(crate) fn stopping(&mut self, drain: Duration) {
-        if self.handed_over || self.is_successor && !self.ready {
+    /// Reports that the process is stopping, and may drain for up to `drain_time`. Only the unit's
+    /// main process reports this, because systemd then stops the whole unit.
+    pub(crate) fn stopping(&mut self, drain_time: Duration) {
+        if self.handed_over || self.is_successor && !self.ready_sent {
             return;
         }
-        let microseconds = u32::try_from((drain + STOP_MARGIN).as_micros()).unwrap_or(u32::MAX);
+        let microseconds =
+            u32::try_from((drain_time + STOP_MARGIN).as_micros()).unwrap_or(u32::MAX);
         self.status = "draining".to_owned();
         send(&[
             NotifyState::Stopping,
@@ -116,7 +121,7 @@ pub(crate) fn has_started(progress: &Progress) -> bool {
     (progress.ready || progress.stands_by) && !progress.takes_over
 }
 
-/// Whether the process runs in a unit that takes notifications.
+/// Whether the process runs in a systemd unit that accepts notifications.
 pub(crate) fn is_supervised() -> bool {
     std::env::var_os("NOTIFY_SOCKET").is_some()
 }
@@ -132,7 +137,7 @@ fn waits_for_unlock(running: &Running) -> bool {
         && services.iter().all(|service| is_locked(service) || service.is_ready())
 }
 
-/// Feed the watchdog for as long as the future is polled; it never ends.
+/// Sends `WATCHDOG=1` periodically while no core hangs. The future never completes.
 pub(crate) async fn feed_watchdog(running: &Running) {
     let Some(period) = sd_notify::watchdog_enabled() else { return std::future::pending().await };
     loop {

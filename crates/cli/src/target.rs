@@ -1,12 +1,13 @@
 //! Finds the running process that a command addresses.
 //!
-//! All configurations without `state_dir` have the same default state directory, but only one of
-//! them can run there. `rustbalance@NAME.service` runs `NAME.toml` in another directory, by
-//! `--state-dir`. So the process at the default admin socket may run a different configuration, and
-//! a command first asks it which file it runs.
+//! All configurations without `state_dir` have the same default state directory, but only one
+//! process can use it at a time. The template unit `rustbalance@NAME.service` therefore runs
+//! `NAME.toml` in another directory, which it passes as `--state-dir`. So the process on the
+//! default admin socket may run a different configuration than the one given to a command. The
+//! command first asks that process which configuration file it has loaded.
 //!
-//! A command never searches the list of processes, where any user could pose as the service and
-//! receive a passphrase.
+//! A command never searches the process list for the service. Any user could start a process that
+//! poses as the service, and would then be sent a passphrase.
 
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
@@ -27,6 +28,7 @@ pub(crate) struct TargetError {
 }
 
 impl TargetError {
+    /// Returns an error with the exit code for a wrong configuration.
     pub(crate) fn of_configuration(error: impl std::fmt::Display) -> TargetError {
         TargetError { text: error.to_string(), exit_code: EXIT_CONFIG }
     }
@@ -64,14 +66,14 @@ pub(crate) fn socket(target: &Target) -> Result<PathBuf, TargetError> {
     Ok(located?.admin_socket())
 }
 
-/// Returns `config` with the state directory of the process that runs it, or unchanged if no
-/// process runs.
+/// Returns `config` with the state directory that its running process really uses. Returns `config`
+/// unchanged if no process runs it.
 ///
 /// # Errors
 /// As [`refuse_other_process`].
 pub(crate) fn locate(config: Config) -> Result<Config, TargetError> {
     let Some(file) = file_with_default_socket(&config) else { return Ok(config) };
-    let is_running = |config: &Config| {
+    let is_in_use = |config: &Config| {
         runs_file(&config.admin_socket(), file).is_ok_and(|same| same == Some(true))
     };
     // The state directory of `rustbalance@NAME.service` is the default one with the suffix `-NAME`.
@@ -80,20 +82,23 @@ pub(crate) fn locate(config: Config) -> Result<Config, TargetError> {
     directory.push(file.file_stem().unwrap_or_default());
     let overrides = Overrides { state_dir: Some(directory.into()), ..Overrides::default() };
     match config.clone().with_overrides(&overrides) {
-        Ok(instance) if is_running(&instance) && !is_running(&config) => Ok(instance),
+        Ok(template_config) if is_in_use(&template_config) && !is_in_use(&config) => {
+            Ok(template_config)
+        }
         _ => refuse_other_process(&config).map(|()| config),
     }
 }
 
-/// Fails if `config` only falls back to the default admin socket, and the process on that socket
-/// runs another configuration.
+/// Fails if the process on the default admin socket runs another configuration than `config`.
+/// Checks nothing if `config` sets its own state directory or an absolute socket path.
 pub(crate) fn refuse_other_process(config: &Config) -> Result<(), TargetError> {
-    let file = file_with_default_socket(config).filter(|file| !names_its_socket(config, file));
+    let file =
+        file_with_default_socket(config).filter(|file| !sets_socket_explicitly(config, file));
     let Some(file) = file else { return Ok(()) };
     let socket = config.admin_socket();
     let (path, file_name) = (socket.display(), file.display());
     match runs_file(&socket, file) {
-        // The command's own request will fail with the same errors, and report them.
+        // The two errors are ignored here: the command's own request will hit and report them.
         Ok(Some(true) | None)
         | Err(AskError::NotListening { .. } | AskError::NotAllowed { .. }) => Ok(()),
         Ok(Some(false)) => Err(TargetError::of_configuration(format!(
@@ -112,23 +117,25 @@ fn file_with_default_socket(config: &Config) -> Option<&Path> {
 }
 
 /// Whether the file itself sets `state_dir`, or an absolute path for the admin socket.
-fn names_its_socket(config: &Config, file: &Path) -> bool {
+fn sets_socket_explicitly(config: &Config, file: &Path) -> bool {
     let table = std::fs::read_to_string(file).ok().and_then(|text| text.parse().ok());
     config.admin.socket.is_absolute()
         || table.is_some_and(|table: toml::Table| table.contains_key("state_dir"))
 }
 
-/// Whether the process on `socket` runs `file`; `None` for a program that embeds the library and
-/// reports no file.
+/// Whether the process on `socket` has loaded the configuration `file`. Returns `None` for a
+/// program that embeds the library and reports no configuration file.
 fn runs_file(socket: &Path, file: &Path) -> Result<Option<bool>, AskError> {
-    let is_same = |running: &Path| match running.is_absolute() {
-        true => running.canonicalize().is_ok_and(|real| file.canonicalize().ok() == Some(real)),
-        false => running.file_name() == file.file_name(),
+    let is_same = |running_file: &Path| match running_file.is_absolute() {
+        true => running_file
+            .canonicalize()
+            .is_ok_and(|canonical| file.canonicalize().ok() == Some(canonical)),
+        false => running_file.file_name() == file.file_name(),
     };
-    if let Some(running) = client::status_of_any_version(socket)?["config_file"].as_str() {
-        return Ok(Some(is_same(Path::new(running))));
+    if let Some(running_file) = client::status_of_any_version(socket)?["config_file"].as_str() {
+        return Ok(Some(is_same(Path::new(running_file))));
     }
-    // Up to release 9a7d4dd, only the command line has the file.
+    // Up to release 9a7d4dd the status does not name the file, so read the process's command line.
     let args = ProcessId::listening_on(socket).ok().and_then(ProcessId::run_args);
     Ok(args.map(|args| args.config.or(args.onionbalance.flatten()).as_deref().is_some_and(is_same)))
 }

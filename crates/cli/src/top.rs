@@ -1,7 +1,8 @@
 //! `rustbalance top`: a live view of the running service on a terminal.
 //!
-//! The event loop passes events to `view::View`, and redraws after a change. It uses only the admin
-//! socket, as `rustbalance status` does, so it adds no load to the data cores.
+//! The event loop passes key presses and polled status samples to `view::View`, which holds the
+//! screen's state, and redraws after a change. Like `rustbalance status`, the command uses only the
+//! admin socket, so it adds no load to the threads that serve clients.
 
 mod cells;
 mod draw;
@@ -31,20 +32,20 @@ use rustbalance_admin::client::AskError;
 use self::palette::Palette;
 use self::poller::StatusPoller;
 use self::screen::Screen;
-use self::view::{Task, TopEvent, View};
+use self::view::{LoopAction, TopEvent, View};
 use crate::args::{EXIT_FAILED, TopArgs};
 use crate::limits;
 use crate::target::socket;
 
 /// How long the event loop waits for a key press before it checks for a new status sample.
-const TICK: Duration = Duration::from_millis(200);
+const KEY_TIMEOUT: Duration = Duration::from_millis(200);
 
-/// The longest time between two redraws, because the screen shows how long ago the service
-/// answered.
+/// The longest time between two redraws. The screen can show the age of the service's last answer,
+/// so it changes even without an event.
 const REDRAW_INTERVAL_MAX: Duration = Duration::from_secs(1);
 
-/// The width of `--once` if standard output is not a terminal.
-const COLUMNS: u16 = 120;
+/// The width of the output of `--once`, in columns, if standard output is not a terminal.
+const DEFAULT_WIDTH: u16 = 120;
 
 /// Run the command.
 pub fn run(args: &TopArgs) -> ExitCode {
@@ -53,12 +54,12 @@ pub fn run(args: &TopArgs) -> ExitCode {
         Err(error) => return error.report(),
     };
     let interval = Duration::from_secs(args.every);
-    let palette = Palette::of(|name| std::env::var(name).ok());
-    let done = match args.once {
+    let palette = Palette::from_environment(|name| std::env::var(name).ok());
+    let result = match args.once {
         true => print_once(&socket, interval, palette).map_err(|error| error.to_string()),
-        false => watch(&socket, interval, palette),
+        false => run_interactive(&socket, interval, palette),
     };
-    match done {
+    match result {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
             eprintln!("rustbalance: {error}");
@@ -76,17 +77,17 @@ fn print_once(socket: &Path, interval: Duration, palette: Palette) -> Result<(),
     std::thread::sleep(interval);
     view.apply(TopEvent::Polled(Ok(Box::new(poller.poll()?))));
     let columns = match io::stdout().is_terminal() {
-        true => terminal::size().map_or(COLUMNS, |(columns, _)| columns),
-        false => COLUMNS,
+        true => terminal::size().map_or(DEFAULT_WIDTH, |(columns, _)| columns),
+        false => DEFAULT_WIDTH,
     };
     // A closed standard output is not an error.
-    let _ = io::stdout().write_all(picture(&mut view, palette, columns).as_bytes());
+    let _ = io::stdout().write_all(render_as_text(&mut view, palette, columns).as_bytes());
     Ok(())
 }
 
 /// Renders the view as text, with every row.
-fn picture(view: &mut View, palette: Palette, columns: u16) -> String {
-    let lines = draw::lines_of_all(view).min(limits::TOP_ONCE_LINES_MAX);
+fn render_as_text(view: &mut View, palette: Palette, columns: u16) -> String {
+    let lines = draw::full_height(view).min(limits::TOP_ONCE_LINES_MAX);
     let area = Rect::new(0, 0, columns, u16::try_from(lines).unwrap_or(u16::MAX));
     let mut buffer = Buffer::empty(area);
     draw::draw(view, palette, Instant::now(), &mut buffer);
@@ -94,14 +95,14 @@ fn picture(view: &mut View, palette: Palette, columns: u16) -> String {
     let lines = buffer.content().chunks(usize::from(columns).max(1)).take(lines - 1);
     let line = |cells: &[ratatui_core::buffer::Cell]| {
         let mut text = String::new();
-        let mut hidden = 0;
+        let mut covered_cells = 0;
         for cell in cells {
             // Skip the cells that a wide character covers.
-            if hidden == 0 {
+            if covered_cells == 0 {
                 text.push_str(cell.symbol());
-                hidden = text::width(cell.symbol()).max(1);
+                covered_cells = text::width(cell.symbol()).max(1);
             }
-            hidden -= 1;
+            covered_cells -= 1;
         }
         text.trim_end().to_owned()
     };
@@ -110,7 +111,7 @@ fn picture(view: &mut View, palette: Palette, columns: u16) -> String {
 }
 
 /// Run the interactive screen until the user quits.
-fn watch(socket: &Path, interval: Duration, palette: Palette) -> Result<(), String> {
+fn run_interactive(socket: &Path, interval: Duration, palette: Palette) -> Result<(), String> {
     if !io::stdout().is_terminal() || !io::stdin().is_terminal() {
         return Err("top needs a terminal; use --once to print one screen as text".to_owned());
     }
@@ -121,7 +122,7 @@ fn watch(socket: &Path, interval: Duration, palette: Palette) -> Result<(), Stri
     let (sender, events) = sync_channel(limits::TOP_EVENTS_WAITING_MAX);
     screen::catch_signals(sender.clone()).map_err(failed)?;
     let commands = poller::start(StatusPoller::new(socket), interval, sender).map_err(failed)?;
-    let mut screen = Screen::take().map_err(failed)?;
+    let mut screen = Screen::enter().map_err(failed)?;
     let ended = event_loop(&mut screen, palette, &events, &commands);
     drop(screen);
     ended.map_err(failed)
@@ -134,33 +135,36 @@ fn event_loop(
     commands: &SyncSender<BackendRequest>,
 ) -> io::Result<()> {
     let mut view = View::new();
-    let mut drawn: Option<Instant> = None;
+    let mut last_drawn: Option<Instant> = None;
     let mut has_changed = true;
     loop {
         let now = Instant::now();
-        if has_changed || drawn.is_none_or(|drawn| now - drawn >= REDRAW_INTERVAL_MAX) {
+        if has_changed
+            || last_drawn.is_none_or(|last_drawn| now - last_drawn >= REDRAW_INTERVAL_MAX)
+        {
             let frame = |frame: &mut ratatui_core::terminal::Frame<'_>| {
                 draw::draw(&mut view, palette, now, frame.buffer_mut());
             };
             screen.terminal.draw(frame)?;
-            drawn = Some(now);
+            last_drawn = Some(now);
         }
         let Some(next) = next_event(events, &mut has_changed)? else { continue };
         match view.apply(next) {
-            Task::Nothing => {}
-            Task::Redraw => screen.terminal.clear()?,
-            Task::Send(request) => {
+            LoopAction::Nothing => {}
+            LoopAction::Redraw => screen.terminal.clear()?,
+            LoopAction::Send(request) => {
                 if commands.try_send(request).is_err() {
                     let busy = "the service has not answered the last command yet".to_owned();
-                    view.apply(TopEvent::Answered(Err(busy)));
+                    view.apply(TopEvent::CommandResult(Err(busy)));
                 }
             }
-            Task::End => return Ok(()),
+            LoopAction::End => return Ok(()),
         }
     }
 }
 
-/// Returns the next event, waiting at most [`TICK`]. Sets `has_changed` if a redraw is needed.
+/// Returns the next event, waiting at most [`KEY_TIMEOUT`]. Sets `has_changed` to whether a redraw
+/// is needed.
 fn next_event(events: &Receiver<TopEvent>, has_changed: &mut bool) -> io::Result<Option<TopEvent>> {
     *has_changed = true;
     match events.try_recv() {
@@ -168,7 +172,7 @@ fn next_event(events: &Receiver<TopEvent>, has_changed: &mut bool) -> io::Result
         Err(TryRecvError::Empty) => {}
         Err(TryRecvError::Disconnected) => return Err(io::ErrorKind::BrokenPipe.into()),
     }
-    if event::poll(TICK)? {
+    if event::poll(KEY_TIMEOUT)? {
         return Ok(match event::read()? {
             event::Event::Key(key) if key.kind != KeyEventKind::Release => Some(TopEvent::Key(key)),
             // After a resize, the next redraw uses the new size.

@@ -1,5 +1,6 @@
-//! `rustbalance tune`: reads the arguments, has [`rustbalance_host::tune`] do the work, and prints
-//! the result.
+//! `rustbalance tune`: plans, applies, verifies or rolls back kernel settings such as sysctls. The
+//! wanted values come from a profile. [`rustbalance_host::tune`] does the work; this file reads the
+//! arguments and prints the result.
 
 mod show;
 
@@ -16,13 +17,14 @@ use rustbalance_host::tune::profile::Profile;
 
 use crate::args::{EXIT_CONFIG, EXIT_FAILED, TuneArgs, TuneSubcommand};
 
-/// Where the service unit looks for the configuration.
-const CONFIGURATION: &str = "etc/rustbalance/rustbalance.toml";
+/// The configuration file that the systemd unit uses, relative to `--root`.
+const INSTALLED_CONFIG: &str = "etc/rustbalance/rustbalance.toml";
 
 /// Run the command.
 pub fn run(args: &TuneArgs) -> ExitCode {
     let command = args.command.unwrap_or(TuneSubcommand::Plan);
-    let loaded = profile(args).and_then(|profile| Ok((profile, machine(args, command)?)));
+    let loaded =
+        load_profile(args).and_then(|profile| Ok((profile, describe_machine(args, command)?)));
     let (profile, machine) = match loaded {
         Ok(loaded) => loaded,
         Err(error) => {
@@ -33,7 +35,7 @@ pub fn run(args: &TuneArgs) -> ExitCode {
     for warning in machine.warnings.iter().filter(|_| command != TuneSubcommand::Rollback) {
         eprintln!("rustbalance: warning: {warning}");
     }
-    let lines = match lines(args, command, &profile, &machine) {
+    let lines = match run_subcommand(args, command, &profile, &machine) {
         Ok(lines) => lines,
         Err(error) => {
             eprintln!("rustbalance: {error}");
@@ -43,30 +45,31 @@ pub fn run(args: &TuneArgs) -> ExitCode {
     let text = if args.json { show::json(&lines) } else { show::human(command, &lines) };
     // A closed standard output is not an error.
     let _ = std::io::stdout().lock().write_all(text.as_bytes());
-    let is_wrong = |line: &PlanLine| match command {
+    let is_failure = |line: &PlanLine| match command {
         TuneSubcommand::Plan | TuneSubcommand::Apply => false,
         TuneSubcommand::Verify => line.step == TuneStep::Change,
+        // `Left`: the setting was changed again after `apply`, so it was not restored.
         TuneSubcommand::Rollback => line.step == TuneStep::Left,
     };
-    if lines.iter().any(is_wrong) { ExitCode::from(EXIT_FAILED) } else { ExitCode::SUCCESS }
+    if lines.iter().any(is_failure) { ExitCode::from(EXIT_FAILED) } else { ExitCode::SUCCESS }
 }
 
-fn profile(args: &TuneArgs) -> Result<Profile, ConfigError> {
+fn load_profile(args: &TuneArgs) -> Result<Profile, ConfigError> {
     args.profile.as_deref().map_or_else(|| Ok(Profile::built_in()), Profile::load)
 }
 
 /// Describes the machine whose files are under `--root`. `rollback` reads no configuration, so an
 /// invalid configuration cannot prevent it.
-fn machine(args: &TuneArgs, command: TuneSubcommand) -> Result<Machine, ConfigError> {
-    let installed = args.root.join(CONFIGURATION);
+fn describe_machine(args: &TuneArgs, command: TuneSubcommand) -> Result<Machine, ConfigError> {
+    let installed = args.root.join(INSTALLED_CONFIG);
     let file = args.config.clone().or_else(|| installed.exists().then_some(installed));
     let file = file.filter(|_| command != TuneSubcommand::Rollback);
     let config = file.as_deref().map(FullConfig::load).transpose()?;
     Ok(Machine::at(&args.root, config.as_deref()))
 }
 
-/// Runs the subcommand. Returns a line of the report for each kernel attribute.
-fn lines(
+/// Runs the subcommand. Returns a line of the report for each kernel setting.
+fn run_subcommand(
     args: &TuneArgs,
     command: TuneSubcommand,
     profile: &Profile,
@@ -87,23 +90,24 @@ fn lines(
             Ok(lines)
         }
         TuneSubcommand::Apply => {
-            let mut originals = Originals::take(machine, &args.root)?;
+            let mut originals = Originals::lock_and_read(machine, &args.root)?;
             let mut lines = plan(profile, machine, args.nic);
             change::apply(&mut lines, machine, &mut originals)?;
             Ok(lines)
         }
         TuneSubcommand::Rollback => {
-            let mut originals = Originals::take(machine, &args.root)?;
+            let mut originals = Originals::lock_and_read(machine, &args.root)?;
             change::rollback(profile, machine, &mut originals, args.force)
         }
     }
 }
 
-/// Reads the kernel's original values, which the first `apply` has saved, without taking the lock.
-/// Returns `None` if the file is unreadable, and fails only if a later version has written it.
+/// Reads the file in which the first `apply` has saved the kernel's original values. Unlike
+/// `Originals::lock_and_read`, does not lock out another `tune`. Returns `None` if the file is
+/// unreadable, and fails only if a later version of RustBalance has written it.
 fn read_originals(machine: &Machine, root: &Path) -> Result<Option<Originals>, OriginalsError> {
     match Originals::inspect(machine, root) {
-        Err(error @ OriginalsError::Later { .. }) => Err(error),
+        Err(error @ OriginalsError::NewerVersion { .. }) => Err(error),
         found => Ok(found.ok()),
     }
 }

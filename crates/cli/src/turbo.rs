@@ -1,5 +1,6 @@
-//! `rustbalance turbo`: turns Turbo on or off, sets the number of instances, and waits for the
-//! effect.
+//! `rustbalance turbo`: turns Turbo on or off in the running process, or sets its number of
+//! instances, and waits until the change has taken effect. With Turbo, a service runs as several
+//! instances in one process, so that it can use several CPU cores.
 
 use std::io::Write as _;
 use std::path::Path;
@@ -18,10 +19,12 @@ use crate::target::socket;
 /// Run the command.
 pub fn run(args: &TurboArgs) -> ExitCode {
     match &args.command {
-        TurboSubcommand::On(change) => send(TurboCommand::On, change),
-        TurboSubcommand::Off(change) => send(TurboCommand::Off, change),
-        TurboSubcommand::Set { instances, change } => send(TurboCommand::Set(*instances), change),
-        TurboSubcommand::Reset(change) => send(TurboCommand::Reset, change),
+        TurboSubcommand::On(change) => send_and_wait(TurboCommand::On, change),
+        TurboSubcommand::Off(change) => send_and_wait(TurboCommand::Off, change),
+        TurboSubcommand::Set { instances, change } => {
+            send_and_wait(TurboCommand::Set(*instances), change)
+        }
+        TurboSubcommand::Reset(change) => send_and_wait(TurboCommand::Reset, change),
         TurboSubcommand::Status { json: as_json, target } => status(target, *as_json),
     }
 }
@@ -30,20 +33,20 @@ fn status(target: &Target, as_json: bool) -> ExitCode {
     let ask = |socket: &Path| client::status(socket).map(|status| status.process.turbo_status);
     show(target, ask, |turbo| match as_json {
         true => json(turbo),
-        false => Ok(human(turbo)),
+        false => Ok(format_status(turbo)),
     })
 }
 
 /// Returns the number of instances that should serve.
-fn wanted(turbo: &TurboStatus) -> u16 {
+fn wanted_instances(turbo: &TurboStatus) -> u16 {
     if turbo.enabled { turbo.instances } else { 1 }
 }
 
-fn human(turbo: &TurboStatus) -> String {
+fn format_status(turbo: &TurboStatus) -> String {
     if turbo.instances_max == 0 {
         return "this process runs no instance that Turbo controls\n".to_owned();
     }
-    let mut text = format!("{}\n{}\n", choice(turbo), progress_text(turbo));
+    let mut text = format!("{}\n{}\n", setting_text(turbo), progress_text(turbo));
     text.push_str(match turbo.chosen_by {
         ChosenBy::Configuration => "chosen by the configuration\n",
         ChosenBy::Operator => {
@@ -54,7 +57,7 @@ fn human(turbo: &TurboStatus) -> String {
 }
 
 /// Formats the Turbo setting, and the resulting instances and cores.
-fn choice(turbo: &TurboStatus) -> String {
+fn setting_text(turbo: &TurboStatus) -> String {
     let TurboStatus { enabled, instances, cores, .. } = *turbo;
     match (enabled, instances) {
         (false, _) => "Turbo is off: one instance on one core".to_owned(),
@@ -69,7 +72,7 @@ fn choice(turbo: &TurboStatus) -> String {
 /// Formats the progress of a change.
 fn progress_text(turbo: &TurboStatus) -> String {
     let serving = turbo.serving;
-    let wanted = wanted(turbo);
+    let wanted = wanted_instances(turbo);
     let mut text = match (serving == wanted, serving) {
         (true, 1) => "1 serves".to_owned(),
         (true, _) => format!("{serving} serve"),
@@ -85,13 +88,13 @@ fn progress_text(turbo: &TurboStatus) -> String {
 }
 
 /// Send a command, and wait until it has taken effect.
-fn send(command: TurboCommand, change: &TurboChange) -> ExitCode {
+fn send_and_wait(command: TurboCommand, change: &TurboChange) -> ExitCode {
     let socket = match socket(&change.target) {
         Ok(socket) => socket,
         Err(error) => return error.report(),
     };
-    let answered = match client::order_turbo(&socket, command) {
-        Ok(answered) => answered,
+    let initial_status = match client::order_turbo(&socket, command) {
+        Ok(initial_status) => initial_status,
         Err(error) => {
             eprintln!("rustbalance: {error}");
             return ExitCode::from(EXIT_FAILED);
@@ -101,15 +104,15 @@ fn send(command: TurboCommand, change: &TurboChange) -> ExitCode {
         true => Duration::ZERO,
         false => Duration::from_secs(limits::TURBO_SECONDS_WAIT_MAX),
     };
-    let mut wait = Wait::new(&answered, Instant::now() + timeout);
-    let end = wait_for(&socket, &mut wait);
+    let mut wait = TurboWait::new(&initial_status, Instant::now() + timeout);
+    let outcome = poll_until_done(&socket, &mut wait);
     let text = match change.json {
-        true => json(&wait.last).unwrap_or_else(|error| error.to_string()),
-        false => human(&wait.last),
+        true => json(&wait.last_status).unwrap_or_else(|error| error.to_string()),
+        false => format_status(&wait.last_status),
     };
     // A closed standard output is not an error.
     let _ = write!(std::io::stdout(), "{text}");
-    match end {
+    match outcome {
         Ok(()) => ExitCode::SUCCESS,
         Err(_) if change.no_wait => ExitCode::SUCCESS,
         Err(reason) => {
@@ -119,14 +122,15 @@ fn send(command: TurboCommand, change: &TurboChange) -> ExitCode {
     }
 }
 
-fn wait_for(socket: &Path, wait: &mut Wait) -> Result<(), String> {
-    let mut polled = Ok(wait.last.clone());
+/// Polls the service until `wait` has an outcome. Prints the progress whenever it changes.
+fn poll_until_done(socket: &Path, wait: &mut TurboWait) -> Result<(), String> {
+    let mut polled = Ok(wait.last_status.clone());
     loop {
-        let before = wait.progress.clone();
-        if let Some(end) = wait.apply(polled, Instant::now()) {
-            return end;
+        let previous_progress = wait.progress.clone();
+        if let Some(outcome) = wait.apply(polled, Instant::now()) {
+            return outcome;
         }
-        if wait.progress != before {
+        if wait.progress != previous_progress {
             eprintln!("{}", wait.progress);
         }
         std::thread::sleep(Duration::from_millis(limits::WATCH_MS));
@@ -135,19 +139,25 @@ fn wait_for(socket: &Path, wait: &mut Wait) -> Result<(), String> {
 }
 
 /// The state of waiting for a command to take effect.
-struct Wait {
+struct TurboWait {
+    /// The number of instances that the command has asked for.
     wanted: u16,
     deadline: Instant,
     /// The result of the last poll.
-    last: TurboStatus,
+    last_status: TurboStatus,
     /// The last line of progress.
     progress: String,
 }
 
-impl Wait {
-    /// `answered` is the status that the command returned.
-    fn new(answered: &TurboStatus, deadline: Instant) -> Wait {
-        Wait { wanted: wanted(answered), deadline, last: answered.clone(), progress: String::new() }
+impl TurboWait {
+    /// `initial_status` is the service's answer to the command.
+    fn new(initial_status: &TurboStatus, deadline: Instant) -> TurboWait {
+        TurboWait {
+            wanted: wanted_instances(initial_status),
+            deadline,
+            last_status: initial_status.clone(),
+            progress: String::new(),
+        }
     }
 
     /// Applies the result of a poll. Returns the outcome of the wait, or `None` to keep waiting.
@@ -159,18 +169,18 @@ impl Wait {
         match polled {
             Ok(turbo) => {
                 self.progress = progress_text(&turbo);
-                self.last = turbo;
+                self.last_status = turbo;
             }
             // The service may be restarting; the new process keeps the setting.
             Err(error) => self.progress = error.to_string(),
         }
-        let now_wanted = wanted(&self.last);
+        let now_wanted = wanted_instances(&self.last_status);
         if now_wanted != self.wanted {
             return Some(Err(format!(
                 "another command has set the number of instances to {now_wanted} meanwhile"
             )));
         }
-        if self.last.settled {
+        if self.last_status.settled {
             return Some(Ok(()));
         }
         let seconds = limits::TURBO_SECONDS_WAIT_MAX;
@@ -187,7 +197,7 @@ mod tests {
     use rustbalance_admin::client::AskError;
     use rustbalance_admin::status::{ChosenBy, TurboStatus};
 
-    use super::{Wait, human};
+    use super::{TurboWait, format_status};
 
     /// Returns a status in which `serving` of `instances` instances serve, on two cores.
     fn turbo(instances: u16, serving: u16) -> TurboStatus {
@@ -206,7 +216,7 @@ mod tests {
     #[test]
     fn a_wait_ends_when_it_is_so_also_over_a_restart() {
         let begun = Instant::now();
-        let mut wait = Wait::new(&turbo(4, 1), begun + Duration::from_secs(60));
+        let mut wait = TurboWait::new(&turbo(4, 1), begun + Duration::from_secs(60));
         assert_eq!(wait.apply(Ok(turbo(4, 1)), begun), None);
         assert_eq!(wait.progress, "1 serving, 4 wanted; the descriptors are not updated yet");
         let silent = AskError::Silent { path: "s".into(), seconds: 10 };
@@ -218,7 +228,7 @@ mod tests {
     #[test]
     fn a_wait_ends_with_the_reason_when_time_is_up_or_another_command_came() {
         let begun = Instant::now();
-        let mut wait = Wait::new(&turbo(4, 1), begun + Duration::from_secs(60));
+        let mut wait = TurboWait::new(&turbo(4, 1), begun + Duration::from_secs(60));
         let late = wait.apply(Ok(turbo(4, 3)), begun + Duration::from_secs(60));
         let late = late.expect("the wait ends").expect_err("the deadline has passed");
         assert!(late.contains("3 serving, 4 wanted"), "{late}");
@@ -229,14 +239,16 @@ mod tests {
 
     #[test]
     fn people_read_what_was_chosen_how_far_it_is_and_who_said_so() {
-        let text = human(&turbo(4, 3));
+        let text = format_status(&turbo(4, 3));
         let expected = "Turbo is on: 4 instances, which share 2 cores\n\
             3 serving, 4 wanted; the descriptors are not updated yet\n\
             chosen at run time; `rustbalance turbo reset` returns to the configuration\n";
         assert_eq!(text, expected);
         let off =
             TurboStatus { enabled: false, serving: 1, leaving: 2, settled: true, ..turbo(4, 1) };
-        assert!(human(&off).starts_with("Turbo is off: one instance on one core\n1 serves; 2 "));
-        assert!(human(&TurboStatus::default()).contains("no instance"));
+        assert!(
+            format_status(&off).starts_with("Turbo is off: one instance on one core\n1 serves; 2 ")
+        );
+        assert!(format_status(&TurboStatus::default()).contains("no instance"));
     }
 }

@@ -1,13 +1,14 @@
-//! `rustbalance upgrade`: has the running process start its successor, and follows the successor
-//! until it has taken over or failed.
+//! `rustbalance upgrade`: makes the running (old) process start a new process, its successor. The
+//! command then waits until the successor has taken over or failed.
 //!
 //! ```text
 //!   command --SIGUSR2--> old process --starts--> new process --reports--> command
 //! ```
 //!
-//! The old process only has to handle SIGUSR2, as every release does. If no [`reports`] arrive,
-//! because the new program is an earlier release or does not run at all, the outcome comes from
-//! `/proc`, the admin socket and the old process's events.
+//! The old process only has to handle SIGUSR2, as every release does. The new process sends
+//! [`reports`] of its progress to the command. None arrive if the new program is an earlier release
+//! or does not start. The command then infers the outcome from `/proc`, the admin socket and the
+//! old process's event log.
 
 mod reports;
 
@@ -33,10 +34,11 @@ const POLL: Duration = Duration::from_millis(limits::UPGRADE_POLL_MS);
 /// An upgrade in progress.
 struct Upgrade {
     old: ProcessId,
+    /// The successor; `None` until it has been found.
     new: Option<ProcessId>,
     /// The admin socket; unknown with `--pid` if the configuration cannot be read.
     socket: Option<PathBuf>,
-    /// The number of the old process's last event before the signal.
+    /// The sequence number of the last entry in the old process's event log before the signal.
     last_event: u64,
     reports: ReportReceiver,
     started: Instant,
@@ -53,7 +55,7 @@ pub(crate) fn run(args: &UpgradeArgs) -> ExitCode {
             Err(error) => return error.report(),
         },
     };
-    match upgrade.and_then(|upgrade| upgrade.follow(args.timeout)) {
+    match upgrade.and_then(|upgrade| upgrade.wait_for_outcome(args.timeout)) {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
             logging::print_stderr(&format_args!("{error:#}"));
@@ -77,7 +79,7 @@ impl Upgrade {
             "process {old} is the main process of a container, which would end with it; start a \
              second container with `run --take-over` instead"
         );
-        if let Some(new) = successor(old) {
+        if let Some(new) = find_successor(old) {
             bail!("an upgrade is under way: process {new} is taking over from process {old}");
         }
         let events = socket.as_ref().and_then(|socket| client::events(socket, 0).ok());
@@ -89,7 +91,8 @@ impl Upgrade {
         Ok(Upgrade { old, new: None, socket, last_event, reports, started: Instant::now() })
     }
 
-    fn follow(mut self, timeout_seconds: u64) -> anyhow::Result<()> {
+    /// Polls until the new process has taken over or failed, or until the timeout has passed.
+    fn wait_for_outcome(mut self, timeout_seconds: u64) -> anyhow::Result<()> {
         let old = self.old;
         loop {
             std::thread::sleep(POLL);
@@ -108,11 +111,11 @@ impl Upgrade {
                      the service's log"
                 ),
                 Err(reason) => {
-                    // Wait for the rollback: before it, the operator's next command could reach the
-                    // new process, or find no socket.
+                    // Wait until the old process has the admin socket again. Until then, the
+                    // operator's next command could reach the new process, or find no socket.
                     wait_briefly(|| self.is_rolled_back().then_some(()));
-                    let fate = if old.is_alive() { "continues" } else { "has ended too" };
-                    bail!("the upgrade has failed, and process {old} {fate}: {reason}");
+                    let old_state = if old.is_alive() { "continues" } else { "has ended too" };
+                    bail!("the upgrade has failed, and process {old} {old_state}: {reason}");
                 }
             }
         }
@@ -126,7 +129,7 @@ impl Upgrade {
             Some(new) => !new.is_alive(),
             None => self.logged_failure().is_some(),
         };
-        self.new = self.reports.accept().or(self.new).or_else(|| successor(self.old));
+        self.new = self.reports.accept().or(self.new).or_else(|| find_successor(self.old));
         while let Some(report) = self.reports.receive() {
             match report {
                 UpgradeReport::Progress(text) => print(&format!("new process: {text}")),
@@ -139,33 +142,43 @@ impl Upgrade {
             let reason = reason.as_deref().unwrap_or("the new process has ended");
             bail!("{reason}; see the service's log");
         }
-        let may_appear = self.old.is_alive()
+        let may_still_start = self.old.is_alive()
             && self.started.elapsed().as_secs() < limits::UPGRADE_START_SECONDS_MAX;
-        ensure!(self.new.is_some() || may_appear, "no new process runs; see the service's log");
+        ensure!(
+            self.new.is_some() || may_still_start,
+            "no new process runs; see the service's log"
+        );
         Ok(self.new.filter(|new| !self.reports.is_connected() && self.has_taken_over(*new)))
     }
 
-    /// Whether a new process that sends no reports has taken over.
+    /// Whether `new` has taken over, judged by `/proc` and the admin socket. This is for a new
+    /// process that sends no reports.
     fn has_taken_over(&self, new: ProcessId) -> bool {
         let Some(socket) = &self.socket else { return !self.old.is_alive() && new.is_alive() };
+        // A service that was added at run time does not have to be ready.
         let is_published =
             |service: &Value| service["state"] == "ready" || service["added"] == true;
         let all_published = |status: Value| {
             let services = status["services"].as_array();
-            let has_any = |services: &[Value]| !services.is_empty() || status["ready"] == true;
-            services.is_some_and(|services| has_any(services) && services.iter().all(is_published))
+            let is_nonempty_or_ready =
+                |services: &[Value]| !services.is_empty() || status["ready"] == true;
+            services.is_some_and(|services| {
+                is_nonempty_or_ready(services) && services.iter().all(is_published)
+            })
         };
         ProcessId::listening_on(socket).ok() == Some(new)
             && (!self.old.is_alive()
                 || client::status_of_any_version(socket).is_ok_and(all_published))
     }
 
-    /// Returns the old process's event about a successor that has ended or cannot be started.
+    /// Returns the message with which the old process has logged that its successor has exited or
+    /// could not be started, if there is one.
     fn logged_failure(&self) -> Option<String> {
         let events = client::events(self.socket.as_ref()?, self.last_event).ok()?;
         events.into_iter().map(|event| event.text).find(|text| process::is_successor_failure(text))
     }
 
+    /// Whether the new process is gone, and the old one listens on the admin socket again.
     fn is_rolled_back(&self) -> bool {
         let has_socket = |socket: &PathBuf| ProcessId::listening_on(socket).ok() == Some(self.old);
         !self.new.is_some_and(ProcessId::is_alive) && self.socket.as_ref().is_none_or(has_socket)
@@ -178,7 +191,8 @@ fn socket_of(process: ProcessId) -> Option<PathBuf> {
     (ProcessId::listening_on(&socket).ok()? == process).then_some(socket)
 }
 
-fn successor(old: ProcessId) -> Option<ProcessId> {
+/// Returns the child of `old` that runs with `--take-over`, if any.
+fn find_successor(old: ProcessId) -> Option<ProcessId> {
     old.children().find(|child| child.run_args().is_some_and(|args| args.take_over))
 }
 

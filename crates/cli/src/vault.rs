@@ -1,4 +1,5 @@
-//! `rustbalance vault`: shows, locks, unlocks and wipes the keys of a running service.
+//! `rustbalance vault`: shows the state of a running process's service keys, and locks, unlocks or
+//! wipes them. Each subcommand goes through the process's admin socket.
 
 use std::os::fd::RawFd;
 use std::path::Path;
@@ -14,17 +15,17 @@ use crate::args::{EXIT_FAILED, Target, VaultArgs, VaultSubcommand};
 use crate::passphrase;
 use crate::status::{json, show, show_and_judge, table};
 
-/// Run the command.
+/// Runs a subcommand of `rustbalance vault`.
 pub(crate) fn run(args: &VaultArgs) -> ExitCode {
     match &args.command {
-        VaultSubcommand::Status { json: as_json, target } => status(target, *as_json),
+        VaultSubcommand::Status { json: as_json, target } => show_status(target, *as_json),
         VaultSubcommand::Lock { all, target, cluster: true } => {
             send_to_cluster(target, &ClusterVaultCommand::Lock { all: *all })
         }
         VaultSubcommand::Lock { all, target, cluster: false } => {
             let ask =
                 |socket: &Path| client::order_vault(socket, &VaultCommand::Lock { all: *all });
-            show(target, ask, |answer| Ok(changed("locked", answer)))
+            show(target, ask, |answer| Ok(format_new_state("locked", answer)))
         }
         VaultSubcommand::Unlock { passphrase_fd, target } => unlock(target, *passphrase_fd),
         VaultSubcommand::Wipe { target, cluster: true, .. } => {
@@ -32,7 +33,7 @@ pub(crate) fn run(args: &VaultArgs) -> ExitCode {
         }
         VaultSubcommand::Wipe { target, cluster: false, .. } => {
             let ask = |socket: &Path| client::order_vault(socket, &VaultCommand::Wipe);
-            show(target, ask, |answer| Ok(wiped(answer)))
+            show(target, ask, |answer| Ok(format_removed_files(answer)))
         }
     }
 }
@@ -69,17 +70,18 @@ pub(crate) fn send_to_cluster(target: &Target, command: &ClusterVaultCommand) ->
     )
 }
 
-/// Opens the locked keys. Prompts for a passphrase only if the process asks for one.
+/// Unlocks the keys, with the passphrase from `fd` if that is given. Prompts for a passphrase only
+/// if the running process answers that it needs one.
 fn unlock(target: &Target, fd: Option<RawFd>) -> ExitCode {
-    let given = match fd.map(passphrase::text_from_fd).transpose() {
-        Ok(given) => given,
+    let passphrase = match fd.map(passphrase::text_from_fd).transpose() {
+        Ok(passphrase) => passphrase,
         Err(error) => {
             eprintln!("rustbalance: {error:#}");
             return ExitCode::from(EXIT_FAILED);
         }
     };
     let ask = |socket: &Path| -> Result<VaultAnswer, AskError> {
-        let answer = client::order_vault(socket, &VaultCommand::Unlock { passphrase: given })?;
+        let answer = client::order_vault(socket, &VaultCommand::Unlock { passphrase })?;
         if !answer.wants_passphrase {
             return Ok(answer);
         }
@@ -93,18 +95,18 @@ fn unlock(target: &Target, fd: Option<RawFd>) -> ExitCode {
     };
     let render = |answer: &VaultAnswer| match answer.wants_passphrase {
         true => Ok("a passphrase is needed: give it with --passphrase-fd\n".to_owned()),
-        false => Ok(changed("open", answer)),
+        false => Ok(format_new_state("open", answer)),
     };
     show_and_judge(target, ask, render, |answer| !answer.wants_passphrase)
 }
 
-/// Formats a line with the new `state` for each service of the answer.
-fn changed(state: &str, answer: &VaultAnswer) -> String {
+/// Formats a line "name: state" for each service that the command has changed.
+fn format_new_state(state: &str, answer: &VaultAnswer) -> String {
     answer.services.iter().map(|name| format!("{name}: {state}\n")).collect()
 }
 
 /// Lists the removed files, and warns that the disk may keep their bytes.
-fn wiped(answer: &VaultAnswer) -> String {
+fn format_removed_files(answer: &VaultAnswer) -> String {
     let removed = answer.files.iter().map(|file| format!("removed {}\n", file.display()));
     let mut text: String = removed.collect();
     text.push_str(
@@ -114,7 +116,8 @@ fn wiped(answer: &VaultAnswer) -> String {
     text
 }
 
-fn status(target: &Target, as_json: bool) -> ExitCode {
+/// Prints the state of each service's keys, as a table or as JSON.
+fn show_status(target: &Target, as_json: bool) -> ExitCode {
     show(target, client::status, |status| match as_json {
         true => {
             let services = status.services.iter();
@@ -123,23 +126,25 @@ fn status(target: &Target, as_json: bool) -> ExitCode {
                 .collect::<serde_json::Result<_>>()?;
             json(&by_name)
         }
-        false => Ok(human(&keys(status))),
+        false => Ok(format_table(&vault_statuses(status))),
     })
 }
 
-fn keys(status: &ProcessStatus) -> Vec<(&str, &VaultStatus)> {
+/// Returns each service's name with the state of its keys.
+fn vault_statuses(status: &ProcessStatus) -> Vec<(&str, &VaultStatus)> {
     status.services.iter().map(|service| (service.name.as_str(), &service.vault)).collect()
 }
 
-fn human(services: &[(&str, &VaultStatus)]) -> String {
-    let word = |value: &dyn std::fmt::Debug| format!("{value:?}").to_lowercase();
+/// Formats a row for each service. The column END says when the service's keys expire.
+fn format_table(services: &[(&str, &VaultStatus)]) -> String {
+    let lower = |value: &dyn std::fmt::Debug| format!("{value:?}").to_lowercase();
     let mut rows = vec![["SERVICE", "KEYS", "STATE", "MEMORY", "END"].map(str::to_owned).to_vec()];
     for (name, VaultStatus { kind, state, memory, until, days_left, .. }) in services {
         let end = match (until, days_left) {
             (Some(until), Some(days)) => format!("{until}, {days} days left"),
             _ => "none".to_owned(),
         };
-        rows.push(vec![(*name).to_owned(), word(kind), word(state), word(memory), end]);
+        rows.push(vec![(*name).to_owned(), lower(kind), lower(state), lower(memory), end]);
     }
     let mut text = table(&rows);
     for (name, vault) in services {
@@ -154,7 +159,7 @@ fn human(services: &[(&str, &VaultStatus)]) -> String {
 mod tests {
     use rustbalance_admin::status::VaultStatus;
 
-    use super::human;
+    use super::format_table;
 
     #[test]
     fn each_service_has_a_line_and_a_reason_if_there_is_one() {
@@ -162,7 +167,7 @@ mod tests {
         let reason = Some("they are locked".to_owned());
         let locked = VaultStatus { reason, ..VaultStatus::default() };
         let ending = VaultStatus { until, days_left: Some(29), ..VaultStatus::default() };
-        let text = human(&[("a", &locked), ("b", &ending)]);
+        let text = format_table(&[("a", &locked), ("b", &ending)]);
         assert!(text.contains("29 days left") && text.ends_with("a: they are locked\n"), "{text}");
     }
 }

@@ -1,13 +1,16 @@
-//! Access control for requests between nodes. Every request passes [`access`] before it is handled,
-//! whether the receiver is a member or in rediscovery. `docs/cluster.md` has the same rules as a
-//! table, and the tests check that table row by row.
+//! Access control for requests between the nodes of a cluster. Every request passes [`access`]
+//! before it is handled. This holds whether the receiver is a member of a cluster, or is still
+//! searching for its cluster after a restart. `docs/cluster.md` has the same rules as a table, and
+//! the tests check that table row by row.
 //!
-//! A link proves only a machine's key, and a copy of the machine's state directory has that key
-//! too. So a request changes something only if it is tied to the machine's address:
+//! The TLS handshake proves only that the peer has a machine's key. A copy of the machine's state
+//! directory has that key too. So a request may change state only if its sender is also known to be
+//! at the machine's address:
 //!
-//! * A member's process identifies itself on each link by a random token. The receiver confirms
-//!   the token by asking for it at the member's address.
-//! * A vault's report is trusted only if it answers a call to the machine's stored address.
+//! * A member's process presents a random token on each connection. The receiver confirms the token
+//!   by connecting to the member's address and asking for it.
+//! * The vaults, which hold the nodes' service keys, send each other status reports. A vault trusts
+//!   a report only if it has itself connected to the sender's stored address to get the report.
 
 use crate::protocol::Request;
 use crate::protocol::vault::VaultCall;
@@ -18,16 +21,18 @@ pub(crate) enum Caller {
     /// A machine that was never admitted, or was evicted.
     Unknown,
     /// A process that has the key of one of the cluster's machines but is not a member: a restarted
-    /// node, or a copy of a node. Calls from a member's vault are in this class too.
+    /// node, or a copy of a node. A member's vault is in this class too, because its requests carry
+    /// no member ID.
     Known,
-    /// The process that was admitted under the frame's member ID, with or without service keys.
+    /// The process that was admitted under the member ID that the request gives as its sender. The
+    /// process need not have any service keys.
     Member,
 }
 
 /// The receiver's handling of a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Access {
-    /// Closes the link.
+    /// Closes the connection.
     Refused,
     /// Answers, but does not trust the request enough to change any state.
     Answered,
@@ -39,18 +44,22 @@ pub(crate) enum Access {
 pub(crate) fn access(request: &Request, caller: Caller) -> Access {
     use Access::{Answered, Granted, Refused};
     let [unknown, known, member] = match request {
+        // Asks which cluster the receiver is in.
         Request::Meet => [Answered, Answered, Answered],
-        // An unknown machine needs a ticket; a known machine is refused while its member still
-        // runs.
+        // The handler checks further: an unknown machine needs a ticket, and a known machine is
+        // refused while its previous process is still a running member.
         Request::Join(_) => [Granted, Granted, Granted],
-        // The answer tells an evicted member of its eviction.
+        // Non-members get an answer too, so that an evicted member learns of its eviction.
         Request::Report { .. } => [Answered, Answered, Granted],
-        // The new address is tried only while the machine does not answer at its stored address.
+        // The sender announces a new address. The receiver tries that address only while the sender
+        // does not answer at its stored address.
         Request::Moved(_) => [Refused, Answered, Answered],
-        // The receiver calls the stored address back.
+        // The receiver connects to the sender's stored address, and gets the report again there.
         Request::Vault(VaultCall::Report(_)) => [Refused, Answered, Answered],
-        // The receiver accepts keys only with a new grant that the master key has signed.
+        // The receiver accepts the keys only together with a new statement, signed by the service's
+        // master key, that the receiver may have them.
         Request::Vault(VaultCall::Keys(_)) => [Refused, Granted, Granted],
+        // These ask whether the receiver still runs, and for its token.
         Request::Lives | Request::Token => [Refused, Refused, Answered],
         Request::Raft(_)
         | Request::Propose(_)

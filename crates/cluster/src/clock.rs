@@ -1,4 +1,5 @@
-//! The clock by which publish permits expire.
+//! The clocks of a cluster's node: the time since boot, which times timeouts and the permission to
+//! publish descriptors, and the wall clock. Also detects jumps of the wall clock.
 
 use std::time::Duration;
 
@@ -6,50 +7,52 @@ use nix::time::{ClockId, clock_gettime};
 
 use crate::limits::{CLUSTER_CLOCK_JUMP_SECONDS, CLUSTER_POLL_MS};
 
-/// The time, in milliseconds from 1970.
+/// Returns the wall clock time, in milliseconds since the Unix epoch.
 pub(crate) fn wall_ms() -> u64 {
     u64::try_from(read(ClockId::CLOCK_REALTIME).as_millis()).unwrap_or(u64::MAX)
 }
 
-/// Time since boot. The clock cannot be set, and unlike [`std::time::Instant`] it advances during
-/// suspend: a publisher that was suspended knows that its permit has expired.
+/// Returns the time since boot. This clock cannot be set, and unlike [`std::time::Instant`] it
+/// advances during suspend. So a node that was suspended notices that its permission to publish has
+/// expired.
 pub fn now() -> Duration {
     read(ClockId::CLOCK_BOOTTIME)
 }
 
-/// The time until the next multiple of `each`. All polling loops wait this way, so their thread
-/// wakes once for all of them.
-pub fn until_next(each: Duration) -> Duration {
-    until_next_after(now(), each)
+/// Returns the time until [`now`] reaches the next multiple of `interval`. Polling loops sleep for
+/// this time, so that their wake-ups coincide and their thread wakes less often.
+pub fn until_next(interval: Duration) -> Duration {
+    until_next_after(now(), interval)
 }
 
-fn until_next_after(now: Duration, each: Duration) -> Duration {
-    let gone = now.as_nanos() % each.as_nanos().max(1);
-    each.saturating_sub(Duration::from_nanos(u64::try_from(gone).unwrap_or_default()))
+fn until_next_after(now: Duration, interval: Duration) -> Duration {
+    let elapsed = now.as_nanos() % interval.as_nanos().max(1);
+    interval.saturating_sub(Duration::from_nanos(u64::try_from(elapsed).unwrap_or_default()))
 }
 
-/// Every Linux since 2.6.39 has these clocks.
+/// Reads a clock. This does not fail: Linux has had both clocks of this file since 2.6.39.
 fn read(clock: ClockId) -> Duration {
     clock_gettime(clock).map(Duration::from).unwrap_or_default()
 }
 
 /// Completes when the wall clock jumps, as it does when a virtual machine resumes from a snapshot.
-/// [`now`] does not advance in that case.
+/// [`now`] does not count the time that the machine has spent in the snapshot.
 pub(crate) async fn jumped() {
-    let mut started_at = None;
+    let mut booted_at = None;
     loop {
-        let (wall, since_start) = (read(ClockId::CLOCK_REALTIME), now());
-        if is_jump(started_at.replace(wall.saturating_sub(since_start)), wall, since_start) {
+        let (wall, since_boot) = (read(ClockId::CLOCK_REALTIME), now());
+        if is_jump(booted_at.replace(wall.saturating_sub(since_boot)), wall, since_boot) {
             return;
         }
         tokio::time::sleep(until_next(Duration::from_millis(CLUSTER_POLL_MS))).await;
     }
 }
 
-/// Whether the boot time that the clocks imply differs from `started_at`, its last value.
-fn is_jump(started_at: Option<Duration>, wall: Duration, since_start: Duration) -> bool {
-    let longest = Duration::from_secs(CLUSTER_CLOCK_JUMP_SECONDS);
-    started_at.is_some_and(|before| before.abs_diff(wall.saturating_sub(since_start)) > longest)
+/// Whether the wall clock has jumped. `wall - since_boot` is the date of the boot, which stays
+/// constant unless the wall clock jumps. `booted_at` is that date as the previous poll computed it.
+fn is_jump(booted_at: Option<Duration>, wall: Duration, since_boot: Duration) -> bool {
+    let tolerance = Duration::from_secs(CLUSTER_CLOCK_JUMP_SECONDS);
+    booted_at.is_some_and(|before| before.abs_diff(wall.saturating_sub(since_boot)) > tolerance)
 }
 
 #[cfg(test)]
@@ -70,8 +73,8 @@ mod tests {
     #[test]
     fn a_snapshot_is_told_from_sleep_and_from_a_clock_that_is_set_a_little() {
         let at = Duration::from_secs;
-        let started_at = Some(at(1_000_000));
-        for (wall, since_start, jumps) in [
+        let booted_at = Some(at(1_000_000));
+        for (wall, since_boot, jumps) in [
             (1_000_100, 100, false),
             // Set by NTP.
             (1_000_105, 100, false),
@@ -81,7 +84,7 @@ mod tests {
             (1_003_700, 100, true),
             (996_500, 100, true),
         ] {
-            assert_eq!(is_jump(started_at, at(wall), at(since_start)), jumps, "{wall}");
+            assert_eq!(is_jump(booted_at, at(wall), at(since_boot)), jumps, "{wall}");
         }
         assert!(!is_jump(None, at(1_000_000), at(5)));
     }

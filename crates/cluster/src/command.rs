@@ -1,7 +1,14 @@
-//! The commands of the replicated log, and their outcomes.
+//! The commands that a cluster writes into its Raft log, and their outcomes.
 //!
-//! A command is JSON in the log, and is parsed when it is applied. So members of an earlier version
-//! store and replicate a command that they do not know, and all of them ignore it.
+//! * A *machine* is identified by its public key. A *member* is one process of a machine.
+//! * A *ticket* is a one-time text that admits a new machine.
+//! * The *publisher* is the one member that may upload descriptors. Its permission to do so is the
+//!   *publish permit*.
+//! * A cluster that has lost its majority is *refounded*: its machines found a new cluster.
+//!
+//! The log stores a command as JSON text, which is parsed only when the command is applied. So a
+//! member of an earlier version can store and replicate a command that it does not know. It skips
+//! that command when it applies the log.
 
 use std::sync::Arc;
 
@@ -9,21 +16,22 @@ use rustbalance_policy::roulette::Selection;
 pub use rustbalance_types::name32::{Name32, NotHex32};
 use serde::{Deserialize, Serialize};
 
-/// A member's number: the log index of its admission. A restarted process is a new member.
+/// A member's ID: the log index of its admission. A restarted process is a new member.
 pub type MemberId = u64;
 
-/// A publish permit's number: its log index. A higher token revokes all lower ones.
+/// Identifies a publish permit by the log index at which it was assigned. A permit with a higher
+/// token revokes all earlier permits.
 pub type FencingToken = u64;
 
-/// The name of a descriptor: 16 bytes of a digest of what its signature covers.
+/// Identifies a descriptor: 16 bytes of a digest of the descriptor's signed part.
 pub type DocumentName = u128;
 
-/// A machine that is no member now.
+/// A machine's key with its name. Mostly used for machines that are currently not members.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Away {
-    /// Its identity.
+    /// The machine's public key.
     pub machine: Name32,
-    /// The operator's name for it.
+    /// The operator's name for the machine.
     pub name: String,
 }
 
@@ -33,129 +41,134 @@ pub struct Away {
 pub enum Command {
     /// A machine founds the cluster, as member 0.
     Found {
-        /// The machine's identity.
+        /// The machine's public key.
         machine: Name32,
-        /// The operator's name for it.
+        /// The operator's name for the machine.
         name: String,
-        /// Where other members reach it.
+        /// The addresses at which other members reach the machine.
         addresses: Vec<String>,
-        /// Its weight in the draw of the publisher.
+        /// The machine's weight in the random choice of the publisher.
         weight: u16,
-        /// Machines that join without a ticket: those of the previous cluster.
+        /// After a refounding: the machines of the previous cluster. They join without a ticket.
         #[serde(default)]
         known: Vec<Name32>,
         /// No member may publish until the cluster has this many members.
         #[serde(default)]
         members_min: u16,
-        /// Silent machines of the previous cluster. They may still form a cluster.
+        /// After a refounding: the machines of the previous cluster that have not answered. They
+        /// may still be running as a separate cluster.
         #[serde(default)]
         lost: Vec<Away>,
     },
     /// A process of a machine joins.
     Admit {
-        /// The machine's identity.
+        /// The machine's public key.
         machine: Name32,
-        /// The operator's name for it.
+        /// The operator's name for the machine.
         name: String,
-        /// Where other members reach it.
+        /// The addresses at which other members reach the machine.
         addresses: Vec<String>,
-        /// Its weight in the draw of the publisher.
+        /// The machine's weight in the random choice of the publisher.
         weight: u16,
-        /// The ticket that lets it in; `None` for a machine that was a member before.
+        /// The ticket that admits the machine; `None` if the machine was a member before.
         ticket: Option<UsedTicket>,
-        /// Ended members of the same machine, which the new member replaces.
+        /// The machine's earlier members, whose processes have ended. This command removes them.
         replaces: Vec<MemberId>,
     },
-    /// A member is gone. Its machine may come back without a ticket.
+    /// Removes a member. Its machine may rejoin without a ticket.
     Remove {
-        /// The subject of the command.
+        /// The member to remove.
         member: MemberId,
     },
-    /// Remove a member. Its machine needs a ticket to rejoin.
+    /// Removes a member. Its machine needs a new ticket to rejoin.
     Evict {
-        /// The subject of the command.
+        /// The member to evict.
         member: MemberId,
     },
-    /// Evict a machine that is away, or was lost at a refounding. It needs a ticket to rejoin.
+    /// Evicts a machine that currently has no member. The machine needs a new ticket to rejoin.
     GiveUp {
-        /// The subject of the command.
+        /// The machine to evict.
         machine: Name32,
     },
-    /// Give the publish permit to a member.
+    /// Gives the publish permit to a member.
     Assign {
-        /// The current permit, as the proposer knows it.
+        /// The token that the proposer expects the current permit to have. The command is refused
+        /// if the token differs.
         expect: Option<FencingToken>,
         /// The member that may publish.
         to: MemberId,
     },
     /// The publisher renews its permit.
     Renew {
-        /// Its publish permit.
+        /// The token of the publisher's permit.
         token: FencingToken,
     },
     /// The publisher is about to upload descriptors.
     Publish {
-        /// Its publish permit.
+        /// The token of the publisher's permit.
         token: FencingToken,
-        /// The period's blinded key.
+        /// The service's blinded key for the descriptors' time period.
         key: Name32,
-        /// Their revision counter.
+        /// The descriptors' revision counter.
         counter: u64,
-        /// The documents.
+        /// The descriptors' digests.
         documents: Vec<DocumentName>,
     },
-    /// Record documents that a member published outside this cluster. Later counters are higher.
+    /// Records descriptors that were published outside this cluster, for example before a
+    /// refounding. Later `Publish` commands for the same key need a higher revision counter.
     Confess {
-        /// The period's blinded key.
+        /// The service's blinded key for the descriptors' time period.
         key: Name32,
-        /// The highest counter.
+        /// The highest revision counter of these descriptors.
         counter: u64,
-        /// The documents.
+        /// The descriptors' digests.
         documents: Vec<DocumentName>,
     },
-    /// Change the selection: the machines whose introduction points are published.
+    /// Selects the machines whose introduction points are listed in the descriptors.
     Name {
-        /// The log index of the last such change, as the proposer knows it.
+        /// The log index of the last selection that the proposer knows. The command is refused if
+        /// there is a later selection.
         expect: u64,
-        /// The subject of the command.
+        /// The new selection.
         naming: Selection,
     },
 }
 
-/// A ticket that was used.
+/// The log's record of the ticket with which a machine has joined.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct UsedTicket {
     /// The ticket's unique number.
     pub nonce: Name32,
-    /// When it ends, in seconds from 1970.
+    /// When the ticket expires, in seconds since the Unix epoch.
     pub until: u64,
-    /// When it was shown, by the clock of the member that took it.
+    /// When the ticket was presented, by the clock of the member that has checked it.
     pub at: u64,
-    /// The last log index when the ticket was made.
+    /// The last log index when the ticket was made. A machine that was evicted after this index
+    /// cannot use the ticket.
     #[serde(default)]
     pub after: u64,
 }
 
-/// A command as the log has it.
+/// A [`Command`] serialized as JSON, which is how the log stores it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct Written(Arc<str>);
 
 impl Written {
-    /// Write a command.
+    /// Serializes a command.
     ///
     /// # Errors
-    /// When it cannot be written as JSON, which none of ours does.
+    /// If serialization fails, which does not happen for any current command.
     pub fn new(command: &Command) -> serde_json::Result<Written> {
         serde_json::to_string(command).map(|text| Written(text.into()))
     }
 
-    /// Its length in a frame, with escaped characters.
+    /// Returns the command's size in a message between members, where it is an escaped JSON string.
     pub fn len_bytes(&self) -> usize {
         serde_json::to_string(self).map_or(usize::MAX, |text| text.len())
     }
 
-    /// The command; `None` if it is of a later version.
+    /// Parses the command. Returns `None` for a command that this version does not know.
     pub fn read(&self) -> Option<Command> {
         serde_json::from_str(&self.0).ok()
     }
@@ -171,15 +184,15 @@ impl std::fmt::Display for Written {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Outcome {
-    /// It was done.
+    /// The command was carried out.
     Done,
-    /// A member was admitted under this number.
+    /// A member was admitted under this ID.
     Admitted(MemberId),
     /// A member got the publish permit with this token.
     Assigned(FencingToken),
-    /// It was refused, and nothing has changed.
+    /// The command was refused, and nothing has changed.
     Refused(Rejection),
-    /// It is of a later version than this program, and has changed nothing here.
+    /// This version does not know the command, so this member has skipped it.
     Unknown,
 }
 
@@ -193,19 +206,19 @@ pub enum Rejection {
     /// A field exceeds its limit.
     #[error("a name, an address or a list is too long")]
     TooLong,
-    /// The ticket was used.
+    /// The ticket was used before.
     #[error("this ticket was used before: make another one")]
     TicketUsed,
     /// The ticket has expired.
     #[error("this ticket has expired: make another one")]
     TicketExpired,
-    /// The ticket is older than the eviction.
+    /// The machine was evicted after the ticket was made.
     #[error("this machine was evicted after the ticket was made: make another one")]
     TicketTooOld,
     /// The list of used tickets is full.
     #[error("too many tickets were used within an hour: try again later")]
     TooManyTickets,
-    /// The machine has no ticket, and was no member.
+    /// The machine has no ticket, and was never a member or was evicted.
     #[error("this machine was never a member: it needs a ticket")]
     Stranger,
     /// Another process of the machine is a member.
@@ -220,7 +233,7 @@ pub enum Rejection {
     /// Another member has the publish permit.
     #[error("another node has become the publisher")]
     OldToken,
-    /// The selection has changed since the proposer read it.
+    /// The selection of published machines has changed since the proposer read it.
     #[error("another node has just changed the published nodes: try again")]
     Changed,
     /// The revision counter is not above the last one.

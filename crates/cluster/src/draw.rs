@@ -1,5 +1,8 @@
-//! The draw of the publisher: the one member that uploads descriptors. The leader calls it through
-//! [`crate::rotation`]. Roulette's draw is in [`rustbalance_policy::roulette`].
+//! Chooses at random the *publisher*: the one member of a cluster that uploads descriptors. The
+//! Raft leader calls this module through [`crate::rotation`].
+//!
+//! The nodes whose introduction points are published are chosen separately, in
+//! [`rustbalance_policy::roulette`].
 
 use std::collections::BTreeSet;
 
@@ -8,42 +11,46 @@ use rand::{CryptoRng, RngExt as _};
 use crate::command::MemberId;
 use crate::state::{MemberRecord, State};
 
-/// With this many able members the leader does not draw itself, so that one crash never takes both
-/// the leader and the publisher.
+/// If at least this many members can publish, the leader does not choose itself. Then one crash
+/// cannot take out both the leader and the publisher.
 pub(crate) const MEMBERS_WITHOUT_LEADER: usize = 3;
 
-/// Draw one of the members that are `able` to publish, by their weights: not the `leader` while
-/// there are three or more, and not the machine that published last while there is another. `None`
-/// where none is able.
+/// Chooses one of the members in `able`, which are those that can publish, at random by weight.
+/// Returns `None` if no member can publish.
+///
+/// The following members are excluded in this order, unless that would leave no candidate:
+///
+/// 1. the `leader`, if three or more members can publish;
+/// 2. the machine that was the last publisher;
+/// 3. members of weight 0.
 pub fn draw(
     state: &State,
     able: &BTreeSet<MemberId>,
     leader: MemberId,
     rng: &mut dyn CryptoRng,
 ) -> Option<MemberId> {
-    let mut cards: Vec<(MemberId, &MemberRecord)> = state
+    let mut candidates: Vec<(MemberId, &MemberRecord)> = state
         .members()
         .iter()
         .filter(|(id, _)| able.contains(id))
         .map(|(id, member)| (*id, member))
         .collect();
-    let mut without = |drop: &dyn Fn(&(MemberId, &MemberRecord)) -> bool| {
-        if cards.iter().any(|card| !drop(card)) {
-            cards.retain(|card| !drop(card));
+    let mut exclude = |is_excluded: &dyn Fn(&(MemberId, &MemberRecord)) -> bool| {
+        if candidates.iter().any(|candidate| !is_excluded(candidate)) {
+            candidates.retain(|candidate| !is_excluded(candidate));
         }
     };
     if able.len() >= MEMBERS_WITHOUT_LEADER {
-        without(&|(id, _)| *id == leader);
+        exclude(&|(id, _)| *id == leader);
     }
-    without(&|(_, member)| Some(member.machine) == state.published_before());
-    // A weight of 0 is drawn only where there is nothing else.
-    without(&|(_, member)| member.weight == 0);
+    exclude(&|(_, member)| Some(member.machine) == state.published_before());
+    exclude(&|(_, member)| member.weight == 0);
     let weight = |member: &MemberRecord| u32::from(member.weight.max(1));
-    let all: u32 = cards.iter().map(|(_, member)| weight(member)).sum();
-    let mut at = rng.random_range(0..all.max(1));
-    cards.into_iter().find_map(|(id, member)| match at.checked_sub(weight(member)) {
+    let total_weight: u32 = candidates.iter().map(|(_, member)| weight(member)).sum();
+    let mut offset = rng.random_range(0..total_weight.max(1));
+    candidates.into_iter().find_map(|(id, member)| match offset.checked_sub(weight(member)) {
         Some(rest) => {
-            at = rest;
+            offset = rest;
             None
         }
         None => Some(id),

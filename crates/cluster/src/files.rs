@@ -1,12 +1,13 @@
-//! A machine's cluster files in the state directory. They hold no secret of the cluster or of a
-//! service.
+//! Reads and writes the two files in the state directory that make a machine a node of a cluster.
+//! Their only secret is the machine's own key.
 //!
-//! | file | what |
+//! | file | contents |
 //! |---|---|
-//! | `node.key` | the machine's Ed25519 key (PKCS#8 in PEM), for its own user alone |
-//! | `cluster.json` | the cluster, and keys and addresses of its members |
+//! | `node.key` | the machine's Ed25519 key (PKCS#8 in PEM), readable only by the file's owner |
+//! | `cluster.json` | the cluster's ID, and the public keys and addresses of its machines |
 //!
-//! With `cluster.json`, a restarted process rejoins without a ticket.
+//! A new machine needs a *ticket*, a one-time text, to join a cluster. With `cluster.json`, a
+//! restarted process rejoins without a ticket.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -25,30 +26,31 @@ use crate::command::{Away, Name32};
 use crate::link::{ClusterId, Identity, pkcs8};
 use crate::ticket::PeerEndpoint;
 
-/// The machine's key, in the state directory.
+/// The name of the machine's key file in the state directory.
 const KEY_FILE: &str = "node.key";
 
-/// An Ed25519 key in PEM has 119 bytes.
+/// The size limit of the key file. An Ed25519 key in PEM has 119 bytes.
 const KEY_BYTES_MAX: usize = 1024;
 
 /// Why a file cannot be used.
 #[derive(Debug, thiserror::Error)]
 pub enum FileError {
-    /// It cannot be read or written.
+    /// The file cannot be read, written or removed.
     #[error("cannot {action} {path}: {source}")]
     Io {
-        /// What was done.
+        /// The failed operation: "read", "write" or "remove".
         action: &'static str,
         /// The file.
         path: PathBuf,
-        /// What the system said.
+        /// The underlying error.
         #[source]
         source: io::Error,
     },
-    /// The machine's key file. A reader of that file can impersonate the machine.
+    /// The key file cannot be read or created, or other users have access to it. Such a user could
+    /// impersonate the machine.
     #[error(transparent)]
     Key(#[from] KeyError),
-    /// Its contents.
+    /// The file's contents are invalid.
     #[error("{0} is damaged: remove the file, and join again with a new ticket")]
     Damaged(PathBuf),
 }
@@ -60,7 +62,7 @@ impl FileError {
     }
 }
 
-/// The machine's identity; made when there is none.
+/// Loads the machine's identity key. Generates and stores a key if the file does not exist.
 ///
 /// # Errors
 /// [`FileError`].
@@ -83,7 +85,7 @@ pub fn identity(state_dir: &Path) -> Result<Identity, FileError> {
     Identity::from_pkcs8(der.secret_pkcs8_der()).map_err(|_| damaged())
 }
 
-/// Whether the machine's identity can be read, if it has one.
+/// Checks that the machine's key file is usable, if it exists. Creates no key.
 ///
 /// # Errors
 /// [`FileError`].
@@ -94,31 +96,33 @@ pub fn check_identity(state_dir: &Path) -> Result<(), FileError> {
     }
 }
 
-/// Where this machine was a member.
+/// The contents of `cluster.json`: the cluster of which this machine was last a member.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct StoredMembership {
-    /// The cluster.
+    /// The cluster's ID.
     pub cluster: ClusterId,
-    /// The log index of the last change of members or voters.
+    /// The Raft log index of the last change of members or voters.
     pub changed: u64,
-    /// Its machines, also those that are away and come back without a ticket. Each member among
-    /// them lets this machine in again.
+    /// The endpoints (key and addresses) of the cluster's machines, including absent machines that
+    /// may rejoin. This machine can rejoin through any of them that is a member.
     pub doors: Vec<PeerEndpoint>,
-    /// Machines that rejoin without a ticket, with or without a known endpoint.
+    /// The keys of the machines that may rejoin without a ticket, even if they have no endpoint.
     #[serde(default)]
     pub known: Vec<Name32>,
-    /// The machines of the voters.
+    /// The keys of the machines that vote in Raft.
     pub voters: Vec<Name32>,
-    /// The machines' names.
+    /// Each machine's key with its name. Despite the type's name, this includes current members.
     #[serde(default)]
     pub names: Vec<Away>,
-    /// Machines that were lost when the cluster was founded anew, and not heard since.
+    /// If the cluster has replaced an earlier cluster: the machines of that earlier cluster that
+    /// did not answer then, and have not joined since.
     #[serde(default)]
     pub lost: Vec<Away>,
 }
 
 impl StoredMembership {
-    /// Machines that rejoin without a ticket. An earlier version stored only their endpoints.
+    /// Returns the machines that may rejoin without a ticket. Also takes them from the endpoints,
+    /// because a file of an earlier version has no field `known`.
     pub fn known(&self) -> BTreeSet<Name32> {
         self.doors
             .iter()
@@ -127,12 +131,12 @@ impl StoredMembership {
             .collect()
     }
 
-    /// Read the file, if it exists.
+    /// Reads `cluster.json`, if it exists.
     ///
     /// # Errors
     /// [`FileError`].
     pub fn load(state_dir: &Path) -> Result<Option<StoredMembership>, FileError> {
-        let path = path(state_dir);
+        let path = membership_path(state_dir);
         match file_version::read(&path) {
             Ok(text) => {
                 serde_json::from_slice(&text).map(Some).map_err(|_| FileError::Damaged(path))
@@ -142,28 +146,28 @@ impl StoredMembership {
         }
     }
 
-    /// Replace the file.
+    /// Replaces `cluster.json`.
     ///
     /// # Errors
-    /// [`FileError`]; what was kept before is still there.
+    /// [`FileError`]; the previous file is then unchanged.
     pub fn store(&self, state_dir: &Path) -> Result<(), FileError> {
-        let path = path(state_dir);
+        let path = membership_path(state_dir);
         let text = serde_json::to_vec_pretty(self).map_err(io::Error::from);
         let written = text.and_then(|text| file_version::replace(&path, &text));
         written.map_err(FileError::io("write", &path))
     }
 
-    /// Remove the file: this machine has left, or was evicted.
+    /// Removes `cluster.json`. Called when this machine has left the cluster, or was evicted.
     ///
     /// # Errors
     /// [`FileError`].
     pub fn forget(state_dir: &Path) -> Result<(), FileError> {
-        let path = path(state_dir);
+        let path = membership_path(state_dir);
         file_version::remove(&path).map_err(FileError::io("remove", &path))
     }
 }
 
-fn path(state_dir: &Path) -> PathBuf {
+fn membership_path(state_dir: &Path) -> PathBuf {
     state_dir.join("cluster.json")
 }
 

@@ -1,5 +1,5 @@
-//! Entry points of the fuzz targets for frames from unknown peers and for tickets that operators
-//! paste.
+//! Entry points of the fuzz targets for a cluster's two untrusted inputs: *frames*, the messages
+//! between machines, and *tickets*, the signed texts that an operator pastes to join a cluster.
 //!
 //! Called by `fuzz/` and by the tests that replay its corpora. Each entry point panics when an
 //! invariant is broken, and returns whether the input was accepted. None opens a socket or a file.
@@ -21,23 +21,23 @@ use crate::limits::{CLUSTER_MEMBERS_MAX, CLUSTER_TICKET_BYTES_MAX};
 use crate::link::{Identity, LinkError, Route, frame, pkcs8, read_frame};
 use crate::member::NON_MEMBER_BYTES_MAX;
 use crate::protocol::vault::VaultReport;
-use crate::protocol::{Answer, Committed, Met, Request, Standing};
+use crate::protocol::{Committed, JoinAnswer, MeetAnswer, ReportAnswer, Request};
 use crate::raft::{
     AppendEntriesResponse, SnapshotResponse, TransferLeaderResponse, Types, VoteResponse,
 };
 use crate::state::State;
 use crate::ticket::{Grant, Ticket};
 
-/// The route of the frames that the fuzz targets build.
+/// The cluster ID, sender and recipient of the frames that the fuzz targets build.
 const ROUTE: Route = Route { cluster: [7; 16], from: 3, to: 9 };
 
-/// The machine that was evicted by the third entry of the log.
+/// The key of a machine that has been evicted in [`STATE`].
 const EVICTED: Name32 = Name32([8; 32]);
 
-/// The time of every check, in seconds from 1970.
+/// The time at which tickets are checked, in seconds since the Unix epoch.
 const NOW_SECONDS: u64 = 1_800_000_000;
 
-/// The founder of the cluster, who signs tickets.
+/// The identity of the machine that has founded the cluster. Its key signs the tickets.
 static FOUNDER: LazyLock<Identity> =
     LazyLock::new(|| Identity::from_pkcs8(&pkcs8(&[1; 32])).expect("any seed is a key"));
 
@@ -89,18 +89,20 @@ impl AsyncRead for PieceStream<'_> {
 /// Fuzzes the input in three ways: as an unknown peer's bytes on a link, as the body of each type
 /// of request and answer, and as Raft log commands, one per line.
 pub fn cluster_frame(data: &[u8]) -> bool {
+    // Read the input as a frame twice: all at once, and in small pieces.
     let [whole, split] = [usize::MAX, 1 + data.len() % 7].map(|piece_bytes| {
         let mut stream = PieceStream { rest: data, piece_bytes };
-        let read = read::<Request>(&mut stream, NON_MEMBER_BYTES_MAX);
-        let again = read.and_then(|(route, request)| frame(route, &request));
-        (again.map_err(|error| error.to_string()), stream.rest.len())
+        let parsed = read::<Request>(&mut stream, NON_MEMBER_BYTES_MAX);
+        let encoded = parsed.and_then(|(route, request)| frame(route, &request));
+        (encoded.map_err(|error| error.to_string()), stream.rest.len())
     });
     assert_eq!(whole, split, "the answer depends on how the bytes are split");
 
-    // Wrap the input in a frame: the header ends with the length, and the body follows.
-    let empty = frame(ROUTE, &0).expect("the frame is short");
+    // Make the input the body of a frame. Take the header of a frame with a one-byte body, and
+    // replace the header's last field, which is the body's length.
+    let sample = frame(ROUTE, &0).expect("the frame is short");
     let length = u32::try_from(data.len()).expect("an input is short").to_be_bytes();
-    let framed = [&empty[..empty.len() - 1 - length.len()], &length, data].concat();
+    let framed = [&sample[..sample.len() - 1 - length.len()], &length, data].concat();
     let grant = round_trip::<MasterSigned<NodeGrant>>(&framed);
     assert!(!grant.as_ref().is_some_and(MasterSigned::is_authentic), "a grant is forged");
     let snapshot = round_trip::<State>(&framed);
@@ -110,9 +112,9 @@ pub fn cluster_frame(data: &[u8]) -> bool {
         grant.is_some(),
         snapshot.is_some(),
         round_trip::<Request>(&framed).is_some(),
-        round_trip::<Answer>(&framed).is_some(),
-        round_trip::<Standing>(&framed).is_some(),
-        round_trip::<Met>(&framed).is_some(),
+        round_trip::<JoinAnswer>(&framed).is_some(),
+        round_trip::<ReportAnswer>(&framed).is_some(),
+        round_trip::<MeetAnswer>(&framed).is_some(),
         round_trip::<Vec<bool>>(&framed).is_some(),
         round_trip::<Option<Committed>>(&framed).is_some(),
         round_trip::<Option<VaultReport>>(&framed).is_some(),
@@ -140,6 +142,7 @@ pub fn ticket(data: &[u8]) -> bool {
     assert_eq!(Ticket::read(&text).ok(), expected);
     let Some(ticket) = expected else { return false };
 
+    // Change one byte. Its position and value come from the input, so that the fuzzer varies them.
     let mut changed = text.clone().into_bytes();
     let at = usize::from(ticket.until as u16) % changed.len();
     changed[at] = ticket.nonce.0[0];
@@ -147,6 +150,7 @@ pub fn ticket(data: &[u8]) -> bool {
     assert!(changed == text || Ticket::read(&changed).is_err(), "a change is not noticed");
 
     let now = SystemTime::UNIX_EPOCH + Duration::from_secs(NOW_SECONDS);
+    // Compare `Ticket::check` with the rules stated here, for a new and for an evicted machine.
     for machine in [Name32([9; 32]), EVICTED] {
         let is_valid = ticket.cluster == ROUTE.cluster
             && ticket.until > NOW_SECONDS
@@ -159,7 +163,8 @@ pub fn ticket(data: &[u8]) -> bool {
     true
 }
 
-/// Reads a frame. Asserts that an error message has no control characters, since it is logged.
+/// Reads a frame. Asserts that the text of any error has no control characters, because such errors
+/// are logged.
 fn read<T: DeserializeOwned>(
     stream: &mut (impl AsyncRead + Unpin),
     bytes_max: u32,
@@ -181,15 +186,17 @@ fn round_trip<T: Serialize + DeserializeOwned>(mut framed: &[u8]) -> Option<T> {
 
 /// Applies each line as an entry of the Raft log. Returns whether any command was carried out.
 fn apply_commands(text: &str) -> bool {
-    let written = |line: &str| -> Written {
+    let to_entry = |line: &str| -> Written {
         serde_json::from_value(line.into()).expect("any text is an entry")
     };
     let mut state = STATE.clone();
     let mut is_changed = false;
     for (index, line) in (STATE.last() + 1..).zip(text.lines()) {
+        // An empty entry only advances the log index. A refused command must do no more than that.
         let mut unchanged = state.clone();
-        unchanged.apply(index, &written(""));
-        match state.apply(index, &state.without_leap(written(line))) {
+        unchanged.apply(index, &to_entry(""));
+        // `without_leap` caps the revision counter, as the leader does for a member's command.
+        match state.apply(index, &state.without_leap(to_entry(line))) {
             Outcome::Refused(_) | Outcome::Unknown => assert_eq!(state, unchanged),
             _ => is_changed = true,
         }

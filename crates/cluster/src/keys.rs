@@ -1,6 +1,7 @@
-//! Transfers services' keys between nodes, and decides which nodes may have them.
+//! Transfers services' keys between a cluster's nodes, and decides which nodes may have them.
 //!
-//! * [`join`]: a joining node gets its keys from the node that has made its ticket.
+//! * [`join`]: a new node joins with a one-time *ticket*, and gets the keys from the node that has
+//!   made that ticket.
 //! * [`vault`]: a restarted node gets its keys from any node whose keys are unlocked. That module
 //!   also locks and wipes the keys of all nodes.
 //!
@@ -13,14 +14,14 @@ use rustbalance_vault::KeysKind;
 use serde::{Deserialize, Serialize};
 use zeroize::Zeroizing;
 
-/// The keys of one service as one node hands them to another: the contents of a key file, or of a
-/// file of credentials.
+/// The keys of one service that one node hands to another. They are either the master key, or
+/// *credentials*, which allow publishing for some time periods without the master key.
 pub struct Handed {
     /// The service's name, which is the same in the sender's and the receiver's configuration.
     pub service: String,
-    /// Whether they are the master key or credentials.
+    /// Whether `contents` is the master key or credentials.
     pub kind: KeysKind,
-    /// The file's contents.
+    /// The contents of the key file or of the credentials file.
     pub contents: Zeroizing<Vec<u8>>,
 }
 

@@ -1,14 +1,13 @@
-//! What a cluster has published: the highest revision counter of each blinded key, and the
-//! documents' digests, by which a member tells a peer's descriptor from one made with a stolen key.
+//! Records the descriptors that a cluster has published.
 //!
-//! ```text
-//!   Publish, Confess --> log --> Ledger of the state --> Rounds, of hours --> published.json
-//!                         ^                               |
-//!                         '--- Confess what is missing <--' where this machine is a member anew
-//! ```
+//! The [`Ledger`] is part of the state that Raft replicates. For each blinded key, it has the
+//! highest revision counter and the digests of recent descriptors. By these digests a member
+//! distinguishes another member's descriptor from a descriptor that was made with a stolen key.
 //!
-//! The log is lost when all machines restart at once, or two clusters merge. So each machine stores
-//! the rounds that HSDirs may still have, and reports those that its next cluster does not know.
+//! The Raft log is lost when all machines restart at once, or when two clusters merge. So each
+//! machine also stores the recent *rounds* in `published.json`. A round is a set of descriptors
+//! that were published together under one blinded key. When the machine next joins a cluster, it
+//! adds the rounds that are missing from that cluster's ledger, with [`Command::Confess`].
 
 use std::collections::VecDeque;
 use std::io;
@@ -24,45 +23,46 @@ use crate::limits::{
     DESCRIPTOR_LIFETIME_MINUTES,
 };
 
-/// What was published under a blinded key.
+/// The record of the descriptors that were published under one blinded key.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LedgerEntry {
-    /// The key.
+    /// The blinded key.
     pub key: Name32,
     /// The highest revision counter.
     pub counter: u64,
-    /// The documents, the newest last.
+    /// The descriptors' digests, oldest first.
     pub documents: VecDeque<DocumentName>,
-    /// The log index of the last round.
+    /// The Raft log index of this cluster's last round under the key; 0 if it has published none.
     #[serde(default)]
     at: u64,
 }
 
-/// What was published under each blinded key. The one that was used last stands last.
+/// An entry for each blinded key. The most recently used key comes last.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct Ledger(VecDeque<LedgerEntry>);
 
 impl Ledger {
-    /// What was published under a blinded key.
+    /// Returns the entry of a blinded key.
     pub fn of(&self, key: Name32) -> Option<&LedgerEntry> {
-        self.0.iter().find(|one| one.key == key)
+        self.0.iter().find(|entry| entry.key == key)
     }
 
-    /// The log index of the last round under one of `keys`, or under any key if `keys` is empty; 0
-    /// without a round.
+    /// Returns the log index of the last round under one of `keys`, or under any key if `keys` is
+    /// empty. Returns 0 if there was no such round.
     pub fn last_round(&self, keys: &[[u8; 32]]) -> u64 {
-        let is_meant = |one: &&LedgerEntry| keys.is_empty() || keys.contains(&one.key.0);
-        self.0.iter().filter(is_meant).map(|one| one.at).max().unwrap_or(0)
+        let is_match = |entry: &&LedgerEntry| keys.is_empty() || keys.contains(&entry.key.0);
+        self.0.iter().filter(is_match).map(|entry| entry.at).max().unwrap_or(0)
     }
 
-    /// Of how many keys something is known.
+    /// Returns the number of blinded keys.
     #[cfg(test)]
     pub(crate) fn len(&self) -> usize {
         self.0.len()
     }
 
-    /// A round is about to be uploaded: entry `index` of the log says so.
+    /// Records a round that this cluster is about to upload. `index` is the log index of the
+    /// round's `Publish` command.
     ///
     /// # Errors
     /// [`Rejection::TooLong`]; nothing has changed then.
@@ -80,7 +80,8 @@ impl Ledger {
         Ok(())
     }
 
-    /// Documents are published, or about to be.
+    /// Adds descriptors to the entry of `key`, and raises the entry's counter to `counter`. Drops
+    /// the oldest digests and keys that exceed the limits.
     ///
     /// # Errors
     /// [`Rejection::TooLong`]; nothing has changed then.
@@ -93,22 +94,23 @@ impl Ledger {
         if documents.len() > CLUSTER_DOCUMENTS_MAX {
             return Err(Rejection::TooLong);
         }
-        let at = self.0.iter().position(|one| one.key == key);
-        let mut now = at.and_then(|at| self.0.remove(at)).unwrap_or_else(|| LedgerEntry {
+        let index = self.0.iter().position(|entry| entry.key == key);
+        let existing = index.and_then(|index| self.0.remove(index));
+        let mut entry = existing.unwrap_or_else(|| LedgerEntry {
             key,
             counter: 0,
             documents: VecDeque::new(),
             at: 0,
         });
-        now.counter = now.counter.max(counter);
+        entry.counter = entry.counter.max(counter);
         for document in documents {
-            if !now.documents.contains(&document) {
-                now.documents.push_back(document);
+            if !entry.documents.contains(&document) {
+                entry.documents.push_back(document);
             }
         }
-        let surplus = now.documents.len().saturating_sub(CLUSTER_DOCUMENTS_KNOWN_MAX);
-        now.documents.drain(..surplus);
-        self.0.push_back(now);
+        let surplus = entry.documents.len().saturating_sub(CLUSTER_DOCUMENTS_KNOWN_MAX);
+        entry.documents.drain(..surplus);
+        self.0.push_back(entry);
         if self.0.len() > CLUSTER_KEYS_MAX {
             self.0.pop_front();
         }
@@ -116,10 +118,10 @@ impl Ledger {
     }
 }
 
-/// The documents of a blinded key that were published at one time.
+/// One round: the digests of the descriptors that were published together under a blinded key.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct LedgerRound {
-    /// When, in seconds since the epoch.
+    /// When this machine recorded the round, in seconds since the Unix epoch.
     at: u64,
     key: Name32,
     counter: u64,
@@ -127,32 +129,34 @@ pub(crate) struct LedgerRound {
 }
 
 impl LedgerRound {
-    /// The command that reports this round, unless the cluster knows it.
-    pub(crate) fn unknown_to(&self, cluster: &Ledger) -> Option<Command> {
+    /// Returns the command that adds this round to `ledger`, or `None` if `ledger` already has all
+    /// of the round's descriptors.
+    pub(crate) fn command_if_missing(&self, ledger: &Ledger) -> Option<Command> {
         let LedgerRound { key, counter, documents, .. } = self;
-        let known = cluster.of(*key);
-        let is_known = |one| known.is_some_and(|known| known.documents.contains(one));
-        let all = documents.iter().all(is_known);
+        let entry = ledger.of(*key);
+        let is_known = |digest| entry.is_some_and(|entry| entry.documents.contains(digest));
+        let has_all = documents.iter().all(is_known);
         let (key, counter, documents) = (*key, *counter, documents.clone());
-        (!all).then_some(Command::Confess { key, counter, documents })
+        (!has_all).then_some(Command::Confess { key, counter, documents })
     }
 }
 
-/// The rounds that HSDirs may still have, the oldest first.
+/// The contents of `published.json`: the rounds whose descriptors HSDirs may still have, oldest
+/// first.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(transparent)]
 pub(crate) struct Rounds(VecDeque<LedgerRound>);
 
 const FILE: &str = "published.json";
 
-/// The file of the rounds, and whether it can be read.
+/// Checks that `published.json` can be read, if it exists. Returns its path and the result.
 pub fn check_rounds(state_dir: &Path) -> (PathBuf, io::Result<()>) {
     let path = state_dir.join(FILE);
     let read = read(&path).map(drop);
     (path, read)
 }
 
-/// The rounds in a file; none where there is no file.
+/// Reads the rounds from a file. A missing file counts as empty.
 fn read(path: &Path) -> io::Result<Rounds> {
     match file_version::read(path) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(Rounds::default()),
@@ -161,7 +165,7 @@ fn read(path: &Path) -> io::Result<Rounds> {
 }
 
 impl Rounds {
-    /// Read the file. A damaged file is ignored: the other machines know most of its contents.
+    /// Reads the file. A damaged file is ignored: the other machines know most of its contents.
     pub(crate) fn load(state_dir: &Path) -> Rounds {
         let path = state_dir.join(FILE);
         read(&path).unwrap_or_else(|error| {
@@ -170,7 +174,7 @@ impl Rounds {
         })
     }
 
-    /// Write the file. Blocks.
+    /// Writes the file. Blocks.
     pub(crate) fn write(&self, state_dir: &Path) {
         let path = state_dir.join(FILE);
         let text = serde_json::to_vec(self).map_err(io::Error::from);
@@ -183,48 +187,51 @@ impl Rounds {
         }
     }
 
-    /// Merge the rounds that another process of this machine has stored.
-    pub(crate) fn join(&mut self, others: Rounds) {
-        let new = others.0.into_iter().filter(|one| !self.0.contains(one));
+    /// Adds the rounds that another process of this machine has stored, without duplicates.
+    pub(crate) fn merge(&mut self, others: Rounds) {
+        let new = others.0.into_iter().filter(|round| !self.0.contains(round));
         let mut all: Vec<LedgerRound> = new.collect();
         all.extend(self.0.drain(..));
-        all.sort_by_key(|one| one.at);
+        all.sort_by_key(|round| round.at);
         self.0 = all.into();
-        self.forget(now_seconds());
+        self.drop_expired(now_seconds());
     }
 
     pub(crate) fn all(&self) -> impl Iterator<Item = &LedgerRound> {
         self.0.iter()
     }
 
+    /// Adds a round, dated now.
     pub(crate) fn note(&mut self, key: Name32, counter: u64, documents: Vec<DocumentName>) {
         let at = now_seconds();
         self.0.push_back(LedgerRound { at, key, counter, documents });
-        self.forget(at);
+        self.drop_expired(at);
     }
 
-    /// Add the rounds that are in `now` and not in `before`; returns whether there were any.
-    pub(crate) fn follow(&mut self, before: &Ledger, now: &Ledger) -> bool {
+    /// Adds the rounds that the ledger has gained between its states `before` and `after`. Returns
+    /// whether there were any.
+    pub(crate) fn add_new(&mut self, before: &Ledger, after: &Ledger) -> bool {
         let mut has_changed = false;
-        for one in &now.0 {
-            let known = before.of(one.key);
-            if known.is_some_and(|known| known.counter >= one.counter) {
+        for entry in &after.0 {
+            let old = before.of(entry.key);
+            if old.is_some_and(|old| old.counter >= entry.counter) {
                 continue;
             }
-            let is_new = |one: &&DocumentName| known.is_none_or(|it| !it.documents.contains(one));
-            let new: Vec<DocumentName> = one.documents.iter().filter(is_new).copied().collect();
+            let is_new =
+                |digest: &&DocumentName| old.is_none_or(|old| !old.documents.contains(digest));
+            let new: Vec<DocumentName> = entry.documents.iter().filter(is_new).copied().collect();
             for documents in new.chunks(CLUSTER_DOCUMENTS_MAX) {
-                self.note(one.key, one.counter, documents.to_vec());
+                self.note(entry.key, entry.counter, documents.to_vec());
                 has_changed = true;
             }
         }
         has_changed
     }
 
-    /// Forget what no HSDir has any more.
-    fn forget(&mut self, now: u64) {
-        let longest = u64::from(DESCRIPTOR_LIFETIME_MINUTES) * 60;
-        self.0.retain(|one| now.saturating_sub(one.at) < longest);
+    /// Drops the rounds whose descriptors have expired, and the oldest rounds beyond the limit.
+    fn drop_expired(&mut self, now: u64) {
+        let lifetime_seconds = u64::from(DESCRIPTOR_LIFETIME_MINUTES) * 60;
+        self.0.retain(|round| now.saturating_sub(round.at) < lifetime_seconds);
         let surplus = self.0.len().saturating_sub(CLUSTER_ROUNDS_KEPT_MAX);
         self.0.drain(..surplus);
     }
@@ -252,11 +259,11 @@ mod tests {
         for (counter, documents) in [(101, vec![3, 4]), (102, vec![5, 6])] {
             let before = ledger.clone();
             ledger.publish(counter, KEY, counter, documents).expect("it is bounded");
-            assert!(rounds.follow(&before, &ledger) && !rounds.follow(&ledger, &ledger));
+            assert!(rounds.add_new(&before, &ledger) && !rounds.add_new(&ledger, &ledger));
         }
         rounds.note(KEY, 200, vec![7]);
         let before = rounds.clone();
-        rounds.join(before.clone());
+        rounds.merge(before.clone());
         assert_eq!(rounds, before);
         rounds.write(directory.path());
 
@@ -264,7 +271,8 @@ mod tests {
         let mut cluster = Ledger::default();
         cluster.note(KEY, 150, vec![5, 6, 9]).expect("it is bounded");
         let rounds = Rounds::load(directory.path());
-        let told: Vec<Command> = rounds.all().filter_map(|one| one.unknown_to(&cluster)).collect();
+        let told: Vec<Command> =
+            rounds.all().filter_map(|round| round.command_if_missing(&cluster)).collect();
         let confess = |counter, documents| Command::Confess { key: KEY, counter, documents };
         assert_eq!(told, [confess(101, vec![3, 4]), confess(200, vec![7])]);
 

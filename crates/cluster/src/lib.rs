@@ -1,26 +1,28 @@
-//! Lets several machines serve one onion address. One member publishes the descriptors; another
-//! member takes over every few minutes, and when the publisher fails.
+//! Lets several machines serve one onion address.
 //!
-//! The members replicate one state through a Raft log. The leader draws the next publisher
-//! (`Command::Assign`), and the nodes whose introduction points are published (`Command::Name`).
-//! The publisher commits each round of descriptors (`Command::Publish`) before it uploads them.
+//! A *machine*, or *node*, has an identity key. A *member* is one process of a machine in one
+//! cluster; [`node::Node`] runs a member's tasks. One member, the *publisher*, uploads the
+//! descriptors. Another member takes over that role every few minutes, or when the publisher fails.
+//!
+//! The members replicate their shared state through a Raft log. The Raft leader chooses the next
+//! publisher at random (`Command::Assign`). It also selects the nodes whose introduction points the
+//! descriptors list (`Command::Name`). The publisher records descriptors in the log
+//! (`Command::Publish`) before it uploads them.
 //!
 //! | question | module |
 //! |---|---|
 //! | What is replicated, and how? | [`state`], [`command`], [`ledger`]; [`raft`] |
-//! | Which member uploads descriptors (the *publisher*), and until when? | [`draw`]; [`rotation`] |
-//! | Whose points are published? | [`rustbalance_policy::roulette`], called by [`node`] |
+//! | Which member is the publisher, and until when? | [`draw`]; [`rotation`] |
+//! | Whose introduction points are listed? | [`rustbalance_policy::roulette`], called by [`node`] |
 //! | How do machines talk? | [`link`], [`protocol`], [`member`] |
 //! | Who may send which message? | `access` |
-//! | What if nodes differ in proof of work, authorization or mode? | [`protections`] |
+//! | What if nodes differ in proof of work, client authorization or anonymity? | [`protections`] |
 //! | How does a machine join? | [`ticket`], [`services`], [`membership`] |
-//! | How does it rejoin after a restart or a partition? | [`rediscovery`], [`files`] |
+//! | How does a machine rejoin after a restart or a partition? | [`rediscovery`], [`files`] |
 //! | Where is a key handed to a joining node? | `hand_out` in [`keys::join`] |
-//! | Where is a key handed to a restarted node? | `give` in `keys/vault/exchange.rs` |
+//! | Where is a key handed to a restarted node? | `build_hand_over` in `keys/vault/exchange.rs` |
 //!
-//! A *machine* has an identity key. A *member* is one process of a machine in one cluster;
-//! [`node::Node`] runs a member's tasks. `components::cluster` connects this crate to the services
-//! and their publishers.
+//! `components::cluster` connects this crate to the running services.
 
 mod access;
 pub mod clock;

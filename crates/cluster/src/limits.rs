@@ -1,38 +1,47 @@
-//! The bounds of this crate, and the relations between them.
+//! The limits and timeouts of a cluster, and assertions of the relations between them.
+//!
+//! A *member* is one process of a machine in the cluster. A *ticket* is a one-time text that admits
+//! a machine. The *publisher* is the member that holds the *publish permit*, the permission to
+//! upload descriptors. A *link* is a TLS connection between machines; a *frame* is a message on it.
 
 pub(crate) use rustbalance_policy::limits::*;
 pub(crate) use rustbalance_types::limits::*;
 
 // The replicated state.
 
-/// Machines that may rejoin without a ticket. The machine that was admitted first is dropped first.
+/// Machines that the cluster remembers, so that they can rejoin without a ticket. Beyond this
+/// number, the machine with the oldest admission is forgotten.
 pub const CLUSTER_MACHINES_MAX: usize = 256;
 /// Addresses of a member.
 pub const CLUSTER_ADDRESSES_MAX: usize = 4;
 /// Bytes of a member's name, and of each address.
 pub const CLUSTER_TEXT_BYTES_MAX: usize = 128;
-/// Used tickets that have not expired. A further ticket is refused.
+/// Used tickets that the cluster remembers until they expire, to prevent their reuse. While the
+/// list is full, no further ticket is accepted.
 pub const CLUSTER_TICKETS_MAX: usize = 256;
 /// A ticket's lifetime, unless the operator gives one.
 pub const CLUSTER_TICKET_SECONDS_DEFAULT: u64 = 600;
-/// Blinded keys whose last revision counter is stored: for all live periods, and for as many
-/// earlier periods. The key that was published first is dropped first.
+/// Blinded keys whose last revision counter is stored. There is room for the time periods in use,
+/// and for as many earlier periods. Beyond that, the least recently used key is dropped.
 pub const CLUSTER_KEYS_MAX: usize = 2 * SERVICES_MAX * PERIODS_LIVE_MAX;
-/// The most by which one command of a member may raise a revision counter. C tor's counters have 33
-/// bits at most, and exhausting 64 bits in steps of this size takes hours.
+/// The most by which one log command may raise a revision counter, so that a member cannot use up
+/// all counters at once. C tor's counters have 33 bits at most, so they fit into one step.
+/// Exhausting 64 bits in steps of this size takes hours.
 pub const CLUSTER_COUNTER_LEAP_MAX: u64 = 1 << 40;
-/// Descriptors that one command announces: one round of uploads.
+/// Descriptors that one log command records. This is enough for one *round*: the descriptors of a
+/// time period that are built and uploaded together.
 pub const CLUSTER_DOCUMENTS_MAX: usize = DOCUMENTS_PER_PERIOD_MAX;
-/// Descriptors that the state records for each blinded key; the oldest is dropped first. Each
-/// member also keeps a record of them on its disk (`PUBLISHED_KEPT_MAX`).
+/// Digests of descriptors that the replicated state keeps for each blinded key; the oldest is
+/// dropped first. Each member also keeps digests on its disk, up to `PUBLISHED_KEPT_MAX`.
 pub const CLUSTER_DOCUMENTS_KNOWN_MAX: usize = 256;
-/// Rounds of descriptors that a machine stores for its next cluster: three hours of several
-/// services whose publisher changes every ten minutes.
+/// Rounds of descriptors that a machine stores on disk, in case the Raft log is lost. This covers
+/// three hours for several services, if the publisher changes every ten minutes.
 pub const CLUSTER_ROUNDS_KEPT_MAX: usize = 1024;
 
 // Raft.
 
-/// Members that vote. The other members replicate the log, and become voters when a seat is free.
+/// Members that vote. The other members only replicate the log, and are promoted when there are
+/// fewer voters than this.
 pub const CLUSTER_VOTERS_MAX: usize = 5;
 /// A voter that is silent for this long loses its vote, if another member can take its place.
 pub const CLUSTER_VOTER_SILENCE_SECONDS: u64 = 10;
@@ -52,11 +61,11 @@ pub const CLUSTER_SNAPSHOT_MS_MAX: u64 = 10_000;
 
 // Links.
 
-/// Concurrent links from members; a further link is closed. Each member has two links to every
-/// other member, and some more for single requests.
+/// Concurrent incoming links from members; a further link is closed. Each member keeps two links to
+/// every other member, and opens temporary links for some requests.
 pub const CLUSTER_LINKS_MAX: usize = 4 * CLUSTER_MEMBERS_MAX;
-/// Concurrent links from non-members, or from addresses that no member has; a further link is
-/// closed.
+/// Concurrent incoming links from unknown peers; a further link is closed. A peer is unknown if its
+/// key is not a member's or, before the handshake, if its address is not a member's.
 pub const CLUSTER_STRANGERS_MAX: usize = 32;
 /// The longest frame between members, sized for a snapshot of the state.
 pub const CLUSTER_FRAME_BYTES_MAX: u32 = 16 << 20;
@@ -67,61 +76,67 @@ pub const CLUSTER_LINK_IDLE_SECONDS_MAX: u64 = 10;
 
 // Reports and the publish permit.
 
-/// The interval of a member's reports to all others.
+/// The interval at which a member sends its status report to all other members.
 pub const CLUSTER_REPORT_MS: u64 = 500;
-/// The size of a member's announcement of its onion addresses and introduction points.
+/// The size limit of the message in which a member lists its onion addresses and introduction
+/// points.
 pub const CLUSTER_SERVES_BYTES_MAX: usize = 1 << 20;
 
-/// Introduction points of one service that a member may report as accepted by the HSDirs. This is
-/// more than the descriptors of all live periods hold. A longer list is ignored.
+/// The longest list, for one service, of the introduction points in the descriptors that HSDirs
+/// have accepted from a member. A longer list is ignored. The descriptors of all time periods in
+/// use hold fewer points than this.
 pub(crate) const CLUSTER_ACCEPTED_POINTS_MAX: usize = 1024;
-/// A member that was silent for this long is left out of draws.
+/// A member that was silent for this long is not a candidate when the leader chooses the publisher
+/// or the published nodes.
 pub const CLUSTER_SILENCE_MS: u64 = 1500;
 /// The introduction points of a member that was silent for this long are removed from the
 /// descriptor.
 pub const CLUSTER_POINTS_SILENCE_MS: u64 = 3000;
-/// How often the leader checks whether the publish permit has to move.
+/// How often the leader checks whether another member has to become the publisher.
 pub const CLUSTER_POLL_MS: u64 = 250;
-/// How long a publish permit lasts from the request for its renewal.
+/// How long a publish permit is valid, counted from when the publisher asked to renew it.
 pub const CLUSTER_LEASE_MS: u64 = 2000;
 
-// Leaving and rediscovery.
+// Leaving the cluster, and finding it again.
 
 /// How long a leaving member waits for another member to become the publisher.
 pub const CLUSTER_LEAVE_SECONDS_MAX: u64 = 5;
-/// A larger jump of the wall clock makes a machine rejoin, because it may have been resumed from a
-/// snapshot.
+/// If the wall clock jumps by more than this, the machine rejoins the cluster, because the machine
+/// may have been resumed from a VM snapshot.
 pub const CLUSTER_CLOCK_JUMP_SECONDS: u64 = 10;
-/// How often a machine in rediscovery polls the machines that it knows.
+/// How often a machine that searches for its former cluster polls that cluster's machines.
 pub const CLUSTER_GATHER_MS: u64 = 500;
-/// The interval of checks for a second cluster of the same machines.
+/// How often a member checks whether the absent machines have formed a second cluster.
 pub const CLUSTER_OTHERS_SECONDS: u64 = 10;
 
-// Vaults.
+// Vaults, which hold a node's service keys. In a call, two vaults exchange status reports.
 
-/// How often a node checks its keys, and calls the other nodes while it waits for keys or retries.
+/// How often a node checks the state of its keys. Also the interval of its calls while it waits for
+/// keys, or after a failed call.
 pub(crate) const VAULT_POLL_MS: u64 = 1000;
-/// How often two idle vaults exchange reports, and how long a lock or a wipe of the cluster waits
-/// for the nodes.
+/// How often two idle vaults exchange reports. Also how long a command that locks or wipes the keys
+/// of all nodes waits for their confirmations.
 pub(crate) const VAULT_REPORT_SECONDS: u64 = 5;
 /// How long a call between two vaults may take.
 pub(crate) const VAULT_CALL_SECONDS_MAX: u64 = 10;
-/// A process that was suspended for longer may have missed an eviction.
+/// A process that was suspended for longer than this assumes that it may have missed the eviction
+/// of a machine.
 pub(crate) const VAULT_PAUSE_SECONDS_MAX: u64 = 30;
-/// Evictions, locks and wipes that are dated further ahead are ignored, because no later grant or
-/// unlock could override them.
+/// Another node's evictions, locks and wipes are ignored if their timestamps are more than this far
+/// in the future. The newest timestamp wins, so such an event could not be overridden.
 pub(crate) const VAULT_CLOCK_AHEAD_MS_MAX: u64 = 24 * 3600 * 1000;
-/// Evictions that a node records. Beyond that the oldest is dropped, which voids all earlier
-/// grants.
+/// Evictions that a node records. Beyond this number the oldest eviction is dropped. Every grant (a
+/// signed permission to have keys) from before the dropped eviction then becomes void.
 pub(crate) const VAULT_EVICTIONS_MAX: usize = 1024;
-/// Hand-overs of keys that a node reports. A node that has missed more logs only the newest.
+/// Recent hand-overs of keys that a node lists in its report, so that the other nodes can log them.
+/// A node that has missed more hand-overs than this logs only the newest.
 pub(crate) const VAULT_HAND_OVERS_MAX: usize = CLUSTER_MEMBERS_MAX;
 
 // A descriptor's record takes 40 bytes of a snapshot, which has to fit into a frame.
 const _: () =
     assert!(CLUSTER_KEYS_MAX * CLUSTER_DOCUMENTS_KNOWN_MAX * 40 < CLUSTER_FRAME_BYTES_MAX as usize);
 const _: () = assert!(CLUSTER_DOCUMENTS_KNOWN_MAX >= 2 * CLUSTER_DOCUMENTS_MAX);
-// Each entry has up to 1024 bytes of overhead.
+// The log entries of one request have to fit into a frame. Each has up to 1024 bytes of overhead.
 const _: () = assert!(
     (CLUSTER_COMMAND_BYTES_MAX as u64 + 1024) * CLUSTER_ENTRIES_MAX
         < CLUSTER_FRAME_BYTES_MAX as u64
@@ -133,5 +148,5 @@ const _: () = assert!(CLUSTER_MACHINES_MAX >= CLUSTER_MEMBERS_MAX);
 const _: () = assert!(CLUSTER_SILENCE_MS >= 3 * CLUSTER_REPORT_MS);
 const _: () = assert!(CLUSTER_LEASE_MS >= 3 * CLUSTER_POLL_MS);
 const _: () = assert!(CLUSTER_ELECTION_MS_MIN > CLUSTER_HEARTBEAT_MS);
-// A publisher may keep its permit while the others elect another leader.
+// The publish permit has to outlast the election of a new leader.
 const _: () = assert!(CLUSTER_LEASE_MS > 2 * CLUSTER_ELECTION_MS_MAX);

@@ -1,5 +1,6 @@
-//! Links between machines: TCP and TLS 1.3. Each side knows the other by its Ed25519 key alone
-//! (raw public keys, RFC 7250): there are no certificates, no names and no dates.
+//! Links between the machines of a cluster: TLS 1.3 connections over TCP. Each side identifies its
+//! peer only by the peer's Ed25519 key (raw public keys, RFC 7250). There are no certificates, host
+//! names or expiry dates.
 //!
 //! Each message is one frame, with big-endian numbers:
 //!
@@ -8,12 +9,16 @@
 //!   bytes:     1    |   16    |  8   | 8  |   4    | length
 //! ```
 //!
-//! Any key may connect: the caller authorizes requests by [`Link::peer`]. A frame of another
-//! version or cluster, for another member, or above the size limit ends the link.
+//! `from` and `to` are the IDs of the sending and the receiving *member*. A member is one process
+//! of a machine.
+//!
+//! A machine with any key may connect. The code that handles its requests has to authorize them by
+//! [`Link::peer`]. A frame ends the link if it has another version, is too long, or is addressed to
+//! another cluster or member.
 //!
 //! Each process has a random *token*, which distinguishes it from other processes with the same
-//! key. On a link between members, the caller sends its token as the TLS server name, because a
-//! frame has no field for it and earlier releases ignore that name.
+//! key. On a link between members, the connecting side sends its token as the TLS server name. A
+//! frame has no field for the token, and earlier releases ignore the server name.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -44,7 +49,7 @@ use zeroize::Zeroizing;
 use crate::command::{MemberId, Name32};
 use crate::limits::{CLUSTER_FRAME_BYTES_MAX, CLUSTER_HANDSHAKE_SECONDS_MAX};
 
-/// The version of frames that is read and written.
+/// The version of the frame format. No other version is accepted.
 const VERSION: u8 = 1;
 
 /// Bytes of a frame before its JSON body.
@@ -53,7 +58,7 @@ const HEADER_BYTES: usize = 1 + 16 + 8 + 8 + 4;
 /// The DER prefix of a 32-byte Ed25519 key in a SubjectPublicKeyInfo (RFC 8410).
 const ED25519_PREFIX: [u8; 12] = [0x30, 0x2a, 0x30, 5, 6, 3, 0x2b, 0x65, 0x70, 3, 0x21, 0];
 
-/// A cluster's random identifier. A refounded cluster gets a new identifier.
+/// A cluster's random identifier. If the same machines found a cluster again, the ID is new.
 pub type ClusterId = [u8; 16];
 
 /// Why a link could not be made, or has ended.
@@ -74,19 +79,19 @@ pub enum LinkError {
     /// A frame has an unsupported version.
     #[error("a frame of version {0}: one of the two nodes runs a RustBalance that is too old")]
     Version(u8),
-    /// A frame is misaddressed.
+    /// A frame is addressed to another cluster or member.
     #[error("a frame of another cluster, or for another member")]
     Astray,
     /// A frame exceeds the size limit.
     #[error("a frame of {0} bytes, which is too long")]
     TooLong(u32),
-    /// A frame's body is invalid. The message is escaped, because it quotes the peer's text.
+    /// A frame's body is invalid. The error's text is escaped, because it quotes the peer's input.
     #[error("a frame that cannot be read: {}", .0.to_string().escape_debug())]
     Text(#[from] serde_json::Error),
 }
 
 impl LinkError {
-    /// Whether the peer has sent an invalid or misaddressed frame.
+    /// Whether the cause of this error is an invalid or misaddressed frame.
     pub fn is_of_frame(&self) -> bool {
         use LinkError::{Astray, Text, TooLong, Version};
         matches!(self, Version(_) | Astray | TooLong(_) | Text(_))
@@ -113,8 +118,8 @@ impl Identity {
         let key = ring::sign::any_eddsa_type(&der).map_err(|_| LinkError::Key)?;
         let public = key.public_key().ok_or(LinkError::Key)?;
         let certificate = CertificateDer::from(public.to_vec());
-        let public = key_of(&certificate).ok_or(LinkError::Key)?;
-        // A DNS name may not consist of digits alone.
+        let public = raw_public_key(&certificate).ok_or(LinkError::Key)?;
+        // The token is sent as a TLS server name, which may not be all digits: hence the "t".
         let token = format!("t{:032x}", rand::random::<u128>()).into();
         Ok(Identity { key: Arc::new(CertifiedKey::new(vec![certificate], key)), public, token })
     }
@@ -129,7 +134,7 @@ impl Identity {
         self.public
     }
 
-    /// Sign a message.
+    /// Signs a message.
     ///
     /// # Errors
     /// If the key cannot sign, which does not happen with an Ed25519 key.
@@ -161,23 +166,24 @@ impl fmt::Debug for Identity {
 }
 
 /// Returns the raw public key that the peer has presented, or `None` if it is not Ed25519.
-fn key_of(certificate: &CertificateDer<'_>) -> Option<Name32> {
+fn raw_public_key(certificate: &CertificateDer<'_>) -> Option<Name32> {
     let key = certificate.strip_prefix(&ED25519_PREFIX)?;
     key.try_into().ok().map(Name32)
 }
 
 /// A TLS verifier that accepts any Ed25519 key, and checks that the peer has the secret key.
 #[derive(Debug)]
-struct AnyMachine(CryptoProvider);
+struct AnyKeyVerifier(CryptoProvider);
 
-impl AnyMachine {
-    fn new() -> Arc<AnyMachine> {
-        Arc::new(AnyMachine(ring::default_provider()))
+impl AnyKeyVerifier {
+    fn new() -> Arc<AnyKeyVerifier> {
+        Arc::new(AnyKeyVerifier(ring::default_provider()))
     }
 
-    fn check(&self, certificate: &CertificateDer<'_>) -> Result<(), Error> {
+    /// Checks that the presented key is an Ed25519 key.
+    fn check_key(&self, certificate: &CertificateDer<'_>) -> Result<(), Error> {
         let refusal = Error::InvalidCertificate(CertificateError::BadEncoding);
-        key_of(certificate).map(|_| ()).ok_or(refusal)
+        raw_public_key(certificate).map(|_| ()).ok_or(refusal)
     }
 
     /// Verifies the peer's signature of the handshake.
@@ -193,11 +199,11 @@ impl AnyMachine {
     }
 }
 
-fn no_tls12<T>() -> Result<T, Error> {
+fn refuse_tls12<T>() -> Result<T, Error> {
     Err(Error::General("TLS 1.2 is not spoken here".to_owned()))
 }
 
-impl ServerCertVerifier for AnyMachine {
+impl ServerCertVerifier for AnyKeyVerifier {
     fn verify_server_cert(
         &self,
         certificate: &CertificateDer<'_>,
@@ -206,7 +212,7 @@ impl ServerCertVerifier for AnyMachine {
         _: &[u8],
         _: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
-        self.check(certificate).map(|()| ServerCertVerified::assertion())
+        self.check_key(certificate).map(|()| ServerCertVerified::assertion())
     }
 
     fn verify_tls12_signature(
@@ -215,7 +221,7 @@ impl ServerCertVerifier for AnyMachine {
         _: &CertificateDer<'_>,
         _: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        no_tls12()
+        refuse_tls12()
     }
 
     fn verify_tls13_signature(
@@ -236,7 +242,7 @@ impl ServerCertVerifier for AnyMachine {
     }
 }
 
-impl ClientCertVerifier for AnyMachine {
+impl ClientCertVerifier for AnyKeyVerifier {
     fn root_hint_subjects(&self) -> &[DistinguishedName] {
         &[]
     }
@@ -247,7 +253,7 @@ impl ClientCertVerifier for AnyMachine {
         _: &[CertificateDer<'_>],
         _: UnixTime,
     ) -> Result<ClientCertVerified, Error> {
-        self.check(certificate).map(|()| ClientCertVerified::assertion())
+        self.check_key(certificate).map(|()| ClientCertVerified::assertion())
     }
 
     fn verify_tls12_signature(
@@ -256,7 +262,7 @@ impl ClientCertVerifier for AnyMachine {
         _: &CertificateDer<'_>,
         _: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        no_tls12()
+        refuse_tls12()
     }
 
     fn verify_tls13_signature(
@@ -286,16 +292,17 @@ pub struct Link {
 /// The addressing fields of a frame.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Route {
-    /// The cluster.
+    /// The cluster's ID.
     pub cluster: ClusterId,
-    /// The sender; 0 for a machine that is not a member yet.
+    /// The sender's member ID; 0 for a machine that is not a member yet.
     pub from: MemberId,
-    /// The recipient.
+    /// The recipient's member ID.
     pub to: MemberId,
 }
 
 impl Link {
-    /// Connect to the machine with this key; `address` is an IP address with a port.
+    /// Connects to `address`, an IP address with a port, and checks that the peer has the public
+    /// key `machine`.
     ///
     /// # Errors
     /// [`LinkError`].
@@ -318,7 +325,7 @@ impl Link {
             .with_protocol_versions(&[&version::TLS13])
             .map_err(io::Error::other)?
             .dangerous()
-            .with_custom_certificate_verifier(AnyMachine::new())
+            .with_custom_certificate_verifier(AnyKeyVerifier::new())
             .with_client_cert_resolver(Arc::new(AlwaysResolvesClientRawPublicKeys::new(
                 Arc::clone(&identity.key),
             )));
@@ -340,7 +347,7 @@ impl Link {
         if link.peer == machine { Ok(link) } else { Err(LinkError::OtherMachine) }
     }
 
-    /// Accept a machine that has connected, whatever its key.
+    /// Runs the server's side of the handshake. Accepts a peer with any key.
     ///
     /// # Errors
     /// [`LinkError`].
@@ -349,7 +356,7 @@ impl Link {
         let config = ServerConfig::builder_with_provider(Arc::new(ring::default_provider()))
             .with_protocol_versions(&[&version::TLS13])
             .map_err(io::Error::other)?
-            .with_client_cert_verifier(AnyMachine::new())
+            .with_client_cert_verifier(AnyKeyVerifier::new())
             .with_cert_resolver(Arc::new(AlwaysResolvesServerRawPublicKeys::new(key)));
         let accepted = async {
             stream.set_nodelay(true)?;
@@ -363,7 +370,7 @@ impl Link {
     fn new(stream: TlsStream<Compat<TcpStream>>) -> Result<Link, LinkError> {
         let (_, state) = stream.get_ref();
         let certificate = state.peer_certificates().and_then(|chain| chain.first());
-        let peer = certificate.and_then(key_of).ok_or(LinkError::OtherMachine)?;
+        let peer = certificate.and_then(raw_public_key).ok_or(LinkError::OtherMachine)?;
         Ok(Link { stream, peer })
     }
 
@@ -372,7 +379,7 @@ impl Link {
         self.peer
     }
 
-    /// Returns the token that the calling process has presented, if any.
+    /// Returns the token that the peer has presented. Always `None` on an outgoing link.
     pub(crate) fn token(&self) -> Option<&str> {
         match &self.stream {
             TlsStream::Server(stream) => stream.get_ref().1.server_name(),
@@ -380,7 +387,7 @@ impl Link {
         }
     }
 
-    /// Write a frame.
+    /// Writes a frame.
     ///
     /// # Errors
     /// [`LinkError`].
@@ -409,6 +416,7 @@ impl Link {
     }
 }
 
+/// Encodes a frame: the header, then `body` as JSON.
 pub(crate) fn frame(route: Route, body: &impl Serialize) -> Result<Vec<u8>, LinkError> {
     let body = serde_json::to_vec(body)?;
     let length = u32::try_from(body.len()).unwrap_or(u32::MAX);
@@ -432,7 +440,7 @@ pub(crate) async fn read_frame<T: DeserializeOwned>(
 ) -> Result<(Route, T), LinkError> {
     let mut header = [0; HEADER_BYTES];
     stream.read_exact(&mut header).await?;
-    let (route, length) = parse(&header)?;
+    let (route, length) = parse_header(&header)?;
     if length > bytes_max {
         return Err(LinkError::TooLong(length));
     }
@@ -442,12 +450,12 @@ pub(crate) async fn read_frame<T: DeserializeOwned>(
 }
 
 /// Parses a header into the frame's route and the length of its body.
-fn parse(header: &[u8; HEADER_BYTES]) -> Result<(Route, u32), LinkError> {
+fn parse_header(header: &[u8; HEADER_BYTES]) -> Result<(Route, u32), LinkError> {
     let (version, rest) = header.split_first().unwrap_or((&0, &[]));
     if *version != VERSION {
         return Err(LinkError::Version(*version));
     }
-    let number = |at: usize| {
+    let u64_at = |at: usize| {
         let bytes = rest[at..].first_chunk().copied().unwrap_or_default();
         u64::from_be_bytes(bytes)
     };
@@ -456,11 +464,11 @@ fn parse(header: &[u8; HEADER_BYTES]) -> Result<(Route, u32), LinkError> {
     let length = u32::from_be_bytes(length);
     match length > CLUSTER_FRAME_BYTES_MAX {
         true => Err(LinkError::TooLong(length)),
-        false => Ok((Route { cluster, from: number(16), to: number(24) }, length)),
+        false => Ok((Route { cluster, from: u64_at(16), to: u64_at(24) }, length)),
     }
 }
 
-/// Apply the handshake's timeout.
+/// Runs `work`, and fails with [`LinkError::Silent`] if it exceeds the time limit of a handshake.
 async fn with_handshake_timeout<T>(
     work: impl Future<Output = Result<T, LinkError>>,
 ) -> Result<T, LinkError> {
@@ -545,9 +553,9 @@ pub(crate) mod tests {
             assert!(matches!(linked, Err(LinkError::Io(_))));
         });
         let mut header = [0; super::HEADER_BYTES];
-        assert!(matches!(super::parse(&header), Err(LinkError::Version(0))));
+        assert!(matches!(super::parse_header(&header), Err(LinkError::Version(0))));
         header[0] = 1;
         header[33..].copy_from_slice(&u32::MAX.to_be_bytes());
-        assert!(matches!(super::parse(&header), Err(LinkError::TooLong(u32::MAX))));
+        assert!(matches!(super::parse_header(&header), Err(LinkError::TooLong(u32::MAX))));
     }
 }

@@ -1,9 +1,11 @@
-//! A member of a cluster: founds or joins the cluster, answers the other members, and proposes
-//! commands for the Raft log.
+//! A *member*: one process of a machine in a cluster. It founds or joins the cluster, answers the
+//! other members, and proposes commands for the Raft log. Members send each other periodic status
+//! *reports*. One member at a time, the *publisher*, uploads the descriptors.
 //!
-//! To join, a machine sends `Request::Join` with its ticket to any member. That member commits
-//! `Command::Admit`, and answers with the new member's ID and the list of members. The joiner then
-//! sends `Request::Ready`; the leader replicates the log to it, and makes it a voter if it can.
+//! To join, a machine sends `Request::Join` with its *ticket*, a one-time text, to any member. That
+//! member commits `Command::Admit`, and answers with the new member's ID and the list of members.
+//! The new member then sends `Request::Ready`. The leader replicates the log to the new member, and
+//! makes it a voter if there are not enough voters yet.
 
 pub(crate) mod answers;
 pub mod granted_keys;
@@ -33,7 +35,7 @@ use crate::pace::Pace;
 use crate::protections::ServiceProtections;
 use crate::protocol::AcceptedPointNames;
 use crate::protocol::{
-    Answer, Arrival, Committed, MemberList, Met, Report, Request, Served, Welcome,
+    Arrival, Committed, JoinAnswer, MeetAnswer, MemberList, Report, Request, Served, Welcome,
 };
 use crate::raft::Peer;
 use crate::raft::engine::{EngineError, RaftLog, Wrote};
@@ -47,10 +49,11 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 /// The pause before a failed request is repeated.
 pub(crate) const RETRY_PAUSE: Duration = Duration::from_millis(100);
 
-/// The longest frame from a non-member: a ticket, the machine's details and its services.
+/// The size limit of a message from a non-member. It has room for a join request: a ticket, the
+/// machine's details and its services.
 pub(crate) const NON_MEMBER_BYTES_MAX: u32 = 3 * CLUSTER_TICKET_BYTES_MAX as u32;
 
-/// Why a member cannot do something.
+/// Why an operation of a member has failed.
 #[derive(Debug, thiserror::Error)]
 pub enum MemberError {
     /// A link to another member failed.
@@ -78,19 +81,20 @@ pub enum MemberError {
     /// The member's request for keys has failed.
     #[error("keys have not come: {0}")]
     NoKeys(String),
-    /// The members cannot decide now.
+    /// The cluster cannot handle the request now; a retry may succeed.
     #[error("{0}: try again")]
     Later(String),
-    /// No standby can replace the machine.
+    /// A node cannot be replaced in the descriptors: it is not listed there, or no unlisted node
+    /// (a *standby*) has as many introduction points.
     #[error(
         "the node is not published, or no standby node has as many introduction points: see \
          [cluster.hydra] standby"
     )]
     NoStandby,
-    /// Swaps would be faster than clients can follow.
+    /// Nodes would be replaced in the descriptors more often than clients can follow.
     #[error("too many swaps for now: see [cluster.hydra] swaps_per_hour")]
     TooManySwaps,
-    /// No member leads.
+    /// The cluster has no Raft leader.
     #[error("the cluster has no leader: more than half of its members do not answer")]
     NoLeader,
     /// The Raft engine has failed.
@@ -114,18 +118,18 @@ struct ReceivedReport {
 /// The onion addresses and introduction points that a member serves.
 pub type Serves = Arc<Vec<Served>>;
 
-/// The local machine, as it joins a cluster.
+/// The data that the local machine needs to found or join a cluster.
 #[derive(Clone, Debug)]
 pub struct Host {
     /// The machine's identity key.
     pub identity: Identity,
     /// The details that the machine sends when it asks to join.
     pub arrival: Arrival,
-    /// The scale of the cluster's timeouts.
+    /// The factor by which all timeouts of the cluster are multiplied.
     pub pace: Pace,
     /// Access to the machine's services and their keys.
     pub keeper: Arc<dyn Keeper>,
-    /// Invalid or misaddressed frames so far. Each has ended its link.
+    /// Counts the invalid or misaddressed messages received. Each has closed its connection.
     pub wrong_frames: Arc<AtomicU64>,
 }
 
@@ -134,7 +138,7 @@ impl Host {
         peer(self.identity.public(), &self.arrival.addresses)
     }
 
-    /// Returns a client for requests to `endpoint` that need no membership.
+    /// Returns a client that sends requests to `endpoint` as a non-member.
     fn client_for(&self, endpoint: &PeerEndpoint) -> MemberClient {
         let asker = Asker { identity: self.identity.clone(), cluster: [0; 16], id: 0 };
         MemberClient::new(Arc::new(asker), 0, peer(endpoint.machine, &endpoint.addresses))
@@ -143,13 +147,13 @@ impl Host {
     /// Sends this machine's current addresses to a peer.
     pub(crate) async fn send_addresses(&self, endpoint: &PeerEndpoint) {
         let moved = Request::Moved(self.arrival.addresses.clone());
-        // The next poll repeats the request.
+        // Ignore a failure: the caller polls, and sends the addresses again.
         let _ = self.client_for(endpoint).ask::<()>(&moved, self.pace.ms(CLUSTER_GATHER_MS)).await;
     }
 
-    /// Removes this machine's member, which was admitted but could not start. Only the leader can
-    /// commit that, so each endpoint is tried.
-    async fn withdraw(&self, endpoints: &[PeerEndpoint], welcome: &Welcome) {
+    /// Undoes this machine's admission after its member has failed to start. Only the leader can
+    /// commit the removal, so this tries each member in the list that came with `welcome`.
+    async fn undo_admission(&self, endpoints: &[PeerEndpoint], welcome: &Welcome) {
         let cluster = welcome.cluster;
         let member = welcome.id;
         let command = match self.arrival.ticket {
@@ -171,22 +175,22 @@ impl Host {
         }
     }
 
-    /// Ask a peer which cluster it is in.
-    pub(crate) async fn meet(&self, endpoint: &PeerEndpoint) -> Result<Met, LinkError> {
+    /// Asks a peer which cluster it is in.
+    pub(crate) async fn meet(&self, endpoint: &PeerEndpoint) -> Result<MeetAnswer, LinkError> {
         let timeout = self.pace.ms(CLUSTER_GATHER_MS);
         self.client_for(endpoint).ask(&Request::Meet, timeout).await
     }
 }
 
-/// The terms on which a cluster is founded. They are empty unless it replaces a cluster that has
-/// lost more than half of its members at once.
+/// The parameters of a new cluster. They are empty unless the new cluster replaces a previous
+/// cluster that has lost more than half of its members at once.
 #[derive(Clone, Debug, Default)]
 pub struct Founding {
     /// Machines of the previous cluster, which may join without a ticket.
     pub known: Vec<Name32>,
     /// Nothing is published until the cluster has this many members.
     pub members_min: u16,
-    /// Former voters that may still form a cluster.
+    /// Voters of the previous cluster that do not answer. They may still run as a separate cluster.
     pub lost: Vec<Away>,
 }
 
@@ -194,23 +198,28 @@ pub struct Founding {
 #[derive(Clone)]
 pub struct Member {
     log: RaftLog,
+    /// This member's key, cluster ID and member ID, with which it sends requests.
     asker: Arc<Asker>,
     pace: Pace,
     keeper: Arc<dyn Keeper>,
-    /// Another member's list of members, used while the local log is behind, and that member's ID.
+    /// The list of members that another member has sent, and the sender's ID. The list is used
+    /// while the local log is behind it.
     peer_list: Arc<Mutex<(MemberList, Option<MemberId>)>>,
     /// Each other member's last report.
-    heard: Arc<Mutex<BTreeMap<MemberId, ReceivedReport>>>,
+    last_reports: Arc<Mutex<BTreeMap<MemberId, ReceivedReport>>>,
     /// Members at whose address no process listens any more.
-    gone: Arc<Mutex<BTreeSet<MemberId>>>,
-    /// When each other member has answered last.
+    ended_members: Arc<Mutex<BTreeSet<MemberId>>>,
+    /// When each other member last answered a request of this member.
     answered_at: Arc<Mutex<BTreeMap<MemberId, Duration>>>,
     /// The onion addresses and introduction points of each other member.
     served: Arc<watch::Sender<BTreeMap<MemberId, Serves>>>,
-    /// The protections of each member, this one too. Written before the points in `served`.
+    /// Each member's use of proof of work, client authorization and anonymity, including this
+    /// member's. A member's entry is updated before its entry in `served`.
     protections: Arc<Mutex<BTreeMap<MemberId, Arc<ServiceProtections>>>>,
-    /// The points that HSDirs have accepted from each member, this one too.
+    /// For each member, including this one: the introduction points in the descriptors that it has
+    /// uploaded and that HSDirs have accepted.
     accepted_points: Arc<Mutex<BTreeMap<MemberId, Arc<AcceptedPointNames>>>>,
+    /// The random token by which each other member's process identifies itself on its connections.
     tokens: Arc<Mutex<BTreeMap<MemberId, MemberToken>>>,
     /// Aborts the task that answers other machines.
     listener_task: Arc<Mutex<Option<AbortHandle>>>,
@@ -220,7 +229,7 @@ pub struct Member {
     traffic: Arc<Mutex<Option<(u64, u64)>>>,
     /// The connection by which the last command went to the leader.
     to_leader: Arc<Mutex<Option<(MemberId, MemberClient)>>>,
-    /// Connections to members that were asked to serve clients.
+    /// Connections on which this member asks other members to serve some of its onion clients.
     referral_links: Arc<tokio::sync::Mutex<BTreeMap<MemberId, MemberClient>>>,
     wrong_frames: Arc<AtomicU64>,
 }
@@ -239,8 +248,8 @@ impl Member {
             keeper: Arc::clone(keeper),
             wrong_frames: Arc::clone(wrong_frames),
             peer_list,
-            heard: Arc::default(),
-            gone: Arc::default(),
+            last_reports: Arc::default(),
+            ended_members: Arc::default(),
             answered_at: Arc::default(),
             served,
             protections: Arc::default(),
@@ -254,7 +263,7 @@ impl Member {
         })
     }
 
-    /// Found a cluster: this machine is its only member, and answers others on `listener`.
+    /// Founds a cluster with this machine as its only member. Accepts other machines on `listener`.
     ///
     /// # Errors
     /// [`MemberError`].
@@ -278,23 +287,23 @@ impl Member {
     }
 
     fn start_listening(&self, listener: TcpListener) {
-        let task = tokio::spawn(self.clone().serve(listener)).abort_handle();
+        let task = tokio::spawn(self.clone().answer_links(listener)).abort_handle();
         *lock(&self.listener_task) = Some(task);
     }
 
-    /// Stops answering, frees the listening address, and ends the Raft log.
+    /// Stops answering, frees the listening address, and shuts Raft down.
     pub async fn end(&self) {
-        self.close();
+        self.stop_listening();
         self.log.end().await;
     }
 
-    pub(crate) fn close(&self) {
+    pub(crate) fn stop_listening(&self) {
         if let Some(task) = lock(&self.listener_task).take() {
             task.abort();
         }
     }
 
-    /// Join a cluster through one of these endpoints. `listener` has the host's address.
+    /// Joins a cluster through one of `endpoints`. `listener` is bound to this machine's address.
     ///
     /// # Errors
     /// [`MemberError`].
@@ -309,25 +318,26 @@ impl Member {
         for endpoint in others {
             let request = Request::Join(host.arrival.clone());
             match host.client_for(endpoint).ask(&request, REQUEST_TIMEOUT * 2).await {
-                Ok(Answer::Welcome(welcome)) => {
-                    let entered =
-                        Member::enter(host.clone(), endpoint, welcome.clone(), listener).await;
-                    if entered.is_err() {
-                        host.withdraw(endpoints, &welcome).await;
+                Ok(JoinAnswer::Welcome(welcome)) => {
+                    let started =
+                        Member::start_admitted(host.clone(), endpoint, welcome.clone(), listener)
+                            .await;
+                    if started.is_err() {
+                        host.undo_admission(endpoints, &welcome).await;
                     }
-                    return entered;
+                    return started;
                 }
-                Ok(Answer::Refused(why)) => return Err(MemberError::NotLetIn(why)),
-                Ok(Answer::Stranger) => return Err(Rejection::Stranger.into()),
-                Ok(Answer::Later(why)) => last_error = MemberError::Later(why),
+                Ok(JoinAnswer::Refused(why)) => return Err(MemberError::NotLetIn(why)),
+                Ok(JoinAnswer::Stranger) => return Err(Rejection::Stranger.into()),
+                Ok(JoinAnswer::Later(why)) => last_error = MemberError::Later(why),
                 Err(error) => last_error = error.into(),
             }
         }
         Err(last_error)
     }
 
-    /// Start the member that `endpoint` has admitted.
-    async fn enter(
+    /// Starts this machine's member, after the peer at `endpoint` has admitted it.
+    async fn start_admitted(
         host: Host,
         endpoint: &PeerEndpoint,
         welcome: Welcome,
@@ -345,7 +355,7 @@ impl Member {
         let client = member.client_for(admitter_id, peer(endpoint.machine, &endpoint.addresses));
         match member.announce_ready(client, own_peer).await {
             Ok(()) => {
-                guard.finish();
+                guard.disarm();
                 Ok(member)
             }
             Err(error) => {
@@ -355,7 +365,7 @@ impl Member {
         }
     }
 
-    /// Announces that this member listens, and repeats that until the leader has sent it the log.
+    /// Sends `Request::Ready` repeatedly, until the leader has replicated the log to this member.
     async fn announce_ready(
         &self,
         mut client: MemberClient,
@@ -381,7 +391,7 @@ impl Member {
         self.asker.id
     }
 
-    /// Returns the scale of the cluster's timeouts.
+    /// Returns the factor by which all timeouts of the cluster are multiplied.
     pub fn pace(&self) -> Pace {
         self.pace
     }
@@ -398,7 +408,7 @@ impl Member {
         self.log.state().clone()
     }
 
-    /// Whether `state` contains this member. The log of a new member may not be that far yet.
+    /// Whether `state` contains this member. A new member's log may lack its own admission.
     pub fn is_in(&self, state: &State) -> bool {
         state.members().contains_key(&self.id())
     }
@@ -409,7 +419,8 @@ impl Member {
 
     /// Returns the other members' reports that have arrived within the last `max_age`.
     pub fn heard(&self, max_age: Duration) -> BTreeMap<MemberId, Report> {
-        let (mut heard, now) = (lock(&self.heard), clock::now());
+        let mut heard = lock(&self.last_reports);
+        let now = clock::now();
         let state = self.log.current();
         heard.retain(|id, _| !state.has_removed(*id));
         let recent = heard.iter().filter(|(_, received)| now.saturating_sub(received.at) < max_age);
@@ -419,17 +430,18 @@ impl Member {
     /// Returns for each other member the age of its last report, and how many milliseconds its
     /// clock is ahead of ours.
     pub fn clocks(&self) -> BTreeMap<MemberId, (Duration, i64)> {
-        let (heard, now) = (lock(&self.heard), clock::now());
+        let heard = lock(&self.last_reports);
+        let now = clock::now();
         heard.iter().map(|(id, last)| (*id, (now.saturating_sub(last.at), last.skew_ms))).collect()
     }
 
-    /// Returns the members whose process has ended, because their address refuses connections.
-    pub(crate) fn gone(&self) -> BTreeSet<MemberId> {
-        lock(&self.gone).clone()
+    /// Returns the members whose address refuses connections, which shows that they have ended.
+    pub(crate) fn ended_members(&self) -> BTreeSet<MemberId> {
+        lock(&self.ended_members).clone()
     }
 
-    /// Whether another member has answered lately.
-    pub(crate) fn reaches(&self, id: MemberId) -> bool {
+    /// Whether member `id` has recently answered a request of this member.
+    pub(crate) fn can_reach(&self, id: MemberId) -> bool {
         let silence = self.pace.ms(CLUSTER_SILENCE_MS);
         let last = lock(&self.answered_at).get(&id).copied();
         last.is_some_and(|at| clock::now().saturating_sub(at) < silence)
@@ -447,7 +459,8 @@ impl Member {
         present.count() * 2 > voters.len() && is_acknowledged
     }
 
-    /// Returns a receiver of each other member's services, including members that are silent now.
+    /// Returns a watch on the onion addresses and introduction points of each other member,
+    /// including members that have stopped answering.
     pub fn served(&self) -> watch::Receiver<BTreeMap<MemberId, Serves>> {
         self.served.subscribe()
     }
@@ -457,9 +470,9 @@ impl Member {
         lock(&self.protections).get(&id).cloned().unwrap_or_default()
     }
 
-    /// Record a member's protections; returns whether they have changed.
+    /// Records a member's protections. Returns whether they have changed.
     pub(crate) fn note_protections(&self, id: MemberId, protections: ServiceProtections) -> bool {
-        self.note_of_member(&self.protections, id, protections)
+        self.set_member_entry(&self.protections, id, protections)
     }
 
     /// Returns the introduction points that HSDirs have accepted from member `id`, which may be
@@ -469,14 +482,14 @@ impl Member {
         lock(&self.accepted_points).get(&id).cloned().unwrap_or_default()
     }
 
-    /// Record a member's accepted points; returns whether they have changed.
+    /// Records a member's [`Member::accepted_points`]. Returns whether they have changed.
     pub(crate) fn note_accepted_points(&self, id: MemberId, names: AcceptedPointNames) -> bool {
-        self.note_of_member(&self.accepted_points, id, names)
+        self.set_member_entry(&self.accepted_points, id, names)
     }
 
     /// Sets a member's entry, and drops the entries of removed members. Returns whether the entry
     /// has changed.
-    fn note_of_member<T: Default + PartialEq>(
+    fn set_member_entry<T: Default + PartialEq>(
         &self,
         entries: &Mutex<BTreeMap<MemberId, Arc<T>>>,
         id: MemberId,
@@ -504,6 +517,7 @@ impl Member {
         state.members().values().map(endpoint).collect()
     }
 
+    /// Returns the keys of the machines that vote in Raft.
     pub(crate) fn voters(&self) -> Vec<Name32> {
         let state = self.log.current();
         let ids = self.log.voters().into_iter();
@@ -521,10 +535,10 @@ impl Member {
     /// [`MemberError`]. After [`MemberError::Link`] the command may still have been committed.
     pub async fn propose(&self, command: &Command) -> Result<Committed, MemberError> {
         let written = Written::new(command).map_err(LinkError::from)?;
-        let committed = match self.write(written.clone()).await? {
+        let committed = match self.commit_if_leader(written.clone()).await? {
             Wrote::Committed(index, outcome) => Some((index, outcome)),
             Wrote::Elsewhere(Some((leader, peer))) => {
-                // A concurrent command may hold the connection: then this command opens another.
+                // Reuse the connection to the leader, unless a concurrent command has taken it.
                 let cached = lock(&self.to_leader).take().filter(|(id, _)| *id == leader);
                 let (_, mut client) =
                     cached.unwrap_or_else(|| (leader, self.client_for(leader, peer)));
@@ -541,19 +555,19 @@ impl Member {
         }
     }
 
-    /// Commits a command if this member leads. Has a timeout, because a leader without a majority
-    /// would wait for ever.
-    async fn write(&self, command: Written) -> Result<Wrote, MemberError> {
+    /// Commits a command if this member is the leader. Has a timeout, because a leader without a
+    /// majority would wait for ever.
+    async fn commit_if_leader(&self, command: Written) -> Result<Wrote, MemberError> {
         let wrote = tokio::time::timeout(REQUEST_TIMEOUT, self.log.write(command)).await;
         Ok(wrote.map_err(|_| MemberError::NoLeader)??)
     }
 }
 
-/// Stops a member's listener if the join is cancelled. The Raft log ends with its last handle.
+/// Stops a member's listener if the join is cancelled. Raft stops when its last handle drops.
 struct JoinGuard(Option<Member>);
 
 impl JoinGuard {
-    fn finish(mut self) {
+    fn disarm(mut self) {
         self.0 = None;
     }
 }
@@ -561,7 +575,7 @@ impl JoinGuard {
 impl Drop for JoinGuard {
     fn drop(&mut self) {
         if let Some(member) = &self.0 {
-            member.close();
+            member.stop_listening();
         }
     }
 }

@@ -1,7 +1,11 @@
-//! A machine's membership over time. The machine becomes a new member after each restart, and each
-//! time it has lost contact with the other nodes.
+//! Keeps this machine in its cluster, and carries out the operator's `cluster` commands.
+//! `components::cluster` runs it.
 //!
-//! | from | event | to |
+//! The machine becomes a new *member*, with a new ID, after each restart and each time it has lost
+//! contact with the other nodes. In between it is in *rediscovery*: it searches for those nodes. If
+//! it finds no running cluster, the machine may *refound* the cluster, that is, found it anew.
+//!
+//! | stage | event | next stage |
 //! |---|---|---|
 //! | outside | `cluster init` or `cluster join` | member |
 //! | member | the machine restarts, or loses contact with the other nodes | rediscovery |
@@ -29,7 +33,7 @@ use crate::ledger::Rounds;
 use crate::limits::CLUSTER_SILENCE_MS;
 use crate::member::{Founding, Host, Member, MemberError, RETRY_PAUSE};
 use crate::node::{End, Node, Waits};
-use crate::rediscovery::{find_better, founding_without_absent, gather, share};
+use crate::rediscovery::{clone_listener, find_better_cluster, founding_without_absent, gather};
 use crate::state::State;
 use crate::ticket::{Grant, PeerEndpoint, Ticket, TicketError};
 
@@ -48,10 +52,10 @@ pub enum MembershipStage {
 /// Why an operator's command failed.
 #[derive(Debug, thiserror::Error)]
 pub enum CommandError {
-    /// The machine is in a cluster.
+    /// The command needs a machine outside any cluster, and this machine is a member.
     #[error("this node is in a cluster already: `rustbalance cluster leave` takes it out")]
     Inside,
-    /// The machine has lost its cluster.
+    /// The machine cannot found a new cluster while it still searches for its former one.
     #[error(
         "this node has lost the others of its cluster, and looks for them: `rustbalance cluster \
          init --refound` goes on without them, `cluster leave` forgets them"
@@ -63,7 +67,7 @@ pub enum CommandError {
          one"
     )]
     Outside,
-    /// The machine searches for the other nodes.
+    /// The command needs a member, and the machine is in rediscovery.
     #[error("this node has lost the others, and looks for them: try again when they are back")]
     Gathering,
     /// No node has this name.
@@ -75,7 +79,7 @@ pub enum CommandError {
          was lost"
     )]
     SeveralNodes(String),
-    /// The argument of `--for` is no identity.
+    /// The argument of `cluster ticket --for` is not a machine's identity key.
     #[error("{0}: `rustbalance cluster identity` prints it on the other machine")]
     NoIdentity(crate::command::NotHex32),
     /// The ticket is invalid.
@@ -87,7 +91,8 @@ pub enum CommandError {
     /// A state file cannot be read or written.
     #[error(transparent)]
     File(#[from] FileError),
-    /// No descriptors were published after the change.
+    /// A node was replaced, but descriptors without its introduction points were not published in
+    /// time.
     #[error(
         "the nodes have agreed, but no publisher has reported that HSDirs have descriptors without \
          the node: `rustbalance cluster status` shows which node publishes"
@@ -109,7 +114,7 @@ enum MembershipCommand {
     Refound,
     /// Join a cluster with this ticket.
     Join(String),
-    /// End the rediscovery.
+    /// End the rediscovery, and delete the stored membership.
     Forget,
 }
 
@@ -119,19 +124,21 @@ type PendingCommand = (MembershipCommand, oneshot::Sender<Result<(), CommandErro
 /// Runs one member after another on this machine, and takes the operator's commands.
 pub struct Membership {
     host: Host,
+    /// The configured timeouts, which each new [`Node`] gets.
     waits: Waits,
     state_dir: PathBuf,
     stage: watch::Sender<MembershipStage>,
     commands: mpsc::Sender<PendingCommand>,
+    /// The receiving end of `commands`; locked by [`Membership::run`].
     receiver: tokio::sync::Mutex<mpsc::Receiver<PendingCommand>>,
     /// How often this machine has lost contact with the majority.
     isolations: AtomicU64,
     /// Whether the operator's `leave` is in progress.
     is_leaving: AtomicBool,
-    /// The recently published rounds of descriptors, for the next cluster; written by
-    /// [`Membership::run`].
+    /// The record of recently published descriptors, which this machine passes on to the next
+    /// cluster that it joins. [`Membership::run`] writes it to disk.
     rounds: watch::Sender<Rounds>,
-    /// The names of machines that are away.
+    /// Caches the names of the machines that are absent and may rejoin.
     names: NameCache,
 }
 
@@ -164,17 +171,17 @@ impl Membership {
         self.stage.subscribe()
     }
 
-    /// Returns how often this machine has lost contact with the majority.
+    /// Returns how often this machine was an "island": cut off from the majority of the voters.
     pub fn islands_total(&self) -> u64 {
         self.isolations.load(Ordering::Relaxed)
     }
 
-    /// Invalid or misaddressed frames so far. Each has ended its link.
+    /// Returns the number of invalid or misaddressed frames received. Each one has closed its link.
     pub fn wrong_frames_total(&self) -> u64 {
         self.host.wrong_frames.load(Ordering::Relaxed)
     }
 
-    /// The machine's key, by which tickets name it.
+    /// Returns the machine's public identity key, by which tickets refer to it.
     pub fn identity(&self) -> Name32 {
         self.host.identity.public()
     }
@@ -190,25 +197,28 @@ impl Membership {
     /// # Errors
     /// [`CommandError`] if the machine cannot continue.
     pub async fn run(&self, listener: &std::net::TcpListener) -> Result<(), CommandError> {
-        // Load the rounds only now: the previous process may still have been writing them.
+        // Load the rounds here and not in `new`: at that time this machine's previous process may
+        // still have been writing the file.
         let stored = Rounds::load(&self.state_dir);
-        self.rounds.send_modify(|rounds| rounds.join(stored));
+        self.rounds.send_modify(|rounds| rounds.merge(stored));
         tokio::select! {
             end = self.run_members(listener) => end,
             () = self.write_rounds() => Ok(()),
         }
     }
 
-    /// Store the rounds each time they change. Never returns.
+    /// Writes `self.rounds` to disk each time it changes. Never returns.
     async fn write_rounds(&self) {
         let mut rounds = self.rounds.subscribe();
         while rounds.changed().await.is_ok() {
-            let (now, state_dir) = (rounds.borrow_and_update().clone(), self.state_dir.clone());
+            let current = rounds.borrow_and_update().clone();
+            let state_dir = self.state_dir.clone();
             // Write on another thread, so that a slow disk delays no heartbeat.
-            let _ = tokio::task::spawn_blocking(move || now.write(&state_dir)).await;
+            let _ = tokio::task::spawn_blocking(move || current.write(&state_dir)).await;
         }
     }
 
+    /// Obtains a member, by a command or by rediscovery, runs it until it ends, and repeats that.
     async fn run_members(&self, listener: &std::net::TcpListener) -> Result<(), CommandError> {
         let mut receiver = self.receiver.lock().await;
         loop {
@@ -220,10 +230,10 @@ impl Membership {
                 }
                 Some(membership) => {
                     self.stage.send_replace(MembershipStage::Gathering);
-                    let search = (listener, self.waits.refound);
+                    let listener_and_timeout = (listener, self.waits.refound);
                     tokio::select! {
-                        found = gather(&self.host, &membership, search) => {
-                            self.rediscovered(found)?
+                        found = gather(&self.host, &membership, listener_and_timeout) => {
+                            self.finish_rediscovery(found)?
                         }
                         Some(command) = receiver.recv() => {
                             self.run_command(command, listener).await
@@ -237,8 +247,9 @@ impl Membership {
         }
     }
 
-    /// Handle the result of a rediscovery.
-    fn rediscovered(
+    /// Returns the member that a rediscovery has produced, if any. Deletes the stored membership if
+    /// the cluster has evicted this machine.
+    fn finish_rediscovery(
         &self,
         found: Result<Member, MemberError>,
     ) -> Result<Option<Member>, CommandError> {
@@ -258,14 +269,14 @@ impl Membership {
         }
     }
 
-    /// Run a command that may start a member.
+    /// Runs an operator's command and sends its result. Returns the member if it has started one.
     async fn run_command(
         &self,
         (command, reply): PendingCommand,
         listener: &std::net::TcpListener,
     ) -> Option<Member> {
         if reply.is_closed() {
-            // The caller has given up.
+            // The sender of the command no longer waits for it.
             return None;
         }
         let (member, answer) = match self.execute(command, listener).await {
@@ -288,14 +299,15 @@ impl Membership {
                 return Err(CommandError::Lost);
             }
             MembershipCommand::Found => {
-                Member::found(self.host.clone(), Founding::default(), share(listener)?).await?
+                Member::found(self.host.clone(), Founding::default(), clone_listener(listener)?)
+                    .await?
             }
             MembershipCommand::Refound => {
                 let before =
                     StoredMembership::load(&self.state_dir)?.ok_or(CommandError::Outside)?;
                 let me = self.identity();
                 let founding = founding_without_absent(&before, |entry| entry.machine == me);
-                Member::found(self.host.clone(), founding, share(listener)?).await?
+                Member::found(self.host.clone(), founding, clone_listener(listener)?).await?
             }
             MembershipCommand::Join(ticket) => self.join(ticket, listener).await?,
             MembershipCommand::Forget => {
@@ -321,7 +333,7 @@ impl Membership {
         let mut host = self.host.clone();
         host.arrival.ticket = Some(ticket);
         host.arrival.services = host.keeper.services();
-        Member::join(host, &endpoints, share(listener)?).await
+        Member::join(host, &endpoints, clone_listener(listener)?).await
     }
 
     /// Run this member until it ends.
@@ -339,16 +351,16 @@ impl Membership {
             }
             std::future::pending().await
         };
-        let closed = StoringEnded::default();
+        let storing_ended = StoringEnded::default();
         let end = tokio::select! {
             end = node.run() => end,
-            () = store_on_change(&node, &self.state_dir, &closed) => End::Failed,
+            () = store_on_change(&node, &self.state_dir, &storing_ended) => End::Failed,
             () = sync_rounds(&node, &self.rounds) => End::Failed,
             () = refuse_commands => End::Failed,
-            () = find_better(&self.host, node.member(), || self.endpoints()) => End::Merges,
+            () = find_better_cluster(&self.host, node.member(), || self.endpoints()) => End::Merges,
         };
         self.stage.send_replace(MembershipStage::Gathering);
-        *closed.lock().unwrap_or_else(PoisonError::into_inner) = true;
+        *storing_ended.lock().unwrap_or_else(PoisonError::into_inner) = true;
         store_at_end(&node, &self.state_dir);
         node.member().end().await;
         if self.is_leaving.swap(false, Ordering::Relaxed) && end == End::Removed {
@@ -373,8 +385,7 @@ impl Membership {
         Ok(())
     }
 
-    /// Returns the endpoints of all known machines of the cluster, including machines that are
-    /// away.
+    /// Returns the stored endpoints of all machines of the cluster, including absent machines.
     fn endpoints(&self) -> Vec<PeerEndpoint> {
         StoredMembership::load(&self.state_dir)
             .ok()
@@ -390,7 +401,8 @@ impl Membership {
     }
 
     /// Returns this machine's index among the last stored voters, sorted by identity key. If it was
-    /// not a voter, returns its index among all machines.
+    /// not a voter, returns its index among all machines. In a network partition, a machine with a
+    /// lower rank probes the HSDirs earlier.
     pub fn rank(&self) -> u64 {
         let Ok(Some(stored)) = StoredMembership::load(&self.state_dir) else { return 0 };
         let me = self.identity();
@@ -401,42 +413,32 @@ impl Membership {
     }
 
     /// Send a command to [`Membership::run`], and wait for its result.
-    async fn command(&self, command: MembershipCommand) -> Result<(), CommandError> {
+    async fn send_command(&self, command: MembershipCommand) -> Result<(), CommandError> {
         let (reply, result) = oneshot::channel();
         self.commands.send((command, reply)).await.map_err(|_| CommandError::Ending)?;
         result.await.unwrap_or(Err(CommandError::Ending))
     }
 
     /// Found a cluster, with this machine as its only member.
-    ///
-    /// # Errors
-    /// [`CommandError`].
     pub async fn found_cluster(&self) -> Result<(), CommandError> {
-        self.command(MembershipCommand::Found).await
+        self.send_command(MembershipCommand::Found).await
     }
 
-    /// Refound the cluster that this machine has lost. The other nodes may still run: until they
-    /// rejoin or are evicted, the new cluster publishes only what HSDirs do not have.
-    ///
-    /// # Errors
-    /// [`CommandError`].
+    /// Refounds the cluster with which this machine has lost contact. The other nodes may still be
+    /// publishing. So, until they rejoin or are evicted, the new cluster publishes only if the
+    /// HSDirs have no usable descriptor.
     pub async fn refound_cluster(&self) -> Result<(), CommandError> {
-        self.command(MembershipCommand::Refound).await
+        self.send_command(MembershipCommand::Refound).await
     }
 
     /// Joins the cluster that issued this ticket.
-    ///
-    /// # Errors
-    /// [`CommandError`].
     pub async fn join_cluster(&self, ticket: &str) -> Result<(), CommandError> {
         Ticket::read(ticket)?;
-        self.command(MembershipCommand::Join(Ticket::unwrapped(ticket))).await
+        self.send_command(MembershipCommand::Join(Ticket::unwrapped(ticket))).await
     }
 
-    /// Checks a ticket on a node that is a member already. Returns whether the ticket was used.
-    ///
-    /// # Errors
-    /// [`CommandError`].
+    /// Checks that a ticket is valid for this machine, which is a member already. Returns whether
+    /// the ticket has been used for a join.
     pub fn check_ticket(&self, ticket: &Ticket) -> Result<bool, CommandError> {
         let node = self.node()?;
         let (cluster, me) = node.member().whose();
@@ -445,11 +447,7 @@ impl Membership {
         Ok(state.was_used(checked.nonce))
     }
 
-    /// Ask the node that has made this ticket for the keys of these services, once this machine is
-    /// a member.
-    ///
-    /// # Errors
-    /// [`CommandError`].
+    /// Asks the node that made `ticket` for the keys of `services`. Call it after the join.
     pub async fn ask_for_keys(
         &self,
         ticket: &str,
@@ -458,7 +456,8 @@ impl Membership {
         Ok(self.new_node().await?.member().ask_for_keys(ticket, services).await?)
     }
 
-    /// Like [`Self::node`], but waits briefly for the member of a machine that has just joined.
+    /// Like [`Self::node`], but first waits briefly for the node to start, as is necessary just
+    /// after a join. Creates nothing.
     pub async fn new_node(&self) -> Result<Arc<Node>, CommandError> {
         let mut stage = self.stage.subscribe();
         let member = stage.wait_for(|stage| matches!(stage, MembershipStage::Member(_)));
@@ -478,10 +477,8 @@ impl Membership {
         }
     }
 
-    /// Make a ticket for another machine.
-    ///
-    /// # Errors
-    /// [`CommandError`].
+    /// Makes a ticket that admits another machine. `grant` selects the service keys to which the
+    /// ticket entitles. `holder` is the identity key of the only machine that may use it.
     pub fn ticket(
         &self,
         lifetime: Duration,
@@ -501,13 +498,12 @@ impl Membership {
 
     /// Takes this machine out of its cluster. Another member becomes the publisher first, if
     /// possible.
-    ///
-    /// # Errors
-    /// [`CommandError`].
     pub async fn leave(&self) -> Result<(), CommandError> {
         let node = match self.node() {
             Ok(node) => node,
-            Err(CommandError::Gathering) => return self.command(MembershipCommand::Forget).await,
+            Err(CommandError::Gathering) => {
+                return self.send_command(MembershipCommand::Forget).await;
+            }
             Err(error) => return Err(error),
         };
         self.is_leaving.store(true, Ordering::Relaxed);
@@ -518,25 +514,26 @@ impl Membership {
         Ok(left?)
     }
 
-    /// Leaves the cluster temporarily, so that the machine's next process can rejoin without a
-    /// ticket. Another machine publishes meanwhile, if possible. Does nothing if the other nodes
-    /// would lack a majority: this member then ends as in a crash, and they refound the cluster
-    /// together with the next process.
+    /// Leaves the cluster to make room for this machine's next process, which can rejoin without a
+    /// ticket. Another machine publishes meanwhile, if possible.
+    ///
+    /// Does nothing if the other nodes would lack a majority. This member then ends as in a crash,
+    /// and the other nodes refound the cluster together with the next process.
     pub async fn make_room(&self) {
         let Ok(node) = self.node() else { return };
         if node.member().current().members().len() < 2 {
             return;
         }
-        let dispensable = async {
+        let others_have_majority = async {
             while !node.can_be_spared() {
                 tokio::time::sleep(RETRY_PAUSE).await;
             }
         };
-        // Another member may have just left, which the log will show soon.
+        // Wait a little: another member may have just left, which the Raft log will show soon.
         let timeout = node.member().pace().ms(CLUSTER_SILENCE_MS);
-        if tokio::time::timeout(timeout, dispensable).await.is_ok() {
+        if tokio::time::timeout(timeout, others_have_majority).await.is_ok() {
             match node.leave(true).await {
-                // An absent voter would still count towards the size of the majority.
+                // Wait to lose the vote: an absent voter would raise the needed majority.
                 Ok(()) => node.be_voted_out().await,
                 Err(error) => tracing::debug!("the other nodes were not told: {error}"),
             }
@@ -551,16 +548,14 @@ impl Membership {
         }
     }
 
-    /// Returns the names, as [`Self::evict`] accepts them, of the machines that are away and may
-    /// rejoin. Leaves out the machines that a refounding has recorded as lost.
+    /// Returns the names of the machines that are absent and may rejoin without a ticket. Omits the
+    /// machines that were absent at a refounding. [`Self::evict`] accepts each of the names.
     pub fn away(&self, state: &State) -> Vec<String> {
-        self.names.away(&self.state_dir, state)
+        self.names.names_of_away_machines(&self.state_dir, state)
     }
 
-    /// Replace a published node, given by name or member number, with a standby.
-    ///
-    /// # Errors
-    /// [`CommandError`].
+    /// Replaces a node whose introduction points are published with a standby node. `name` is a
+    /// node's name or member number. Returns the Raft log index of the change.
     pub async fn replace(&self, name: &str) -> Result<u64, CommandError> {
         let node = self.node()?;
         let state = node.member().current();
@@ -574,10 +569,7 @@ impl Membership {
         Ok(node.replace(id).await?)
     }
 
-    /// Set Roulette's level.
-    ///
-    /// # Errors
-    /// [`CommandError`].
+    /// Sets Roulette's level: how often the nodes whose points are published are drawn anew.
     pub async fn set_level(&self, level: Level) -> Result<(), CommandError> {
         Ok(self.node()?.set_level(level).await?)
     }

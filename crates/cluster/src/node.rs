@@ -1,12 +1,14 @@
-//! A running member. It reports its status to the other members, assigns the publish permit while
-//! it leads, and renews the permit while it holds it.
+//! Runs the tasks of one member of a cluster. `Membership` starts a [`Node`] for each new member.
+//!
+//! Only the *publisher*, the member with the *publish permit*, uploads descriptors. Its permit
+//! expires by its own clock unless it is renewed: it is a *lease* ([`Tenure`]).
 //!
 //! | member | task |
 //! |---|---|
-//! | each | sends its [`Report`] to every other member |
-//! | the leader | draws a live member that can publish, and commits [`Command::Assign`] |
-//! | the publisher | commits [`Command::Renew`]; its lease ([`Tenure`]) expires by its own clock |
-//! | the publisher | commits [`Command::Publish`], with counter and digests, before each upload |
+//! | every member | sends its status ([`Report`]) to every other member |
+//! | the Raft leader | picks the next publisher at random, and commits [`Command::Assign`] |
+//! | the publisher | renews its lease by committing [`Command::Renew`] |
+//! | the publisher | records descriptors with [`Command::Publish`] before it uploads them |
 
 mod protections;
 mod selection;
@@ -35,21 +37,21 @@ use crate::state::State;
 
 const POLL: Duration = Duration::from_millis(CLUSTER_POLL_MS);
 
-/// How long each step of leaving may take.
-const LEAVE: Duration = Duration::from_secs(CLUSTER_LEAVE_SECONDS_MAX);
+/// How long each step of leaving the cluster may take.
+const LEAVE_TIMEOUT: Duration = Duration::from_secs(CLUSTER_LEAVE_SECONDS_MAX);
 
-/// The configured timeouts and selection rules.
+/// A node's configuration: its timeouts, and the rules for selecting nodes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Waits {
     /// How long one member publishes before the leader draws a publisher again.
     pub rotation: Duration,
-    /// How long a member waits without a majority of voters before it starts rediscovery.
+    /// How long a member may be cut off from the majority of voters before it ends.
     pub island: Duration,
     /// How long a member may be silent before the leader removes it.
     pub evict: Duration,
-    /// How long rediscovery waits for a majority before it refounds the cluster without one.
+    /// How long a machine searches for a majority before it founds the cluster anew without one.
     pub refound: Duration,
-    /// The rules for selecting the published nodes.
+    /// The rules for selecting the nodes whose introduction points the descriptors list.
     pub naming: Rules,
 }
 
@@ -70,7 +72,7 @@ impl Default for Waits {
 pub enum End {
     /// The member was removed, or has left.
     Removed,
-    /// The member no longer hears a majority of the voters.
+    /// The member has lost contact with the majority of the voters.
     Alone,
     /// Some of the same machines have formed a larger cluster, which this machine will join.
     Merges,
@@ -84,13 +86,13 @@ pub enum End {
 #[derive(Clone, Copy, Debug)]
 struct SeenPublisher {
     token: FencingToken,
-    at: Duration,
-    wall: SystemTime,
-    /// How often a publisher was replaced before the end of its turn.
+    monotonic: Duration,
+    wall_clock: SystemTime,
+    /// How often a publisher was replaced before [`Waits::rotation`] had passed.
     takeovers: u64,
 }
 
-/// A [`Member`] with its loops of reports, leadership and renewals.
+/// A [`Member`], and the state of the tasks that run for it.
 pub struct Node {
     member: Member,
     waits: Waits,
@@ -102,7 +104,7 @@ pub struct Node {
     lease: watch::Sender<Tenure>,
     seen_publisher: Mutex<Option<SeenPublisher>>,
     seen_selection: Mutex<SeenSelection>,
-    /// Changes the selection while this member leads.
+    /// Decides whose introduction points are published, while this member is the leader.
     scheduler: Mutex<Scheduler>,
 }
 
@@ -128,8 +130,8 @@ impl Node {
         &self.member
     }
 
-    /// Report why this member cannot publish, so that another member takes over. [`Unable::Leaves`]
-    /// is never overwritten.
+    /// Report why this member cannot publish (`None` if it can), so that another member takes over.
+    /// A reported [`Unable::Leaves`] is never overwritten.
     pub fn note_unable(&self, why: Option<Unable>) {
         self.report.send_if_modified(|report| {
             let before = report.cannot_publish;
@@ -141,16 +143,16 @@ impl Node {
     }
 
     /// Set a field of the report. A change is sent to the other members.
-    fn note<T: Copy + PartialEq>(&self, field: impl FnOnce(&mut Report) -> &mut T, value: T) {
+    fn set_report<T: Copy + PartialEq>(&self, field: impl FnOnce(&mut Report) -> &mut T, value: T) {
         self.report.send_if_modified(|report| std::mem::replace(field(report), value) != value);
     }
 
     /// Report the number of services for which this member can sign current descriptors.
     pub fn note_signs(&self, services: u16) {
-        self.note(|report| &mut report.signs, services);
+        self.set_report(|report| &mut report.signs, services);
     }
 
-    /// A member's last report; the default for a silent member.
+    /// Returns the last report of member `id`, or an empty report if it has sent none recently.
     pub fn report(&self, id: MemberId) -> Report {
         if id == self.member.id() {
             return self.report.borrow().clone();
@@ -161,7 +163,7 @@ impl Node {
 
     /// Report whether this member's introduction points are flooded, so that a standby replaces it.
     pub fn note_flooded(&self, flooded: bool) {
-        self.note(|report| &mut report.flooded, flooded);
+        self.set_report(|report| &mut report.flooded, flooded);
     }
 
     /// Report the services that this member serves.
@@ -190,7 +192,7 @@ impl Node {
         self.member.log().votes(self.member.id())
     }
 
-    /// The live peers of this member, each with the services that it serves.
+    /// Returns the other members that have reported recently, each with its services.
     pub fn sisters(&self) -> BTreeMap<MemberId, Serves> {
         let silence_max = self.member.pace().ms(CLUSTER_POINTS_SILENCE_MS);
         let heard = self.member.heard(silence_max);
@@ -200,13 +202,14 @@ impl Node {
         live.map(|(id, serves)| (*id, Arc::clone(serves))).collect()
     }
 
-    /// Record that this member has reported all rounds that it published in an earlier cluster.
+    /// Report that the log now records all descriptors that this machine published before joining.
     pub fn note_handed_in(&self) {
-        self.note(|report| &mut report.hands_in, false);
+        self.set_report(|report| &mut report.hands_in, false);
     }
 
-    /// Whether all members answer and have reported their earlier rounds, and no machine is lost.
-    /// If so, a descriptor that is not in the log must have been made with a stolen key.
+    /// Whether the log records every descriptor of the cluster, so that any other descriptor must
+    /// have been made with a stolen key. That holds if every member answers and has called
+    /// [`Self::note_handed_in`], and [`Self::has_lost_some`] is false.
     pub fn hears_all(&self) -> bool {
         let silence_max = self.member.pace().ms(CLUSTER_POINTS_SILENCE_MS);
         let heard = self.member.heard(silence_max);
@@ -219,19 +222,19 @@ impl Node {
         state.lost().is_empty() && state.members().keys().all(is_up_to_date)
     }
 
-    /// When the publisher's turn ends, and how often a publisher was replaced early.
+    /// Returns when the next publisher is due, and how often a publisher was replaced early.
     pub fn turns(&self) -> (Option<SystemTime>, u64) {
         let seen = *self.seen_publisher.lock().unwrap_or_else(PoisonError::into_inner);
-        let next = seen.map(|seen| seen.wall + self.waits.rotation);
+        let next = seen.map(|seen| seen.wall_clock + self.waits.rotation);
         (next, seen.map_or(0, |seen| seen.takeovers))
     }
 
-    /// Whether this member hears a majority of the voters.
+    /// Whether this member is in contact with a majority of the voters.
     pub fn has_quorum(&self) -> bool {
         self.member.has_quorum()
     }
 
-    /// Whether the cluster keeps a quorum without this member: most other voters are heard.
+    /// Whether the cluster keeps a quorum without this member: most other voters are reporting.
     pub fn can_be_spared(&self) -> bool {
         let mut voters = self.member.log().voters();
         let state = self.member.current();
@@ -242,18 +245,18 @@ impl Node {
         voters.iter().filter(|id| heard.contains_key(id)).count() * 2 > voters.len()
     }
 
-    /// Wait until this member is no longer a voter, within a time limit.
+    /// Wait until the leader has withdrawn this member's vote, or until a timeout.
     pub async fn be_voted_out(&self) {
         let voted_out = async {
             while self.member.log().votes(self.member.id()) {
                 tokio::time::sleep(RETRY_PAUSE).await;
             }
         };
-        let _ = tokio::time::timeout(LEAVE, voted_out).await;
+        let _ = tokio::time::timeout(LEAVE_TIMEOUT, voted_out).await;
     }
 
-    /// Whether this member may publish now, by its local state. Only [`Node::announce`] is
-    /// authoritative.
+    /// Whether this member's lease is valid by its own clock. The permit may have been revoked all
+    /// the same: only a successful [`Node::announce`] allows an upload.
     pub fn is_publisher(&self) -> bool {
         self.lease.borrow().token(clock::now()).is_some()
     }
@@ -264,14 +267,14 @@ impl Node {
         self.lease.subscribe()
     }
 
-    /// Whether any machine is lost: it was absent when the cluster was refounded, so it may be in
-    /// another cluster, and may be publishing.
+    /// Whether any machine has been missing since the cluster was founded anew. Such a *lost*
+    /// machine may be in another cluster, and may be publishing.
     pub fn has_lost_some(&self) -> bool {
         !self.member.current().lost().is_empty()
     }
 
     /// Record descriptors in the log before they are uploaded. The revision `counter` must exceed
-    /// every counter announced for the blinded `key`; a repeated call for the same ones succeeds.
+    /// every counter announced for the blinded `key`, unless the call repeats the last one.
     ///
     /// # Errors
     /// [`MemberError`]; the caller must not upload the documents then.
@@ -293,8 +296,7 @@ impl Node {
         }
     }
 
-    /// Whether the log already has this announcement. The reply to an earlier attempt may have been
-    /// lost.
+    /// Whether the log already has this announcement, from an attempt whose reply was lost.
     fn has_announced(&self, key: Name32, counter: u64, document: Option<DocumentName>) -> bool {
         let state = self.member.current();
         let known = state.published().of(key);
@@ -303,7 +305,7 @@ impl Node {
         })
     }
 
-    /// Run until this member is removed and voted out, or has lost contact with the other members.
+    /// Run this member's tasks until the member ends, and return the reason.
     pub async fn run(&self) -> End {
         let end = tokio::select! {
             end = self.report_to_members() => end,
@@ -319,8 +321,8 @@ impl Node {
         end
     }
 
-    /// Returns after [`Waits::island`] without a majority of voters, or with too few members to
-    /// publish.
+    /// Returns once, for as long as [`Waits::island`], this member has had no quorum or the cluster
+    /// has had too few members to publish.
     async fn wait_for_isolation(&self) {
         let mut since = None;
         loop {
@@ -340,7 +342,7 @@ impl Node {
     async fn report_to_members(&self) -> End {
         let mut state = self.member.state();
         let mut reported_to = BTreeSet::from([self.member.id()]);
-        // A task ends when its receiver or this member is removed.
+        // One task for each other member. It returns `true` if this member was removed.
         let mut reporters = JoinSet::new();
         loop {
             let current = Arc::clone(&state.borrow_and_update());
@@ -363,8 +365,8 @@ impl Node {
         }
     }
 
-    /// While this member leads, make sure that the publish permit is held by a member that can
-    /// publish, and that the voters are live members.
+    /// Do the leader's work whenever this member leads: replace silent voters, assign the publish
+    /// permit, and select the nodes whose introduction points are published.
     async fn lead(&self) {
         let mut rotation = Rotation::new(self.times);
         let me = self.member.id();
@@ -372,30 +374,31 @@ impl Node {
         let mut heard_before = BTreeSet::new();
         loop {
             tokio::time::sleep(clock::until_next(POLL)).await;
-            self.check_epoch();
+            self.note_epoch_start();
             self.member.log_silence(&mut heard_before);
             if !self.member.log().is_leader() {
                 rotation = Rotation::new(self.times);
                 silent.clear();
-                self.note_decision(None, false);
+                self.report_selection_delays(None, false);
                 continue;
             }
             let mut heard = self.member.heard(self.member.pace().ms(CLUSTER_SILENCE_MS));
             heard.insert(me, self.report.borrow().clone());
-            self.settle_voters(&heard).await;
+            self.update_voters(&heard).await;
             self.remove_silent(&mut silent).await;
             let state = self.member.current();
-            if let Some(command) = self.decide(&mut rotation, &state, &heard) {
+            if let Some(command) = self.permit_command(&mut rotation, &state, &heard) {
                 match self.member.propose(&command).await {
                     Ok(_) => tracing::debug!("another member publishes: {command:?}"),
                     Err(error) => tracing::debug!("no member was given the right: {error}"),
                 }
             }
-            self.select(&state, &heard).await;
+            self.update_selection(&state, &heard).await;
         }
     }
 
-    /// Remove a member after [`Waits::evict`] of silence. `silent` has the start of each silence.
+    /// Remove a member after [`Waits::evict`] of silence. `silent` has the time at which this
+    /// leader first found each member silent.
     async fn remove_silent(&self, silent: &mut BTreeMap<MemberId, Duration>) {
         let now = clock::now();
         let me = self.member.id();
@@ -406,33 +409,33 @@ impl Node {
         for id in unheard {
             silent.entry(*id).or_insert(now);
         }
-        let is_over = |since: &Duration| now.saturating_sub(*since) >= self.waits.evict;
-        if let Some((id, _)) = silent.iter().find(|(_, since)| is_over(since)) {
-            // The next poll retries.
+        let is_overdue = |since: &Duration| now.saturating_sub(*since) >= self.waits.evict;
+        if let Some((id, _)) = silent.iter().find(|(_, since)| is_overdue(since)) {
+            // If this fails, the next call tries again.
             let _ = self.member.propose(&Command::Remove { member: *id }).await;
         }
     }
 
     /// Give votes to reachable members, and take them from members that have long been silent.
-    async fn settle_voters(&self, heard: &BTreeMap<MemberId, Report>) {
+    async fn update_voters(&self, heard: &BTreeMap<MemberId, Report>) {
         let silence = Duration::from_secs(CLUSTER_VOTER_SILENCE_SECONDS);
         let alive = self.member.heard(silence);
-        let is_lost = |id: &MemberId| !alive.contains_key(id) && !heard.contains_key(id);
+        let is_silent = |id: &MemberId| !alive.contains_key(id) && !heard.contains_key(id);
         let state = self.member.current();
-        let lost = state.members().keys().copied().filter(is_lost).collect();
-        // A member that is heard but unreachable gets no vote.
-        let reached = heard.keys().copied().filter(|id| self.member.reaches(*id)).collect();
-        self.member.log().settle_voters(&reached, &lost).await;
+        let silent = state.members().keys().copied().filter(is_silent).collect();
+        // A member whose reports arrive, but which does not answer requests, gets no vote.
+        let reached = heard.keys().copied().filter(|id| self.member.can_reach(*id)).collect();
+        self.member.log().settle_voters(&reached, &silent).await;
     }
 
     /// Returns the command that assigns the publish permit anew, if a change is due.
-    fn decide(
+    fn permit_command(
         &self,
         rotation: &mut Rotation,
         state: &State,
         heard: &BTreeMap<MemberId, Report>,
     ) -> Option<Command> {
-        // A refounded cluster also needs its minimum number of voters.
+        // A cluster that was founded anew gets no publisher until it has enough voters.
         if self.member.log().voters().len() < state.members_min() {
             return None;
         }
@@ -440,8 +443,8 @@ impl Node {
         let me = self.member.id();
         let (mut able, mut unable): (BTreeSet<MemberId>, BTreeSet<MemberId>) =
             heard.keys().partition(|id| heard[id].cannot_publish.is_none());
-        // An unreachable member would not learn that it was drawn.
-        let is_reachable = |id: &MemberId| *id == me || self.member.reaches(*id);
+        // An unreachable member would not learn that it has become the publisher.
+        let is_reachable = |id: &MemberId| *id == me || self.member.can_reach(*id);
         able.retain(is_reachable);
         if able.is_empty() {
             // A slow clock disqualifies a member only if another member can publish.
@@ -450,20 +453,21 @@ impl Node {
         }
         if able.is_empty() {
             // Fall back to the members that can sign for the most services. A member that lacks
-            // some keys signs with the rest, and a full disk is retried only by publishing.
+            // some keys can still publish its other services. A member whose disk was full finds
+            // out that it can write again only by trying to publish.
             let may_try = |id: &MemberId| {
                 use Unable::{Disk, NoCredentials, NoKeys};
                 is_reachable(id)
                     && heard[id].signs > 0
                     && matches!(heard[id].cannot_publish, Some(NoCredentials | Disk | NoKeys))
             };
-            let signs = |id: &MemberId| heard[id].signs;
-            let most = unable.iter().filter(|id| may_try(id)).map(signs).max();
-            let is_best = |id: &MemberId| may_try(id) && Some(signs(id)) == most;
+            let signed_services = |id: &MemberId| heard[id].signs;
+            let most = unable.iter().filter(|id| may_try(id)).map(signed_services).max();
+            let is_best = |id: &MemberId| may_try(id) && Some(signed_services(id)) == most;
             able = unable.extract_if(.., |id| is_best(id)).collect();
         }
-        unable.extend(self.take_lacking_protections(&mut able, state));
-        unable.extend(self.member.gone());
+        unable.extend(self.extract_lacking_protections(&mut able, state));
+        unable.extend(self.member.ended_members());
         rotation.decide(now, state, (&able, &unable), me, &mut rand::rng())
     }
 
@@ -498,27 +502,27 @@ impl Node {
         if seen.is_some_and(|seen| seen.token == token) {
             return;
         }
-        let at = clock::now();
+        let monotonic = clock::now();
         let takeovers = seen.map_or(0, |before| {
-            // The leader's clock may be a little ahead.
-            let is_early = at.saturating_sub(before.at) + POLL * 4 < self.waits.rotation;
-            before.takeovers + u64::from(is_early)
+            // Allow a margin, because the leader's clock may be a little ahead.
+            let elapsed = monotonic.saturating_sub(before.monotonic) + POLL * 4;
+            before.takeovers + u64::from(elapsed < self.waits.rotation)
         });
-        *seen = Some(SeenPublisher { token, at, wall: SystemTime::now(), takeovers });
+        *seen = Some(SeenPublisher { token, monotonic, wall_clock: SystemTime::now(), takeovers });
     }
 
     /// Renew the permit once; returns whether that succeeded.
     async fn renew(&self, token: FencingToken) -> bool {
-        let asked = clock::now();
+        let asked_at = clock::now();
         let renew = Command::Renew { token };
         let renewed = self.member.propose(&renew);
-        // If another member has the permit, the replicated state will show that.
+        // A refusal needs no handling: `hold_permit` sees in the state if the permit has moved.
         let done = tokio::time::timeout(self.times.lease / 3, renewed).await;
         let is_done = done.is_ok_and(|done| done.is_ok());
         let is_new = self.lease.send_if_modified(|lease| {
-            let was_held = lease.token(asked) == Some(token);
+            let was_held = lease.token(asked_at) == Some(token);
             if is_done {
-                lease.renewed(token, asked, self.times.lease);
+                lease.renewed(token, asked_at, self.times.lease);
             }
             is_done && !was_held
         });
@@ -553,6 +557,7 @@ impl Node {
         left
     }
 
+    /// Wait for another publisher, pass on the leadership, and commit this member's removal.
     async fn commit_removal(&self, may_rejoin: bool) -> Result<(), MemberError> {
         let me = self.member.id();
         let log = self.member.log();
@@ -563,7 +568,8 @@ impl Node {
         let mut state = self.member.state();
         let publishes =
             |state: &Arc<State>| state.publisher().is_some_and(|grant| grant.holder == me);
-        let _ = tokio::time::timeout(LEAVE, state.wait_for(|state| !publishes(state))).await;
+        let handed_over = state.wait_for(|state| !publishes(state));
+        let _ = tokio::time::timeout(LEAVE_TIMEOUT, handed_over).await;
         if let Some(next) = self
             .member
             .heard(self.member.pace().ms(CLUSTER_SILENCE_MS))
@@ -578,7 +584,9 @@ impl Node {
             match self.member.propose(&command).await {
                 // `NoMember`: an earlier attempt succeeded, and its reply was lost.
                 Ok(_) | Err(MemberError::Refused(Rejection::NoMember)) => return Ok(()),
-                Err(error) if clock::now().saturating_sub(begun) > LEAVE => return Err(error),
+                Err(error) if clock::now().saturating_sub(begun) > LEAVE_TIMEOUT => {
+                    return Err(error);
+                }
                 // The next leader is not known yet.
                 Err(_) => tokio::time::sleep(RETRY_PAUSE).await,
             }

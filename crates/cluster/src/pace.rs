@@ -1,25 +1,26 @@
-//! Scales a cluster's timeouts by the distance between its members.
+//! Scales a cluster's timeouts to the network latency between its members.
 
 use std::time::Duration;
 
 use crate::limits::CLUSTER_LEASE_MS;
 
-/// The factor of all timeouts. Every member has the same pace.
+/// The factor by which the cluster's timeouts are multiplied. Every member uses the same factor.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Pace(u32);
 
 impl Pace {
-    /// In one data centre, or near each other.
+    /// For members in one data centre, or near each other.
     pub const LAN: Pace = Pace(1);
-    /// On several continents: answers may take half a second.
+    /// For members on several continents, where answers may take half a second.
     pub const WAN: Pace = Pace(4);
 
-    /// Scale a time that is `near` milliseconds in a LAN.
-    pub fn ms(self, near: u64) -> Duration {
-        Duration::from_millis(near) * self.0
+    /// Returns the scaled duration of a timeout that lasts `lan_ms` milliseconds in a LAN.
+    pub fn ms(self, lan_ms: u64) -> Duration {
+        Duration::from_millis(lan_ms) * self.0
     }
 
-    /// How long a publish permit lasts from the request for its renewal.
+    /// Returns how long a member may go on publishing descriptors after it has asked for a renewal
+    /// of its permit to publish.
     pub fn lease(self) -> Duration {
         self.ms(CLUSTER_LEASE_MS)
     }

@@ -1,9 +1,10 @@
-//! The protections that each node has for an onion address, and the rules for nodes that differ.
+//! Decides what descriptors contain when a cluster's nodes protect an onion address differently.
+//! The *protections* are anonymity, client authorization and proof of work.
 //!
-//! Descriptors have every protection that any node has, even a node that is away. Of the nodes that
-//! have introduction points, descriptors list only the best protected: anonymity ranks first, then
-//! client authorization, then proof of work. A node of an earlier release does not report its
-//! protections, and its points are always listed.
+//! * Descriptors have every protection that any node has, even if that node is absent now.
+//! * Descriptors list only the introduction points of the best protected nodes that have points.
+//!   Anonymity ranks first, then client authorization, then proof of work.
+//! * A node of an earlier release does not report its protections. Its points are always listed.
 
 use std::collections::BTreeMap;
 
@@ -16,14 +17,14 @@ pub type ServiceProtections = BTreeMap<String, Protections>;
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Protections {
-    /// Whether the node is not in single onion mode.
+    /// Whether the service is anonymous: the node is not in single onion mode.
     pub anonymity: bool,
-    /// Whether the service has `[service.clients]`.
+    /// Whether the service requires client authorization (`[service.clients]`).
     pub authorization: bool,
-    /// Whether the service has `[service.pow]`.
+    /// Whether the service has proof of work (`[service.pow]`).
     pub pow: bool,
-    /// Whether the node's program can write proof-of-work parameters into a descriptor, even
-    /// without `[service.pow]`.
+    /// Whether the node's build can write proof-of-work parameters into a descriptor. This does not
+    /// depend on the node's own `[service.pow]`.
     pub writes_puzzles: bool,
 }
 
@@ -32,9 +33,9 @@ pub struct Protections {
 pub enum PointSupply {
     /// The node has no points, or does not answer.
     None,
-    /// The node has points, and takes no clients itself.
+    /// The node has points, but its share of the published points is zero: it takes no clients.
     WithoutShare,
-    /// The node has points, and takes clients.
+    /// The node has points and a share of the published points: it takes clients.
     WithShare,
 }
 
@@ -60,7 +61,8 @@ impl Protections {
     }
 }
 
-/// Whether a node with the protections `own` builds descriptors that have all of `required`.
+/// Whether a node with the protections `own` can build descriptors that have every protection in
+/// `required`. An address that is missing from `own` is one that the node has not reported on.
 pub(crate) fn can_publish(own: &ServiceProtections, required: &ServiceProtections) -> bool {
     required.iter().all(|(onion, required)| match own.get(onion) {
         Some(own) => own.writes_puzzles || !required.pow,
@@ -69,6 +71,7 @@ pub(crate) fn can_publish(own: &ServiceProtections, required: &ServiceProtection
 }
 
 impl Comparison {
+    /// Returns the nodes that have reported their protections, each with those protections.
     fn reported(&self) -> impl Iterator<Item = (&ComparedNode, Protections)> {
         self.0.iter().filter_map(|node| Some((node, node.protections?)))
     }
@@ -78,14 +81,15 @@ impl Comparison {
         self.reported().any(|(_, protections)| protections.pow)
     }
 
-    /// Whether any node has client authorization. `None` if that is unknown: no reporting node has
-    /// it, but some node has not reported.
+    /// Whether any node has client authorization. Returns `None` if that is unknown, because some
+    /// node has not reported and none of the others has it.
     pub fn requires_authorization(&self) -> Option<bool> {
         let is_required = self.reported().any(|(_, protections)| protections.authorization);
         (is_required || self.reported().count() == self.0.len()).then_some(is_required)
     }
 
-    /// The protections of the nodes whose points are published, if any node has points.
+    /// Returns the protections of the nodes whose points the descriptors list, or `None` if no
+    /// reporting node has points.
     pub fn published(&self) -> Option<Protections> {
         let with_points = self.reported().filter(|(node, _)| node.supply != PointSupply::None);
         let best = with_points.max_by_key(|(node, protections)| (node.supply, protections.rank()));
@@ -100,9 +104,12 @@ impl Comparison {
         })
     }
 
-    /// Describes, as a sentence without its subject, which protections of other nodes a node lacks,
-    /// and whether its points are published. Returns `None` if it lacks none.
+    /// Describes what a node with these `protections` lacks compared with the other nodes, and
+    /// whether its points are published. Returns `None` if it lacks nothing.
+    ///
+    /// The text is meant to follow the node's name, as in "is in single onion mode while ...".
     pub fn shortfall(&self, protections: Protections) -> Option<String> {
+        // In the order of `Protections::rank`.
         let wordings = [
             ("is in single onion mode", "is not"),
             ("lacks [service.clients]", "has it"),

@@ -1,4 +1,8 @@
-//! The requests and answers that machines exchange on a [`Link`](crate::link).
+//! The requests and answers that the machines of a cluster exchange on a [`Link`](crate::link).
+//!
+//! A *member* is one process of a machine in one cluster. The *publisher* is the member that
+//! uploads descriptors. A machine in *rediscovery* was a member, and searches for the others. The
+//! names of fields and variants appear in the messages, and so must not change.
 
 pub(crate) mod key_request;
 pub mod vault;
@@ -18,7 +22,7 @@ use crate::raft::network::RaftQuestion;
 use crate::services::Configured;
 use crate::state::State;
 
-/// A member's own status.
+/// The status that a member periodically sends to every other member.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Report {
     /// Why the member cannot publish; `None` if it can.
@@ -26,16 +30,18 @@ pub struct Report {
     /// The number of services for which the member can sign current descriptors.
     #[serde(default)]
     pub signs: u16,
-    /// Whether its introduction points are flooded.
+    /// Whether the member's introduction points are flooded.
     #[serde(default)]
     pub flooded: bool,
-    /// Whether the member is still reporting the rounds that it published in an earlier cluster.
+    /// Whether the member is still adding to the Raft log its record of the descriptors that were
+    /// published before it joined.
     #[serde(default)]
     pub hands_in: bool,
-    /// From the leader: why a flooded member that should be replaced is still published.
+    /// Set only by the leader: why the descriptors still list the points of a flooded member.
     #[serde(default)]
     pub kept: Option<Kept>,
-    /// From the leader: whether the next epoch is postponed until enough members can be drawn.
+    /// Set only by the leader: whether Roulette's next draw of the published members is postponed,
+    /// because too few members are ready.
     #[serde(default)]
     pub puts_off: bool,
 }
@@ -44,7 +50,7 @@ pub struct Report {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Unable {
-    /// The member is about to leave.
+    /// The member is about to leave the cluster.
     Leaves,
     /// The member's clock is proven to be too far ahead for a publisher.
     Clock,
@@ -52,11 +58,11 @@ pub enum Unable {
     Behind,
     /// The member has no timely Tor directory.
     Offline,
-    /// The member has no keys for the live time periods.
+    /// The member lacks the signing keys for a current time period.
     NoCredentials,
     /// The keys of a service have not arrived yet.
     NoKeys,
-    /// The member cannot write revision counters.
+    /// The member cannot write revision counters to its disk.
     Disk,
     /// A reason that only a later version knows.
     #[serde(other)]
@@ -70,17 +76,18 @@ pub struct Served {
     pub onion: String,
     /// The number of serving instances.
     pub instances: u16,
-    /// How much of their normal share of the published points the instances get, in percent. It is
-    /// lower while backends are down.
+    /// The number of introduction points that the descriptors should list for these instances, as a
+    /// percentage of the normal number. It is lower while backends are down.
     pub percent: u8,
     /// Whether all instances support congestion control.
     pub congestion_control: bool,
-    /// Hydra's baseline: the usual introductions a second of one instance, rounded down to a power
-    /// of two; 0 if it is below 1.
+    /// The usual number of introductions per second at one instance: the baseline of flood
+    /// detection. It is rounded down to a power of two, or to 0 if it is below 1.
     #[serde(default)]
     pub usual_introductions: u32,
-    /// Set by the member that published last, once half of the HSDirs that clients ask have its
-    /// descriptors: the log index of the selection of nodes from which they were built.
+    /// Identifies the selection of nodes whose points the accepted descriptors list, by its Raft
+    /// log index. Only the member that published last sets it, once half of the HSDirs that clients
+    /// ask have accepted its descriptors.
     #[serde(default)]
     pub accepted: Option<u64>,
     /// Whether too many of the introduction points are still being set up.
@@ -89,7 +96,7 @@ pub struct Served {
     /// The proof-of-work effort that the member's load requires, if it is above 0.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub pow_effort: Option<u32>,
-    /// The instances' introduction points, which only the publisher parses.
+    /// The instances' introduction points, encoded as text. Only the publisher parses them.
     pub points: Vec<String>,
 }
 
@@ -99,24 +106,25 @@ impl Served {
     }
 }
 
-/// By onion address: short names of the points in a member's own descriptors at the HSDirs.
+/// For each onion address, the introduction points in the descriptors that HSDirs have accepted
+/// from one member. A point's name is the first four bytes of its key.
 #[doc(hidden)]
 pub type AcceptedPointNames = std::collections::BTreeMap<String, Vec<u32>>;
 
-/// [`Served`] as it is sent, with further fields that earlier releases neither send nor read.
+/// [`Served`] as it is sent. Earlier releases neither send nor read the additional fields.
 #[derive(Serialize, Deserialize)]
-pub(crate) struct ServedWith {
+pub(crate) struct ServedOnWire {
     #[serde(flatten)]
     pub(crate) served: Served,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) protections: Option<Protections>,
-    /// Short names of the points in the sender's descriptors at the HSDirs. Empty unless the sender
+    /// This address's entry of the sender's [`AcceptedPointNames`]. Empty unless the sender
     /// publishes.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) accepted_points: Option<Vec<u32>>,
 }
 
-impl ServedWith {
+impl ServedOnWire {
     pub(crate) fn accepted_points_len(&self) -> usize {
         self.accepted_points.as_ref().map_or(0, Vec::len)
     }
@@ -129,7 +137,7 @@ pub(crate) enum Request {
     Raft(RaftQuestion),
     /// Commit this command; answered with [`Committed`], or with `None` if it was not committed.
     Propose(Written),
-    /// The sender's status; answered with a [`Standing`].
+    /// The sender's status; answered with a [`ReportAnswer`].
     Report {
         report: Report,
         /// The log index of the last command that the sender has applied.
@@ -139,23 +147,23 @@ pub(crate) enum Request {
         /// The number of open circuits of the sender's clients.
         #[serde(default)]
         clients: u64,
-        /// Bytes a second from and to the sender's clients.
+        /// The sender's traffic in bytes per second: `(from clients, to clients)`.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         traffic: Option<(u64, u64)>,
     },
-    /// Is this member still running? Answered with `()`.
+    /// Checks that the receiver is still running; answered with `()`.
     Lives,
-    /// Asks for the token by which this member's process identifies itself when it connects.
-    /// Answered with the token.
+    /// Asks for the random token by which the receiver's process identifies itself on the links
+    /// that it opens. Answered with the token.
     Token,
     /// The services that the sender serves; answered with `()`.
-    Serves(Vec<ServedWith>),
-    /// Is the receiver a member of a cluster, or in rediscovery? Answered with a [`Met`].
+    Serves(Vec<ServedOnWire>),
+    /// Asks whether the receiver is a member or in rediscovery; answered with a [`MeetAnswer`].
     Meet,
-    /// Admit the sender; answered with an [`Answer`].
+    /// Admit the sender to the cluster; answered with a [`JoinAnswer`].
     Join(Arrival),
-    /// A new member is listening: replicate the log to it, and let it vote. Answered with whether
-    /// that was done.
+    /// The new member `id` now accepts links: replicate the Raft log to it, and let it vote.
+    /// Answered with whether that was done.
     Ready {
         id: MemberId,
         peer: Peer,
@@ -175,7 +183,8 @@ pub(crate) enum Request {
     },
     /// The sender has moved to these addresses; answered with `()`.
     Moved(Vec<String>),
-    /// For the vault, from any machine of the cluster, whether or not it is a member now.
+    /// A call to the receiver's vault, which holds the service keys. Any machine of the cluster may
+    /// send it, even while it is not a member.
     Vault(VaultCall),
 }
 
@@ -186,19 +195,20 @@ impl Request {
     }
 }
 
-/// The answer to [`Request::Report`]: whether the sender is still a member.
+/// The answer to [`Request::Report`]: whether the reporting machine is still a member.
 #[derive(Serialize, Deserialize)]
-pub(crate) enum Standing {
+pub(crate) enum ReportAnswer {
     Member,
     Removed,
-    /// The sender is a member, and its list of members is outdated.
+    /// The reporting machine is a member, but its list of members is outdated. Has the newer list.
     Behind(MemberList),
 }
 
-/// Another member's list of members. It is used until the local log has caught up.
+/// The cluster's members, as one member knows them. A receiver whose Raft log is behind uses this
+/// list until its log has caught up.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(crate) struct MemberList {
-    /// The log index that the list is from.
+    /// The log index of the state from which the list was taken.
     pub(crate) at: u64,
     pub(crate) members: BTreeMap<MemberId, Name32>,
 }
@@ -213,13 +223,13 @@ impl MemberList {
 /// A machine's request to become a member.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Arrival {
-    /// The ticket; a machine that was a member needs none.
+    /// The ticket that admits the machine. A former member needs none, unless it was evicted.
     pub ticket: Option<String>,
     /// The operator's name for the machine.
     pub name: String,
     /// The addresses at which other nodes reach the machine.
     pub addresses: Vec<String>,
-    /// The machine's weight in the draw of the publisher.
+    /// The machine's weight in the random choice of the next publisher.
     pub weight: u16,
     /// The machine's services, if it joins with a ticket. Empty from a version that does not send
     /// them.
@@ -238,30 +248,31 @@ pub(crate) struct Welcome {
 
 /// The answer to [`Request::Join`].
 #[derive(Serialize, Deserialize)]
-pub(crate) enum Answer {
+pub(crate) enum JoinAnswer {
     Welcome(Welcome),
     Refused(String),
-    /// The sender was never a member, or was evicted: it needs a ticket.
+    /// The joining machine was never a member, or was evicted: it needs a ticket.
     Stranger,
-    /// The members cannot decide now, for this reason. The sender should retry.
+    /// The members cannot decide now, for this reason. The joining machine should retry.
     Later(String),
 }
 
-/// The answer to [`Request::Meet`]: the state of the machine at an address.
+/// The answer to [`Request::Meet`]: the state of the answering machine.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) enum Met {
-    /// A member of a cluster that has a leader.
+pub(crate) enum MeetAnswer {
+    /// The machine is a member of `cluster`, which has a leader and this number of `members`.
     Member { cluster: ClusterId, members: u64 },
-    /// A machine in rediscovery, like the sender.
+    /// The machine is in rediscovery, and waits for the other machines.
     Waits {
-        /// The cluster that it was in last.
+        /// The cluster that the machine was in last.
         cluster: ClusterId,
-        /// The log index of the last change of members that it knows.
+        /// The log index of the last change of members or voters that the machine knows of.
         changed: u64,
     },
-    /// A member of the given cluster, which the sender can join only with a ticket.
+    /// The machine is a member of this cluster, which the asker can join only with a ticket.
     Stranger(ClusterId),
-    /// A member that has no leader now.
+    /// The machine is a member, but cannot answer now: it has no leader or quorum, or its log is
+    /// behind.
     Nothing,
 }
 

@@ -1,7 +1,9 @@
-//! Raft, by the crate `openraft`, in memory only: log, state machine and network.
+//! Raft consensus between a cluster's members, built on the crate `openraft`. This file declares
+//! the types with which `openraft` is instantiated; the rest of the crate uses [`engine::RaftLog`].
 //!
-//! A restarted process is a new member with an unused number. So no member ever returns with an
-//! older log, and the log needs no disk: a majority of live members knows every committed entry.
+//! The log is kept only in memory. That is safe because a restarted process joins as a new member,
+//! with a new ID. So no member ever returns with an older log, and a majority of live members knows
+//! every committed entry.
 
 pub mod engine;
 pub mod log;
@@ -24,7 +26,7 @@ use serde::{Deserialize, Serialize};
 use crate::command::{Name32, Outcome, Written};
 
 openraft::declare_raft_types!(
-    /// What our Raft is made of.
+    /// The types of this cluster's Raft. A log entry has a command as JSON (`Written`).
     pub Types:
         D = Written,
         R = Outcome,
@@ -33,12 +35,12 @@ openraft::declare_raft_types!(
         AsyncRuntime = openraft_rt_tokio::TokioRuntime,
 );
 
-/// Where a member is reached.
+/// The identity and addresses of a member's machine.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Peer {
-    /// Its machine's key.
+    /// The machine's public identity key.
     pub machine: Name32,
-    /// Its addresses, the best first, as a link takes them.
+    /// The machine's addresses, in the order in which they are tried.
     pub addresses: Vec<String>,
 }
 
@@ -50,10 +52,11 @@ impl std::fmt::Display for Peer {
 
 type Leader = leader_id_adv::LeaderId<u64, u64>;
 
-/// What an entry of the log holds.
+/// The contents of a log entry.
 type Payload = EntryPayload<Written, u64, Peer>;
 
-/// [`Types`], or the same with another runtime: simulations have one with a clock of its own.
+/// A type configuration that equals [`Types`] except for its async runtime. Code is generic over
+/// this trait so that simulations can run it on a runtime with a simulated clock.
 pub trait RaftTypes:
     RaftTypeConfig<
         D = Written,

@@ -1,21 +1,25 @@
-//! Former members of a cluster find each other again.
+//! Lets the former members of a cluster find each other again, after a restart or a network
+//! partition. `Membership` calls [`gather`] whenever this machine has a stored cluster but is not a
+//! member.
 //!
-//! Each machine polls the others, and acts on their answers:
+//! A machine in rediscovery is *waiting*. It polls the other machines, and acts on their answers.
+//! To *refound* the cluster is to found a new one, which the others can join without a ticket.
 //!
-//! | answers | step |
+//! | answers | action |
 //! |---|---|
-//! | a member's cluster has a leader | join that cluster, without a ticket |
+//! | some machine is in a cluster that has a leader | join that cluster, without a ticket |
 //! | otherwise, most former voters are waiting | the machine with the newest state refounds |
 //! | otherwise | keep polling, until a timeout |
 //!
-//! After the timeout the waiting machines refound the cluster anyway ([`Founding::lost`]). The
-//! absent machines may be gone for good or may still be a cluster, so the new cluster publishes
-//! only if the HSDirs have no usable descriptor.
+//! A cluster that was refounded by a majority publishes nothing until that many machines have
+//! joined it ([`Founding::members_min`]). A waiting machine joins at most one cluster.
 //!
-//! A waiting machine is in no cluster, and later joins at most one. A refounded cluster
-//! publishes nothing until a majority of the former voters has joined ([`Founding::members_min`]).
-//! Machines that remember different voters may found two clusters: members search for another
-//! cluster (`find_better`), and the smaller one joins the larger.
+//! After the timeout the waiting machines refound the cluster without a majority, and record the
+//! absent machines as *lost* ([`Founding::lost`]). Those may still run a cluster of their own, so
+//! the new cluster publishes only if the HSDirs have no usable descriptor.
+//!
+//! Machines that remember different voters may found two clusters. So members keep searching for
+//! another cluster (`find_better_cluster`), and the members of the smaller one join the larger.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -35,25 +39,26 @@ use crate::limits::{
     CLUSTER_ADDRESSES_MAX, CLUSTER_GATHER_MS, CLUSTER_LINK_IDLE_SECONDS_MAX, CLUSTER_OTHERS_SECONDS,
 };
 use crate::link::{ClusterId, Link, LinkError, Route};
-use crate::member::answers::{LinkSlot, answer_each, answer_vault, frame_bytes_max};
+use crate::member::answers::{LinkSlot, accept_links, answer_vault, frame_bytes_max};
 use crate::member::{Founding, Host, Member, MemberError};
-use crate::protocol::{Met, Request};
+use crate::protocol::{MeetAnswer, Request};
 use crate::ticket::PeerEndpoint;
 
 const POLL: Duration = Duration::from_millis(CLUSTER_GATHER_MS);
 
-/// Addresses that machines have reported since the membership was stored.
+/// The new addresses of machines that have moved since the membership was stored, as those machines
+/// have reported them.
 #[derive(Clone, Default)]
-struct Moves(Arc<Mutex<BTreeMap<Name32, Vec<String>>>>);
+struct MovedAddresses(Arc<Mutex<BTreeMap<Name32, Vec<String>>>>);
 
-impl Moves {
+impl MovedAddresses {
     fn note(&self, machine: Name32, mut addresses: Vec<String>) {
         addresses.truncate(CLUSTER_ADDRESSES_MAX);
         self.0.lock().unwrap_or_else(PoisonError::into_inner).insert(machine, addresses);
     }
 
-    /// The endpoints at which to try a machine, in order. A clone of the machine can report
-    /// addresses too, so the stored addresses come first.
+    /// Returns the endpoints at which to try a machine, in order. The stored addresses come first,
+    /// because a report may be from an impostor that has a copy of the machine's key.
     fn endpoints(&self, stored: &PeerEndpoint) -> Vec<PeerEndpoint> {
         let reported = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         let moved = reported.get(&stored.machine).cloned();
@@ -68,13 +73,15 @@ enum Step {
     Join(PeerEndpoint),
     /// Refound the cluster.
     Found(Founding),
-    /// Stay outside the cluster: the members no longer know this machine.
+    /// Stay outside the cluster: this machine was evicted, and needs a ticket.
     Stay,
 }
 
-/// Rejoin the cluster of `membership` or its successor; tries until the future is dropped.
-/// `listener` is bound to the host's address. Once `timeout` has passed, the waiting machines
-/// refound the cluster without the absent machines.
+/// Runs rediscovery until this machine has rejoined or refounded the cluster of `membership`, and
+/// returns the new member.
+///
+/// `listener` must be bound to the address of `host`. Once `timeout` has passed, the waiting
+/// machines refound the cluster without the absent machines.
 ///
 /// # Errors
 /// [`Rejection::Stranger`] if this machine was evicted and needs a ticket. An I/O error if the
@@ -85,33 +92,33 @@ pub async fn gather(
     (listener, timeout): (&std::net::TcpListener, Duration),
 ) -> Result<Member, MemberError> {
     let refound_at = clock::now() + timeout;
-    let mut logged = None;
-    let moves = Moves::default();
+    let mut logged_refusal = None;
+    let moves = MovedAddresses::default();
     let me = host.identity.public();
     // `doors` has the endpoints of all stored machines, including this one.
     let peers: Vec<&PeerEndpoint> =
         membership.doors.iter().filter(|endpoint| endpoint.machine != me).collect();
     loop {
-        let shared = share(listener)?;
-        // The machine stops answering once the step is known.
+        let poll_listener = clone_listener(listener)?;
+        // Answer the other machines' polls only until this machine has decided on its step.
         let step = tokio::select! {
             step = poll(host, membership, &peers, &moves, refound_at) => step,
-            never = answer_peers(host, membership, &moves, shared) => match never {},
+            never = answer_peers(host, membership, &moves, poll_listener) => match never {},
         };
         match step {
             Step::Join(endpoint) => {
-                match Member::join(host.clone(), &[endpoint], share(listener)?).await {
+                match Member::join(host.clone(), &[endpoint], clone_listener(listener)?).await {
                     Ok(member) => return Ok(member),
                     Err(error @ MemberError::Refused(Rejection::Stranger)) => return Err(error),
-                    Err(MemberError::NotLetIn(why)) if logged.as_ref() != Some(&why) => {
+                    Err(MemberError::NotLetIn(why)) if logged_refusal.as_ref() != Some(&why) => {
                         tracing::warn!("the cluster does not let this node in: {why}");
-                        logged = Some(why);
+                        logged_refusal = Some(why);
                     }
                     Err(error) => tracing::debug!("this machine is not let in yet: {error}"),
                 }
             }
             Step::Found(founding) => {
-                return Member::found(host.clone(), founding, share(listener)?).await;
+                return Member::found(host.clone(), founding, clone_listener(listener)?).await;
             }
             Step::Stay => return Err(Rejection::Stranger.into()),
         }
@@ -123,67 +130,72 @@ async fn poll(
     host: &Host,
     membership: &StoredMembership,
     peers: &[&PeerEndpoint],
-    moves: &Moves,
+    moves: &MovedAddresses,
     refound_at: Duration,
 ) -> Step {
     let me = host.identity.public();
-    let own = membership.doors.iter().find(|endpoint| endpoint.machine == me);
-    let has_moved = own.is_some_and(|endpoint| endpoint.addresses != host.arrival.addresses);
-    let meet = |endpoints: Vec<PeerEndpoint>| async move {
+    let own_endpoint = membership.doors.iter().find(|endpoint| endpoint.machine == me);
+    let has_moved =
+        own_endpoint.is_some_and(|endpoint| endpoint.addresses != host.arrival.addresses);
+    let ask_machine = |endpoints: Vec<PeerEndpoint>| async move {
         for endpoint in endpoints {
             if has_moved {
                 host.send_addresses(&endpoint).await;
             }
-            if let Ok(met) = host.meet(&endpoint).await {
-                return Some((endpoint, met));
+            if let Ok(answer) = host.meet(&endpoint).await {
+                return Some((endpoint, answer));
             }
         }
         None
     };
     loop {
         tokio::time::sleep(POLL).await;
-        let met = join_all(peers.iter().map(|peer| meet(moves.endpoints(peer)))).await;
-        let met: Vec<(&PeerEndpoint, Met)> =
-            met.iter().flatten().map(|(endpoint, met)| (endpoint, *met)).collect();
-        if let Some(step) = decide(me, membership, &met, clock::now() >= refound_at) {
+        let answers = join_all(peers.iter().map(|peer| ask_machine(moves.endpoints(peer)))).await;
+        let answers: Vec<(&PeerEndpoint, MeetAnswer)> =
+            answers.iter().flatten().map(|(endpoint, answer)| (endpoint, *answer)).collect();
+        if let Some(step) = decide(me, membership, &answers, clock::now() >= refound_at) {
             return step;
         }
     }
 }
 
-/// Returns the next step, given the answers in `met`, or `None` to poll again. `is_timed_out`:
-/// whether the wait for absent machines has ended.
+/// Returns the next step, given the other machines' `answers`, or `None` to poll again.
+/// `is_timed_out` is whether the wait for absent machines has ended.
 fn decide(
     me: Name32,
     membership: &StoredMembership,
-    met: &[(&PeerEndpoint, Met)],
+    answers: &[(&PeerEndpoint, MeetAnswer)],
     is_timed_out: bool,
 ) -> Option<Step> {
-    let found = met.iter().filter_map(|(endpoint, met)| match met {
-        Met::Member { cluster, members } => Some((*members, Reverse(*cluster), *endpoint)),
+    let clusters = answers.iter().filter_map(|(endpoint, answer)| match answer {
+        MeetAnswer::Member { cluster, members } => Some((*members, Reverse(*cluster), *endpoint)),
         _ => None,
     });
     // Prefer the cluster with more members, then the lower cluster ID.
-    if let Some((_, _, endpoint)) = found.max_by_key(|(members, cluster, _)| (*members, *cluster)) {
+    let best = clusters.max_by_key(|(members, cluster, _)| (*members, *cluster));
+    if let Some((_, _, endpoint)) = best {
         return Some(Step::Join(endpoint.clone()));
     }
-    // `Met::Stranger` demands a ticket. From this machine's own cluster, that proves an eviction.
-    // From a different cluster it does so only if most of the former voters answer that way.
-    let refuses = |(endpoint, met): &&(&PeerEndpoint, Met)| {
-        matches!(met, Met::Stranger(_)) && membership.voters.contains(&endpoint.machine)
+    // The answer `Stranger` means that this machine needs a ticket. If it comes from this machine's
+    // former cluster, it proves an eviction. If it comes from another cluster, it proves one only
+    // if most of the former voters give that answer.
+    let refuses = |(endpoint, answer): &&(&PeerEndpoint, MeetAnswer)| {
+        matches!(answer, MeetAnswer::Stranger(_)) && membership.voters.contains(&endpoint.machine)
     };
-    let voters = membership.voters.iter().filter(|voter| **voter != me).count();
-    let is_evicted = met.iter().any(|(_, met)| *met == Met::Stranger(membership.cluster));
-    if is_evicted || met.iter().filter(refuses).count() > voters / 2 {
+    let other_voters = membership.voters.iter().filter(|voter| **voter != me).count();
+    let is_evicted =
+        answers.iter().any(|(_, answer)| *answer == MeetAnswer::Stranger(membership.cluster));
+    if is_evicted || answers.iter().filter(refuses).count() > other_voters / 2 {
         return Some(Step::Stay);
     }
-    let waiting = met.iter().filter_map(|(endpoint, met)| match met {
-        Met::Waits { cluster, changed } if *cluster == membership.cluster => {
+    let waiting = answers.iter().filter_map(|(endpoint, answer)| match answer {
+        MeetAnswer::Waits { cluster, changed } if *cluster == membership.cluster => {
             Some((*changed, Reverse(endpoint.machine)))
         }
         _ => None,
     });
-    // The machine with the newest state knows the last voters and the evicted machines.
+    // Only the waiting machine with the newest state may refound, because it knows the latest
+    // voters and evictions. In a tie, the lowest key wins.
     let waiting: BTreeSet<(u64, Reverse<Name32>)> =
         waiting.chain([(membership.changed, Reverse(me))]).collect();
     if waiting.last().is_none_or(|(_, best)| best.0 != me) {
@@ -201,8 +213,8 @@ fn decide(
     is_timed_out.then(|| Step::Found(founding_without_absent(membership, is_waiting)))
 }
 
-/// Returns the founding of a new cluster in which every machine that is not `is_waiting` counts as
-/// lost.
+/// Returns the terms for refounding the cluster without a majority. Every machine for which
+/// `is_waiting` returns `false` is recorded as lost. An [`Away`] is a machine's key with its name.
 pub(crate) fn founding_without_absent(
     membership: &StoredMembership,
     is_waiting: impl Fn(&Away) -> bool,
@@ -214,8 +226,8 @@ pub(crate) fn founding_without_absent(
     }
 }
 
-/// Machines that may form another cluster: all machines that may rejoin without a ticket, voters or
-/// not, and the machines that were lost earlier.
+/// Returns the machines that could form another cluster. These are all machines that may rejoin
+/// without a ticket, whether or not they were voters, and those lost at an earlier refounding.
 fn known_and_lost(membership: &StoredMembership) -> impl Iterator<Item = Away> {
     let StoredMembership { names, lost, .. } = membership;
     let machines = membership.known();
@@ -229,9 +241,10 @@ fn known_and_lost(membership: &StoredMembership) -> impl Iterator<Item = Away> {
     known.chain(lost_earlier)
 }
 
-/// Returns when one of `endpoints` is in a cluster that this machine should join: one with more
-/// members, or with as many members and a lower cluster ID.
-pub(crate) async fn find_better(
+/// Polls the machines in `endpoints` that are not in the cluster of `member`. Returns once one of
+/// them is in a *better* cluster, which this machine should join. A cluster is better if it has
+/// more members, or as many members and a lower cluster ID.
+pub(crate) async fn find_better_cluster(
     host: &Host,
     member: &Member,
     endpoints: impl Fn() -> Vec<PeerEndpoint>,
@@ -246,61 +259,66 @@ pub(crate) async fn find_better(
             .into_iter()
             .filter(|endpoint| !machines.contains(&endpoint.machine))
             .collect();
-        let is_better =
-            |met: &Result<Met, LinkError>| met.as_ref().is_ok_and(|met| is_better(met, ours));
+        let is_better = |answer: &Result<MeetAnswer, LinkError>| {
+            answer.as_ref().is_ok_and(|answer| is_better(answer, ours))
+        };
         if join_all(absent.iter().map(|endpoint| host.meet(endpoint))).await.iter().any(is_better) {
             return;
         }
     }
 }
 
-/// Whether `met` is in a better cluster than `cluster`, whose size is `members`.
-fn is_better(met: &Met, (cluster, members): (ClusterId, u64)) -> bool {
-    match *met {
-        Met::Member { cluster: their_id, members: their_size } if their_id != cluster => {
+/// Whether the machine that gave `answer` is in a better cluster than `cluster`, which has this
+/// number of `members`.
+fn is_better(answer: &MeetAnswer, (cluster, members): (ClusterId, u64)) -> bool {
+    match *answer {
+        MeetAnswer::Member { cluster: their_id, members: their_size } if their_id != cluster => {
             (their_size, Reverse(their_id)) > (members, Reverse(cluster))
         }
         _ => false,
     }
 }
 
-/// Duplicate the listener's socket. The member and rediscovery accept on it in turn.
+/// Duplicates the listener's socket. Rediscovery and each new member need their own handle, because
+/// they accept links on the same socket, one after the other.
 ///
 /// # Errors
 /// The I/O error of duplicating or registering the socket.
-pub(crate) fn share(listener: &std::net::TcpListener) -> Result<TcpListener, MemberError> {
-    let shared = listener.try_clone().and_then(TcpListener::from_std);
-    shared.map_err(|error| MemberError::Link(LinkError::Io(error)))
+pub(crate) fn clone_listener(listener: &std::net::TcpListener) -> Result<TcpListener, MemberError> {
+    let cloned = listener.try_clone().and_then(TcpListener::from_std);
+    cloned.map_err(|error| MemberError::Link(LinkError::Io(error)))
 }
 
-/// Answer the other machines' polls with [`Met::Waits`], for as long as the future is polled.
+/// Answers the other machines' polls with [`MeetAnswer::Waits`], until the future is dropped.
 async fn answer_peers(
     host: &Host,
     membership: &StoredMembership,
-    moves: &Moves,
+    moves: &MovedAddresses,
     listener: TcpListener,
 ) -> Infallible {
     let known: BTreeSet<Name32> =
         membership.doors.iter().map(|endpoint| endpoint.machine).collect();
     let known = Arc::new(known);
-    let waits = Met::Waits { cluster: membership.cluster, changed: membership.changed };
+    let own_answer = MeetAnswer::Waits { cluster: membership.cluster, changed: membership.changed };
     let serve = |stream, slot| {
         let (host, known, moves) = (host.clone(), Arc::clone(&known), moves.clone());
         async move {
-            let _held: LinkSlot = slot;
-            answer_link(stream, &host, &known, &moves, waits).await
+            // The link counts against the limit of open links until this slot is dropped.
+            let _slot: LinkSlot = slot;
+            answer_link(stream, &host, &known, &moves, own_answer).await
         }
     };
-    answer_each(listener, |_| false, serve).await
+    accept_links(listener, |_| false, serve).await
 }
 
-/// Answer one request on a link, or a series of vault calls.
+/// Serves one incoming link from a `known` machine. Answers a poll with `own_answer`, or records a
+/// move, and then closes the link. Calls to the vault, which holds the keys, keep the link open.
 async fn answer_link(
     stream: TcpStream,
     host: &Host,
     known: &BTreeSet<Name32>,
-    moves: &Moves,
-    waits: Met,
+    moves: &MovedAddresses,
+    own_answer: MeetAnswer,
 ) -> Result<(), LinkError> {
     let mut link = Link::accept(stream, &host.identity).await?;
     if !known.contains(&link.peer()) {
@@ -311,17 +329,19 @@ async fn answer_link(
     loop {
         let read = tokio::time::timeout(timeout, link.read_up_to(bytes_max)).await;
         let (route, request): (Route, Request) = read.unwrap_or(Err(LinkError::Silent))?;
-        let back = Route { from: route.to, to: route.from, ..route };
+        let reply_route = Route { from: route.to, to: route.from, ..route };
         match request {
             _ if access(&request, Caller::Known) == Access::Refused => {
                 return Err(LinkError::Io(io::ErrorKind::NotConnected.into()));
             }
-            Request::Meet => return link.write(back, &waits).await,
+            Request::Meet => return link.write(reply_route, &own_answer).await,
             Request::Moved(addresses) => {
                 moves.note(link.peer(), addresses);
-                return link.write(back, &()).await;
+                return link.write(reply_route, &()).await;
             }
-            Request::Vault(call) => answer_vault(&*host.keeper, call, &mut link, back).await?,
+            Request::Vault(call) => {
+                answer_vault(&*host.keeper, call, &mut link, reply_route).await?;
+            }
             // Only a member can answer any other request.
             _ => return Err(LinkError::Io(io::ErrorKind::NotConnected.into())),
         }

@@ -1,5 +1,6 @@
-//! Tests that the files and a ticket from released versions are still read. `raft::released` tests
-//! the frames.
+//! Tests that this version still reads the state files and a ticket that released versions have
+//! written. The fixtures are in `tests/no_network/released/stored`, in a directory for each commit.
+//! `raft::released` does the same for the messages between nodes.
 
 use std::path::{Path, PathBuf};
 
@@ -13,13 +14,13 @@ use crate::keys::vault::record::VaultRecord;
 use crate::ledger::{Ledger, Rounds};
 use crate::ticket::{Grant, Ticket};
 
-/// The identities of the two machines.
+/// The identities of the two machines in the fixtures' cluster, `node-a` and `node-b`.
 const MACHINES: [&str; 2] = [
     "d49126ba0ec9cef2bc718ba3a8a848cefa35ba83250a871fb061dda1d3a33d58",
     "68beabc6af5b88ff89f1e5f635a4339d33fb1763a1b8d1a1da139fa34b424146",
 ];
 
-/// A file of the second machine.
+/// The path of a fixture, relative to the files that `node-b` has stored.
 fn fixture(name: &str) -> PathBuf {
     let stored = rustbalance_types::testing::repository().join("tests/no_network/released/stored");
     stored.join("17311ff/node").join(name)
@@ -41,7 +42,7 @@ fn the_members_that_a_release_has_stored_are_read_and_written_alike() {
     let stored = loaded.expect("the fixture exists");
     assert_eq!(u128::from_be_bytes(stored.cluster), 0x030e_67e6_37ab_b56a_be48_ced1_c4c6_945b);
     assert_eq!((stored.changed, &stored.voters[..]), (10, &machines()[..]));
-    let names: Vec<_> = stored.names.iter().map(|away| (away.machine, &*away.name)).collect();
+    let names: Vec<_> = stored.names.iter().map(|node| (node.machine, &*node.name)).collect();
     assert_eq!(names, [(machines()[0], "node-a"), (machines()[1], "node-b")]);
     assert_eq!(stored.doors[0].addresses, ["127.0.0.1:47821"]);
     let directory = tempfile::tempdir().expect("a temporary directory");
@@ -52,7 +53,8 @@ fn the_members_that_a_release_has_stored_are_read_and_written_alike() {
 #[test]
 fn the_rounds_that_a_release_has_stored_are_read_and_written_alike() {
     let rounds = Rounds::load(&fixture("state"));
-    let confessed = rounds.all().map(|round| match round.unknown_to(&Ledger::default()) {
+    // For a round of uploads that the ledger lacks, a member proposes `Confess` to record it.
+    let reported = rounds.all().map(|round| match round.command_if_missing(&Ledger::default()) {
         Some(Command::Confess { counter, documents, .. }) => (counter, documents),
         other => panic!("{other:?}"),
     });
@@ -60,7 +62,7 @@ fn the_rounds_that_a_release_has_stored_are_read_and_written_alike() {
         (15_308_782, vec![273_074_560_457_587_825_300_820_875_510_185_480_477]),
         (6_817_104, vec![129_081_809_026_199_112_330_055_219_711_118_683_014]),
     ];
-    assert_eq!(confessed.collect::<Vec<_>>(), expected);
+    assert_eq!(reported.collect::<Vec<_>>(), expected);
     let directory = tempfile::tempdir().expect("a temporary directory");
     rounds.write(directory.path());
     let written = text(&directory.path().join("published.json"));
@@ -72,13 +74,14 @@ fn the_grants_evictions_and_locks_that_a_release_has_stored_hold() {
     for (name, grants, evicted) in [("evicted", 1, 1), ("unlocked", 3, 0)] {
         let directory = fixture("../../9a7d4dd").join(name);
         let record = VaultRecord::load(&directory).expect("the release's file is read");
-        let ours = serde_json::to_value(record).expect("a record is JSON");
-        let theirs: Value = text(&directory.join("grants.json")).parse().expect("a file is JSON");
-        for (field, value) in theirs.as_object().expect("a record is an object") {
-            assert_eq!(&ours[field], value, "{name}: {field}");
+        let rewritten = serde_json::to_value(record).expect("a record is JSON");
+        let original: Value = text(&directory.join("grants.json")).parse().expect("a file is JSON");
+        for (field, value) in original.as_object().expect("a record is an object") {
+            assert_eq!(&rewritten[field], value, "{name}: {field}");
         }
-        assert_eq!(ours["evicted"].as_object().map(|machines| machines.len()), Some(evicted));
-        let signed = serde_json::from_value::<Vec<MasterSigned<NodeGrant>>>(ours["grants"].clone());
+        assert_eq!(rewritten["evicted"].as_object().map(|machines| machines.len()), Some(evicted));
+        let signed =
+            serde_json::from_value::<Vec<MasterSigned<NodeGrant>>>(rewritten["grants"].clone());
         let signed = signed.expect("they were written as grants");
         assert_eq!(signed.iter().filter(|grant| grant.is_authentic()).count(), grants, "{name}");
     }

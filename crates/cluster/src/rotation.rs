@@ -1,11 +1,13 @@
-//! Rotates the publish permit: [`Rotation`] on the leader, [`Tenure`] on the publisher. Neither
-//! reads a clock or proposes a command, so simulations drive both.
+//! Rotates the publish permit: the right of one member of the cluster, the publisher, to upload
+//! descriptors. The permit is a lease: it ends unless the publisher renews it.
 //!
-//! ```text
-//!   leader: Rotation --Assign--> log --> publisher: Tenure --Renew, every third of a lease--> log
-//!              ^ no renewal for a lease, not able any more, its time is over                   |
-//!              '-------------------------------------------------------------------------------'
-//! ```
+//! * The Raft leader runs [`Rotation`], which decides when to assign the permit anew: when the
+//!   publisher has not renewed it in time, reports that it cannot publish, or has published for
+//!   [`Times::rotation`].
+//! * The publisher renews the permit through the Raft log, three times per [`Times::lease`].
+//!   [`Tenure`] is the publisher's own record of when the permit expires.
+//!
+//! Neither type reads a clock or proposes a command. `node` does that, and so do the simulations.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -16,82 +18,92 @@ use crate::command::{Command, FencingToken, MemberId};
 use crate::draw::{MEMBERS_WITHOUT_LEADER, draw};
 use crate::state::{Lease, State};
 
-/// The durations of a lease and of a publisher's turn.
+/// The time limits of the publish permit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Times {
-    /// Time without a renewal, after which another member gets the publish permit.
+    /// How long the permit lasts without a renewal. After that, the leader assigns it anew.
     pub lease: Duration,
-    /// How long one member publishes.
+    /// How long one member publishes before the leader draws a publisher again.
     pub rotation: Duration,
 }
 
-/// The leader's side: keeps the publish permit with an able member. All times are monotonic.
+/// The leader's side: keeps the permit with a member that can publish. All times are monotonic.
 #[derive(Debug)]
 pub struct Rotation {
     times: Times,
-    /// The lease as last seen, when it was first seen, and when it was last renewed.
-    seen: Option<(Lease, Duration, Duration)>,
+    /// The lease at the last call of [`Self::decide`], the time when the leader first saw its
+    /// token, and the time when the leader saw its last renewal.
+    observed_lease: Option<(Lease, Duration, Duration)>,
 }
 
 impl Rotation {
-    /// An existing lease counts from the first call of [`Self::decide`].
+    /// Creates the leader's side. If a member already has the permit, its time limits count from
+    /// the first call of [`Self::decide`].
     pub fn new(times: Times) -> Rotation {
-        Rotation { times, seen: None }
+        Rotation { times, observed_lease: None }
     }
 
-    /// The command to propose at `now`, if any. `able` members could publish; those that have
-    /// `given_up` report that they cannot. A publisher that is merely silent keeps its lease.
+    /// Returns the command that assigns the permit, if a new assignment is due at `now`.
+    ///
+    /// `able` are the members that could publish. `unable` are the members that have reported that
+    /// they cannot. A publisher in neither set keeps the permit until a time limit is reached.
     pub fn decide(
         &mut self,
         now: Duration,
         state: &State,
-        (able, given_up): (&BTreeSet<MemberId>, &BTreeSet<MemberId>),
+        (able, unable): (&BTreeSet<MemberId>, &BTreeSet<MemberId>),
         leader: MemberId,
         rng: &mut dyn CryptoRng,
     ) -> Option<Command> {
-        let grant = state.publisher();
-        self.seen = grant.map(|grant| match self.seen {
-            Some((before, since, renewed)) if before.token == grant.token => {
-                (grant, since, if before == grant { renewed } else { now })
+        let current = state.publisher();
+        self.observed_lease = current.map(|current| match self.observed_lease {
+            Some((before, since, renewed)) if before.token == current.token => {
+                (current, since, if before == current { renewed } else { now })
             }
-            _ => (grant, now, now),
+            _ => (current, now, now),
         });
         let Times { lease, rotation } = self.times;
-        let is_due = self.seen.is_none_or(|(grant, since, renewed)| {
-            let is_over = now.saturating_sub(since) >= rotation;
-            // The leader may hold the permit as the founder, or by an election.
-            let leads = grant.holder == leader && able.len() >= MEMBERS_WITHOUT_LEADER;
-            let is_silent = now.saturating_sub(renewed) >= lease;
-            given_up.contains(&grant.holder) || is_silent || is_over || leads
+        let is_due = self.observed_lease.is_none_or(|(current, since, renewed)| {
+            let is_time_to_rotate = now.saturating_sub(since) >= rotation;
+            // With enough able members the leader should not publish, so that one crash never takes
+            // both roles. It may have the permit because it founded the cluster, or because it was
+            // elected while it published.
+            let is_on_leader = current.holder == leader && able.len() >= MEMBERS_WITHOUT_LEADER;
+            let has_expired = now.saturating_sub(renewed) >= lease;
+            unable.contains(&current.holder) || has_expired || is_time_to_rotate || is_on_leader
         });
         let to = if is_due { draw(state, able, leader, rng) } else { None };
-        to.map(|to| Command::Assign { expect: grant.map(|grant| grant.token), to })
+        to.map(|to| Command::Assign { expect: current.map(|current| current.token), to })
     }
 }
 
-/// The publisher's side: whether its permit is still valid, by its own clock. The publisher counts
-/// from before it asks for a renewal, the leader from after the commit, so a publisher that is cut
-/// off stops before another begins. A connected publisher may learn of the end of its turn some
-/// milliseconds late: what it announces meanwhile is refused.
+/// The publisher's side: whether its permit is still valid, by its own clock.
+///
+/// The publisher counts the lease from before it asks for a renewal, and the leader counts it from
+/// after the commit. So a publisher that is cut off stops before another one begins.
+///
+/// A connected publisher may learn some milliseconds late that the permit was assigned anew. The
+/// log refuses the uploads that it announces meanwhile.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Tenure {
-    /// The permit, and when it expires.
-    held: Option<(FencingToken, Duration)>,
+    /// The permit's token, and when the permit expires; `None` without a permit.
+    permit: Option<(FencingToken, Duration)>,
 }
 
 impl Tenure {
-    /// A renewal proposed at `asked` was committed. The permit ends 1 % early, for clock drift.
-    pub fn renewed(&mut self, token: FencingToken, asked: Duration, lease: Duration) {
-        self.held = Some((token, asked + lease - lease / 100));
+    /// Records that a renewal, proposed at `asked_at`, was committed. The permit ends 1 % early, to
+    /// allow for clock drift.
+    pub fn renewed(&mut self, token: FencingToken, asked_at: Duration, lease: Duration) {
+        self.permit = Some((token, asked_at + lease - lease / 100));
     }
 
-    /// Another member has the permit.
+    /// Records that this member no longer has the permit.
     pub fn lost(&mut self) {
-        self.held = None;
+        self.permit = None;
     }
 
-    /// The permit, if it is valid at `now`.
+    /// Returns the permit's token, if the permit is valid at `now`.
     pub fn token(&self, now: Duration) -> Option<FencingToken> {
-        self.held.filter(|(_, until)| now < *until).map(|(token, _)| token)
+        self.permit.filter(|(_, until)| now < *until).map(|(token, _)| token)
     }
 }

@@ -1,5 +1,8 @@
-//! Checks that a joining machine has the cluster's services. The publisher publishes for all nodes,
-//! so a service that it lacks would be unreachable during its turn.
+//! Checks that a joining machine has configured the same services as the cluster. The member that
+//! answers the request to join calls `difference`.
+//!
+//! The nodes take turns to publish the descriptors for the whole cluster. If one node lacked a
+//! service, that service would be unreachable while that node is the publisher.
 
 use std::collections::BTreeMap;
 
@@ -8,30 +11,32 @@ use serde::{Deserialize, Serialize};
 /// A service, as a node has it configured.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Configured {
-    /// Its name there.
+    /// The service's name on that node.
     pub name: String,
-    /// Its address, with `.onion`; `None` while its keys have not come.
+    /// The service's address, with `.onion`; `None` until the node has received the service's keys.
     pub onion: Option<String>,
-    /// Keys of its `[[service]]` table that all nodes have to have alike, and their values.
+    /// The settings of the `[[service]]` table that must be equal on all nodes, by name.
     pub settings: BTreeMap<String, String>,
 }
 
 /// The first difference between a joining machine's services and the cluster's, as a message for
 /// that machine's operator.
-pub(crate) fn difference(comes: &[Configured], there: &[Configured]) -> Option<String> {
-    let same = |one: &Configured, all: &[Configured]| {
-        let by_address = all.iter().find(|other| one.onion.is_some() && other.onion == one.onion);
-        by_address.or_else(|| all.iter().find(|other| other.name == one.name)).cloned()
+pub(crate) fn difference(joining: &[Configured], cluster: &[Configured]) -> Option<String> {
+    let find_match = |service: &Configured, list: &[Configured]| {
+        let by_address =
+            list.iter().find(|other| service.onion.is_some() && other.onion == service.onion);
+        by_address.or_else(|| list.iter().find(|other| other.name == service.name)).cloned()
     };
-    if let Some(unknown) = comes.iter().find(|one| same(one, there).is_none()) {
+    if let Some(unknown) = joining.iter().find(|service| find_match(service, cluster).is_none()) {
         return Some(format!("the cluster has no [[service]] {:?}", unknown.name));
     }
-    there.iter().find_map(|theirs| {
-        let name = &theirs.name;
-        let Some(own) = same(theirs, comes) else {
+    // The messages are worded for the joining machine, so `own` is its side.
+    cluster.iter().find_map(|in_cluster| {
+        let name = &in_cluster.name;
+        let Some(own) = find_match(in_cluster, joining) else {
             return Some(format!("the cluster has a [[service]] {name:?}, and this node has none"));
         };
-        if own.onion.is_some() && theirs.onion.is_some() && own.onion != theirs.onion {
+        if own.onion.is_some() && in_cluster.onion.is_some() && own.onion != in_cluster.onion {
             return Some(format!(
                 "[[service]] {name:?} has another `key` here than in the cluster: copy that file, \
                  or write key = \"cluster\""
@@ -41,7 +46,7 @@ pub(crate) fn difference(comes: &[Configured], there: &[Configured]) -> Option<S
             let own = own.settings.get(key).filter(|own| *own != value)?;
             Some(format!("[[service]] {name:?} has {key} = {own} here and {value} in the cluster"))
         };
-        theirs.settings.iter().find_map(differs)
+        in_cluster.settings.iter().find_map(differs)
     })
 }
 

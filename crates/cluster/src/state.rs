@@ -1,12 +1,19 @@
-//! The replicated state. The same commands give the same state on every member: it reads no clock,
-//! no randomness and nothing else from outside.
+//! The state that the cluster replicates with Raft. Every member applies the commands of the log to
+//! its own [`State`]. The same commands give the same state everywhere, because this module reads
+//! no clock, no randomness and nothing else from outside.
 //!
-//! ```text
-//!   log: 0 founding   7 Admit -> member 7   9 Assign{to: 7} -> token 9   10 Publish{token: 9, ..}
-//!                                                                            | old token: refused
-//!                                                                            v
-//!                                                          counter of the blinded key, names
-//! ```
+//! | part of the state | meaning |
+//! |---|---|
+//! | members | one process of each machine; its ID is the log index of its admission |
+//! | publish permit | the right to upload descriptors, which one member has at a time |
+//! | ledger | the highest revision counter, and the descriptors' digests, for each blinded key |
+//! | selection | the machines whose introduction points the descriptors list |
+//! | used tickets | a ticket is a one-time text that admits a new machine |
+//!
+//! The permit's token is the log index of its assignment. A command with an older token is refused.
+//!
+//! A cluster that has lost its majority can be *refounded*: founded again, with a new log. The
+//! machines of the previous cluster that are silent at that time are called *lost*.
 //!
 //! Every collection is bounded: a full one causes a [`Rejection`], or drops its oldest entry.
 
@@ -24,7 +31,7 @@ use crate::limits::{
     CLUSTER_TEXT_BYTES_MAX, CLUSTER_TICKETS_MAX,
 };
 
-/// The members, the publish permit, the ledger and the selection.
+/// The replicated state. The names of its fields are part of the snapshots that members exchange.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct State {
     /// The log index of the last applied command.
@@ -35,24 +42,28 @@ pub struct State {
     #[serde(default)]
     votes_since: u64,
     members: BTreeMap<MemberId, MemberRecord>,
-    /// Machines that were members and were not evicted: they come back without a ticket. The
-    /// newest last.
+    /// The machines that may join without a ticket: they are or were members, and were not evicted.
+    /// The machine that was admitted most recently is last.
     known: VecDeque<Name32>,
-    /// Machines that were evicted, and when: tickets that were made before let them in no more.
+    /// The evicted machines, each with the log index of its eviction. A ticket that was made before
+    /// that index does not admit the machine.
     #[serde(default)]
     evicted: VecDeque<(Name32, u64)>,
-    /// No member may publish until there are so many.
+    /// No member may publish until the cluster has this many members. Set at the founding, and
+    /// reset to 0 when the permit is first assigned.
     members_min: u16,
-    /// Machines of the cluster before this one that were not heard since.
+    /// The machines of the previous cluster that have been silent since the refounding.
     #[serde(default)]
     lost: Vec<Away>,
     /// The lease of the member that may publish.
     publisher: Option<Lease>,
-    /// The machine that got the publish permit last.
+    /// The machine to which the publish permit was last assigned.
     before: Option<Name32>,
-    /// Tickets that were used and have not ended.
+    /// The nonce of each used ticket, and the Unix time until which it has to be remembered.
     tickets: Vec<(Name32, u64)>,
+    /// The ledger of published descriptors.
     published: Ledger,
+    /// The selection: the machines whose introduction points are published.
     #[serde(default)]
     naming: Selection,
 }
@@ -62,22 +73,22 @@ pub struct State {
 pub struct MemberRecord {
     /// The machine's identity.
     pub machine: Name32,
-    /// The operator's name for it.
+    /// The operator's name for the machine.
     pub name: String,
-    /// Where other members reach it.
+    /// The addresses at which other members reach this member.
     pub addresses: Vec<String>,
-    /// Its weight in the draw of the publisher.
+    /// The member's weight when the leader picks the publisher at random.
     pub weight: u16,
 }
 
-/// The publish permit, as the log has it.
+/// The current assignment of the publish permit. It ends unless its holder renews it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Lease {
-    /// Its number.
+    /// The permit's token: the log index of the assignment.
     pub token: FencingToken,
-    /// The member that has it.
+    /// The member that has the permit.
     pub holder: MemberId,
-    /// The log index of its last renewal.
+    /// The log index of the last renewal, or of the assignment if there was no renewal yet.
     pub renewed: u64,
 }
 
@@ -87,16 +98,16 @@ impl State {
         self.last = index;
         match entry.read() {
             Some(command) => {
-                let concerns = |command: &Command| {
+                let affects_members = |command: &Command| {
                     use Command::{Admit, Evict, Found, GiveUp, Remove};
                     matches!(
                         command,
                         Found { .. } | Admit { .. } | Remove { .. } | Evict { .. } | GiveUp { .. }
                     )
                 };
-                let changes = concerns(&command);
-                let outcome = self.follow(index, command).unwrap_or_else(Outcome::Refused);
-                if changes && !matches!(outcome, Outcome::Refused(_)) {
+                let changes_members = affects_members(&command);
+                let outcome = self.execute(index, command).unwrap_or_else(Outcome::Refused);
+                if changes_members && !matches!(outcome, Outcome::Refused(_)) {
                     self.changed = index;
                 }
                 outcome
@@ -105,43 +116,44 @@ impl State {
         }
     }
 
-    /// The members, by their numbers.
+    /// The members, by their IDs.
     pub fn members(&self) -> &BTreeMap<MemberId, MemberRecord> {
         &self.members
     }
 
-    /// Whether a machine comes without a ticket.
+    /// Whether a machine may join without a ticket.
     pub fn is_known(&self, machine: Name32) -> bool {
         self.known.contains(&machine)
     }
 
-    /// Whether this ticket has let a machine in.
+    /// Whether the ticket with this nonce has already admitted a machine.
     pub fn was_used(&self, nonce: Name32) -> bool {
         self.tickets.iter().any(|(used, _)| *used == nonce)
     }
 
-    /// Machines that come without a ticket.
+    /// The machines that may join without a ticket.
     pub fn known(&self) -> impl Iterator<Item = Name32> {
         self.known.iter().copied()
     }
 
-    /// Machines that may be a cluster of their own, which publishes: they were lost, and neither
-    /// were heard since nor given up.
+    /// The machines that were silent at the refounding, and have neither rejoined nor been evicted
+    /// since. They may have formed a cluster of their own, and may be publishing.
     pub fn lost(&self) -> &[Away] {
         &self.lost
     }
 
-    /// The names of [`Self::lost`] for `cluster evict`; the identity where a name is ambiguous.
+    /// For each machine of [`Self::lost`], the argument that `cluster evict` takes: the machine's
+    /// name, or its identity if another machine has the same name.
     pub fn lost_names(&self) -> Vec<String> {
         let names = || {
-            let members = self.members.values().map(|one| &one.name);
-            members.chain(self.lost.iter().map(|one| &one.name))
+            let members = self.members.values().map(|member| &member.name);
+            members.chain(self.lost.iter().map(|lost| &lost.name))
         };
-        let called = |one: &Away| match names().filter(|name| **name == one.name).count() {
-            1 => one.name.clone(),
-            _ => String::from(one.machine),
+        let label = |lost: &Away| match names().filter(|name| **name == lost.name).count() {
+            1 => lost.name.clone(),
+            _ => String::from(lost.machine),
         };
-        self.lost.iter().map(called).collect()
+        self.lost.iter().map(label).collect()
     }
 
     /// Whether a machine was evicted after this log index.
@@ -149,19 +161,20 @@ impl State {
         self.evicted.iter().any(|(evicted, at)| *evicted == machine && *at > after)
     }
 
-    /// No member may publish until so many have come, and vote.
+    /// How many members must have joined, and be voters, before any of them may publish.
     pub fn members_min(&self) -> usize {
         usize::from(self.members_min)
     }
 
-    /// Whether too few members have come for one of them to publish.
+    /// Whether fewer than [`Self::members_min`] members have joined, so that none may publish.
     pub fn lacks_members(&self) -> bool {
         self.members.len() < usize::from(self.members_min)
     }
 
-    /// Whether this was a member once, and is none any more.
+    /// Whether the member `id` was admitted, and has been removed since.
     pub fn has_removed(&self, id: MemberId) -> bool {
-        // The founder, member 0, comes with the first command.
+        // An ID is the log index of the admission, except that the founder has ID 0 and is admitted
+        // by the first command.
         self.last >= id.max(1) && !self.members.contains_key(&id)
     }
 
@@ -170,7 +183,7 @@ impl State {
         self.last
     }
 
-    /// This entry of the log says which members vote.
+    /// Record that the log entry at `index` has changed the set of Raft voters.
     pub fn note_votes(&mut self, index: u64) {
         self.votes_since = index;
     }
@@ -190,30 +203,31 @@ impl State {
         self.publisher
     }
 
-    /// The machine that got the publish permit last.
+    /// The machine to which the publish permit was last assigned.
     pub fn published_before(&self) -> Option<Name32> {
         self.before
     }
 
-    /// The machines whose introduction points are published.
+    /// Returns the selection: the machines whose introduction points are published.
     pub fn naming(&self) -> &Selection {
         &self.naming
     }
 
-    /// What was published.
+    /// Returns the ledger of the descriptors that the cluster has published.
     pub fn published(&self) -> &Ledger {
         &self.published
     }
 
-    fn follow(&mut self, index: u64, command: Command) -> Result<Outcome, Rejection> {
+    /// Carry out the command at log index `index`.
+    fn execute(&mut self, index: u64, command: Command) -> Result<Outcome, Rejection> {
         match command {
             Command::Found { machine, name, addresses, weight, known, members_min, lost } => {
-                // A machine that was let in can never found the cluster a second time.
+                // Only the first command may found the cluster: after it, some machine is known.
                 if !self.known.is_empty() {
                     return Err(Rejection::AlreadyThere);
                 }
                 self.members_min = members_min;
-                let lost = lost.into_iter().filter(|one| one.machine != machine);
+                let lost = lost.into_iter().filter(|lost| lost.machine != machine);
                 self.lost = lost.take(CLUSTER_MACHINES_MAX).collect();
                 let others = known.into_iter().filter(|known| *known != machine);
                 self.known.extend(others.take(CLUSTER_MACHINES_MAX - 1));
@@ -233,58 +247,62 @@ impl State {
             }
             Command::Evict { member } => {
                 let machine = self.members.get(&member).ok_or(Rejection::NoMember)?.machine;
-                let of_it = |(_, one): &(&MemberId, &MemberRecord)| one.machine == machine;
-                let all: Vec<MemberId> =
-                    self.members.iter().filter(of_it).map(|(id, _)| *id).collect();
-                all.into_iter().for_each(|id| self.remove(id));
-                self.shut_out(index, machine);
+                let on_machine = |(_, other): &(&MemberId, &MemberRecord)| other.machine == machine;
+                let ids: Vec<MemberId> =
+                    self.members.iter().filter(on_machine).map(|(id, _)| *id).collect();
+                ids.into_iter().for_each(|id| self.remove(id));
+                self.note_eviction(index, machine);
                 Ok(Outcome::Done)
             }
+            // Evicts a machine that is not a member now: it is lost, or merely absent.
             Command::GiveUp { machine } => {
-                let is_lost = self.lost.iter().any(|one| one.machine == machine);
-                let is_member = self.members.values().any(|one| one.machine == machine);
+                let is_lost = self.lost.iter().any(|lost| lost.machine == machine);
+                let is_member = self.members.values().any(|member| member.machine == machine);
                 if !is_lost && (is_member || !self.known.contains(&machine)) {
                     return Err(Rejection::NoMember);
                 }
-                self.lost.retain(|one| one.machine != machine);
-                self.shut_out(index, machine);
+                self.lost.retain(|lost| lost.machine != machine);
+                self.note_eviction(index, machine);
                 Ok(Outcome::Done)
             }
             Command::Assign { expect, to } => self.assign(index, expect, to),
             Command::Renew { token } => {
-                let grant = self.publisher.as_mut().filter(|grant| grant.token == token);
-                grant.ok_or(Rejection::OldToken)?.renewed = index;
+                let lease = self.publisher.as_mut().filter(|lease| lease.token == token);
+                lease.ok_or(Rejection::OldToken)?.renewed = index;
                 Ok(Outcome::Done)
             }
             Command::Publish { token, key, counter, documents } => {
-                self.publisher.filter(|grant| grant.token == token).ok_or(Rejection::OldToken)?;
+                self.publisher.filter(|lease| lease.token == token).ok_or(Rejection::OldToken)?;
                 if self.published.of(key).is_some_and(|before| before.counter >= counter) {
                     return Err(Rejection::OldCounter);
                 }
                 self.published.publish(index, key, counter, documents).map(|()| Outcome::Done)
             }
+            // Records descriptors that a member has published outside this cluster.
             Command::Confess { key, counter, documents } => {
-                let counter = counter.min(self.highest(key));
+                let counter = counter.min(self.counter_max(key));
                 self.published.note(key, counter, documents).map(|()| Outcome::Done)
             }
             Command::Name { expect, naming } => self.select(index, expect, naming),
         }
     }
 
-    /// The highest counter that a member may claim: otherwise one member could use up all counters.
-    /// A higher counter at an HSDir is found by that HSDir's refusal.
-    fn highest(&self, key: Name32) -> u64 {
+    /// The highest revision counter that a member may claim for the blinded key `key`. Without this
+    /// cap, one member could use up all counters. If an HSDir really has a higher counter, the
+    /// publisher finds that out when the HSDir refuses an upload.
+    fn counter_max(&self, key: Name32) -> u64 {
         let known = self.published.of(key).map_or(0, |known| known.counter);
         known.saturating_add(CLUSTER_COUNTER_LEAP_MAX)
     }
 
-    /// Another member's command, with its revision counter capped.
+    /// Caps the revision counter in a `Publish` command that another member has proposed, so that
+    /// the counter cannot leap far ahead of the ledger. Returns other commands unchanged.
     pub fn without_leap(&self, written: Written) -> Written {
         match written.read() {
             Some(Command::Publish { token, key, counter, documents })
-                if counter > self.highest(key) =>
+                if counter > self.counter_max(key) =>
             {
-                let counter = self.highest(key);
+                let counter = self.counter_max(key);
                 Written::new(&Command::Publish { token, key, counter, documents })
                     .unwrap_or(written)
             }
@@ -292,8 +310,8 @@ impl State {
         }
     }
 
-    /// A machine needs a new ticket from now on.
-    fn shut_out(&mut self, index: u64, machine: Name32) {
+    /// Record that a machine was evicted at log index `index`. It needs a new ticket to rejoin.
+    fn note_eviction(&mut self, index: u64, machine: Name32) {
         self.known.retain(|known| *known != machine);
         self.evicted.retain(|(evicted, _)| *evicted != machine);
         self.evicted.push_back((machine, index));
@@ -302,6 +320,8 @@ impl State {
         }
     }
 
+    /// Admit `member` with the ID `index`. Every existing member on the same machine must be listed
+    /// in `replaces`, and is removed.
     fn admit(
         &mut self,
         index: MemberId,
@@ -316,12 +336,12 @@ impl State {
             return Err(Rejection::TooLong);
         }
         let machine = member.machine;
-        let there = self.members.iter().filter(|(_, other)| other.machine == machine);
-        let there: Vec<MemberId> = there.map(|(id, _)| *id).collect();
-        if there.iter().any(|id| !replaces.contains(id)) {
+        let existing = self.members.iter().filter(|(_, other)| other.machine == machine);
+        let existing: Vec<MemberId> = existing.map(|(id, _)| *id).collect();
+        if existing.iter().any(|id| !replaces.contains(id)) {
             return Err(Rejection::AlreadyThere);
         }
-        if self.members.len() - there.len() >= CLUSTER_MEMBERS_MAX {
+        if self.members.len() - existing.len() >= CLUSTER_MEMBERS_MAX {
             return Err(Rejection::Full);
         }
         let has_ticket = ticket.is_some();
@@ -329,18 +349,21 @@ impl State {
             Some(ticket) if self.was_evicted_after(machine, ticket.after) => {
                 return Err(Rejection::TicketTooOld);
             }
-            Some(ticket) => self.take_ticket(ticket)?,
+            Some(ticket) => self.use_ticket(ticket)?,
             None if self.known.contains(&machine) => {}
             None => return Err(Rejection::Stranger),
         }
         // From here on nothing fails.
-        there.into_iter().for_each(|gone| self.remove(gone));
-        // A machine that was set up anew has another identity, and its old name.
+        existing.into_iter().for_each(|id| self.remove(id));
+        // A lost machine that was reinstalled joins with a ticket and a new identity. Recognize it
+        // by its name, if that name is unambiguous.
         let mut others = self.members.values();
-        let is_anew = has_ticket
-            && self.lost.iter().filter(|one| one.name == member.name).count() == 1
+        let is_reinstalled = has_ticket
+            && self.lost.iter().filter(|lost| lost.name == member.name).count() == 1
             && others.all(|other| other.name != member.name);
-        self.lost.retain(|one| one.machine != machine && !(is_anew && one.name == member.name));
+        self.lost.retain(|lost| {
+            lost.machine != machine && !(is_reinstalled && lost.name == member.name)
+        });
         self.known.retain(|known| *known != machine);
         self.known.push_back(machine);
         if self.known.len() > CLUSTER_MACHINES_MAX {
@@ -350,15 +373,16 @@ impl State {
         Ok(())
     }
 
-    /// Remove a member, and its publish permit.
-    fn remove(&mut self, gone: MemberId) {
-        self.members.remove(&gone);
-        if self.publisher.is_some_and(|grant| grant.holder == gone) {
+    /// Remove a member. If it has the publish permit, the permit ends.
+    fn remove(&mut self, id: MemberId) {
+        self.members.remove(&id);
+        if self.publisher.is_some_and(|lease| lease.holder == id) {
             self.publisher = None;
         }
     }
 
-    fn take_ticket(&mut self, ticket: UsedTicket) -> Result<(), Rejection> {
+    /// Record a ticket as used. Fails if it has expired or was used before, or if the list is full.
+    fn use_ticket(&mut self, ticket: UsedTicket) -> Result<(), Rejection> {
         let UsedTicket { nonce, until, at, .. } = ticket;
         if until <= at {
             return Err(Rejection::TicketExpired);
@@ -366,7 +390,7 @@ impl State {
         if self.was_used(nonce) {
             return Err(Rejection::TicketUsed);
         }
-        // Expired tickets are refused anyway.
+        // Forget the expired tickets: the check above refuses them anyway.
         self.tickets.retain(|(_, end)| *end > at);
         if self.tickets.len() >= CLUSTER_TICKETS_MAX {
             return Err(Rejection::TooManyTickets);
@@ -375,13 +399,14 @@ impl State {
         Ok(())
     }
 
+    /// Give the publish permit to the member `to`, if the current token is still `expect`.
     fn assign(
         &mut self,
         index: u64,
         expect: Option<FencingToken>,
         to: MemberId,
     ) -> Result<Outcome, Rejection> {
-        if self.publisher.map(|grant| grant.token) != expect {
+        if self.publisher.map(|lease| lease.token) != expect {
             return Err(Rejection::OldToken);
         }
         let machine = self.members.get(&to).ok_or(Rejection::NoMember)?.machine;
@@ -394,18 +419,21 @@ impl State {
         Ok(Outcome::Assigned(index))
     }
 
-    fn select(&mut self, index: u64, expect: u64, naming: Selection) -> Result<Outcome, Rejection> {
-        // Not `!=`: a member of an earlier version does not know the last change, nor does one that
-        // got its log from such a member. The command holds the whole selection.
+    /// Replace the selection with `new`, unless it has changed after log index `expect`.
+    fn select(&mut self, index: u64, expect: u64, new: Selection) -> Result<Outcome, Rejection> {
+        // Compare with `<`, not `!=`, because this member may have missed the last change: earlier
+        // versions ignore this command, and this member may have got its state from one. Missing a
+        // change does no harm, because each command carries the whole selection.
         if expect < self.naming.changed {
             return Err(Rejection::Changed);
         }
-        if !naming.is_bounded() {
+        if !new.is_bounded() {
             return Err(Rejection::TooLong);
         }
-        let is_same = naming.named == self.naming.named;
+        // `named` lists the selected machines; `named_since` is when that list last changed.
+        let is_same = new.named == self.naming.named;
         let named_since = if is_same { self.naming.named_since } else { index };
-        self.naming = Selection { changed: index, named_since, ..naming };
+        self.naming = Selection { changed: index, named_since, ..new };
         Ok(Outcome::Done)
     }
 }

@@ -1,10 +1,12 @@
-//! Tickets: a member lets another machine in, once and for some minutes. A ticket has no secret
-//! that opens the vault; it names members, their keys and where they are, and one of them has
-//! signed it.
+//! Tickets. A ticket is a signed text that admits one machine to the cluster. It works once, and
+//! expires after some minutes.
 //!
-//! ```text
-//!   cluster ticket --> rbt1.CONTENTS.SIGNATURE --by hand--> cluster join --link--> any member
-//! ```
+//! 1. `rustbalance cluster ticket` on a member prints the text `rbt1.CONTENTS.SIGNATURE`.
+//! 2. The operator copies the text to the new machine, and gives it to `rustbalance cluster join`.
+//! 3. The new machine connects to any member that the ticket lists, and that member checks it.
+//!
+//! A ticket lists the members' public keys and addresses. It contains no secret that opens the
+//! vault, where the services' keys are kept.
 
 use std::time::{Duration, SystemTime};
 
@@ -17,92 +19,94 @@ use crate::limits::{CLUSTER_TICKET_BYTES_MAX, CLUSTER_TICKET_SECONDS_MAX};
 use crate::link::{ClusterId, Identity, is_signed};
 use crate::state::State;
 
-/// What a ticket begins with, and its version.
+/// The start of every ticket's text. The digit is the format's version.
 const PREFIX: &str = "rbt1.";
 
-/// What the signature is of, beside the contents.
-const PURPOSE: &[u8] = b"rustbalance cluster ticket 1\n";
+/// Signed in front of a ticket's contents, so that the signature is valid for nothing else.
+const SIGNATURE_CONTEXT: &[u8] = b"rustbalance cluster ticket 1\n";
 
-/// What a machine gets of the vault once it is let in.
+/// Which keys of the services a machine receives once it is admitted.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Grant {
-    /// Nothing: with keys of its own it serves and publishes, without them it waits for some.
+    /// No keys. A machine that has its own keys serves and publishes; any other waits for keys.
     #[default]
     None,
-    /// Credentials for some time periods.
+    /// Credentials: the keys that publishing needs for some time periods, without the master key.
     Credentials,
     /// The master key.
     Master,
 }
 
-/// A member, as a ticket names it.
+/// A member's identity and addresses, as a ticket lists them.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PeerEndpoint {
-    /// Its machine's key.
+    /// The public identity key of the member's machine.
     pub machine: Name32,
-    /// Where it is reached.
+    /// The addresses at which the member is reached.
     pub addresses: Vec<String>,
 }
 
-/// What a ticket says.
+/// The contents of a ticket.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Ticket {
-    /// The cluster.
+    /// The cluster to which the ticket admits.
     pub cluster: ClusterId,
     /// The ticket's unique number.
     pub nonce: Name32,
-    /// When it ends, in seconds from 1970.
+    /// When the ticket expires, in seconds since the Unix epoch.
     pub until: u64,
-    /// What the machine gets.
+    /// The keys that the admitted machine receives.
     pub grant: Grant,
-    /// The only machine that may use it; has to be there for any grant.
+    /// The only machine that may use the ticket; `None` for any machine. A ticket that grants keys
+    /// must name a machine.
     pub holder: Option<Name32>,
-    /// The members that accept it.
+    /// The endpoints of the members to which the new machine can present the ticket.
     pub doors: Vec<PeerEndpoint>,
-    /// The machine that has signed it.
+    /// The machine that has signed the ticket.
     pub signer: Name32,
-    /// The last log index when it was made. A machine evicted later cannot use it.
+    /// The last index of the Raft log when the ticket was made. A machine that was evicted after
+    /// this index cannot use the ticket.
     #[serde(default)]
     pub after: u64,
 }
 
-/// Why a ticket lets no machine in.
+/// Why a ticket is refused.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum TicketError {
-    /// The text.
+    /// The text does not have the form of a ticket.
     #[error("this is not a complete ticket from `rustbalance cluster ticket`")]
     NoTicket,
-    /// Its signature.
+    /// The contents cannot be decoded, or the signature does not match them.
     #[error("the ticket was altered: copy all of it, or make another one")]
     Altered,
-    /// Its end.
+    /// The ticket has expired.
     #[error("the ticket has expired: make another one")]
     Expired,
-    /// It is for others.
+    /// The ticket admits to another cluster.
     #[error("the ticket is for another cluster")]
     OtherCluster,
-    /// It is for others.
+    /// The ticket names another machine than the one that presents it.
     #[error("the ticket is for another machine: its identity is not the one of `--for`")]
     OtherMachine,
-    /// The member that has signed it is gone.
+    /// The machine that has signed the ticket is no longer a member.
     #[error("the member that has made the ticket was evicted: make another one")]
     Signer,
-    /// The machine was sent away.
+    /// The machine that presents the ticket was evicted after the ticket was made.
     #[error("this machine was evicted after the ticket was made: make another one")]
     TooOld,
-    /// A grant for any machine that has the ticket.
+    /// The ticket grants keys, but does not name the machine that may receive them.
     #[error("a ticket that grants something has to name a machine (`--for`)")]
     NoHolder,
 }
 
-/// Seconds from 1970.
-fn seconds(time: SystemTime) -> u64 {
+/// Converts `time` to seconds since the Unix epoch.
+fn unix_seconds(time: SystemTime) -> u64 {
     time.duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default().as_secs()
 }
 
 impl Ticket {
-    /// A new ticket, which ends after `lifetime`, an hour at most.
+    /// Creates a ticket that expires after `lifetime`, or after an hour if that is sooner.
     ///
     /// # Errors
     /// [`TicketError::NoHolder`].
@@ -110,42 +114,50 @@ impl Ticket {
         (cluster, signer): (ClusterId, Name32),
         lifetime: Duration,
         (grant, holder): (Grant, Option<Name32>),
-        (doors, after): (Vec<PeerEndpoint>, u64),
+        (endpoints, last_log_index): (Vec<PeerEndpoint>, u64),
         now: SystemTime,
     ) -> Result<Ticket, TicketError> {
         if grant != Grant::None && holder.is_none() {
             return Err(TicketError::NoHolder);
         }
         let lifetime = lifetime.min(Duration::from_secs(CLUSTER_TICKET_SECONDS_MAX));
-        let (nonce, until) = (Name32(rand::random()), seconds(now + lifetime));
-        Ok(Ticket { cluster, nonce, until, grant, holder, doors, signer, after })
+        let (nonce, until) = (Name32(rand::random()), unix_seconds(now + lifetime));
+        Ok(Ticket {
+            cluster,
+            nonce,
+            until,
+            grant,
+            holder,
+            doors: endpoints,
+            signer,
+            after: last_log_index,
+        })
     }
 
-    /// The text that an operator copies.
+    /// Signs the ticket, and returns the text that an operator copies.
     ///
     /// # Errors
-    /// When the identity cannot sign, or the contents cannot be written, which none of ours does.
+    /// When signing fails, or the ticket cannot be written as JSON. Neither is expected to happen.
     pub fn sign(&self, identity: &Identity) -> std::io::Result<String> {
         Ticket::signed_text(&serde_json::to_vec(self)?, identity)
     }
 
-    /// The text of a ticket with these contents.
+    /// Signs `contents`, a ticket as JSON, and returns the ticket's text.
     pub(crate) fn signed_text(contents: &[u8], identity: &Identity) -> std::io::Result<String> {
-        let signature = identity.sign(&[PURPOSE, contents].concat())?;
-        let [contents, signature] = [contents, &signature].map(|one| URL_SAFE_NO_PAD.encode(one));
+        let signature = identity.sign(&[SIGNATURE_CONTEXT, contents].concat())?;
+        let [contents, signature] = [contents, &signature].map(|part| URL_SAFE_NO_PAD.encode(part));
         Ok(format!("{PREFIX}{contents}.{signature}"))
     }
 
-    /// A ticket's text without what mail programs and terminals put into a long line: white space,
-    /// marks of quotation and of soft breaks, and characters of no width.
+    /// Returns a ticket's text without the characters that mail programs and terminals insert when
+    /// they wrap a long line: white space, `>`, `=`, backslashes, and invisible characters.
     pub fn unwrapped(text: &str) -> String {
-        let is_added =
-            |one: &char| one.is_whitespace() || ">=\\\u{ad}\u{200b}\u{feff}".contains(*one);
-        text.chars().filter(|one| !is_added(one)).collect()
+        let is_inserted = |c: &char| c.is_whitespace() || ">=\\\u{ad}\u{200b}\u{feff}".contains(*c);
+        text.chars().filter(|c| !is_inserted(c)).collect()
     }
 
-    /// Read a ticket. Whether its signer may let a machine in is for the members to say
-    /// ([`Ticket::check`]).
+    /// Parses a ticket's text, and verifies its signature. Whether the signer is a member is left
+    /// to [`Ticket::check`].
     ///
     /// # Errors
     /// [`TicketError::NoTicket`], [`TicketError::Altered`].
@@ -157,13 +169,14 @@ impl Ticket {
         let decode = |part| URL_SAFE_NO_PAD.decode(part).map_err(|_| TicketError::Altered);
         let (contents, signature) = (decode(contents)?, decode(signature)?);
         let ticket: Ticket = serde_json::from_slice(&contents).map_err(|_| TicketError::Altered)?;
-        match is_signed(ticket.signer, &[PURPOSE, &contents].concat(), &signature) {
+        match is_signed(ticket.signer, &[SIGNATURE_CONTEXT, &contents].concat(), &signature) {
             true => Ok(ticket),
             false => Err(TicketError::Altered),
         }
     }
 
-    /// Check the ticket that `machine` presents. The log decides later whether it was used before.
+    /// Checks, on a member, the ticket that `machine` presents. Whether the ticket was used before
+    /// is checked later, when the admission is applied from the Raft log.
     ///
     /// # Errors
     /// [`TicketError`].
@@ -175,10 +188,10 @@ impl Ticket {
         now: SystemTime,
     ) -> Result<UsedTicket, TicketError> {
         let Ticket { nonce, until, after, .. } = *self;
-        let at = seconds(now);
+        let at = unix_seconds(now);
         match () {
             () if self.cluster != cluster => Err(TicketError::OtherCluster),
-            () if !state.members().values().any(|one| one.machine == self.signer) => {
+            () if !state.members().values().any(|member| member.machine == self.signer) => {
                 Err(TicketError::Signer)
             }
             () if until <= at => Err(TicketError::Expired),
@@ -188,7 +201,8 @@ impl Ticket {
             () if state.was_evicted_after(machine, after) => Err(TicketError::TooOld),
             () if self.holder.is_none() && self.grant != Grant::None => Err(TicketError::NoHolder),
             () => {
-                // It is remembered for longer: another member's clock may be behind this one's.
+                // The cluster remembers a used ticket beyond its expiry, because a member whose
+                // clock is slow would still accept it.
                 let until = until.saturating_add(CLUSTER_TICKET_SECONDS_MAX);
                 Ok(UsedTicket { nonce, until, at, after })
             }

@@ -1,5 +1,8 @@
-//! Serializes changes to the process's services. Refuses a change while the process is ending. Also
-//! refuses one while a new process takes over, because that process has its own configuration.
+//! The lock under which the process's services are changed, one change at a time. A reload takes
+//! it, and so does adding a service, or changing the instances or the authorized clients.
+//!
+//! A change is refused while the process is ending. It is also refused during the hand-over of an
+//! upgrade, because the new process that takes over has its own configuration.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -31,13 +34,13 @@ pub enum ChangeError {
 pub struct ChangeLock {
     /// Held while services change.
     one_at_a_time: Mutex<()>,
-    /// Whether a new process is taking over. The control core writes it, and holds the lock for the
-    /// first write.
+    /// Whether a new process is taking over. Only the control core writes this flag. It holds the
+    /// lock when it first sets the flag.
     pub handing_over: AtomicBool,
-    /// Whether the old process of an upgrade still runs. Set before the control core starts, and
-    /// cleared by the control core.
+    /// In the new process of an upgrade: whether the old process still runs. Set before the control
+    /// core starts, and cleared by the control core.
     pub predecessor_runs: AtomicBool,
-    /// The command to the whole process.
+    /// Whether the process serves normally, or which stage of shutdown it has reached.
     command: watch::Receiver<RunCommand>,
 }
 
@@ -52,7 +55,7 @@ impl ChangeLock {
         }
     }
 
-    /// Whether another process runs beside this one, on either side of an upgrade.
+    /// Whether an upgrade is under way, with this process as either the old or the new one.
     pub(crate) fn is_upgrading(&self) -> bool {
         self.is_handing_over() || self.predecessor_runs.load(Ordering::Relaxed)
     }
@@ -68,7 +71,8 @@ impl ChangeLock {
         *self.command.borrow() != RunCommand::Serve || self.is_handing_over()
     }
 
-    /// Wait for a change under way to end. No service changes while the guard lives.
+    /// Take the lock, even while the process is ending or handing over. Waits for a change that is
+    /// under way. No other thread changes a service until the guard is dropped.
     pub fn lock(&self) -> MutexGuard<'_, ()> {
         self.one_at_a_time.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -90,10 +94,10 @@ impl ChangeLock {
         self.begin_up_to(RunCommand::Stopping)
     }
 
-    /// Take the lock. Fails during a hand-over, or if shutdown has gone beyond the stage `last`.
-    fn begin_up_to(&self, last: RunCommand) -> Result<MutexGuard<'_, ()>, ChangeError> {
+    /// Take the lock. Fails during a hand-over, or if shutdown has gone beyond `last_stage`.
+    fn begin_up_to(&self, last_stage: RunCommand) -> Result<MutexGuard<'_, ()>, ChangeError> {
         let guard = self.lock();
-        if *self.command.borrow() > last {
+        if *self.command.borrow() > last_stage {
             return Err(ChangeError::Ending);
         }
         if self.is_handing_over() {

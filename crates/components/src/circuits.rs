@@ -1,6 +1,12 @@
-//! Closes a client's circuit, or sets a verdict on it, by its id. Covers the circuits of every
-//! service and of every listener. [`circuit_number::id`] makes the id for a number from tor's PROXY
-//! line.
+//! The commands on one client's circuit: close it, or set its verdict (normal, preferred or
+//! banned). The circuit may belong to an instance in this process, or to a listener: a socket on
+//! which another program, such as a C tor daemon, brings clients.
+//!
+//! A circuit is given by its ID. For a caller that has only the circuit number from a PROXY
+//! protocol header, [`circuit_number::id`] makes an ID.
+//!
+//! A *form* is a service with one configuration; during a reload, the old form runs beside the new.
+//! The forms of one onion address share a proxy (`plane`), which stores the verdicts.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -21,7 +27,7 @@ pub fn close(
     listeners: &Listeners,
     circuit: CircuitId,
 ) -> impl Future<Output = bool> + Send + use<> {
-    let circuit = resolve(registry, circuit);
+    let circuit = resolve_id(registry, circuit);
     let closed = registry.all().iter().any(|form| form.service.close_circuit(circuit));
     let answer = listeners.all().iter().find_map(|listener| listener.close_circuit(circuit));
     async move {
@@ -31,10 +37,11 @@ pub fn close(
     }
 }
 
-/// Set a verdict on a client's circuit for `lifetime`; returns the number of services that now have
-/// it. The verdict on a listener's circuit is set in every service, because such a circuit may
-/// belong to any of them, and its end is not reported. A ban also closes the circuit, if the
-/// service is configured to do so.
+/// Set a verdict on a client's circuit for `lifetime`. Returns how many services have stored the
+/// verdict. A ban also closes the circuit, if the service is configured to do so.
+///
+/// The verdict on a listener's circuit is stored in every service, because such a circuit may
+/// belong to any of them, and its end is not reported.
 pub fn set_verdict(
     registry: &ServiceRegistry,
     listeners: &Listeners,
@@ -42,19 +49,19 @@ pub fn set_verdict(
     verdict: Verdict,
     lifetime: Duration,
 ) -> usize {
-    let circuit = resolve(registry, circuit);
+    let circuit = resolve_id(registry, circuit);
     let is_in_process = circuit.instance < limits::LISTEN_INSTANCE_FIRST;
     let may_have_circuit =
         |form: &ServiceShared| !is_in_process || form.service.has_circuit(circuit);
-    let set = |form: &&Arc<ServiceShared>| {
+    let store_verdict = |form: &&Arc<ServiceShared>| {
         let is_set = form.plane.set_verdict(circuit, verdict, lifetime);
-        // The circuit may have closed before the verdict was stored.
+        // If the circuit closed before the verdict was stored, remove the verdict again.
         if !may_have_circuit(form) {
             form.plane.circuit_closed(circuit);
         }
         is_set
     };
-    let count = registry.one_per_plane(may_have_circuit).iter().filter(set).count();
+    let count = registry.one_per_plane(may_have_circuit).iter().filter(store_verdict).count();
     if verdict != Verdict::Banned {
         return count;
     }
@@ -63,27 +70,30 @@ pub fn set_verdict(
     for form in forms.iter().filter(|form| form.plane.closes_circuits()) {
         form.service.close_circuit(circuit);
     }
-    let closes = |listener: &&Arc<ClientListener>| {
+    let closes_on_ban = |listener: &&Arc<ClientListener>| {
         let has_same_name = |form: &&Arc<ServiceShared>| form.name() == listener.config().service;
-        // Use the running service of that name; if there is none, use the draining ones.
+        // The listener's service decides: its running form, or else its draining forms.
         match served.iter().find(has_same_name) {
             Some(form) => form.plane.closes_circuits(),
             None => forms.iter().filter(has_same_name).any(|form| form.plane.closes_circuits()),
         }
     };
-    // The daemon's answer is not waited for.
+    // Do not wait for a C tor daemon to confirm that it has closed the circuit.
     let listeners = listeners.all();
-    listeners.iter().filter(closes).for_each(|listener| drop(listener.close_circuit(circuit)));
+    listeners
+        .iter()
+        .filter(closes_on_ban)
+        .for_each(|listener| drop(listener.close_circuit(circuit)));
     count
 }
 
-/// If `circuit` was made from the number in a PROXY line, returns the circuit's real id. Otherwise
-/// returns `circuit`.
-fn resolve(registry: &ServiceRegistry, circuit: CircuitId) -> CircuitId {
+/// If [`circuit_number::id`] made `circuit` from a bare number, returns the real ID of the circuit
+/// with that number. Otherwise returns `circuit`.
+fn resolve_id(registry: &ServiceRegistry, circuit: CircuitId) -> CircuitId {
     let number = circuit.serial;
     if circuit != circuit_number::id(number) {
         return circuit;
     }
-    let own = registry.all().iter().find_map(|form| form.service.circuit_numbered(number));
-    own.or_else(|| circuit_number::listener_circuit(number)).unwrap_or(circuit)
+    let in_process = registry.all().iter().find_map(|form| form.service.circuit_numbered(number));
+    in_process.or_else(|| circuit_number::listener_circuit(number)).unwrap_or(circuit)
 }

@@ -1,5 +1,8 @@
 //! Client authorization for the whole process: the checks at a start, the operator's commands, and
-//! the closing of circuits after a revocation.
+//! the closing of circuits after a client's authorization was revoked. The crate `node` calls these
+//! functions.
+//!
+//! A *form* is a service with one configuration; during a reload, the old form runs beside the new.
 
 use std::time::Instant;
 
@@ -11,7 +14,9 @@ use rustbalance_vault::client_keys::{read_directory, read_private};
 
 use crate::registry::ServiceRegistry;
 
-/// A sentence for each file of a service's client authorization that cannot be used.
+/// Checks the files of a service's client authorization: the directory of authorized clients, the
+/// stored list of clients (`ClientBook`), and the private keys for remote instances. Returns an
+/// error message for each file that cannot be used.
 pub fn problems(config: &Config, service: &Service) -> Vec<String> {
     let settings = &service.settings;
     let mut problems = Vec::from_iter(directory_problem(service));
@@ -28,8 +33,8 @@ pub fn problems(config: &Config, service: &Service) -> Vec<String> {
     problems
 }
 
-/// Why a service's client directory cannot be read, if it cannot. Of the checks in [`problems`], a
-/// service added at run time gets only this one.
+/// Returns an error message if a service's directory of authorized clients cannot be read. For a
+/// service that is added at run time, this is the only check of [`problems`] that is made.
 pub fn directory_problem(service: &Service) -> Option<String> {
     let directory = service.settings.clients_directory.as_ref()?;
     read_directory(directory).err().map(|error| error.to_string())
@@ -44,8 +49,8 @@ pub fn read_all(registry: &ServiceRegistry) {
     }
 }
 
-/// Close the circuits that are due to close after a revocation, in all services, including replaced
-/// and draining ones.
+/// Close all circuits of each service in which a revocation has scheduled a disconnect that is due
+/// at `now`. This includes the forms that a reload has replaced, and those that are draining.
 pub fn disconnect_due(registry: &ServiceRegistry, now: Instant) {
     for form in registry.all().iter().filter(|form| form.service.disconnect_if_due(now)) {
         tracing::info!(service = form.name(), "closed the circuits of a revoked descriptor");
@@ -79,9 +84,9 @@ pub fn command(
     let changed = match command {
         ClientsCommand::List { .. } => Ok(()),
         ClientsCommand::Add { name, key, .. } => {
-            let is_simple =
+            let is_allowed =
                 |c: char| c.is_ascii_lowercase() || c.is_ascii_digit() || "_-".contains(c);
-            if !(1..=64).contains(&name.len()) || !name.chars().all(is_simple) {
+            if !(1..=64).contains(&name.len()) || !name.chars().all(is_allowed) {
                 return Err(refused(&"a client's name has 1 to 64 of a-z, 0-9, - and _"));
             }
             form.service.add_client(name, key.parse().map_err(|error| refused(&error))?)
@@ -92,11 +97,13 @@ pub fn command(
     };
     let mut warnings = Vec::new();
     match changed {
+        // The change is in effect, but the list of clients could not be stored.
         Err(error @ ClientsError::Book(..)) => {
             warnings.push(format!("{error}; a restart may undo this"))
         }
         changed => changed.map_err(|error| refused(&error))?,
     }
+    // Every external instance that is not a node of the cluster is a C tor instance.
     let externals = form.service.external_instances();
     let has_ctor_instances =
         externals.iter().any(|external| external.config.engine != Engine::Node);

@@ -1,17 +1,20 @@
-//! This process as a node: connects the crate `cluster` to the publishers and services. Compiled
-//! with the feature `cluster`; otherwise `no_cluster.rs` replaces it.
+//! Runs this process as a node of a cluster: connects the crate `cluster` to the services and their
+//! publishers. Compiled with the feature `cluster`; otherwise `no_cluster.rs` replaces it.
 //!
-//! The control core passes to the thread `cluster`:
+//! All nodes serve the same onion addresses. One node at a time has the *publish permit*, and
+//! uploads the descriptors for all. The descriptors list the introduction points of the *selected*
+//! nodes.
 //!
-//! * commands, from the admin handler and `Running::cluster`;
-//! * descriptors to announce before their upload (`onion::publish::fence`);
+//! Nodes must answer each other within a few hundred milliseconds under any load, so the cluster
+//! has its own thread. The control core passes to that thread:
+//!
+//! * the operator's commands, from the admin handler and `Running::cluster`;
+//! * descriptors, which are announced to the cluster before their upload (`onion::publish::fence`);
 //! * clients that another node should serve (`onion::rendezvous::referral`);
 //! * this node's services, with their introduction points.
 //!
-//! In return, each service gets its `PublishPermit`, and the other nodes as external instances.
-//!
-//! Nodes must answer each other within a few hundred milliseconds under any load, so the cluster
-//! has its own thread.
+//! In return, each service learns whether it has the permit, and gets the other nodes as external
+//! instances.
 
 use std::net::{SocketAddr, TcpListener};
 use std::path::Path;
@@ -40,7 +43,7 @@ use tokio::sync::watch;
 
 use self::fence::NodeFence;
 use self::local_node::{LocalNode, POLL};
-use self::offer::{offered_points, unable};
+use self::offer::{offered_points, why_unable_to_publish};
 use self::peers::PeerNodes;
 use crate::change_lock::ChangeLock;
 use crate::hydra::Hydra;
@@ -70,7 +73,7 @@ fn host_name() -> String {
     if name.is_empty() { "node".to_owned() } else { name.to_owned() }
 }
 
-/// Why `[cluster]` does not allow a start, in a sentence.
+/// Returns an error message if the settings in `[cluster]` do not allow the process to start.
 pub fn problem(config: &Config) -> Option<String> {
     if !config.enabled {
         return None;
@@ -96,7 +99,7 @@ impl Cluster {
     /// The services in `from_cluster` get their keys from another node.
     ///
     /// # Errors
-    /// Why this machine cannot be a node, in a sentence.
+    /// A message that says why this machine cannot be a node.
     pub fn new(
         config: &Config,
         from_cluster: &[FromCluster],
@@ -130,6 +133,7 @@ impl Cluster {
         };
         let keys =
             Arc::new(Keys::new(registry, change_lock, listeners, vault, from_cluster.to_vec()));
+        // The crate `cluster` reads and stores this node's keys through `keeper`.
         let keeper = Arc::clone(&keys);
         let vault_host = VaultHost {
             identity: identity.clone(),
@@ -140,20 +144,20 @@ impl Cluster {
         let vault =
             ClusterVault::new(vault_host, keeper.clone()).map_err(|error| error.to_string())?;
         let vault = Arc::new(vault);
-        keys.share_with(&vault);
+        keys.connect_vaults(&vault);
         let host = Host { identity, arrival, pace, keeper, wrong_frames: Arc::default() };
         let membership = Membership::new(host, waits, state_dir.to_owned());
         Ok(Cluster(Some(Arc::new(LocalNode {
             membership,
             listen,
-            wanted: watch::Sender::new(false),
+            should_be_member: watch::Sender::new(false),
             is_stopped: watch::Sender::new(true),
             thread: OnceLock::new(),
             keys,
             vault,
             takes_over: AtomicBool::new(false),
             listen_error: watch::Sender::default(),
-            warned: AtomicBool::new(false),
+            has_warned_alone: AtomicBool::new(false),
             hydra_mode: config.hydra.mode,
             grace: Grace::new(waits.naming, config.roulette.reuse_points, config.roulette.grace),
         }))))
@@ -162,7 +166,7 @@ impl Cluster {
     /// After a reload, replace the list of services whose keys come from another node.
     pub fn reconfigure(&self, from_cluster: Vec<FromCluster>) {
         if let Some(local_node) = &self.0 {
-            local_node.keys.set_wanted(from_cluster);
+            local_node.keys.set_receiving_services(from_cluster);
         }
     }
 
@@ -174,24 +178,24 @@ impl Cluster {
         let Some(local_node) = &self.0 else { return Ok(()) };
         let runtime = Builder::new_current_thread().enable_all().build()?;
         let _ = local_node.thread.set(runtime.handle().clone());
-        let wanted = local_node.wanted.subscribe();
+        let should_be_member = local_node.should_be_member.subscribe();
         let local_node = Arc::downgrade(local_node);
-        let work = move || runtime.block_on(run_membership(&local_node, wanted));
+        let work = move || runtime.block_on(run_membership(&local_node, should_be_member));
         std::thread::Builder::new().name("cluster".to_owned()).spawn(work)?;
         Ok(())
     }
 
     /// Become a member again, after an upgrade has failed.
     pub fn resume(&self) {
-        self.begin(true);
+        self.start_membership(true);
     }
 
-    /// Become a member as soon as possible. `takes_over`: whether this is the new process of an
-    /// upgrade.
-    pub fn begin(&self, takes_over: bool) {
+    /// Become a member of the cluster as soon as possible. `takes_over` says whether this is the
+    /// new process of an upgrade.
+    pub fn start_membership(&self, takes_over: bool) {
         if let Some(local_node) = &self.0 {
             local_node.takes_over.store(takes_over, Ordering::Relaxed);
-            local_node.wanted.send_replace(true);
+            local_node.should_be_member.send_replace(true);
         }
     }
 
@@ -199,11 +203,12 @@ impl Cluster {
     /// takes over publishing, and the listen address is freed soon.
     pub fn stop_membership(&self) {
         if let Some(local_node) = &self.0 {
-            local_node.wanted.send_replace(false);
+            local_node.should_be_member.send_replace(false);
         }
     }
 
-    /// Hand this node's duties to the other nodes before the process ends, within a time limit.
+    /// Stop being a member before the process ends. Waits, within a time limit, until other nodes
+    /// have taken over this node's duties, such as publishing.
     pub async fn end(&self) {
         let Some(local_node) = &self.0 else { return };
         self.stop_membership();
@@ -219,37 +224,43 @@ impl Cluster {
         let mut last_sample = (Instant::now(), local_node.keys.bytes_total());
         loop {
             if let Ok(node) = local_node.membership.node() {
-                let ms = u64::try_from(last_sample.0.elapsed().as_millis()).unwrap_or(u64::MAX);
-                if ms >= 1000 {
+                let elapsed_ms =
+                    u64::try_from(last_sample.0.elapsed().as_millis()).unwrap_or(u64::MAX);
+                if elapsed_ms >= 1000 {
                     let before = last_sample.1;
                     let now = local_node.keys.bytes_total();
-                    let rate = |now: u64, before| now.saturating_sub(before) * 1000 / ms;
+                    let rate = |now: u64, before| now.saturating_sub(before) * 1000 / elapsed_ms;
                     node.member().note_traffic((rate(now.0, before.0), rate(now.1, before.1)));
                     last_sample = (Instant::now(), now);
                 }
-                let services: Vec<_> =
-                    registry.served().into_iter().filter(|form| is_cluster_wide(form)).collect();
+                let services: Vec<_> = registry
+                    .served()
+                    .into_iter()
+                    .filter(|service| is_cluster_wide(service))
+                    .collect();
                 let bytes_max = limits::CLUSTER_SERVES_BYTES_MAX / services.len().max(1);
-                let own = |service: &Arc<ServiceShared>| {
-                    (service.onion.clone(), protections::own(&service.service))
+                let protections_of = |service: &Arc<ServiceShared>| {
+                    (service.onion.clone(), protections::of_this_node(&service.service))
                 };
-                node.note_protections(services.iter().map(own).collect());
+                node.note_protections(services.iter().map(protections_of).collect());
                 local_node.remember_protections(&node);
-                let accepted = |service: &Arc<ServiceShared>| {
+                // These points are in descriptors that HSDirs have accepted from this node.
+                let accepted_points = |service: &Arc<ServiceShared>| {
                     (service.onion.clone(), service.service.accepted_points())
                 };
-                node.note_accepted_points(services.iter().map(accepted).collect());
+                node.note_accepted_points(services.iter().map(accepted_points).collect());
                 node.note_serves(
-                    services.iter().map(|service| served(service, hydra, bytes_max)).collect(),
+                    services.iter().map(|service| report(service, hydra, bytes_max)).collect(),
                 );
-                let clients = services.iter().map(|form| form.service.open_circuits() as u64);
+                let clients = services.iter().map(|shared| shared.service.open_circuits() as u64);
                 node.member().note_clients(clients.sum());
-                let lacks_keys = (!local_node.keys.missing().is_empty()).then_some(Unable::NoKeys);
-                let unable = || services.iter().find_map(|service| unable(service));
+                let lacks_keys =
+                    (!local_node.keys.services_without_keys().is_empty()).then_some(Unable::NoKeys);
+                let unable = || services.iter().find_map(|service| why_unable_to_publish(service));
                 let is_behind = || is_clock_behind(&node, &services).then_some(Unable::Behind);
                 node.note_unable(lacks_keys.or_else(unable).or_else(is_behind));
-                let signs = services.iter().filter(|service| can_sign(service)).count();
-                node.note_signs(u16::try_from(signs).unwrap_or(u16::MAX));
+                let signable = services.iter().filter(|service| can_sign(service)).count();
+                node.note_signs(u16::try_from(signable).unwrap_or(u16::MAX));
                 node.note_flooded(services.iter().any(|service| hydra.is_flooded(service)));
             }
             runtime::sleep(clock::until_next(POLL)).await;
@@ -257,7 +268,7 @@ impl Cluster {
     }
 
     /// Returns the check that a service's publisher must pass before each upload. Also withholds
-    /// the service's publish permit, until this node is drawn as the publisher.
+    /// the service's publish permit, until the cluster makes this node the publisher.
     pub fn fence(&self, service: &ServiceShared) -> Option<Arc<dyn Fence>> {
         let local_node = self.0.as_ref().filter(|_| is_cluster_wide(service))?;
         local_node.set_permit(service);
@@ -265,15 +276,16 @@ impl Cluster {
         Some(Arc::new(NodeFence { local_node: Arc::clone(local_node), service }))
     }
 
-    /// Keep one service's publish permit and the other nodes' points up to date, and refer the
-    /// clients that this node cannot serve. Runs for as long as the future is polled.
+    /// Keep one service's publish permit and the other nodes' introduction points up to date. Also
+    /// refer the clients that this node cannot serve to other nodes. Runs for as long as the future
+    /// is polled.
     pub async fn run_service(&self, service: &ServiceShared) {
         let Some(local_node) = self.0.as_ref().filter(|_| is_cluster_wide(service)) else {
             return std::future::pending().await;
         };
         tokio::select! {
             () = local_node.run_service(service) => {}
-            () = local_node.refer(service) => {}
+            () = local_node.refer_clients(service) => {}
         }
     }
 
@@ -283,14 +295,15 @@ impl Cluster {
         status::publisher(&node)
     }
 
-    /// Why this node lacks keys of a service, and the remedy.
+    /// If this node lacks keys of a service, returns a message with the cause and the remedy.
     pub fn key_advice(&self, service: &ServiceShared) -> Option<String> {
         self.0.as_ref()?.vault.advice(&service.onion)
     }
 
-    /// How the nodes differ in the protections of a service, if they do.
+    /// Returns a message if the nodes differ in the protections of a service: anonymity, client
+    /// authorization or proof of work.
     pub fn protection_difference(&self, service: &ServiceShared) -> Option<String> {
-        self.0.as_ref().filter(|_| is_cluster_wide(service))?.difference(service)
+        self.0.as_ref().filter(|_| is_cluster_wide(service))?.protection_difference(service)
     }
 
     /// How many instances of a service run on nodes that are selected for the descriptors, but do
@@ -300,7 +313,8 @@ impl Cluster {
         node.map_or(0, |node| status::silent_instances(&node, service))
     }
 
-    /// Roulette's level, and the nodes that are selected now.
+    /// The status of Roulette, which rotates the selected nodes: its level, and the nodes that are
+    /// selected now.
     pub fn roulette(&self) -> RouletteStatus {
         self.0.as_ref().map(|local_node| local_node.roulette()).unwrap_or_default()
     }
@@ -311,17 +325,19 @@ impl Cluster {
     }
 }
 
-/// Run the membership whenever `wanted` is true. Returns when the [`LocalNode`] is dropped.
+/// Run the membership whenever `should_be_member` is true. Returns when the [`LocalNode`] is
+/// dropped.
 async fn run_membership(
     local_node: &std::sync::Weak<LocalNode>,
-    mut wanted: watch::Receiver<bool>,
+    mut should_be_member: watch::Receiver<bool>,
 ) {
-    while wanted.wait_for(|wanted| *wanted).await.is_ok() {
+    while should_be_member.wait_for(|should| *should).await.is_ok() {
         let Some(local_node) = local_node.upgrade() else { return };
         local_node.is_stopped.send_replace(false);
         let stop = async {
-            let _ = wanted.wait_for(|wanted| !*wanted).await;
-            // Hand this node's duties to the other nodes.
+            let _ = should_be_member.wait_for(|should| !*should).await;
+            // Leave the cluster temporarily, so that another node publishes and this machine's next
+            // process can rejoin.
             local_node.membership.make_room().await;
         };
         let member = async {
@@ -350,12 +366,13 @@ async fn run_membership(
     }
 }
 
-/// Listen for other nodes. In an upgrade (`takes_over`), the old process holds the address at
-/// first.
+/// Bind the address at which this node listens for other nodes, and retry until that succeeds. In
+/// an upgrade (`takes_over`) the old process holds the address at first, so a failure is reported
+/// only after a grace period.
 async fn listen(local_node: &LocalNode, takes_over: bool) -> TcpListener {
     let grace = Duration::from_secs(u64::from(takes_over) * 4 * limits::CLUSTER_LEAVE_SECONDS_MAX);
     let address = local_node.listen;
-    let begun = Instant::now();
+    let started_at = Instant::now();
     loop {
         let bound = TcpListener::bind(address);
         match bound.and_then(|listener| listener.set_nonblocking(true).map(|()| listener)) {
@@ -364,7 +381,7 @@ async fn listen(local_node: &LocalNode, takes_over: bool) -> TcpListener {
                 return listener;
             }
             Err(error)
-                if begun.elapsed() >= grace && local_node.listen_error.borrow().is_none() =>
+                if started_at.elapsed() >= grace && local_node.listen_error.borrow().is_none() =>
             {
                 let text = cannot_listen(address, &error);
                 tracing::error!("{text}");
@@ -383,35 +400,42 @@ fn cannot_listen(address: SocketAddr, error: &std::io::Error) -> String {
     )
 }
 
-/// Why the node's address cannot be bound now. This does not stop a start, which keeps retrying.
+/// Returns an error message if the node's listen address cannot be bound now. The process can start
+/// anyway: it keeps trying to bind the address.
 pub fn address_problem(config: &Config) -> Option<String> {
     let address = config.listen.filter(|_| config.enabled)?;
     TcpListener::bind(address).err().map(|error| cannot_listen(address, &error))
 }
 
-/// This node's report on a service for the other nodes, in at most `bytes_max` bytes.
-fn served(service: &Arc<ServiceShared>, hydra: &Hydra, bytes_max: usize) -> Served {
-    let own = offered_points(service);
+/// Builds this node's report on a service for the other nodes, in at most `bytes_max` bytes.
+fn report(service: &Arc<ServiceShared>, hydra: &Hydra, bytes_max: usize) -> Served {
+    let offered = offered_points(service);
     Served {
         onion: service.onion.clone(),
-        instances: own.instances,
-        // Without a share, a node is neither selected nor sent clients, even by earlier releases.
-        percent: if service.service.cluster_terms().is_left_out { 0 } else { own.percent },
-        congestion_control: own.congestion_control,
+        instances: offered.instances,
+        // A node with weaker protections than the others is left out of the descriptors. It reports
+        // 0 %, so that even nodes of earlier releases neither select it nor send it clients.
+        percent: if service.service.cluster_terms().is_left_out { 0 } else { offered.percent },
+        congestion_control: offered.congestion_control,
         usual_introductions: hydra.rounded_baseline(service),
-        accepted: service.peer_state.accepted(),
-        lacks_points: own.lacks_points,
-        pow_effort: service.service.pow.as_ref().map(|pow| pow.own_effort()).filter(|own| *own > 0),
+        accepted: service.peer_state.accepted_selection(),
+        lacks_points: offered.lacks_points,
+        pow_effort: service
+            .service
+            .pow
+            .as_ref()
+            .map(|pow| pow.own_effort())
+            .filter(|effort| *effort > 0),
         points: publishable(
-            own.points.iter().filter_map(point_text::write),
+            offered.points.iter().filter_map(point_text::write),
             service.service.settings.intro_points_max,
             bytes_max.saturating_sub(service.onion.len()),
         ),
     }
 }
 
-/// Returns the first points: no more than one period's descriptors can list, and no more than fit
-/// into `bytes`.
+/// Truncates a list of encoded introduction points to as many as the descriptors of one time period
+/// can list, and as fit into `bytes`.
 fn publishable(
     points: impl Iterator<Item = String>,
     per_descriptor_max: u8,
@@ -422,14 +446,14 @@ fn publishable(
     points.take(points_max).take_while(fits).collect()
 }
 
-/// Whether this node can sign descriptors of a service, for one of the live time periods at least.
+/// Whether this node can sign descriptors of a service, for at least one current time period.
 fn can_sign(service: &ServiceShared) -> bool {
     let has_directory = service.publisher.borrow().live.is_some();
     has_directory && !service.service.publish_right.is_withheld(Reason::NoKeys)
 }
 
-/// Whether both the relays and another node report that this machine's clock is slow. One guard
-/// alone must not be able to silence the node.
+/// Whether both the relays and another node report that this machine's clock is slow. Both must
+/// agree, so that a lying guard alone cannot stop this node from publishing.
 fn is_clock_behind(node: &Node, services: &[Arc<ServiceShared>]) -> bool {
     let exceeds_limit = |ahead_ms: i64| ahead_ms >= limits::CLOCK_SKEW_PUBLISH_MS_MAX.cast_signed();
     let skews = services.iter().map(|service| service.publisher.borrow().clock_skew_ms);
@@ -444,27 +468,29 @@ impl LocalNode {
         let mut stage = self.membership.stage();
         let mut peers = PeerNodes::new();
         let mut grace = self.grace.clone();
-        let mut logged = None;
+        let mut last_logged = None;
         loop {
-            // Clients may know points of this machine. Check each time, because a node that starts
-            // with locked keys reads its stored points only later.
+            // If clients may know points of this machine, also from an earlier process, those
+            // points need a grace period before they close. Check at every poll, because a node
+            // that starts with locked keys reads its stored points only later.
             if service.service.has_inheritable_points() {
                 grace.note_published();
             }
             let node = self.membership.node().ok();
             let lease = node.as_ref().map(|node| node.tenure());
             self.set_permit(service);
-            // Read before `follow_peers`, so that the service's view is never older than `state`.
+            // Read the replicated state before `follow_peers` does, so that the selection that the
+            // service gets there is never older than `state`.
             let state = node.as_ref().map(|node| node.member().current());
             let difference = self.follow_peers(service, node.as_deref(), &mut peers);
-            if let Some(difference) = difference.as_ref().filter(|_| difference != logged) {
+            if let Some(difference) = difference.as_ref().filter(|_| difference != last_logged) {
                 tracing::warn!(service = service.name(), "{difference}");
             }
-            logged = difference;
+            last_logged = difference;
             let cluster = node.as_deref().zip(state.as_deref());
             service
                 .peer_state
-                .note_standing(selection::turn(cluster, self.hydra_mode), Instant::now());
+                .note_standing(selection::standing(cluster, self.hydra_mode), Instant::now());
             selection::follow_hsdirs(service, cluster, &mut grace);
             let permit_changed = async {
                 match lease {
@@ -485,7 +511,8 @@ impl LocalNode {
     fn set_permit(&self, service: &ServiceShared) {
         let reason = match &*self.membership.stage().borrow() {
             MembershipStage::Outside => Some(Reason::NotJoined),
-            // A node in rediscovery publishes only if the HSDirs have no usable descriptor.
+            // While the node searches for the other nodes (`Gathering`), it publishes only if the
+            // HSDirs have no usable descriptor.
             MembershipStage::Gathering if service.service.publish_right.is_unpublished() => None,
             MembershipStage::Gathering => Some(Reason::Alone),
             MembershipStage::Member(node)
@@ -493,7 +520,7 @@ impl LocalNode {
             {
                 None
             }
-            // Nodes that were lost at a refounding may be publishing.
+            // The cluster was founded again without some nodes, and those may be publishing.
             MembershipStage::Member(node) if node.is_publisher() => Some(Reason::Alone),
             MembershipStage::Member(_) => Some(Reason::NotDrawn),
         };
@@ -503,12 +530,14 @@ impl LocalNode {
             permit.withhold(reason);
         }
         let reasons = [Reason::NotJoined, Reason::Alone, Reason::NotDrawn];
+        // The other two reasons no longer apply.
         let cleared = reasons.into_iter().filter(|candidate| Some(*candidate) != reason);
         cleared.for_each(|reason| permit.give_back(reason));
     }
 
-    /// Whether the drawn node may publish. After nodes were lost, it may only if the HSDirs have no
-    /// usable descriptor.
+    /// Whether `node`, which the cluster has made the publisher, may upload descriptors. If the
+    /// cluster was founded again without some nodes, those may be publishing too. Then `node` may
+    /// upload only if the HSDirs have no usable descriptor.
     fn may_publish(node: &Node, service: &Service) -> bool {
         !node.has_lost_some() || service.publish_right.is_unpublished()
     }

@@ -1,4 +1,5 @@
-//! The command to the whole process, and to each service.
+//! Defines [`RunCommand`], which says whether to keep serving, or how far to shut down. The whole
+//! process follows one such command, and each service has its own.
 
 /// The command that threads and services follow. Each variant is a later stage of shutdown than the
 /// variants before it.
@@ -7,12 +8,14 @@ pub enum RunCommand {
     /// Serve clients normally.
     #[default]
     Serve,
-    /// The process is ending, but serves new clients until its earlier streams have drained.
+    /// The process is ending. It still serves new clients, until the streams that were already open
+    /// have ended.
     Stopping,
     /// Another process, or a reconfigured copy of the service in this process, has taken over
     /// publishing. Serve the clients that still arrive, and drain soon.
     HandedOver,
-    /// Accept no new client. End when the open streams have ended, or at the deadline.
+    /// Accept no new client. End when the open streams have ended, or when the time limit for
+    /// draining is reached.
     Drain,
     /// End now.
     Stop,

@@ -1,8 +1,9 @@
 //! The data cores as a whole: how many there are, which I/O driver each uses, and whether they are
 //! up.
 //!
-//! Each data core reports its driver and that it is up. The control core waits for all data cores,
-//! and the status reads their drivers.
+//! A data core is a thread that carries clients. When it starts, it gets its driver here, and then
+//! reports that it is up. The control core waits until all data cores are up. The status document
+//! shows their drivers.
 
 use std::io;
 use std::sync::Arc;
@@ -20,20 +21,20 @@ pub struct Cores {
     /// The cores that run now.
     pub group: Arc<CoreGroup>,
     /// When the process started the data cores.
-    pub begun: SystemTime,
+    pub started_at: SystemTime,
     /// How many data cores must be up for the start to complete.
     count: usize,
-    /// The planned driver.
+    /// The I/O driver that each core tries first.
     io: Io,
     /// Whether a core falls back to epoll if it cannot create an io_uring.
     falls_back: bool,
     /// How long an idle data core polls before it sleeps.
     spin: Duration,
     /// The I/O driver of each data core.
-    runs_on: CoresIo,
+    drivers: CoresIo,
     /// How many data cores have come up.
-    up: AtomicUsize,
-    /// Notified each time that `up` grows.
+    up_count: AtomicUsize,
+    /// Notified each time that `up_count` grows.
     core_up: Notify,
 }
 
@@ -48,10 +49,11 @@ impl Cores {
         falls_back: bool,
         spin: Duration,
     ) -> Cores {
-        let runs_on = CoresIo::new(count.max(usize::from(limits::INSTANCES_MAX)));
-        let begun = SystemTime::now();
-        let up = AtomicUsize::new(0);
-        Cores { group, begun, count, io, falls_back, spin, runs_on, up, core_up: Notify::new() }
+        let drivers = CoresIo::new(count.max(usize::from(limits::INSTANCES_MAX)));
+        let started_at = SystemTime::now();
+        let up_count = AtomicUsize::new(0);
+        let core_up = Notify::new();
+        Cores { group, started_at, count, io, falls_back, spin, drivers, up_count, core_up }
     }
 
     /// Create the I/O driver of a data core. If no ring can be created, this core alone falls back
@@ -60,35 +62,35 @@ impl Cores {
         let (driver, io) = match Driver::for_data_core(self.io) {
             Ok(driver) => (driver, self.io),
             Err(error) if self.io == Io::Uring && self.falls_back => {
-                self.runs_on.log_fallback(core, &error);
+                self.drivers.log_fallback(core, &error);
                 (Driver::for_data_core(Io::Epoll)?, Io::Epoll)
             }
             Err(error) => return Err(error),
         };
-        self.runs_on.note(core, io);
+        self.drivers.note(core, io);
         Ok(driver.spinning(self.spin))
     }
 
-    /// Record that a data core has entered the group.
+    /// Record that a data core is up: it runs, and has joined [`Self::group`].
     pub fn note_up(&self) {
-        self.up.fetch_add(1, Ordering::Release);
+        self.up_count.fetch_add(1, Ordering::Release);
         self.core_up.notify_one();
     }
 
-    /// Wait until every data core has entered the group. Only the control core may call this.
+    /// Wait until every data core is up. Only the control core may call this.
     pub async fn all_up(&self) {
-        while self.up.load(Ordering::Acquire) < self.count {
+        while self.up_count.load(Ordering::Acquire) < self.count {
             self.core_up.notified().await;
         }
     }
 
     /// The I/O driver of a data core; `None` before the core has started.
     pub fn io_of(&self, core: u16) -> Option<Io> {
-        self.runs_on.of(core)
+        self.drivers.of(core)
     }
 
     /// The name of the driver that all data cores use, or `mixed`.
     pub fn io_summary(&self) -> String {
-        self.runs_on.summary(self.io)
+        self.drivers.summary(self.io)
     }
 }

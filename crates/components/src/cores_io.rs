@@ -1,11 +1,13 @@
-//! The I/O driver of each data core: io_uring, or epoll if no ring could be created.
+//! Records which I/O driver each data core uses, io_uring or epoll, and logs when a core falls back
+//! to epoll. The module `cores` owns the record.
 
 use std::io;
 use std::sync::atomic::{AtomicBool, AtomicU8, Ordering};
 
 use rustbalance_runtime::{Io, ring};
 
-/// The driver of each core. A core writes its entry when it starts; the status reads them.
+/// The driver of each core. A core writes its entry when it starts. The entries are read for the
+/// status document.
 #[derive(Debug)]
 pub(crate) struct CoresIo {
     /// For each core: 0 before its start, 1 for io_uring, 2 for epoll.
@@ -19,6 +21,7 @@ impl CoresIo {
         CoresIo { cores: (0..cores).map(|_| AtomicU8::new(0)).collect(), warned: false.into() }
     }
 
+    /// Record that `core` uses the driver `io`.
     pub(crate) fn note(&self, core: u16, io: Io) {
         if let Some(slot) = self.cores.get(usize::from(core)) {
             let value = match io {

@@ -1,13 +1,16 @@
-//! Managed C tor daemons: connects their processes (crate `ctor`), their points (`onion`) and their
-//! streams (`proxy`).
+//! Runs the C tor daemons that this process manages, and makes each daemon an external instance of
+//! every configured service. The crate `ctor` handles the child processes themselves.
 //!
 //! * Each daemon's torrc is generated from the service registry.
-//! * A daemon's descriptors are read from its control port. Their introduction points become those
-//!   of an external instance of the service.
-//! * A daemon passes each stream, with a PROXY line, to a unix socket on which data cores accept.
+//! * A daemon's descriptors are read from its control port. Their introduction points become the
+//!   points of the daemon's external instance, which this process publishes.
+//! * A daemon passes each stream, with a PROXY protocol header, to a *listener*: a unix socket on
+//!   which the data cores accept.
 //!
 //! Runs on the control core, for as long as the process holds its state directory. When a daemon
-//! ends, its points are dropped at once, and the publisher publishes without them.
+//! ends, its points are dropped at once, and the next descriptors are published without them.
+//!
+//! A *form* is a service with one configuration; during a reload, the old form runs beside the new.
 
 mod known_daemons;
 
@@ -38,41 +41,44 @@ use crate::limits::{self, CONFIG_FILE_BYTES_MAX};
 use crate::registry::{ServiceRegistry, ServiceShared, daemon_config};
 
 /// How often each daemon's list of services is compared with the registry.
-const FOLLOW_POLL: Duration = Duration::from_secs(1);
+const REGISTRY_POLL: Duration = Duration::from_secs(1);
 
 /// The options with which daemons are started. The default has no daemons.
 #[derive(Clone, Debug, Default)]
 pub struct DaemonOptions {
     /// How many daemons run.
     pub instances: u16,
-    /// The CPUs to which the daemons are pinned in turn; empty for no pinning.
+    /// The CPUs to which the daemons are pinned, round-robin; empty for no pinning.
     pub cpus: Vec<usize>,
     /// The path of tor.
     pub binary: PathBuf,
-    /// Lines for every torrc.
+    /// The operator's extra lines for every daemon's torrc.
     pub extra: String,
 }
 
 impl DaemonOptions {
-    /// Read the options from a configuration. Daemons prefer CPUs without a thread of `plan`.
+    /// Read the options from a configuration. `plan` says to which CPUs this process pins its own
+    /// threads; the daemons prefer the other CPUs.
     ///
     /// # Errors
     /// One sentence for each file that is missing or unusable.
     pub fn of(config: &Config, plan: &Plan) -> Result<DaemonOptions, Vec<String>> {
-        let (binary, extra) = files(config)?;
+        let (binary, extra) = locate_files(config)?;
         let count_max = usize::from(limits::CTOR_INSTANCES_MAX);
         let cpus = cpus_beside(plan, available_topology().order(), count_max);
         Ok(DaemonOptions { instances: config.ctor.instances, cpus, binary, extra })
     }
 }
 
-/// Returns the problems of the files that the configured daemons need; empty without daemons.
+/// Checks the tor binary and the extra torrc file, and returns a message for each problem. Returns
+/// no message if no daemon is configured.
 pub fn check(config: &Config) -> Vec<String> {
-    files(config).err().unwrap_or_default()
+    locate_files(config).err().unwrap_or_default()
 }
 
-/// The path of tor, and the operator's torrc lines.
-fn files(config: &Config) -> Result<(PathBuf, String), Vec<String>> {
+/// Finds the tor binary, and reads the operator's extra torrc lines. Returns the binary's path and
+/// those lines.
+fn locate_files(config: &Config) -> Result<(PathBuf, String), Vec<String>> {
     let Ctor { instances, binary, extra_torrc } = &config.ctor;
     if *instances == 0 {
         return Ok((PathBuf::new(), String::new()));
@@ -120,10 +126,11 @@ pub fn make_directories(
 pub struct Daemons {
     options: DaemonOptions,
     state_dir: PathBuf,
+    /// Each daemon's guards, and its queue of circuits to close.
     known: KnownDaemons,
     registry: Arc<ServiceRegistry>,
     /// The wanted number of daemons.
-    wanted: watch::Sender<u16>,
+    wanted_count: watch::Sender<u16>,
 }
 
 impl Daemons {
@@ -133,38 +140,39 @@ impl Daemons {
         state_dir: &Path,
         registry: &Arc<ServiceRegistry>,
     ) -> Daemons {
-        let wanted = watch::channel(options.instances).0;
+        let wanted_count = watch::channel(options.instances).0;
         let state_dir = state_dir.to_owned();
         let registry = Arc::clone(registry);
-        Daemons { options, state_dir, known: KnownDaemons::default(), registry, wanted }
+        Daemons { options, state_dir, known: KnownDaemons::default(), registry, wanted_count }
     }
 
-    /// Set the wanted number of daemons. Returns `false` if none was configured at the start: tor's
-    /// path is unknown then.
-    pub fn want(&self, count: u16) -> bool {
+    /// Set the wanted number of daemons. Returns `false`, and changes nothing, if daemons are
+    /// wanted but the process started without any: the path of tor is unknown then.
+    pub fn set_wanted_count(&self, count: u16) -> bool {
         let is_possible = count == 0 || self.options.instances > 0;
         if is_possible {
-            self.wanted.send_if_modified(|wanted| std::mem::replace(wanted, count) != count);
+            self.wanted_count.send_if_modified(|wanted| std::mem::replace(wanted, count) != count);
         }
         is_possible
     }
 
     /// Watch the wanted number of daemons.
-    pub fn wanted(&self) -> watch::Receiver<u16> {
-        self.wanted.subscribe()
+    pub fn watch_wanted_count(&self) -> watch::Receiver<u16> {
+        self.wanted_count.subscribe()
     }
 
-    /// The channel through which the set of existing daemons, by number, is changed or watched.
-    pub fn all(&self) -> &watch::Sender<BTreeSet<u16>> {
+    /// The channel that holds the numbers of the existing daemons. [`Self::run`] starts a daemon
+    /// when its number is added, and stops the daemon when its number is removed.
+    pub fn numbers_channel(&self) -> &watch::Sender<BTreeSet<u16>> {
         &self.registry.common().daemons
     }
 
     /// The numbers of the existing daemons.
     pub fn numbers(&self) -> BTreeSet<u16> {
-        self.all().borrow().clone()
+        self.numbers_channel().borrow().clone()
     }
 
-    /// The daemon to which the listener at this address belongs.
+    /// The number of the daemon to which the listener at this address belongs.
     pub(crate) fn number_of(&self, address: &BackendAddress) -> Option<u16> {
         let BackendAddress::Unix(path) = address else { return None };
         let numbers = 1..=limits::CTOR_INSTANCES_MAX;
@@ -176,7 +184,7 @@ impl Daemons {
     }
 
     /// The configurations of the daemons' listeners: one for each pair of daemon and service.
-    pub fn listens(&self) -> Vec<ListenConfig> {
+    pub fn listener_configs(&self) -> Vec<ListenConfig> {
         let mut names: Vec<String> = Vec::new();
         for service in self.registry.all_configured() {
             if !names.iter().any(|name| name == service.name()) {
@@ -186,7 +194,7 @@ impl Daemons {
         let listen = |number: u16, name: &String| ListenConfig {
             address: BackendAddress::Unix(Ctor::socket(&self.directory(number), name)),
             service: name.clone(),
-            // tor's PROXY line has the port.
+            // Each stream's PROXY header gives its virtual port.
             virtual_port: None,
             proxy_protocol: true,
             backlog: limits::LISTEN_BACKLOG_DEFAULT,
@@ -221,7 +229,7 @@ impl Daemons {
         self.numbers().into_iter().map(daemon).collect()
     }
 
-    /// Run the daemons, as soon as `holds_state_dir` is true. Returns after `stop`, when all
+    /// Run the daemons, as soon as `holds_state_dir` is true. Returns once `stop` is true and all
     /// daemons have ended.
     pub async fn run(
         &self,
@@ -231,6 +239,7 @@ impl Daemons {
         stop: watch::Receiver<bool>,
     ) {
         if !*holds_state_dir.borrow() {
+            // In an upgrade, the old process still holds the directory and runs its daemons.
             for number in self.numbers() {
                 self.on_report(number, &DaemonReport::WITH_PREDECESSOR, &mut HashMap::new(), stack);
             }
@@ -240,37 +249,38 @@ impl Daemons {
             _ = holds_state_dir.wait_for(|holds| *holds) => {}
             _ = stopped.wait_for(|stop| *stop) => return,
         }
-        let mut numbers = self.all().subscribe();
+        let mut numbers = self.numbers_channel().subscribe();
         let mut stop = stop;
-        let request_end = |end: &watch::Sender<bool>| {
-            end.send_replace(true);
+        let request_stop = |sender: &watch::Sender<bool>| {
+            sender.send_replace(true);
         };
         let mut running = FuturesUnordered::new();
-        let mut ends = BTreeMap::new();
+        let mut stop_senders = BTreeMap::new();
         loop {
             let current = numbers.borrow_and_update().clone();
             for number in &current {
                 // A daemon that is still ending is started again only after its end.
-                ends.entry(*number).or_insert_with(|| {
-                    let (end, ended) = watch::channel(false);
-                    running.push(self.run_one(*number, stack, command.clone(), ended));
-                    end
+                stop_senders.entry(*number).or_insert_with(|| {
+                    let (sender, receiver) = watch::channel(false);
+                    running.push(self.run_one(*number, stack, command.clone(), receiver));
+                    sender
                 });
             }
-            let unwanted = ends.iter().filter(|(number, _)| !current.contains(number));
-            unwanted.for_each(|(_, end)| request_end(end));
+            let unwanted = stop_senders.iter().filter(|(number, _)| !current.contains(number));
+            unwanted.for_each(|(_, sender)| request_stop(sender));
             tokio::select! {
                 _ = numbers.changed() => {}
-                Some(number) = running.next() => drop(ends.remove(&number)),
+                Some(number) = running.next() => drop(stop_senders.remove(&number)),
                 // Cannot fail: the caller holds the sender.
                 _ = stop.wait_for(|stop| *stop) => break,
             }
         }
-        ends.values().for_each(request_end);
+        stop_senders.values().for_each(request_stop);
         while running.next().await.is_some() {}
     }
 
-    /// Run one daemon; returns its number.
+    /// Run one daemon until `stop` is true, and keep its list of services up to date. Returns
+    /// `number`.
     async fn run_one(
         &self,
         number: u16,
@@ -286,14 +296,14 @@ impl Daemons {
             cpu: cpus.copied().nth(usize::from(number) - 1),
             extra: self.options.extra.clone(),
         };
-        let (carried, carried_updates) = watch::channel(self.carried(&settings));
-        let follow = async {
+        let (services, service_updates) = watch::channel(self.services_for(&settings));
+        let follow_registry = async {
             loop {
-                tokio::time::sleep(FOLLOW_POLL).await;
+                tokio::time::sleep(REGISTRY_POLL).await;
                 // A draining process keeps the daemon's services as they are.
                 if *command.borrow() == RunCommand::Serve {
-                    let current = self.carried(&settings);
-                    carried.send_if_modified(|before| {
+                    let current = self.services_for(&settings);
+                    services.send_if_modified(|before| {
                         let differs = *before != current;
                         if differs {
                             *before = current;
@@ -303,7 +313,7 @@ impl Daemons {
                 }
             }
         };
-        let closings = self.known.closings(number);
+        let close_requests = self.known.close_requests(number);
         let mut readers = HashMap::new();
         let on_report = |report: DaemonReport<'_>| {
             self.on_report(settings.number, &report, &mut readers, stack)
@@ -312,15 +322,15 @@ impl Daemons {
             let _ = stop.wait_for(|stop| *stop).await;
         };
         tokio::select! {
-            () = daemon::run(&settings, carried_updates, closings, on_report, stop) => {}
-            () = follow => {}
+            () = daemon::run(&settings, service_updates, close_requests, on_report, stop) => {}
+            () = follow_registry => {}
         }
         self.note_guards(number, &[]);
         number
     }
 
     /// The services that a daemon should serve now.
-    fn carried(&self, settings: &DaemonSettings) -> Vec<Carried> {
+    fn services_for(&self, settings: &DaemonSettings) -> Vec<Carried> {
         let mut services = self.registry.configured();
         // The daemon keeps serving a removed service until that service has left the registry.
         for form in self.registry.all_configured() {
@@ -328,7 +338,7 @@ impl Daemons {
                 services.push(form);
             }
         }
-        services.iter().map(|form| carried(settings, form)).collect()
+        services.iter().map(|form| service_config(settings, form)).collect()
     }
 
     /// Record a daemon's guards, and warn when it newly shares one with another daemon.
@@ -341,7 +351,8 @@ impl Daemons {
         }
     }
 
-    /// Apply a daemon's report to its external instances.
+    /// Apply a daemon's report to the external instances that represent the daemon in the services.
+    /// `readers` has the parser of the daemon's descriptors for each service name.
     fn on_report(
         &self,
         number: u16,
@@ -390,8 +401,9 @@ impl Daemons {
     }
 }
 
-/// Build the configuration with which a daemon serves this service.
-fn carried(settings: &DaemonSettings, form: &ServiceShared) -> Carried {
+/// Build the configuration with which a daemon serves the service `form`. The ports and stream
+/// limits come from the proxy of that service (`plane`).
+fn service_config(settings: &DaemonSettings, form: &ServiceShared) -> Carried {
     let name = form.name();
     let service_settings = &form.service.settings;
     let socket = Ctor::socket(&settings.directory, name);

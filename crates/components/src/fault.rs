@@ -11,8 +11,8 @@
 //! | `slots:NUMBER` | each core builds at most `NUMBER` rendezvous circuits at a time |
 //! | `control-died` | the control core panics at its start |
 //! | `memory:BYTES` | the first data core holds `BYTES` more memory |
-//! | `leak:FILE` | the points of standby instances are written to `FILE` |
-//! | `epoch:SECONDS` | Roulette keeps a selection for `SECONDS` at the level `calm` |
+//! | `leak:FILE` | the unpublished points of standby instances are written to `FILE` |
+//! | `epoch:SECONDS` | at Roulette's level `calm`, the published nodes change every `SECONDS` |
 //! | `unready:FILE` | the new process of an upgrade does not take over while `FILE` exists |
 //! | `no-ring:THREAD` | that thread gets no io_uring; read by `rustbalance_runtime::driver` |
 
@@ -25,17 +25,17 @@ use rustbalance_runtime as runtime;
 use rustbalance_types::role::Role;
 use rustbalance_types::whole_file;
 
-/// Inject this data core's fault when it is due. Never returns.
+/// Inject this data core's fault, if one is planned, when its time has come. Never returns.
 ///
 /// # Panics
 /// When a `core-died` or `core-dying` fault is due.
-pub async fn due(core: u16) {
-    static HAPPENED: AtomicU32 = AtomicU32::new(0);
-    if let Some((kind, seconds)) = planned(core)
-        && HAPPENED.load(Ordering::Relaxed) < kind.times()
+pub async fn inject_into_data_core(core: u16) {
+    static FAULTS_INJECTED: AtomicU32 = AtomicU32::new(0);
+    if let Some((kind, seconds)) = planned_fault(core)
+        && FAULTS_INJECTED.load(Ordering::Relaxed) < kind.times()
     {
         runtime::sleep(Duration::from_secs(seconds)).await;
-        HAPPENED.fetch_add(1, Ordering::Relaxed);
+        FAULTS_INJECTED.fetch_add(1, Ordering::Relaxed);
         match kind {
             FaultKind::Died | FaultKind::Dying => panic!("a fault that a test has asked for"),
             FaultKind::Hung => loop {
@@ -43,7 +43,8 @@ pub async fn due(core: u16) {
             },
         }
     }
-    let _held = std::hint::black_box(vec![1_u8; memory().filter(|_| core == 0).unwrap_or(0)]);
+    let _extra_memory =
+        std::hint::black_box(vec![1_u8; extra_memory_bytes().filter(|_| core == 0).unwrap_or(0)]);
     std::future::pending().await
 }
 
@@ -56,17 +57,17 @@ pub fn inject_into_control_core() {
     assert!(!is_planned, "a fault that a test has asked for");
 }
 
-/// Bytes that a test has asked the process to hold.
-fn memory() -> Option<usize> {
+/// How many extra bytes the first data core holds, with the fault `memory`.
+fn extra_memory_bytes() -> Option<usize> {
     std::env::var("RUSTBALANCE_FAULT").ok()?.strip_prefix("memory:")?.parse().ok()
 }
 
 /// The number of rendezvous circuits that a core may build at a time, with the fault `slots`.
-pub fn slots() -> Option<usize> {
+pub fn rendezvous_slots() -> Option<usize> {
     std::env::var("RUSTBALANCE_FAULT").ok()?.strip_prefix("slots:")?.parse().ok()
 }
 
-/// How long Roulette keeps a selection, with the fault `epoch`.
+/// How long Roulette publishes the same nodes, with the fault `epoch`.
 #[cfg(feature = "cluster")]
 pub(crate) fn epoch() -> Option<Duration> {
     let fault = std::env::var("RUSTBALANCE_FAULT").ok()?;
@@ -89,13 +90,16 @@ pub(crate) fn leak(service: &Service) {
 /// The kind of fault of a data core.
 #[derive(Clone, Copy)]
 enum FaultKind {
+    /// The core panics once.
     Died,
     /// The core panics repeatedly.
     Dying,
+    /// The core blocks forever.
     Hung,
 }
 
 impl FaultKind {
+    /// How often the fault happens in all.
     fn times(self) -> u32 {
         match self {
             FaultKind::Died | FaultKind::Hung => 1,
@@ -104,8 +108,8 @@ impl FaultKind {
     }
 }
 
-/// The fault of a core, and the seconds until then.
-fn planned(core: u16) -> Option<(FaultKind, u64)> {
+/// The fault that is planned for a data core, and its delay in seconds.
+fn planned_fault(core: u16) -> Option<(FaultKind, u64)> {
     let fault = std::env::var("RUSTBALANCE_FAULT").ok()?;
     let (kind, rest) = fault.split_once(':')?;
     let kind = match kind {

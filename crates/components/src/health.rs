@@ -1,18 +1,21 @@
-//! Checks whether the instances on this machine can serve. An instance without a backend, or one
-//! that is overloaded, leaves its share of the introduction points to others.
+//! Checks whether a service's instances on this machine can serve clients. Each instance supplies a
+//! *share* of the introduction points in the descriptors. An instance without a backend, or one
+//! that is overloaded, gives up its share, and other instances supply those points instead.
 //!
-//! | fault that lasts 10 s | instances that give up their share | share returns after |
+//! | fault that lasts 10 s | instances that give up their share | recovery time |
 //! |---|---|---|
 //! | no backend is up | all on this machine | 10 s |
 //! | memory is short: new clients are refused | all on this machine | 60 s |
 //! | a guard refuses circuits, so they are built one at a time | those on that Tor stack | 60 s |
 //! | introductions are dropped: a queue is full or slow, or cores are full | that instance | 60 s |
 //!
+//! An instance gets its share back when the fault has been absent for the recovery time.
+//!
 //! An instance with one of the last three faults is *overloaded*. If all instances that have points
 //! are overloaded, all keep their share: no other instance could take it.
 //!
-//! The control core checks each second. A brief fault is no reason to publish: both the fault and
-//! the recovery have to last, or points would be added and removed with each wave of clients.
+//! The control core checks each second. Both a fault and the recovery from it have to last for a
+//! while. Otherwise each wave of clients would cause new descriptors with other points.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -30,7 +33,9 @@ use crate::limits;
 use crate::registry::ServiceShared;
 use crate::stacks::Stacks;
 
+/// The reason shown for an instance whose guard refuses circuits.
 const REFUSED: &str = "overloaded: a guard refuses circuits";
+/// The reason shown for an instance that drops introductions.
 const DROPPED: &str = "overloaded: introductions were dropped, since a queue was full or too slow";
 
 /// A health flag that changes only after the new state has lasted.
@@ -86,8 +91,8 @@ impl WatchedInstance {
         WatchedInstance { dropped_total: 0, dropped_at: None, health, reason: DROPPED }
     }
 
-    /// Record the count of drops, and whether the guard refuses circuits. Returns the cause of an
-    /// overload that has lasted.
+    /// Record the instance's count of dropped introductions, and whether a guard has `refused` its
+    /// circuits. Returns the cause if the instance now counts as overloaded.
     fn note(&mut self, dropped_total: u64, refused: bool, now: Instant) -> Option<&'static str> {
         if dropped_total > self.dropped_total {
             self.dropped_total = dropped_total;
@@ -106,10 +111,12 @@ impl WatchedInstance {
 }
 
 /// Returns for each instance why it gives up its share, or `None` if it keeps the share.
-/// `overloaded` has the cause of each instance's overload, and `serves` whether it has points.
-/// `external_serves`: whether an external instance has points and a share. If no instance would be
-/// left, all keep their share.
-fn given_up(
+/// If no instance would be left to serve, all keep their share.
+///
+/// `overloaded` and `serves` have an entry for each in-process instance: the cause of its overload,
+/// and whether it has points to publish. `external_serves` says whether some instance outside this
+/// process has points and a share.
+fn reasons_to_give_up(
     overloaded: &[Option<&'static str>],
     serves: &[bool],
     external_serves: bool,
@@ -118,13 +125,13 @@ fn given_up(
     overloaded.iter().map(|why| why.filter(|_| any_healthy || external_serves)).collect()
 }
 
-/// Whether some backend is up, or none is needed.
+/// Whether some backend is up, or the service has no backends at all.
 fn has_backend(backends: &[BackendStatus]) -> bool {
     backends.is_empty() || backends.iter().any(|backend| backend.state == BackendState::Up)
 }
 
-/// Returns a clause that lists the ports whose backends are all down, or `None` if there is no such
-/// port.
+/// Returns a message that lists the ports whose backends are all down, or `None` if there is no
+/// such port. The backends' states come from the service's proxy (`plane`).
 pub fn closed_ports(service: &ServiceShared) -> Option<String> {
     let mut ports = BTreeMap::<u16, bool>::new();
     for backend in service.plane.status() {
@@ -156,6 +163,7 @@ pub async fn watch(service: &ServiceShared, stacks: &Stacks, overload: &Overload
             // There is no other instance that could take a share.
             machine = MachineHealth::new();
             service.service.set_local_percent(100);
+            // Stop referring clients to other nodes for lack of a backend.
             service.service.referrals.prefer(false);
         }
         sync_instances(&mut watched, &locals, WatchedInstance::new);
@@ -178,9 +186,10 @@ impl MachineHealth {
         MachineHealth { backends, memory: DebouncedHealth::new(limits::OVERLOAD_RECOVERY_MS) }
     }
 
-    /// Check the backends and memory, and set the service's local share.
+    /// Check the backends and memory. If either is unhealthy, all of the service's instances on
+    /// this machine give up their share.
     fn check(&mut self, service: &ServiceShared, overload: &Overload, now: Instant) {
-        let before = self.backends.reported && self.memory.reported;
+        let was_healthy = self.backends.reported && self.memory.reported;
         let has_backend = has_backend(&service.plane.status());
         // Without a backend, refer clients to other nodes at once: that needs no new descriptor.
         service.service.referrals.prefer(!has_backend);
@@ -188,7 +197,7 @@ impl MachineHealth {
         let memory = self.memory.note(!overload.is_short(), now);
         let is_healthy = backends && memory;
         let name = service.name();
-        if is_healthy == before {
+        if is_healthy == was_healthy {
             return;
         }
         match (is_healthy, backends) {
@@ -206,8 +215,8 @@ impl MachineHealth {
     }
 }
 
-/// Make `watched` hold exactly these local instances. Known instances keep their state; new
-/// instances get `new()`.
+/// Update `watched` so that it has one entry for each instance of `locals`, and no other entry. An
+/// instance that had an entry keeps its state; any other instance gets the state `new()`.
 pub(crate) fn sync_instances<T>(
     watched: &mut Vec<(Arc<LocalInstance>, T)>,
     locals: &[Arc<LocalInstance>],
@@ -229,13 +238,13 @@ fn check_instances(
     now: Instant,
 ) {
     let check = |(local, watched): &mut (Arc<LocalInstance>, WatchedInstance)| {
-        let refused = stacks.is_refused_circuits(local.entry.core);
-        // Introductions that were referred for lack of room also show overload.
+        let refused = stacks.guard_refuses_circuits(local.entry.core);
+        // Also count the introductions that went to another node because all cores here were full.
         let dropped = local.counters.queue_full_total() + local.counters.handed_for_room_total();
         watched.note(dropped, refused, now)
     };
     let overloaded: Vec<_> = watched.iter_mut().map(check).collect();
-    // An instance that drains, or stands by, takes no share.
+    // An instance takes a share only if it is published (`Role::Named`) and not draining.
     let serves = |(local, _): &(Arc<LocalInstance>, WatchedInstance)| {
         !local.is_draining() && local.role() == Role::Named && !local.points().is_empty()
     };
@@ -251,7 +260,8 @@ fn check_instances(
             && !external.points().is_empty()
     };
     let external_serves = service.service.external_instances().iter().any(has_share);
-    for ((local, _), why) in watched.iter().zip(given_up(&overloaded, &serves, external_serves)) {
+    let reasons = reasons_to_give_up(&overloaded, &serves, external_serves);
+    for ((local, _), why) in watched.iter().zip(reasons) {
         if !service.service.set_given_up(local, why) {
             continue;
         }
@@ -272,7 +282,9 @@ fn check_instances(
 mod tests {
     use std::time::{Duration, Instant};
 
-    use super::{DROPPED, DebouncedHealth, REFUSED, WatchedInstance, given_up, sync_instances};
+    use super::{
+        DROPPED, DebouncedHealth, REFUSED, WatchedInstance, reasons_to_give_up, sync_instances,
+    };
     use crate::limits;
     use crate::registry::testing::{registry, service};
 
@@ -364,11 +376,19 @@ mod tests {
     fn an_overloaded_instance_gives_up_its_share_where_another_can_have_it() {
         let why = Some(DROPPED);
         let both = [true, true];
-        assert_eq!(given_up(&[why, None], &both, false), [why, None]);
-        assert_eq!(given_up(&[why, None], &[true, false], false), [None, None], "it has no points");
-        assert_eq!(given_up(&[why, why], &both, false), [None, None], "nobody is left");
-        assert_eq!(given_up(&[why, why], &both, true), [why, why], "somebody elsewhere is");
-        assert_eq!(given_up(&[None, None], &both, true), [None, None]);
-        assert_eq!(given_up(&[], &[], true), []);
+        assert_eq!(reasons_to_give_up(&[why, None], &both, false), [why, None]);
+        assert_eq!(
+            reasons_to_give_up(&[why, None], &[true, false], false),
+            [None, None],
+            "it has no points"
+        );
+        assert_eq!(reasons_to_give_up(&[why, why], &both, false), [None, None], "nobody is left");
+        assert_eq!(
+            reasons_to_give_up(&[why, why], &both, true),
+            [why, why],
+            "somebody elsewhere is"
+        );
+        assert_eq!(reasons_to_give_up(&[None, None], &both, true), [None, None]);
+        assert_eq!(reasons_to_give_up(&[], &[], true), []);
     }
 }

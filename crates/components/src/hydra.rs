@@ -1,5 +1,15 @@
-//! Runs Hydra on the control core, separately for each service: feeds the instances' counters to
-//! `policy::hydra`, and gives the instances the resulting roles.
+//! Runs Hydra, the defence against floods of introductions, on the control core. For each service,
+//! this module feeds the instances' counters to `policy::hydra`, and applies the roles that the
+//! policy gives the instances.
+//!
+//! | term | meaning |
+//! |---|---|
+//! | baseline | an instance's usual number of introductions a second |
+//! | standby | an instance whose introduction points are up, but not published |
+//! | swap | publishing a standby in place of another instance, usually a flooded one |
+//! | point holder | an instance that keeps introduction points, published or on standby |
+//! | named | published: of an instance (`Role::Named`), or of this node in a cluster |
+//! | selected | of a node: chosen by its cluster to have its points published |
 
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
@@ -13,7 +23,7 @@ use rustbalance_onion::service::LocalInstance;
 use rustbalance_onion::status::DescriptorStatus;
 use rustbalance_policy::hydra::detector::{Counts, Detector};
 use rustbalance_policy::hydra::peers::NodeStanding;
-use rustbalance_policy::hydra::swaps::{Refused, SeenLocalInstance, Swaps, UpdatedHsDirs};
+use rustbalance_policy::hydra::swaps::{LocalSnapshot, Refused, Swaps, UpdatedHsDirs};
 use rustbalance_runtime::{self as runtime, CoreId};
 use rustbalance_types::clock::rfc3339;
 use rustbalance_types::repeats::Repeats;
@@ -35,6 +45,7 @@ pub struct Hydra {
     instances: Arc<Instances>,
     /// The data cores, whose CPU time the detectors read.
     cores: Arc<Cores>,
+    /// Held during a manual swap, so that the services do not change meanwhile.
     change_lock: Arc<ChangeLock>,
     services: Mutex<ServiceWatches>,
 }
@@ -48,7 +59,7 @@ type ServiceWatches = HashMap<usize, (Weak<ServiceShared>, ServiceWatch)>;
 struct ServiceWatch {
     /// The flood detector of each instance that keeps introduction points.
     detectors: Vec<(Arc<LocalInstance>, Detector)>,
-    /// Which standby replaces which instance.
+    /// The policy that decides which standby replaces which instance.
     swaps: Swaps,
     /// Whether this process was a selected node of a cluster at the last poll.
     is_selected: bool,
@@ -57,14 +68,14 @@ struct ServiceWatch {
     state: HydraState,
     /// When an instance was last replaced.
     last_swap_at: Option<SystemTime>,
-    /// Introductions so far through points that were never published.
+    /// How many introductions have come through points that were never published.
     unpublished_total: u64,
     /// Rate-limits the warnings about those introductions.
     unpublished_warnings: Repeats,
 }
 
 impl Hydra {
-    /// Begin with these `[hydra]` rules.
+    /// Create Hydra with these `[hydra]` rules.
     pub fn new(
         rules: Rules,
         instances: &Arc<Instances>,
@@ -93,7 +104,7 @@ impl Hydra {
     }
 
     /// Call `action` with a service's state, which is made on first use.
-    fn with<T>(
+    fn with_watch<T>(
         &self,
         service: &Arc<ServiceShared>,
         action: impl FnOnce(&mut ServiceWatch) -> T,
@@ -103,11 +114,12 @@ impl Hydra {
         action(&mut services.entry(Arc::as_ptr(service).addr()).or_insert_with(new).1)
     }
 
-    /// Choose the instances for a service's first descriptor, and forget the services that ended.
-    pub fn settle(&self, service: &Arc<ServiceShared>) {
+    /// Give a new service's instances their roles, before its first descriptor is built. Also drops
+    /// the state of services that have ended.
+    pub fn assign_first_roles(&self, service: &Arc<ServiceShared>) {
         self.lock().retain(|_, (service, _)| service.strong_count() > 0);
         let rules = *self.rules.borrow();
-        self.with(service, |watch| watch.poll(service, &self.cores, &rules, Instant::now()));
+        self.with_watch(service, |watch| watch.poll(service, &self.cores, &rules, Instant::now()));
     }
 
     /// Watch a service's instances, for as long as the future is polled.
@@ -116,7 +128,7 @@ impl Hydra {
             #[cfg(feature = "fault-injection")]
             crate::fault::leak(&service.service);
             let rules = *self.rules.borrow();
-            let state = self.with(service, |watch| {
+            let state = self.with_watch(service, |watch| {
                 watch.poll(service, &self.cores, &rules, Instant::now());
                 watch.state
             });
@@ -129,7 +141,7 @@ impl Hydra {
     }
 
     /// Replace an instance with a standby, in all requested services or in none. Refused during an
-    /// upgrade. Returns at once.
+    /// upgrade. Does not wait for the new descriptors to be published.
     pub fn swap(
         &self,
         registry: &ServiceRegistry,
@@ -137,6 +149,8 @@ impl Hydra {
     ) -> Result<SwapAnswer, SwapRefused> {
         let Ok(_change_guard) = self.change_lock.begin() else { return Err(SwapRefused::Ending) };
         let mut services = registry.served();
+        // If no service is named, skip those that limit their number of point holders
+        // (`intro_instances`) and cannot swap this instance.
         services.retain(|service| match &request.service {
             Some(name) => service.name() == name,
             None => service.intro_instances.is_none() || can_swap(service, request.instance),
@@ -150,11 +164,11 @@ impl Hydra {
         // The first pass checks every service, and the second pass swaps.
         for is_commit in [false, true] {
             for service in &services {
-                let swapped = self.with(service, |watch| {
-                    let seen = watch.instance_views(service);
+                let swapped = self.with_watch(service, |watch| {
+                    let views = watch.instance_views(service);
                     match is_commit {
-                        true => watch.swap(service, number, &seen, &rules, now),
-                        false => watch.swaps.check(number, &seen, &rules, now).map(drop),
+                        true => watch.swap(service, number, &views, &rules, now),
+                        false => watch.swaps.check(number, &views, &rules, now).map(drop),
                     }
                 });
                 swapped.map_err(|why| match why {
@@ -165,14 +179,16 @@ impl Hydra {
                 })?;
             }
         }
-        Ok(SwapAnswer { services: services.iter().map(|form| form.name().to_owned()).collect() })
+        Ok(SwapAnswer {
+            services: services.iter().map(|service| service.name().to_owned()).collect(),
+        })
     }
 
     /// Whether introduction points of a service are flooded, and no instance of this process could
     /// take their place.
     #[cfg_attr(not(feature = "cluster"), expect(dead_code, reason = "only nodes ask"))]
     pub(crate) fn is_flooded(&self, service: &Arc<ServiceShared>) -> bool {
-        self.with(service, |watch| {
+        self.with_watch(service, |watch| {
             let is_handled = matches!(watch.state, HydraState::Calm | HydraState::Swapping);
             let flooded = watch.detectors.iter().any(|(_, detector)| detector.is_flooded());
             flooded && !watch.is_renewing && !(is_handled && service.service.is_named_here())
@@ -180,10 +196,11 @@ impl Hydra {
     }
 
     /// The highest baseline of a service's instances, in introductions a second. Rounded down to a
-    /// power of two, so that other nodes get an update only when it doubles or halves.
+    /// power of two, so that the report to other nodes changes only when the baseline doubles or
+    /// halves.
     #[cfg_attr(not(feature = "cluster"), expect(dead_code, reason = "only nodes ask"))]
     pub(crate) fn rounded_baseline(&self, service: &Arc<ServiceShared>) -> u32 {
-        let highest = self.with(service, |watch| {
+        let highest = self.with_watch(service, |watch| {
             watch.detectors.iter().map(|(_, detector)| detector.baseline()).fold(0.0, f64::max)
         });
         (highest as u32).checked_ilog2().map_or(0, |power| 1 << power)
@@ -199,7 +216,7 @@ impl Hydra {
         };
         let out = with_role(&[Role::Replaced, Role::Closed]);
         let standby = with_role(&[Role::Standby]);
-        self.with(service, |watch| HydraStatus {
+        self.with_watch(service, |watch| HydraStatus {
             mode: mode(rules.mode),
             state: watch.state,
             swaps_total: watch.swaps.total(),
@@ -219,7 +236,7 @@ impl Hydra {
         service: &Arc<ServiceShared>,
         local: &Arc<LocalInstance>,
     ) -> Option<f64> {
-        self.with(service, |watch| {
+        self.with_watch(service, |watch| {
             let found = watch.detectors.iter().find(|(instance, _)| Arc::ptr_eq(instance, local));
             found.map(|(_, detector)| detector.baseline())
         })
@@ -236,39 +253,41 @@ impl ServiceWatch {
     /// Check every instance of a service, and apply the resulting changes of roles.
     fn poll(&mut self, service: &ServiceShared, cores: &Cores, rules: &Rules, now: Instant) {
         let total: f64 = self.detectors.iter().map(|(_, detector)| detector.baseline()).sum();
-        // A newly selected node has seen no clients yet, and takes its peers' baseline.
+        // A newly selected node has seen no clients yet, so it takes the other nodes' baseline.
         let peer_baseline = service.peer_state.baseline();
         let is_selected = peer_baseline.is_some() && service.service.is_named_here();
-        let is_new = !std::mem::replace(&mut self.is_selected, is_selected) && is_selected;
+        let is_newly_selected =
+            !std::mem::replace(&mut self.is_selected, is_selected) && is_selected;
         // A new instance begins with the mean baseline of the others.
         let mean = total / self.detectors.len().max(1) as f64;
         let holders = service.service.point_holders();
         sync_instances(&mut self.detectors, &holders, || Detector::new(mean));
-        if let Some(baseline) = peer_baseline.filter(|_| is_new) {
+        if let Some(baseline) = peer_baseline.filter(|_| is_newly_selected) {
             self.detectors
                 .iter_mut()
                 .for_each(|(_, detector)| detector.raise_baseline(baseline.into()));
         }
-        let rules = &self.follow_renewal(service, rules, now);
+        let rules = &self.effective_rules(service, rules, now);
         match rules.mode {
             HydraMode::Off => {
                 self.detectors.iter_mut().for_each(|(_, detector)| detector.reset());
             }
-            _ => self.detect(service, cores, rules, now),
+            _ => self.detect_floods(service, cores, rules, now),
         }
-        self.watch_unpublished(service);
-        let seen = self.instance_views(service);
-        // Clients also find a node that is not selected, if no selected node has points.
-        let turn = match service.peer_state.standing() {
-            turn if !turn.may_be_published() && service.service.is_found_here() => {
+        self.warn_of_unpublished_use(service);
+        let views = self.instance_views(service);
+        // If no selected node has points, descriptors list this node although it is not selected.
+        // The policy then treats it like a node outside any cluster.
+        let standing = match service.peer_state.standing() {
+            standing if !standing.may_be_published() && service.service.is_found_here() => {
                 NodeStanding::Independent
             }
-            turn => turn,
+            standing => standing,
         };
-        let (changes, state) = self.swaps.poll((&seen, turn), rules, now);
-        let begun = changes.iter().find(|(_, role)| *role == Role::Replaced).copied();
+        let (changes, state) = self.swaps.poll((&views, standing), rules, now);
+        let replacement = changes.iter().find(|(_, role)| *role == Role::Replaced).copied();
         if state == HydraState::Swapping
-            && let Some((replaced, _)) = begun
+            && let Some((replaced, _)) = replacement
         {
             self.note_swap(service, replaced, &changes);
         }
@@ -276,9 +295,10 @@ impl ServiceWatch {
         self.set_state(service, state);
     }
 
-    /// Returns the rules that apply now. While proof of work replaces all points, a flood is only
-    /// reported. Afterwards the detectors are reset, because the flooded points have closed.
-    fn follow_renewal(&mut self, service: &ServiceShared, rules: &Rules, now: Instant) -> Rules {
+    /// Returns the rules that apply now. While the proof-of-work defence is replacing all
+    /// introduction points, a flood is reported but causes no automatic swap. When that renewal
+    /// ends, this resets the detectors, because the flooded points have closed.
+    fn effective_rules(&mut self, service: &ServiceShared, rules: &Rules, now: Instant) -> Rules {
         let is_renewing =
             service.service.pow.as_ref().is_some_and(|pow| pow.is_renewing_points(now));
         if std::mem::replace(&mut self.is_renewing, is_renewing) && !is_renewing {
@@ -290,7 +310,14 @@ impl ServiceWatch {
         }
     }
 
-    fn detect(&mut self, service: &ServiceShared, cores: &Cores, rules: &Rules, now: Instant) {
+    /// Feed each instance's counters to its detector, and log when a flood begins or ends.
+    fn detect_floods(
+        &mut self,
+        service: &ServiceShared,
+        cores: &Cores,
+        rules: &Rules,
+        now: Instant,
+    ) {
         let locals = service.service.local_instances();
         let sum =
             |counter: fn(&LocalInstance) -> u64| locals.iter().map(|local| counter(local)).sum();
@@ -340,7 +367,7 @@ impl ServiceWatch {
     }
 
     /// Warn of introductions through points that were never published.
-    fn watch_unpublished(&mut self, service: &ServiceShared) {
+    fn warn_of_unpublished_use(&mut self, service: &ServiceShared) {
         let count = |(local, _): &(Arc<LocalInstance>, Detector)| {
             local.counters.introductions_unnamed_total()
         };
@@ -357,12 +384,12 @@ impl ServiceWatch {
         self.unpublished_total = self.unpublished_total.max(total);
     }
 
-    /// The policy's view of the instances that are not leaving.
-    fn instance_views(&self, service: &ServiceShared) -> Vec<SeenLocalInstance> {
+    /// Describes the instances for the swap policy. Instances that are being removed are left out.
+    fn instance_views(&self, service: &ServiceShared) -> Vec<LocalSnapshot> {
         let stays =
             |(local, _): &&(Arc<LocalInstance>, Detector)| local.entry.stage() == Stage::Serves;
         let publisher = service.publisher.borrow();
-        let seen = |(local, detector): &(Arc<LocalInstance>, Detector)| SeenLocalInstance {
+        let view = |(local, detector): &(Arc<LocalInstance>, Detector)| LocalSnapshot {
             number: local.number(),
             role: local.role(),
             points: match (local.role(), local.given_up()) {
@@ -374,8 +401,10 @@ impl ServiceWatch {
             flooded: detector.is_flooded(),
             is_published_by_another: publisher.by_another,
             announced_at: service.peer_state.announced_at(),
+            // How many HSDirs have descriptors without this instance. If another node publishes
+            // (`by_another`), only that node's reports can show this.
             updated_hsdirs: match publisher.by_another {
-                true if service.peer_state.has_left() => UpdatedHsDirs::Half,
+                true if service.peer_state.have_hsdirs_dropped_node() => UpdatedHsDirs::Half,
                 true if service.service.have_hsdirs_dropped(local) => UpdatedHsDirs::Half,
                 true if service.peer_state.all_report_points() => UpdatedHsDirs::Zero,
                 // The publisher runs an earlier release. It learns of changed points at once, but
@@ -384,7 +413,7 @@ impl ServiceWatch {
                 false => hsdirs_without(&publisher.descriptors, local.number()),
             },
         };
-        self.detectors.iter().filter(stays).map(seen).collect()
+        self.detectors.iter().filter(stays).map(view).collect()
     }
 
     /// Replace instance `number` with a standby.
@@ -392,18 +421,18 @@ impl ServiceWatch {
         &mut self,
         service: &ServiceShared,
         number: usize,
-        seen: &[SeenLocalInstance],
+        views: &[LocalSnapshot],
         rules: &Rules,
         now: Instant,
     ) -> Result<(), Refused> {
-        let changes = self.swaps.swap(number, seen, rules, now)?;
+        let changes = self.swaps.swap(number, views, rules, now)?;
         self.note_swap(service, number, &changes);
         self.set_roles(service, &changes);
         self.set_state(service, HydraState::Swapping);
         Ok(())
     }
 
-    /// Record and log a swap, and pass the baseline on to the successor.
+    /// Record and log a swap, and pass the replaced instance's baseline on to its successor.
     fn note_swap(&mut self, service: &ServiceShared, replaced: usize, changes: &[(usize, Role)]) {
         let Some((successor, _)) = changes.iter().find(|(_, role)| *role == Role::Named) else {
             return;
@@ -467,12 +496,13 @@ pub(crate) fn mode(configured: HydraMode) -> Mode {
 /// Returns how many HSDirs have a descriptor that no longer lists this instance. Of several
 /// descriptors, the one that has reached the fewest HSDirs counts.
 fn hsdirs_without(descriptors: &[DescriptorStatus], instance: usize) -> UpdatedHsDirs {
-    let left = |descriptor: &DescriptorStatus| match descriptor.reach() {
+    let updated = |descriptor: &DescriptorStatus| match descriptor.reach() {
         _ if descriptor.names(instance) => UpdatedHsDirs::Zero,
+        // Every HSDir that clients ask has accepted the descriptor.
         _ if descriptor.is_with_clients() => UpdatedHsDirs::All,
         _ if descriptor.is_accepted() => UpdatedHsDirs::Half,
         (0, _) => UpdatedHsDirs::Zero,
         _ => UpdatedHsDirs::Some,
     };
-    descriptors.iter().map(left).min().unwrap_or(UpdatedHsDirs::Zero)
+    descriptors.iter().map(updated).min().unwrap_or(UpdatedHsDirs::Zero)
 }

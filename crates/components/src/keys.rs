@@ -1,9 +1,12 @@
-//! The keys of this process's services while they run.
+//! Holds the keys of this process's services while they run.
+//!
+//! A *sealed* master key is stored encrypted, and is *locked* until it is opened. *Credentials* are
+//! the keys that publishing needs for some time periods, without the master key.
 //!
 //! | module | job |
 //! |---|---|
 //! | [`vault`] | locks, opens and wipes sealed keys |
-//! | [`stored_credentials`] | stores credentials, to publish with while the keys are locked |
+//! | [`stored_credentials`] | stores credentials, so that a service with locked keys can publish |
 //! | [`from_cluster`] | describes a configured service that waits for keys from another node |
 //! | `transfer` | gives keys to other nodes, and starts services whose keys arrive |
 

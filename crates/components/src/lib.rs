@@ -3,15 +3,17 @@
 //! | module | owns |
 //! |---|---|
 //! | [`registry`] | the list of services, which every core watches |
-//! | [`listeners`], [`daemons`] | listeners; managed C tor daemons |
-//! | [`stacks`], [`cores`] | the Tor stacks; the data cores' I/O drivers |
+//! | [`listeners`], [`daemons`] | the listening sockets; the C tor daemons |
+//! | [`stacks`], [`cores`] | arti's guard and circuit managers; the data cores' I/O drivers |
 //! | [`keys`], [`clients`] | the services' keys, and their authorized clients |
-//! | [`hydra`], [`turbo`] | the loops that carry out the decisions of the crate `policy` |
+//! | [`hydra`], [`turbo`] | the swap of flooded instances; the number of instances |
 //! | [`health`], [`memory`] | the checks of whether instances can serve; the memory budget |
 //! | [`cluster`] | this process's part in a cluster |
-//! | [`command`], [`change_lock`] | the stage of shutdown; the lock on changes of services |
+//! | [`command`], [`change_lock`] | the stage of shutdown; the lock for changing services |
 //!
-//! The crate `node` makes the components, and runs their loops on the control core.
+//! An *instance* is a set of introduction points and circuits that carries part of a service. A
+//! *data core* is a thread that carries clients. The crate `node` creates the components, and runs
+//! their loops on the *control core*, the thread that manages keys and descriptors.
 
 pub mod change_lock;
 pub mod circuits;

@@ -1,4 +1,5 @@
-//! The bounds of this crate, and the relations between them.
+//! The limits, timeouts and poll intervals of this crate. Compile-time assertions check the
+//! relations between them.
 
 #[cfg(feature = "cluster")]
 pub(crate) use rustbalance_admin::limits::*;
@@ -18,12 +19,14 @@ pub(crate) use rustbalance_vault::limits::*;
 /// How often this machine's ability to serve is checked.
 pub const HEALTH_POLL_MS: u64 = 1_000;
 
-/// How long an instance counts as overloaded after it dropped an introduction. Shorter than
-/// `HEALTH_MS`, so that one burst alone causes no new descriptor.
+/// How long an instance counts as overloaded after it dropped an introduction. A change of health
+/// must last `HEALTH_MS` to cause a new descriptor. This time is shorter, so one burst alone causes
+/// none.
 pub const OVERLOAD_DROPPED_MS: u64 = 5_000;
 
-/// An instance has to be without overload for this long before it gets its share back: clients
-/// return within seconds of a publication, and each further change costs one more descriptor.
+/// An instance has to be without overload for this long before it gets back its share of the
+/// published introduction points. The wait is long because clients return within seconds of a
+/// publication, and each further change costs one more descriptor.
 pub const OVERLOAD_RECOVERY_MS: u64 = 60_000;
 
 const _: () = assert!(HEALTH_POLL_MS < OVERLOAD_DROPPED_MS && OVERLOAD_DROPPED_MS < HEALTH_MS);
@@ -34,7 +37,8 @@ const _: () = assert!(HEALTH_MS < OVERLOAD_RECOVERY_MS);
 /// How often the control core checks the process's memory.
 pub const MEMORY_POLL_MS: u64 = 1000;
 
-/// From this percentage of the budget on, the cores trim: they return their cached memory.
+/// From this percentage of the memory budget on, the cores *trim*: they return their cached memory
+/// to the kernel.
 pub const MEMORY_TRIM_PERCENT: u64 = 80;
 
 /// Shortest pause between two trims.
@@ -50,9 +54,9 @@ pub const MEMORY_TRIM_WORTH_ONE_OF: u64 = 50;
 /// Below this percentage of the budget, a process that refuses new clients accepts them again.
 pub const MEMORY_ACCEPT_AGAIN_PERCENT: u64 = 85;
 
-/// From this percentage of the budget on, arti's memory quota is set to its minimum. Closing
-/// circuits by estimated size has not been enough then, and losing a link costs less than being
-/// killed.
+/// From this percentage of the budget on, arti's memory quota is set to its minimum. At that point,
+/// closing the circuits that seem largest has not been enough. The small quota may cost a link to a
+/// relay, but that is better than the process being killed.
 pub const MEMORY_OVERRUN_PERCENT: u64 = 110;
 
 const _: () = assert!(SHORT_PERCENT < MEMORY_TRIM_PERCENT);
@@ -61,24 +65,26 @@ const _: () = assert!(MEMORY_ACCEPT_AGAIN_PERCENT < MEMORY_REFUSE_PERCENT);
 
 // Turbo and Hydra
 
-/// How often Turbo checks a change that is under way.
+/// How often Turbo, which adds and removes instances at run time, checks the progress of a change.
 pub const TURBO_POLL_MS: u64 = 200;
 
 /// Pause after an instance could not be added.
 pub const TURBO_RETRY_SECONDS: u64 = 5;
 
-/// How long a draining instance waits to be gone from the descriptors at all HSDirs that clients
-/// ask. After that, half of each period's HSDirs are enough, as for the state `ready`.
+/// How long an instance that is being removed waits until every HSDir that clients ask has a
+/// descriptor without it. After this time, half of each time period's HSDirs are enough, as they
+/// are for a service to count as `ready`.
 pub const TURBO_UPLOADS_SECONDS_MAX: u64 = 10;
 
-/// The longest time that an instance drains before it closes its points. After many rounds of
+/// The longest time that an instance that is being removed waits for descriptors without it. Then
+/// it closes its introduction points anyway. The time is long because, after many rounds of
 /// uploads, the publisher starts only one round a minute, and that round takes time too.
 pub const TURBO_LEAVE_SECONDS_MAX: u64 = 180;
 
-/// How often Hydra checks the instances.
+/// How often Hydra, the flood detection, checks the instances.
 pub const HYDRA_POLL_MS: u64 = 1000;
 
-/// How often Hydra checks the instances during a swap.
+/// How often Hydra checks while it replaces a flooded instance with a standby instance.
 pub const HYDRA_SWAP_POLL_MS: u64 = 200;
 
 const _: () = assert!(TURBO_UPLOADS_SECONDS_MAX < TURBO_LEAVE_SECONDS_MAX);
@@ -86,14 +92,14 @@ const _: () = assert!(2 * PUBLISH_ROUND_INTERVAL_SECONDS < TURBO_LEAVE_SECONDS_M
 
 // C tor daemons
 
-/// The most circuits that wait for a daemon to close them. Further circuits stay open, and only the
-/// offending stream ends.
+/// The maximum number of queued requests that a daemon close a circuit. If the queue is full, the
+/// circuit stays open, and only the stream that caused the request ends.
 pub const CTOR_CLOSES_MAX: usize = 256;
 
 /// Longest wait for a daemon to confirm that it has closed a circuit.
 pub const CTOR_CLOSE_MS_MAX: u64 = 3_000;
 
-/// A daemon that is no longer wanted ends when it has had no stream for this long.
+/// A daemon that is being removed ends when it has had no stream for this long.
 pub const CTOR_QUIET_MS: u64 = 2_000;
 
 // Vault and cluster
@@ -101,19 +107,21 @@ pub const CTOR_QUIET_MS: u64 = 2_000;
 /// How often a passphrase may be tried in a minute, while the service runs.
 pub const UNLOCK_TRIES_A_MINUTE: usize = 5;
 
-/// The number of time periods after the current one for which a joining node gets credentials.
+/// The number of time periods after the current one for which a joining node gets credentials, with
+/// which it can publish without the master key.
 pub const CLUSTER_CREDENTIALS_PERIODS: u32 = 30;
 
 /// A node asks for new credentials when its credentials cover fewer time periods than this.
 #[cfg(feature = "cluster")]
 pub(crate) const CLUSTER_RENEWAL_PERIODS: u32 = 20;
 
-/// How long a node that could not write its revision counters leaves publishing to others. Only the
-/// publisher writes them, so the node cannot notice sooner that its disk has room again.
+/// How long a node that could not write its revision counters leaves publishing to other nodes.
+/// Only the publishing node writes the counters, so the node cannot notice sooner that its disk has
+/// room again.
 pub const CLUSTER_DISK_SECONDS: u64 = 600;
 
 /// How long `cluster swap` waits for new descriptors: the publisher may have to wait for its next
-/// round.
+/// round of uploads.
 pub const CLUSTER_SWAP_SECONDS_MAX: u64 = 50;
 
 const _: () =

@@ -7,21 +7,23 @@ use futures::StreamExt as _;
 use futures::stream::FuturesUnordered;
 use tokio::sync::watch;
 
-/// Call `make` for each member when it enters the list, and run the returned future to completion.
-/// Never returns.
+/// Call `make_task` for each member when it enters the list, and run the returned future to
+/// completion. Never returns.
 pub async fn for_each<T, F: Future<Output = ()>>(
     mut list: watch::Receiver<Vec<Arc<T>>>,
-    mut make: impl FnMut(Arc<T>) -> F,
+    mut make_task: impl FnMut(Arc<T>) -> F,
 ) {
-    let mut known: Vec<Arc<T>> = Vec::new();
+    let mut previous: Vec<Arc<T>> = Vec::new();
     let mut running = FuturesUnordered::new();
     loop {
         let current = list.borrow_and_update().clone();
-        let before: HashSet<usize> =
-            known.iter().map(|member| Arc::as_ptr(member).addr()).collect();
-        let new = current.iter().filter(|member| !before.contains(&Arc::as_ptr(member).addr()));
-        new.for_each(|member| running.push(make(Arc::clone(member))));
-        known = current;
+        let previous_pointers: HashSet<usize> =
+            previous.iter().map(|member| Arc::as_ptr(member).addr()).collect();
+        let added = current
+            .iter()
+            .filter(|member| !previous_pointers.contains(&Arc::as_ptr(member).addr()));
+        added.for_each(|member| running.push(make_task(Arc::clone(member))));
+        previous = current;
         // Drive the running futures until the list changes.
         while tokio::select! {
             // The caller has the sender, so this never fails.

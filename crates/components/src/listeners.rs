@@ -1,5 +1,8 @@
-//! The listeners of the process. Single listeners can be opened and closed while the rest keep
-//! serving.
+//! Opens and closes the listeners of the process. A *listener* is a socket on which another
+//! program, such as a C tor daemon, brings clients to a service.
+//!
+//! A change has two steps: [`Listeners::plan`] binds the new sockets, and [`Listeners::apply`]
+//! switches to them. Unchanged listeners keep serving meanwhile.
 
 use std::sync::{Arc, Weak};
 
@@ -22,13 +25,14 @@ pub struct Listeners {
     /// Already bound sockets that were passed in at the start.
     sockets: PassedSockets,
     registry: Arc<ServiceRegistry>,
-    /// Each daemon has listeners of its own.
+    /// The managed C tor daemons. Each daemon has listeners of its own.
     daemons: Arc<Daemons>,
+    /// Whether memory is short, so that new connections are refused.
     overload: Arc<Overload>,
 }
 
-/// The next set of listeners, already bound while the current set still serves. Dropping it changes
-/// nothing.
+/// The next set of listeners, already bound while the current set still serves. Dropping a plan
+/// leaves the current set as it is.
 pub struct Planned(Vec<PlannedListener>);
 
 enum PlannedListener {
@@ -94,51 +98,56 @@ impl Listeners {
         }
     }
 
-    /// Bind the `wanted` listeners. Nothing changes before [`Listeners::apply`].
+    /// Bind the listeners of `configs`, and those of the C tor daemons. `occupied` says what to do
+    /// if another process listens at one of the addresses. The current listeners stay as they are
+    /// until [`Listeners::apply`].
     ///
     /// # Errors
     /// When a listener cannot be opened.
     pub fn plan(
         &self,
-        wanted: &[ListenConfig],
+        configs: &[ListenConfig],
         occupied: Occupied,
     ) -> Result<Planned, ListenerError> {
-        self.plan_each(wanted, occupied).into_iter().collect::<Result<_, _>>().map(Planned)
+        self.plan_each(configs, occupied).into_iter().collect::<Result<_, _>>().map(Planned)
     }
 
+    /// As [`Listeners::plan`], but returns one result for each listener.
     fn plan_each(
         &self,
-        wanted: &[ListenConfig],
+        configs: &[ListenConfig],
         occupied: Occupied,
     ) -> Vec<Result<PlannedListener, ListenerError>> {
-        let before = self.all();
+        let existing = self.all();
         let registry = Arc::clone(&self.registry);
         let overload = Arc::clone(&self.overload);
-        let find: Arc<FindPlane> = Arc::new(move |service: &str| {
+        let find_proxy: Arc<FindPlane> = Arc::new(move |service: &str| {
             // Memory is short: new connections are refused, as at introduction points.
             if overload.refuses() {
                 return None;
             }
-            // Fall back to all forms, because a renamed or draining service is not in `served`.
+            // A renamed or draining service is not in `served`. So also search `forms`, which
+            // includes the older configurations of each service.
             let served = registry.configured();
             let forms = registry.all_configured();
             let mut candidates = served.iter().chain(forms.iter().rev());
             candidates.find(|form| form.name() == service).map(|form| Arc::clone(&form.plane))
         });
-        let mut wanted = wanted.to_vec();
-        for own in self.daemons.listens() {
-            // After a failed hand-over, `wanted` already has the daemons' listeners.
-            if !wanted.iter().any(|config| config.address == own.address) {
-                wanted.push(own);
+        let mut configs = configs.to_vec();
+        for daemon_config in self.daemons.listener_configs() {
+            // After a failed upgrade, `configs` already has the daemons' listeners.
+            if !configs.iter().any(|config| config.address == daemon_config.address) {
+                configs.push(daemon_config);
             }
         }
         // Listeners that exist at the same time never share a number.
-        let mut next = before.iter().map(|listener| listener.number() + 1).max().unwrap_or(0);
+        let mut next_number =
+            existing.iter().map(|listener| listener.number() + 1).max().unwrap_or(0);
         let plan_one = |config: &ListenConfig| -> Result<PlannedListener, ListenerError> {
-            // A listener whose socket file is gone, or replaced by another process, has to be made
-            // again.
-            let mut before = before.iter().filter(|listener| listener.is_in_place());
-            let kept = before.clone().find(|listener| listener.config() == config);
+            // A listener whose socket file is gone, or was replaced by another process, has to be
+            // bound again.
+            let mut existing = existing.iter().filter(|listener| listener.is_in_place());
+            let kept = existing.clone().find(|listener| listener.config() == config);
             if let Some(listener) = kept.filter(|_| occupied == Occupied::Refuse) {
                 return Ok(PlannedListener::Kept(Arc::clone(listener)));
             }
@@ -148,20 +157,25 @@ impl Listeners {
                 BackendAddress::Tcp(address) => Some(address.port()),
                 _ => None,
             };
-            let is_own_address = before.any(|listener| {
-                let own = &listener.config().address;
-                *own == config.address || port(own).is_some() && port(own) == port(&config.address)
+            let is_own_address = existing.any(|listener| {
+                let bound = &listener.config().address;
+                *bound == config.address
+                    || port(bound).is_some() && port(bound) == port(&config.address)
             });
             let occupied = if is_own_address { Occupied::Replace } else { occupied };
-            let number = next;
-            next = next.wrapping_add(1);
-            let place = (occupied, &self.sockets);
-            let prepared =
-                ClientListener::prepare(config.clone(), number, place, Arc::clone(&find))?;
-            let closer = self.daemons.closer(&config.address);
-            Ok(PlannedListener::New(Box::new(prepared.closing_by(closer))))
+            let number = next_number;
+            next_number = next_number.wrapping_add(1);
+            let bind_options = (occupied, &self.sockets);
+            let prepared = ClientListener::prepare(
+                config.clone(),
+                number,
+                bind_options,
+                Arc::clone(&find_proxy),
+            )?;
+            let close_circuit = self.daemons.closer(&config.address);
+            Ok(PlannedListener::New(Box::new(prepared.closing_by(close_circuit))))
         };
-        wanted.iter().map(plan_one).collect()
+        configs.iter().map(plan_one).collect()
     }
 
     /// Switch to the planned listeners; returns whether anything has changed. Listeners that are no
@@ -171,71 +185,72 @@ impl Listeners {
     /// When the file of a unix socket could not be moved to its path. All other listeners are
     /// applied as planned.
     pub fn apply(&self, planned: Planned) -> Result<bool, ListenerError> {
-        let (changed, failed) = self.apply_each(planned);
-        failed.into_iter().next().map_or(Ok(changed), Err)
+        let (changed, errors) = self.apply_each(planned);
+        errors.into_iter().next().map_or(Ok(changed), Err)
     }
 
     /// As [`Listeners::apply`], but returns all errors.
     fn apply_each(&self, planned: Planned) -> (bool, Vec<ListenerError>) {
-        let before = self.all();
+        let existing = self.all();
         let mut current = Vec::new();
-        let mut failed = Vec::new();
+        let mut errors = Vec::new();
         for entry in planned.0 {
             match entry {
                 PlannedListener::Kept(listener) => current.push(listener),
                 PlannedListener::New(prepared) => match prepared.take_place() {
                     Ok(listener) => current.push(listener),
-                    Err(error) => failed.push(error),
+                    Err(error) => errors.push(error),
                 },
             }
         }
         let is_removed = |listener: &&Arc<ClientListener>| {
             !current.iter().any(|kept| Arc::ptr_eq(kept, listener))
         };
-        let changed =
-            before.len() != current.len() || before.iter().any(|listener| is_removed(&listener));
-        before.iter().filter(is_removed).for_each(|listener| listener.end());
+        let changed = existing.len() != current.len()
+            || existing.iter().any(|listener| is_removed(&listener));
+        existing.iter().filter(is_removed).for_each(|listener| listener.end());
         self.current.send_replace(current);
-        (changed, failed)
+        (changed, errors)
     }
 
     /// Take over the addresses from another process: the old process of an upgrade, or a new
-    /// process that has failed. If a listener cannot be opened, the current listener with that
-    /// configuration stays, and the other listeners are not affected. Returns the errors.
-    pub fn take_over(&self, wanted: &[ListenConfig]) -> Vec<ListenerError> {
+    /// process that has failed. If a listener cannot be opened, the current listener with the same
+    /// configuration stays. The other listeners are not affected. Returns the errors.
+    pub fn take_over(&self, configs: &[ListenConfig]) -> Vec<ListenerError> {
         let mut planned = Vec::new();
-        let mut failed = Vec::new();
-        let before = self.all();
-        for (index, entry) in self.plan_each(wanted, Occupied::Replace).into_iter().enumerate() {
+        let mut errors = Vec::new();
+        let existing = self.all();
+        for (index, entry) in self.plan_each(configs, Occupied::Replace).into_iter().enumerate() {
             match entry {
                 Ok(entry) => planned.push(entry),
                 Err(error) => {
                     let is_same = |listener: &&Arc<ClientListener>| {
-                        wanted.get(index) == Some(listener.config())
+                        configs.get(index) == Some(listener.config())
                     };
-                    planned.extend(before.iter().find(is_same).cloned().map(PlannedListener::Kept));
-                    failed.push(error);
+                    let kept = existing.iter().find(is_same).cloned();
+                    planned.extend(kept.map(PlannedListener::Kept));
+                    errors.push(error);
                 }
             }
         }
-        failed.extend(self.apply_each(Planned(planned)).1);
-        failed
+        errors.extend(self.apply_each(Planned(planned)).1);
+        errors
     }
 
     /// Open the C tor daemons' listeners for new services.
     ///
     /// # Errors
     /// As [`Listeners::set`].
-    pub fn follow_services(&self) -> Result<bool, ListenerError> {
+    pub fn update_daemon_listeners(&self) -> Result<bool, ListenerError> {
         self.set(&self.configs(), Occupied::Refuse)
     }
 
-    /// [`Listeners::plan`], then [`Listeners::apply`].
+    /// Change the listeners in one call: [`Listeners::plan`], then [`Listeners::apply`].
     ///
     /// # Errors
     /// When a listener cannot be opened. Nothing has changed then, unless [`Listeners::apply`]
     /// failed.
-    pub fn set(&self, wanted: &[ListenConfig], occupied: Occupied) -> Result<bool, ListenerError> {
-        self.plan(wanted, occupied).and_then(|planned| self.apply(planned))
+    pub fn set(&self, configs: &[ListenConfig], occupied: Occupied) -> Result<bool, ListenerError> {
+        self.plan(configs, occupied).and_then(|planned| self.apply(planned))
     }
 }

@@ -1,11 +1,12 @@
-//! The memory budget: the steps that the process takes as it nears `memory_max`.
+//! Keeps the process within its memory budget, `memory_max`. The control core runs
+//! [`Memory::watch`], which checks the memory in use and takes these steps:
 //!
 //! * At 75 %, idle circuits (those without a stream) are closed, the least used first
 //!   ([`eviction`]).
 //! * At 80 %, and each time after circuits were closed, the cores *trim* one after another: each
-//!   returns its own and its allocator's cached memory.
-//! * At 90 %, stalled circuits are closed, and sockets read ahead less. If no idle circuit is left,
-//!   new clients are refused.
+//!   frees its spare buffers, and returns its allocator's cached memory to the kernel.
+//! * At 90 %, stalled circuits (whose streams transfer nothing) are closed, and sockets read ahead
+//!   less. If no idle circuit is left, new clients are refused.
 //! * At 100 %, new clients are always refused. Whenever a trim was not enough, the circuits that
 //!   hold the most memory are closed.
 //!
@@ -30,10 +31,10 @@ use crate::limits;
 use crate::listeners::Listeners;
 use crate::registry::ServiceRegistry;
 
-/// Memory that a process may hold.
+/// The memory limit of the process, and a way to release cached memory.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct MemoryBudget {
-    /// In bytes; `None` for no limit.
+    /// The limit in bytes; `None` for no limit.
     pub max: Option<u64>,
     /// A function that releases the calling thread's allocator cache; see `Launch::trim`.
     pub trim: Option<fn()>,
@@ -42,45 +43,50 @@ pub struct MemoryBudget {
 /// The actions that one memory check has chosen.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct MemoryAction {
-    /// How short memory is.
+    /// How short memory is: `Short` from 75 %, `Scarce` from 90 %, `Full` from 100 %.
     shortage: Option<Shortage>,
     /// Return cached memory.
     trim: bool,
     /// Close idle circuits.
-    evict: bool,
+    close_idle: bool,
     /// Close the circuits that hold the most memory.
-    close: bool,
+    close_largest: bool,
 }
 
-/// The recent history on which a check decides.
+/// The state that one memory check leaves for the next.
 #[derive(Clone, Copy, Debug)]
-struct MemoryWatch {
+struct BudgetState {
     /// The budget, in bytes.
     max: u64,
     /// The time of the last trim.
-    trimmed: Option<Instant>,
-    /// The bytes held before the trim, if the last check trimmed.
+    last_trim: Option<Instant>,
+    /// If the last check trimmed: the bytes in use before that trim.
     held_before_trim: Option<u64>,
     /// The pause before the next trim.
     pause: Duration,
     /// Whether the last check closed circuits. The kernel gets their memory back only later.
     evicted: bool,
     /// Whether the last search for idle circuits found some.
-    idle_left: bool,
+    found_idle_circuits: bool,
 }
 
-impl MemoryWatch {
+impl BudgetState {
     const PAUSE_MIN: Duration = Duration::from_secs(limits::MEMORY_TRIM_SECONDS);
     const PAUSE_MAX: Duration = Duration::from_secs(limits::MEMORY_TRIM_SECONDS_MAX);
 
-    fn new(max: u64) -> MemoryWatch {
-        let trimmed = None;
-        let held_before_trim = None;
-        let pause = MemoryWatch::PAUSE_MIN;
-        MemoryWatch { max, trimmed, held_before_trim, pause, evicted: false, idle_left: false }
+    fn new(max: u64) -> BudgetState {
+        BudgetState {
+            max,
+            last_trim: None,
+            held_before_trim: None,
+            pause: BudgetState::PAUSE_MIN,
+            evicted: false,
+            found_idle_circuits: false,
+        }
     }
 
-    /// Decide what to do with `held` bytes. `refusing`: whether new clients are refused now.
+    /// Choose the actions for a process that uses `held` bytes. `refusing` says whether new clients
+    /// are refused now.
     fn check(&mut self, now: Instant, held: u64, refusing: bool) -> MemoryAction {
         let scarce_percent = match refusing {
             true => limits::MEMORY_ACCEPT_AGAIN_PERCENT,
@@ -93,48 +99,48 @@ impl MemoryWatch {
         if let Some(before) = before {
             let helped = before.saturating_sub(held) >= self.max / limits::MEMORY_TRIM_WORTH_ONE_OF;
             self.pause = match helped || evicted {
-                true => MemoryWatch::PAUSE_MIN,
-                false => (2 * self.pause).min(MemoryWatch::PAUSE_MAX),
+                true => BudgetState::PAUSE_MIN,
+                false => (2 * self.pause).min(BudgetState::PAUSE_MAX),
             };
         }
-        let is_high = held / 100 >= self.max / 10_000 * limits::MEMORY_TRIM_PERCENT;
+        let is_above_trim_level = held / 100 >= self.max / 10_000 * limits::MEMORY_TRIM_PERCENT;
         // Circuits with streams close only after a trim, so trim often while memory is scarce.
         let pause =
-            if shortage >= Some(Shortage::Scarce) { MemoryWatch::PAUSE_MIN } else { self.pause };
-        let due = self.trimmed.is_none_or(|at| now >= at + pause);
-        let trim = evicted || is_high && (full || due);
+            if shortage >= Some(Shortage::Scarce) { BudgetState::PAUSE_MIN } else { self.pause };
+        let is_due = self.last_trim.is_none_or(|at| now >= at + pause);
+        let trim = evicted || is_above_trim_level && (full || is_due);
         if trim {
-            (self.trimmed, self.held_before_trim) = (Some(now), Some(held));
+            (self.last_trim, self.held_before_trim) = (Some(now), Some(held));
         }
         // Unless memory is full, wait one check for the last eviction and trim to take effect.
-        let evict = shortage.is_some() && (full || !evicted);
-        let close = shortage >= Some(Shortage::Scarce) && before.is_some();
-        MemoryAction { shortage, trim, evict, close }
+        let close_idle = shortage.is_some() && (full || !evicted);
+        let close_largest = shortage >= Some(Shortage::Scarce) && before.is_some();
+        MemoryAction { shortage, trim, close_idle, close_largest }
     }
 
     /// Record that `closed` idle circuits were closed.
     fn note_evicted(&mut self, closed: u64) {
         self.evicted = closed > 0;
-        self.idle_left = closed > 0;
+        self.found_idle_circuits = closed > 0;
     }
 
-    /// Whether new clients are refused now. Without connected clients, no client is refused:
+    /// Whether new clients must be refused. While no client is connected, none is refused, because
     /// waiting would free no memory.
     fn refuses(&self, shortage: Option<Shortage>, has_clients: bool) -> bool {
         match shortage {
             Some(Shortage::Full) => has_clients,
-            Some(Shortage::Scarce) => has_clients && !self.idle_left,
+            Some(Shortage::Scarce) => has_clients && !self.found_idle_circuits,
             Some(Shortage::Short) | None => false,
         }
     }
 
     /// The bytes by which `held` exceeds `percent` of the budget.
-    fn above(&self, held: u64, percent: u64) -> u64 {
+    fn bytes_above(&self, held: u64, percent: u64) -> u64 {
         held.saturating_sub(self.max / 100 * percent)
     }
 }
 
-/// The memory of the process.
+/// Enforces the memory budget, and reports the process's memory use.
 pub struct Memory {
     budget: MemoryBudget,
     /// Whether memory is short, as every core sees it.
@@ -142,7 +148,7 @@ pub struct Memory {
 }
 
 impl Memory {
-    /// Begin with this budget; memory is not short yet.
+    /// Create the component. It does nothing until [`Self::watch`] runs.
     pub fn new(budget: MemoryBudget, overload: &Arc<Overload>) -> Memory {
         Memory { budget, overload: Arc::clone(overload) }
     }
@@ -176,7 +182,7 @@ impl Memory {
         cores: &Cores,
         queues: &QueueQuota,
     ) {
-        let mut watch = self.budget.max.map(MemoryWatch::new);
+        let mut state = self.budget.max.map(BudgetState::new);
         let mut ticks = tokio::time::interval(Duration::from_millis(limits::MEMORY_POLL_MS));
         ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
         loop {
@@ -190,33 +196,34 @@ impl Memory {
                     "a core has many circuits: {closed} that serve no client are closed"
                 );
             }
-            if let Some(watch) = &mut watch
+            if let Some(state) = &mut state
                 && let Some(held) = memory::held_bytes()
             {
-                let is_overrun = watch.above(held, limits::MEMORY_OVERRUN_PERCENT) > 0;
+                let is_overrun = state.bytes_above(held, limits::MEMORY_OVERRUN_PERCENT) > 0;
                 queues.follow(eviction::circuits_and_streams(&services), is_overrun);
                 let has_clients = listeners.handoff.is_busy()
                     || services.iter().any(|service| service.open_circuits() > 0);
-                self.enforce_budget(held, watch, &services, has_clients, cores);
+                self.enforce_budget(held, state, &services, has_clients, cores);
             }
         }
     }
 
-    /// Decide and act on `held` bytes. `has_clients`: whether any client is connected.
+    /// Choose and carry out the actions for a process that uses `held` bytes. `has_clients` says
+    /// whether any client is connected.
     fn enforce_budget(
         &self,
         held: u64,
-        watch: &mut MemoryWatch,
+        state: &mut BudgetState,
         services: &[Arc<Service>],
         has_clients: bool,
         cores: &Cores,
     ) {
         let overload = &self.overload;
         let refusing = overload.is_short();
-        let action = watch.check(Instant::now(), held, refusing);
+        let action = state.check(Instant::now(), held, refusing);
         overload::set_scarce(action.shortage >= Some(Shortage::Scarce));
         let held_mb = held / 1_000_000;
-        let max_mb = watch.max / 1_000_000;
+        let max_mb = state.max / 1_000_000;
         if action.trim {
             tracing::debug!("{held_mb} MB of {max_mb} MB are held: cores give back what they keep");
             let trim = self.budget.trim;
@@ -228,10 +235,10 @@ impl Memory {
             });
         }
         let mut evicted = 0;
-        if let Some(shortage) = action.shortage.filter(|_| action.evict) {
-            let bytes = watch.above(held, limits::SHORT_GOAL_PERCENT);
+        if let Some(shortage) = action.shortage.filter(|_| action.close_idle) {
+            let bytes = state.bytes_above(held, limits::SHORT_GOAL_PERCENT);
             evicted = eviction::evict_idle(services, shortage, bytes);
-            watch.note_evicted(evicted);
+            state.note_evicted(evicted);
             if evicted > 0 {
                 tracing::debug!(
                     "{held_mb} MB of {max_mb} MB are held: {evicted} circuits that serve no client \
@@ -239,22 +246,22 @@ impl Memory {
                 );
             }
         }
-        if let Some(shortage) = action.shortage.filter(|_| action.close && evicted == 0) {
-            // Close stalled circuits until clients can be accepted again, but active circuits only
-            // until the process is within its budget.
-            let above = |percent| watch.above(held, percent);
-            let bytes = (above(limits::MEMORY_ACCEPT_AGAIN_PERCENT), above(100));
+        if let Some(shortage) = action.shortage.filter(|_| action.close_largest && evicted == 0) {
+            // Close stalled circuits until clients can be accepted again. Close circuits that still
+            // transfer data only until the process is within its budget.
+            let bytes_above = |percent| state.bytes_above(held, percent);
+            let bytes = (bytes_above(limits::MEMORY_ACCEPT_AGAIN_PERCENT), bytes_above(100));
             let closed = eviction::evict_holding(services, shortage, bytes);
             if closed > 0 {
                 // The kernel gets the memory of these circuits back only later.
-                watch.evicted = true;
+                state.evicted = true;
                 tracing::warn!(
                     "{held_mb} MB of {max_mb} MB are held: {closed} circuits that hold the most \
                      are closed"
                 );
             }
         }
-        let refuse = watch.refuses(action.shortage, has_clients);
+        let refuse = state.refuses(action.shortage, has_clients);
         overload.set_short(refuse);
         match (refusing, refuse) {
             (false, true) => {
@@ -276,19 +283,24 @@ mod tests {
 
     use rustbalance_types::overload::Shortage::{Full, Scarce, Short};
 
-    use super::{MemoryAction, MemoryWatch};
+    use super::{BudgetState, MemoryAction};
 
     const MAX: u64 = 1_000_000_000;
 
     /// A check with this percentage of the budget held.
-    fn check(watch: &mut MemoryWatch, now: Instant, percent: u64, refusing: bool) -> MemoryAction {
+    fn check(watch: &mut BudgetState, now: Instant, percent: u64, refusing: bool) -> MemoryAction {
         watch.check(now, MAX / 100 * percent, refusing)
     }
 
     #[test]
     fn idle_circuits_close_before_memory_is_given_back_and_both_before_clients_are_refused() {
-        let at = |percent| check(&mut MemoryWatch::new(MAX), Instant::now(), percent, false);
-        let action = |shortage, trim, evict| MemoryAction { shortage, trim, evict, close: false };
+        let at = |percent| check(&mut BudgetState::new(MAX), Instant::now(), percent, false);
+        let action = |shortage, trim, close_idle| MemoryAction {
+            shortage,
+            trim,
+            close_idle,
+            close_largest: false,
+        };
         assert_eq!(at(74), action(None, false, false));
         assert_eq!(at(76), action(Some(Short), false, true));
         assert_eq!(at(81), action(Some(Short), true, true));
@@ -298,16 +310,16 @@ mod tests {
 
     #[test]
     fn new_clients_are_refused_only_where_no_idle_circuit_is_left() {
-        let (mut watch, now) = (MemoryWatch::new(MAX), Instant::now());
+        let (mut watch, now) = (BudgetState::new(MAX), Instant::now());
         let after = |seconds| now + Duration::from_secs(seconds);
-        assert!(check(&mut watch, now, 91, false).evict);
+        assert!(check(&mut watch, now, 91, false).close_idle);
         watch.note_evicted(5);
         assert!(!watch.refuses(Some(Scarce), true));
         // The next check trims, and waits for the closed circuits' memory.
         let waits = check(&mut watch, after(1), 91, false);
-        assert!(waits.trim && !waits.evict);
+        assert!(waits.trim && !waits.close_idle);
         assert!(!watch.refuses(waits.shortage, true));
-        assert!(check(&mut watch, after(2), 91, false).evict);
+        assert!(check(&mut watch, after(2), 91, false).close_idle);
         watch.note_evicted(0);
         assert!(watch.refuses(Some(Scarce), true) && !watch.refuses(Some(Scarce), false));
         assert!(!watch.refuses(Some(Short), true));
@@ -317,29 +329,34 @@ mod tests {
 
     #[test]
     fn circuits_with_streams_close_only_where_giving_back_was_not_enough() {
-        let (mut watch, now) = (MemoryWatch::new(MAX), Instant::now());
-        let full = |close| MemoryAction { shortage: Some(Full), trim: true, evict: true, close };
+        let (mut watch, now) = (BudgetState::new(MAX), Instant::now());
+        let full = |close_largest| MemoryAction {
+            shortage: Some(Full),
+            trim: true,
+            close_idle: true,
+            close_largest,
+        };
         assert_eq!(check(&mut watch, now, 101, false), full(false));
         let after = |seconds| now + Duration::from_secs(seconds);
         assert_eq!(check(&mut watch, after(1), 101, true), full(true));
         assert_eq!(check(&mut watch, after(2), 102, true), full(true));
-        assert!(!check(&mut watch, after(3), 80, true).close);
+        assert!(!check(&mut watch, after(3), 80, true).close_largest);
         // The previous check gave nothing back.
-        assert!(!check(&mut watch, after(4), 101, true).close);
-        assert!(check(&mut watch, after(5), 101, true).close);
+        assert!(!check(&mut watch, after(4), 101, true).close_largest);
+        assert!(check(&mut watch, after(5), 101, true).close_largest);
     }
 
     #[test]
     fn what_brings_nothing_is_done_ever_less_often() {
-        let (mut watch, begun) = (MemoryWatch::new(MAX), Instant::now());
+        let (mut watch, begun) = (BudgetState::new(MAX), Instant::now());
         let trims =
-            |watch: &mut MemoryWatch, from: u64, to: u64, held: fn(u64) -> u64| -> Vec<u64> {
+            |watch: &mut BudgetState, from: u64, to: u64, held: fn(u64) -> u64| -> Vec<u64> {
                 let at = |second| begun + Duration::from_secs(second);
                 let does = |second: &u64| check(watch, at(*second), held(*second), false).trim;
                 (from..to).filter(does).collect()
             };
         assert_eq!(trims(&mut watch, 0, 80, |_| 85), [0, 10, 30, 70]);
-        let mut watch = MemoryWatch::new(MAX);
+        let mut watch = BudgetState::new(MAX);
         let comes_back = |second| if second % 5 == 0 { 85 } else { 81 };
         assert_eq!(trims(&mut watch, 0, 20, comes_back), [0, 5, 10, 15]);
     }
@@ -347,7 +364,7 @@ mod tests {
     #[test]
     fn refusing_ends_well_below_where_it_began() {
         let at = |percent: u64| {
-            check(&mut MemoryWatch::new(MAX), Instant::now(), percent, true).shortage
+            check(&mut BudgetState::new(MAX), Instant::now(), percent, true).shortage
         };
         assert_eq!((at(86), at(84)), (Some(Scarce), Some(Short)));
     }

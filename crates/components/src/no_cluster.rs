@@ -1,4 +1,5 @@
-//! Replaces `cluster.rs` where the feature `cluster` is off: this process is not a node.
+//! Replaces `cluster.rs` in a build without the feature `cluster`. It has the same functions, so
+//! that callers need no `cfg`, but the process never joins a cluster.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -17,10 +18,10 @@ use crate::keys::vault::Vault;
 use crate::listeners::Listeners;
 use crate::registry::{ServiceRegistry, ServiceShared};
 
-/// No cluster: every method does nothing, or refuses.
+/// A stub for the cluster component: every method does nothing, or refuses.
 pub struct Cluster;
 
-/// Why `[cluster]` does not allow a start, in a sentence.
+/// Returns an error message if `[cluster]` is enabled, because this build cannot start with it.
 pub fn problem(config: &Config) -> Option<String> {
     let text = "[cluster] is enabled, and this program was built without the feature `cluster`";
     config.enabled.then(|| text.to_owned())
@@ -57,14 +58,14 @@ impl Cluster {
     pub fn resume(&self) {}
 
     /// Does nothing: there is no membership to begin.
-    pub fn begin(&self, _: bool) {
+    pub fn start_membership(&self, _: bool) {
         self.resume();
     }
 
     /// Does nothing: there is no membership to stop.
     pub fn stop_membership(&self) {}
 
-    /// Returns at once: there are no duties to hand over.
+    /// Returns at once: there is no other node to hand publishing over to.
     pub async fn end(&self) {
         self.stop_membership();
     }
@@ -74,7 +75,7 @@ impl Cluster {
         std::future::pending().await
     }
 
-    /// Returns `None`: no other machine publishes.
+    /// Returns `None`: no other machine publishes, so descriptor uploads need no check (fence).
     pub fn fence(&self, _: &ServiceShared) -> Option<Arc<dyn Fence>> {
         None
     }
@@ -109,12 +110,12 @@ impl Cluster {
         None
     }
 
-    /// Returns `None`: there are no other nodes to compare with.
+    /// Returns `None`: there are no other nodes with which to compare the service's protections.
     pub fn protection_difference(&self, _: &ServiceShared) -> Option<String> {
         None
     }
 
-    /// Returns 0: there are no other nodes.
+    /// Returns 0: there are no other nodes whose instances could fail to answer.
     pub fn silent_instances(&self, _: &ServiceShared) -> usize {
         0
     }
@@ -124,7 +125,7 @@ impl Cluster {
         None
     }
 
-    /// Returns the default status: no node is drawn.
+    /// Returns the default status of Roulette, the rotation of the published nodes.
     pub fn roulette(&self) -> RouletteStatus {
         RouletteStatus::default()
     }

@@ -10,26 +10,26 @@ use rustbalance_tor::OnionClient;
 use rustbalance_types::stream::{Apart, OnionStream, OpenOnion};
 use tokio::sync::Notify;
 
-/// The client of each core that has one. Written when a core starts or stops, read when a stream to
-/// an onion service begins.
+/// The Tor clients, by core. A core registers its client when it starts, and removes it when it
+/// stops. Each new stream to an onion service looks up the client of its core.
 #[derive(Debug, Default)]
 pub struct OnionClients {
     clients: RwLock<HashMap<CoreId, Arc<OnionClient>>>,
     /// Notified when a core gets a client.
-    entered: Notify,
+    client_added: Notify,
 }
 
 impl OnionClients {
-    /// Set a core's client.
-    pub fn enter(&self, core: CoreId, client: OnionClient) {
+    /// Register a core's client.
+    pub fn register(&self, core: CoreId, client: OnionClient) {
         let mut clients = self.clients.write().unwrap_or_else(PoisonError::into_inner);
         clients.insert(core, Arc::new(client));
         drop(clients);
-        self.entered.notify_waiters();
+        self.client_added.notify_waiters();
     }
 
     /// Remove a core's client.
-    pub fn leave(&self, core: CoreId) {
+    pub fn unregister(&self, core: CoreId) {
         self.clients.write().unwrap_or_else(PoisonError::into_inner).remove(&core);
     }
 
@@ -51,12 +51,12 @@ impl OpenOnion for OnionClients {
 
     async fn ready(&self) {
         loop {
-            let mut entered = std::pin::pin!(self.entered.notified());
-            entered.as_mut().enable();
+            let mut client_added = std::pin::pin!(self.client_added.notified());
+            client_added.as_mut().enable();
             if self.current_client().is_some() {
                 return;
             }
-            entered.await;
+            client_added.await;
         }
     }
 }

@@ -1,8 +1,9 @@
 //! The service registry: the running services, as all threads see them.
 //!
-//! Each service follows a [`RunCommand`], as the whole process does. While a service is being
-//! reconfigured, its address has two *forms*, the old and the new. Once the new form has published,
-//! the old one serves the clients that still arrive, then drains, stops and leaves the registry.
+//! Each service has a [`RunCommand`], which says whether it should serve, drain or stop. While a
+//! service is being reconfigured, its address has two *forms*, the old and the new. Once the new
+//! form has published, the old one serves the clients that still arrive, then drains, stops and
+//! leaves the registry.
 
 #[cfg(any(test, feature = "fault-injection"))]
 pub mod testing;
@@ -41,7 +42,7 @@ pub struct ServiceOptions {
     pub ports: Vec<PortConfig>,
     /// The limits for a client's circuit.
     pub circuit_limits: CircuitLimits,
-    /// The service's identity: its master key, or credentials for a window of time periods.
+    /// The service's master key, or credentials with which it can publish for some time periods.
     pub keys: Arc<ServiceKeys>,
 }
 
@@ -50,7 +51,7 @@ pub struct ServiceOptions {
 pub struct Common {
     /// The state directory.
     pub state_dir: PathBuf,
-    /// The numbers, from 1, of the C tor daemons that this process runs.
+    /// The numbers of the C tor daemons that this process runs. Numbers start at 1.
     pub daemons: Arc<watch::Sender<BTreeSet<u16>>>,
     /// The in-process instances.
     pub instances: Arc<Instances>,
@@ -58,12 +59,12 @@ pub struct Common {
     pub overload: Arc<Overload>,
     /// Whether the process has started in single onion mode.
     pub is_single_onion: bool,
-    /// Backends inside this process.
+    /// The backends that an embedding program runs inside this process.
     pub handlers: Handlers,
-    /// Backends that are onion services.
+    /// The Tor clients that connect to backends that are onion services.
     pub onion_clients: Arc<OnionClients>,
-    /// The configuration keys for which `ServiceOptions` has no field. Written by the start and by
-    /// a reload, before they make or change a service.
+    /// The configuration keys for which `ServiceOptions` has no field. They are set at the start
+    /// and by each reload, before any service is made or changed.
     pub extension: watch::Sender<ConfigExtension>,
 }
 
@@ -77,9 +78,9 @@ impl Common {
 
 /// Where a service comes from.
 enum ServiceSource {
-    /// The configuration. Holds the earlier forms that the service replaces.
+    /// The service is in the configuration. Holds the earlier forms that the service replaces.
     Configured(Vec<Arc<ServiceShared>>),
-    /// A request at run time. Holds the directory of the service's files.
+    /// The service was added at run time. Holds the directory of the service's files.
     Added(PathBuf),
 }
 
@@ -100,20 +101,20 @@ pub struct ServiceShared {
     /// The address, `<56 characters>.onion`.
     pub onion: String,
     /// Whether the service was added at run time. Such a service has one form, and no external
-    /// instance.
+    /// instance (C tor daemon or remote instance).
     pub is_added: bool,
     /// The directory of the service's files: the state directory, unless the service was added at
     /// run time.
     pub directory: PathBuf,
     /// At most this many instances keep introduction points for the service; `None` for no limit.
     pub intro_instances: Option<u16>,
-    /// A lasting warning about the address, for the status.
+    /// A warning for the status, if single onion mode may have revealed this address's location.
     pub warning: Option<&'static str>,
     /// The service's keys. Written by a reload, the vault and the cluster; read by the publisher.
     pub keys: watch::Sender<Arc<ServiceKeys>>,
     /// The publisher's status.
     pub publisher: watch::Sender<PublisherStatus>,
-    /// The state that the cluster's other nodes report for this service.
+    /// The state of this service on the cluster's other nodes, as input for flood detection.
     pub(crate) peer_state: PeerState,
     command: watch::Sender<RunCommand>,
     /// The control core's part, until [`Self::take_control_part`] takes it.
@@ -134,11 +135,11 @@ impl ServiceShared {
         };
         let revisions = Revisions::load(&revisions_file(&directory, &settings.name))?;
         let onion = keys.onion_address().to_string();
-        // Every service gets the process's mode, because a process in single onion mode has no
-        // vanguards.
-        let own = settings.single_onion.take();
-        settings.single_onion = common.is_single_onion.then(|| own.unwrap_or_default());
-        // The address of an added service is never written to disk.
+        // A service is in single onion mode exactly if the process is. Such a process has no
+        // vanguards, so it cannot serve an anonymous service.
+        let configured = settings.single_onion.take();
+        settings.single_onion = common.is_single_onion.then(|| configured.unwrap_or_default());
+        // `begin` records the address on disk, which must not happen for an added service.
         let warning = match is_added {
             true => Ok(crate::single_onion::warning(&common.state_dir, &settings, &onion)),
             false => crate::single_onion::begin(&common.state_dir, &settings, &onion),
@@ -148,8 +149,8 @@ impl ServiceShared {
             source,
         })?;
         let plane = match replaces.last() {
-            // The state of backends and circuits carries over. The caller sets this form's ports
-            // once nothing can fail any more.
+            // Reuse the older form's proxy, with its state of backends and circuits. The caller
+            // sets this form's ports once nothing can fail any more.
             Some(older) => Arc::clone(&older.plane),
             None => {
                 let plane = Plane::with_reach(Vec::new(), common.reach(&settings.name));
@@ -185,7 +186,8 @@ impl ServiceShared {
     pub fn set_keys(&self, keys: Arc<ServiceKeys>) {
         self.keys.send_if_modified(|current| {
             let differs = !current.is_same(&keys);
-            // Replaced even if equal: the new keys may come from a sealed file.
+            // Store the new keys even if they are equal: unlike the old keys, they may come from a
+            // sealed (encrypted) file.
             *current = keys;
             differs
         });
@@ -207,7 +209,7 @@ impl ServiceShared {
         self.service.external_instances().iter().find(|external| external.config == config).cloned()
     }
 
-    /// Give the service a command, unless it is already at a later stage of shutdown.
+    /// Set the service's command, unless the service is already at a later stage of shutdown.
     pub fn advance_to(&self, command: RunCommand) {
         self.command.send_if_modified(|current| {
             let before = *current;
@@ -216,12 +218,12 @@ impl ServiceShared {
         });
     }
 
-    /// The command in force.
+    /// The service's current command: to serve, or a stage of shutdown.
     pub fn command(&self) -> RunCommand {
         *self.command.borrow()
     }
 
-    /// Watch the command in force.
+    /// Returns a receiver that sees each change of the command.
     pub fn commands(&self) -> watch::Receiver<RunCommand> {
         self.command.subscribe()
     }
@@ -231,7 +233,7 @@ impl ServiceShared {
         self.service.publish_right.is_withheld(Reason::Replaced)
     }
 
-    /// Wait until the command in force is `at_least` or a later stage of shutdown.
+    /// Wait until the service's command is `at_least` or a later stage of shutdown.
     pub async fn wait_until(&self, at_least: RunCommand) {
         // Cannot fail: `self` holds the sender.
         let _ = self.command.subscribe().wait_for(|command| *command >= at_least).await;
@@ -250,7 +252,7 @@ fn externals(settings: &ServiceSettings, daemons: &BTreeSet<u16>) -> Vec<Externa
     daemons.chain(settings.remotes.iter().map(remote)).collect()
 }
 
-/// C tor daemon `number`, as an instance of a service.
+/// Returns the configuration with which C tor daemon `number` is an external instance of a service.
 pub(crate) fn daemon_config(number: u16) -> ExternalConfig {
     let label = format!("ctor-{number}");
     ExternalConfig { engine: Engine::Ctor, label, address: None, weight: 1 }
@@ -279,8 +281,8 @@ impl ServiceRegistry {
         &self.common
     }
 
-    /// Make a service that takes the place of `replaces`. It is not served until it is
-    /// [added](Self::add).
+    /// Make a configured service. `replaces` has the earlier forms that it replaces, if any. The
+    /// service is not served until it is [added](Self::add).
     ///
     /// # Errors
     /// When its revision counters cannot be read.
@@ -311,11 +313,12 @@ impl ServiceRegistry {
         self.current.borrow().clone()
     }
 
-    /// One form of each address that is served: the one that publishes.
+    /// The running services, with one form for each address: the form that publishes.
     pub fn served(&self) -> Vec<Arc<ServiceShared>> {
         self.served_of(|_| true)
     }
 
+    /// As [`Self::served`], but considers only the forms that pass `predicate`.
     fn served_of(&self, predicate: impl Fn(&ServiceShared) -> bool) -> Vec<Arc<ServiceShared>> {
         let forms = self.current.borrow();
         let mut served: Vec<&Arc<ServiceShared>> = Vec::new();
@@ -343,8 +346,7 @@ impl ServiceRegistry {
         self.current.borrow().iter().filter(|form| !form.is_added).cloned().collect()
     }
 
-    /// The services for which `filter` holds. Of the forms that share a proxy ([`Plane`]), only the
-    /// oldest such form is returned.
+    /// Returns one form for each proxy ([`Plane`]): the oldest of its forms that passes `filter`.
     pub fn one_per_plane(
         &self,
         filter: impl Fn(&ServiceShared) -> bool,
@@ -371,8 +373,8 @@ impl ServiceRegistry {
     /// Apply `service`'s client authorization to all forms of its address. Blocks.
     pub fn configure_clients(&self, service: &Arc<ServiceShared>) {
         let newest = self.newest_form_of(service).unwrap_or_else(|| Arc::clone(service));
-        let read = service.service.configure_clients(&newest.service, &service.directory);
-        if let Err(error) = read {
+        let result = service.service.configure_clients(&newest.service, &service.directory);
+        if let Err(error) = result {
             tracing::error!(service = service.name(), "{error}");
         }
     }
@@ -382,7 +384,8 @@ impl ServiceRegistry {
         self.forms(&service.onion).into_iter().rfind(|form| form.directory == service.directory)
     }
 
-    /// Wait until no form of the address serves: the service was removed.
+    /// Wait until the service with this address is removed, so that none of its forms accepts
+    /// clients.
     pub async fn address_removed(&self, onion: &str) {
         let serves = |form: &Arc<ServiceShared>| form.command() < RunCommand::Drain;
         while let Some(form) = self.forms(onion).into_iter().find(serves) {
@@ -390,7 +393,8 @@ impl ServiceRegistry {
         }
     }
 
-    /// Begin to serve these services. Blocks to read their authorized clients and stored points.
+    /// Begin to serve these services. Blocks while it reads their authorized clients and stored
+    /// introduction points.
     pub fn add(&self, services: Vec<Arc<ServiceShared>>) {
         for form in &services {
             self.configure_clients(form);
@@ -403,8 +407,9 @@ impl ServiceRegistry {
         }
     }
 
-    /// Close the introduction points of removed services, and erase the stored points of addresses
-    /// not served. The process must hold the state directory. Blocks.
+    /// Close the introduction points of removed services, and erase the stored introduction points
+    /// of all addresses that are no longer served. Call it only when this process owns the state
+    /// directory. Blocks.
     pub fn erase_unused_points(&self) {
         self.owns_points.store(true, Ordering::Relaxed);
         let served: Vec<String> = self.configured().iter().map(|form| form.onion.clone()).collect();
@@ -426,8 +431,8 @@ impl ServiceRegistry {
         }
     }
 
-    /// Whether this process owns the stored introduction points. In an upgrade, it does so only
-    /// once the old process can no longer take the services back.
+    /// Whether this process owns the stored introduction points. The new process of an upgrade owns
+    /// them only once the old process can no longer take the services back.
     pub fn owns_points(&self) -> bool {
         self.owns_points.load(Ordering::Relaxed)
     }
@@ -437,16 +442,18 @@ impl ServiceRegistry {
         self.current.send_modify(|current| current.retain(|form| !Arc::ptr_eq(form, ended)));
     }
 
-    /// Call `make` for each service when it is added, and run the returned future. Never returns.
+    /// Call `make_task` for each service when it is added, and run the returned future. Never
+    /// returns.
     pub async fn for_each<F: Future<Output = ()>>(
         &self,
-        make: impl FnMut(Arc<ServiceShared>) -> F,
+        make_task: impl FnMut(Arc<ServiceShared>) -> F,
     ) {
-        for_each(self.subscribe(), make).await;
+        for_each(self.subscribe(), make_task).await;
     }
 }
 
-/// Whether all nodes serve this service. The dashboard's service has its own key on each node.
+/// Whether all nodes serve this service. That is true of every service but the dashboard's, which
+/// has its own key on each node.
 #[cfg(feature = "cluster")]
 pub(crate) fn is_cluster_wide(service: &ServiceShared) -> bool {
     service.name() != rustbalance_config::DASHBOARD_SERVICE

@@ -1,6 +1,8 @@
 //! Refuses single onion mode for an address that was served anonymously: one start in that mode
-//! would reveal the service's location permanently. For the same reason, warns when an address
-//! that was once served in single onion mode is served anonymously.
+//! would reveal the service's location permanently. For the same reason, warns when an address that
+//! was once served in single onion mode is served anonymously.
+//!
+//! The file `served.json` in the state directory records the mode in which each address was served.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -11,7 +13,7 @@ use rustbalance_onion::publish::revision::revisions_file;
 use rustbalance_types::file_version;
 use serde::{Deserialize, Serialize};
 
-/// The warning of an anonymous service whose address was served in single onion mode.
+/// The warning for an anonymous service whose address was once served in single onion mode.
 const REVEALED: &str = "not anonymous: this address was served in single onion mode, so its \
                         location may be known for good; only a new key hides it";
 
@@ -19,17 +21,17 @@ const REVEALED: &str = "not anonymous: this address was served in single onion m
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 enum ServedMode {
-    /// Through guards.
+    /// Through guards, which hide the location.
     Anonymous,
-    /// Over direct links.
+    /// Over direct connections to relays, which reveal the location.
     SingleOnion,
 }
 
 /// The content of `served.json`.
 #[derive(Debug, Default, Serialize, Deserialize)]
 struct ServedAddresses {
-    /// Whether the state directory is older than this record, so that `addresses` may be
-    /// incomplete.
+    /// Whether `addresses` may be incomplete: the state directory was in use before this record
+    /// existed, or the record was unreadable.
     has_unknown: bool,
     /// How each address was served last.
     addresses: BTreeMap<String, ServedMode>,
@@ -38,30 +40,32 @@ struct ServedAddresses {
     revealed: BTreeSet<String>,
 }
 
-/// The record's file.
-fn file(state_dir: &Path) -> PathBuf {
+/// The path of `served.json`.
+fn record_file(state_dir: &Path) -> PathBuf {
     state_dir.join("served.json")
 }
 
 impl ServedAddresses {
-    /// The record of a state directory. An unreadable record is empty, with `has_unknown` set.
+    /// Read the record of a state directory. An unreadable record is empty, with `has_unknown` set.
     fn load(state_dir: &Path) -> ServedAddresses {
-        let unknown = |has_unknown| ServedAddresses { has_unknown, ..ServedAddresses::default() };
-        match file_version::read(&file(state_dir)) {
-            Ok(text) => serde_json::from_slice(&text).unwrap_or_else(|_| unknown(true)),
+        let empty_record =
+            |has_unknown| ServedAddresses { has_unknown, ..ServedAddresses::default() };
+        match file_version::read(&record_file(state_dir)) {
+            Ok(text) => serde_json::from_slice(&text).unwrap_or_else(|_| empty_record(true)),
             Err(error) if error.kind() == io::ErrorKind::NotFound => {
                 let mut files = std::fs::read_dir(state_dir).into_iter().flatten().flatten();
-                unknown(files.any(|entry| {
+                empty_record(files.any(|entry| {
                     let name = entry.file_name().to_string_lossy().into_owned();
                     name.starts_with("revisions-") || name == "published.json"
                 }))
             }
-            Err(_) => unknown(true),
+            Err(_) => empty_record(true),
         }
     }
 }
 
-/// Why a service must not be served at this address in the mode of its settings.
+/// Returns an error message if `settings` ask for single onion mode, but the address `onion` was,
+/// or may have been, served anonymously. Addresses in `[single_onion] confirmed` are never refused.
 pub fn refusal(state_dir: &Path, settings: &ServiceSettings, onion: &str) -> Option<String> {
     let confirmed = &settings.single_onion.as_ref()?.confirmed;
     if confirmed.iter().any(|address| address.to_string() == onion) {
@@ -91,8 +95,8 @@ pub(crate) fn warning(
     onion: &str,
 ) -> Option<&'static str> {
     let served = ServedAddresses::load(state_dir);
-    let was_public = served.addresses.get(onion) == Some(&ServedMode::SingleOnion);
-    let is_revealed = was_public || served.revealed.contains(onion);
+    let was_single_onion = served.addresses.get(onion) == Some(&ServedMode::SingleOnion);
+    let is_revealed = was_single_onion || served.revealed.contains(onion);
     (is_revealed && settings.single_onion.is_none()).then_some(REVEALED)
 }
 
@@ -100,8 +104,8 @@ pub(crate) fn warning(
 /// its location, returns a warning for the service's status.
 ///
 /// # Errors
-/// The address's [`refusal`]. It is checked here too, because an embedding program may add a
-/// service that was in no configuration.
+/// Fails if [`refusal`] refuses the address. That check is repeated here, because an embedding
+/// program may add a service that was in no configuration.
 pub(crate) fn begin(
     state_dir: &Path,
     settings: &ServiceSettings,
@@ -115,16 +119,19 @@ pub(crate) fn begin(
         None => ServedMode::Anonymous,
     };
     let mut served = ServedAddresses::load(state_dir);
-    let before = served.addresses.insert(onion.to_owned(), mode);
-    if (before, mode) == (Some(ServedMode::SingleOnion), ServedMode::Anonymous) {
+    let previous_mode = served.addresses.insert(onion.to_owned(), mode);
+    if (previous_mode, mode) == (Some(ServedMode::SingleOnion), ServedMode::Anonymous) {
         served.revealed.insert(onion.to_owned());
     }
-    if before != Some(mode) {
+    if previous_mode != Some(mode) {
         let text = serde_json::to_vec(&served).map_err(io::Error::from);
-        if let Err(error) = text.and_then(|text| file_version::replace(&file(state_dir), &text)) {
-            tracing::warn!("cannot write {}: {error}", file(state_dir).display());
-            // Without the record, an address with revision counters counts as served anonymously.
-            let _ = file_version::remove(&file(state_dir));
+        if let Err(error) =
+            text.and_then(|text| file_version::replace(&record_file(state_dir), &text))
+        {
+            tracing::warn!("cannot write {}: {error}", record_file(state_dir).display());
+            // Remove the outdated record. Without a record, every address that has revision
+            // counters counts as served anonymously, which is the safe assumption.
+            let _ = file_version::remove(&record_file(state_dir));
         }
     }
     let is_revealed = mode == ServedMode::Anonymous && served.revealed.contains(onion);

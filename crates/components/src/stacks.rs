@@ -1,7 +1,11 @@
-//! The Tor stacks of the process, and the process's share of the circuits that guards allow.
+//! Holds the Tor stacks of the process. A *stack* is arti's link, guard and circuit managers with a
+//! directory.
 //!
 //! The control core creates stack 0, and data core N creates stack N. A data core that uses another
 //! core's stack waits for it here, and is notified here when that stack is replaced.
+//!
+//! Guards limit how fast one address may open circuits. During an upgrade two processes use the
+//! same guards, so this module also holds this process's *share* of that limit.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
@@ -40,7 +44,7 @@ impl Stacks {
     }
 
     /// The number of the stack that a data core uses.
-    pub fn of_core(&self, core: u16) -> u16 {
+    pub fn number_for_core(&self, core: u16) -> u16 {
         core % self.count().max(1)
     }
 
@@ -64,8 +68,8 @@ impl Stacks {
         }
     }
 
-    /// Wait until slot `number` no longer holds `stack`.
-    pub async fn replaced(&self, number: u16, stack: &Arc<TorStack>) {
+    /// Wait until `stack` is no longer stack `number`: it has ended, or was replaced.
+    pub async fn wait_until_replaced(&self, number: u16, stack: &Arc<TorStack>) {
         let Some(slot) = self.slots.get(usize::from(number)) else { return };
         let is_another = |current: &Option<Arc<TorStack>>| {
             !current.as_ref().is_some_and(|current| Arc::ptr_eq(current, stack))
@@ -74,8 +78,8 @@ impl Stacks {
         let _ = slot.subscribe().wait_for(is_another).await;
     }
 
-    /// Register a stack that has started.
-    pub fn enter(&self, number: u16, stack: &Arc<TorStack>) {
+    /// Register a stack that has started, and apply the process's current share to it.
+    pub fn register(&self, number: u16, stack: &Arc<TorStack>) {
         let Some(slot) = self.slots.get(usize::from(number)) else { return };
         slot.send_replace(Some(Arc::clone(stack)));
         // The share may have changed while the stack started. Hold the lock while applying it.
@@ -84,7 +88,7 @@ impl Stacks {
     }
 
     /// Remove a stack that has ended. Its users drop it when they see the empty slot.
-    pub fn leave(&self, number: u16) {
+    pub fn unregister(&self, number: u16) {
         if let Some(slot) = self.slots.get(usize::from(number)) {
             slot.send_replace(None);
         }
@@ -102,8 +106,8 @@ impl Stacks {
         self.share.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Whether a guard refuses circuits that a data core asks for.
-    pub(crate) fn is_refused_circuits(&self, core: u16) -> bool {
-        self.get(self.of_core(core)).is_some_and(|stack| stack.is_refused_circuits())
+    /// Whether a guard refuses new circuits of the stack that data core `core` uses.
+    pub(crate) fn guard_refuses_circuits(&self, core: u16) -> bool {
+        self.get(self.number_for_core(core)).is_some_and(|stack| stack.is_refused_circuits())
     }
 }

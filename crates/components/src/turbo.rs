@@ -1,13 +1,17 @@
-//! Turbo at run time: holds the wanted number of in-process instances, which the configuration or
-//! the operator chooses, and adds or removes instances to reach it.
+//! Turbo: adds and removes in-process instances at run time, until their number equals the
+//! *target*. An *instance* is a set of introduction points and circuits that carries part of each
+//! service. The configuration or the operator sets the target.
 //!
-//! `turbo on|off|set N` stores the operator's choice on disk, and sets the target. With too few
-//! instances, one is added, with a thread. With too many, one drains, leaves, and is removed.
+//! The command `turbo on|off|set N` stores the operator's choice on disk, and replaces the target
+//! at once, even while an earlier change is under way.
 //!
-//! The control core polls, and takes the steps that `rustbalance_policy::turbo` allows now. A new
-//! instance is published once it has introduction points. A surplus instance is first dropped from
-//! the descriptors. Its points close once clients get the new descriptors, and it is removed after
-//! its last client. A later command replaces the target at once.
+//! The control core runs [`Turbo::run`], which polls the instances and takes the steps that
+//! `rustbalance_policy::turbo` chooses. A new instance is published once it has introduction
+//! points. A surplus instance first *drains*: it is dropped from the descriptors. Once clients get
+//! the new descriptors, it *leaves*: its introduction points close. It is removed after its last
+//! client has gone.
+//!
+//! A *form* is a service with one configuration. During a reload a service has two forms.
 
 mod daemons;
 
@@ -23,7 +27,7 @@ use rustbalance_host::sizing::choice::{self, TurboSetting};
 use rustbalance_onion::rendezvous::eviction::close_idle;
 use rustbalance_onion::status::{DescriptorStatus, Engine};
 use rustbalance_onion::{ExternalInstance, InstanceEntry, Instances, InstancesError};
-use rustbalance_policy::turbo::{SeenInstance, TurboStep};
+use rustbalance_policy::turbo::{InstanceSnapshot, TurboStep};
 use rustbalance_runtime as runtime;
 use rustbalance_types::repeats::Repeats;
 use rustbalance_types::role::Role;
@@ -49,7 +53,7 @@ pub trait InstanceThreads: Send + Sync {
     fn add_instance(&self, core: u16) -> Result<u16, AddError>;
 }
 
-/// Why there is no new instance.
+/// Why an instance could not be added or removed.
 #[derive(Debug, thiserror::Error)]
 pub enum AddError {
     /// The list of instances is full, or refuses the change.
@@ -60,14 +64,14 @@ pub enum AddError {
     Thread(#[from] std::io::Error),
 }
 
-/// Brings the number of instances to the wanted one.
+/// Brings the number of instances to the target.
 pub struct Turbo {
     /// The target; `None` if the number of instances cannot change.
-    wanted: Option<watch::Sender<TurboOptions>>,
+    target: Option<watch::Sender<TurboOptions>>,
     state_dir: PathBuf,
     instances: Arc<Instances>,
     daemons: Arc<Daemons>,
-    data_cores: Arc<dyn InstanceThreads>,
+    threads: Arc<dyn InstanceThreads>,
     /// Shows which cores own a link to a relay.
     cores: Arc<Cores>,
     registry: Arc<ServiceRegistry>,
@@ -78,39 +82,42 @@ pub struct Turbo {
 type Draining = Vec<(Arc<InstanceEntry>, Instant)>;
 
 impl Turbo {
-    /// Begin with `options`; `None` if the number of instances cannot change.
+    /// Create the component. `options` has the first target, or is `None` if the number of
+    /// instances cannot change.
     pub fn new(
         options: Option<TurboOptions>,
         state_dir: &Path,
-        data_cores: Arc<dyn InstanceThreads>,
+        threads: Arc<dyn InstanceThreads>,
         cores: &Arc<Cores>,
         daemons: &Arc<Daemons>,
         registry: &Arc<ServiceRegistry>,
         change_lock: &Arc<ChangeLock>,
     ) -> Turbo {
         Turbo {
-            wanted: options.map(|wanted| watch::channel(wanted).0),
+            target: options.map(|options| watch::channel(options).0),
             state_dir: state_dir.to_owned(),
             instances: Arc::clone(&registry.common().instances),
             daemons: Arc::clone(daemons),
-            data_cores,
+            threads,
             cores: Arc::clone(cores),
             registry: Arc::clone(registry),
             change_lock: Arc::clone(change_lock),
         }
     }
 
-    /// The engine of the instances whose number can change; `None` if the number is fixed.
+    /// The kind of instance (in-process, or C tor daemon) whose number can change; `None` if the
+    /// number is fixed.
     pub fn engine(&self) -> Option<Engine> {
-        self.wanted.as_ref().map(|wanted| wanted.borrow().engine)
+        self.target.as_ref().map(|target| target.borrow().engine)
     }
 
-    /// Carry out a command. Returns the new target at once.
+    /// Set the target as the operator commands. Returns the status at once, without waiting until
+    /// the target is reached.
     ///
     /// # Errors
     /// [`TurboRefused`]; nothing has changed then.
     pub fn command(&self, command: TurboCommand) -> Result<TurboStatus, TurboRefused> {
-        let Some(sender) = &self.wanted else { return Err(TurboRefused::Fixed) };
+        let Some(sender) = &self.target else { return Err(TurboRefused::Fixed) };
         let _change = self.change_lock.begin().map_err(|error| match error {
             ChangeError::HandingOver => TurboRefused::NotNow("a new process is taking over"),
             _ => TurboRefused::NotNow("the process is ending"),
@@ -120,11 +127,11 @@ impl Turbo {
         let chosen = match command {
             TurboCommand::On => Some(TurboSetting { enabled: true, ..setting }),
             TurboCommand::Off => Some(TurboSetting { enabled: false, ..setting }),
-            TurboCommand::Set(instances) if (1..=before.most()).contains(&instances) => {
+            TurboCommand::Set(instances) if (1..=before.instances_max()).contains(&instances) => {
                 Some(TurboSetting { enabled: true, instances })
             }
             TurboCommand::Set(_) => {
-                return Err(TurboRefused::OutOfBounds { most: before.most() });
+                return Err(TurboRefused::OutOfBounds { most: before.instances_max() });
             }
             TurboCommand::Reset => None,
         };
@@ -135,10 +142,10 @@ impl Turbo {
         Ok(self.status())
     }
 
-    /// After a reload: a changed `[turbo]` replaces the operator's choice. The caller holds the
-    /// lock of [`ChangeLock`].
+    /// Apply a reloaded configuration. If its number of instances has changed, that number replaces
+    /// the operator's choice. The caller holds the lock of [`ChangeLock`].
     pub fn configure(&self, options: TurboOptions) {
-        let Some(sender) = &self.wanted else { return };
+        let Some(sender) = &self.target else { return };
         if sender.borrow().configured.0 == options.configured.0 {
             return;
         }
@@ -147,12 +154,12 @@ impl Turbo {
     }
 
     /// Set the target.
-    fn set_target(&self, wanted: TurboOptions) {
-        let Some(sender) = &self.wanted else { return };
-        let before = sender.send_replace(wanted).setting().count();
-        let after = wanted.setting().count();
-        if wanted.engine == Engine::Ctor {
-            self.daemons.want(after);
+    fn set_target(&self, target: TurboOptions) {
+        let Some(sender) = &self.target else { return };
+        let before = sender.send_replace(target).setting().count();
+        let after = target.setting().count();
+        if target.engine == Engine::Ctor {
+            self.daemons.set_wanted_count(after);
         }
         if before != after {
             tracing::info!("Turbo: {before} -> {after} instances");
@@ -162,7 +169,7 @@ impl Turbo {
     /// The target, and the progress towards it.
     pub fn status(&self) -> TurboStatus {
         let entries = self.instances.all();
-        let cores = u16::try_from(self.data_cores.cpus()).unwrap_or(u16::MAX);
+        let cores = u16::try_from(self.threads.cpus()).unwrap_or(u16::MAX);
         let served = self.registry.configured();
         let serves = |entry: &&Arc<InstanceEntry>| {
             let number = usize::from(entry.number);
@@ -174,7 +181,8 @@ impl Turbo {
                         has_points && is_published(form, number)
                     }
                     Role::Named | Role::Standby => has_points,
-                    // The instance was flooded, or keeps no points for this service: it needs none.
+                    // The instance needs no introduction points: it was replaced in a flood, or is
+                    // not chosen to keep points for this service.
                     Role::Replaced | Role::Closed => true,
                 }
             };
@@ -182,13 +190,13 @@ impl Turbo {
         };
         let serving = entries.iter().filter(serves).count() as u16;
         let count_at = |stage| entries.iter().filter(|entry| entry.stage() == stage).count() as u16;
-        let Some(wanted) = self.wanted.as_ref().map(|wanted| *wanted.borrow()) else {
+        let Some(target) = self.target.as_ref().map(|target| *target.borrow()) else {
             let instances = count_at(Stage::Serves);
             let settled = serving == instances;
             return TurboStatus { instances, cores, serving, settled, ..TurboStatus::default() };
         };
-        let setting = wanted.setting();
-        let (serving, leaving, is_on_target) = match wanted.engine {
+        let setting = target.setting();
+        let (serving, leaving, is_on_target) = match target.engine {
             Engine::Ctor => self.daemons_status(&served, setting.count()),
             _ => {
                 let is_on_target =
@@ -199,16 +207,17 @@ impl Turbo {
         TurboStatus {
             enabled: setting.enabled,
             instances: setting.instances,
-            instances_max: wanted.most(),
+            instances_max: target.instances_max(),
             cores,
-            chosen_by: wanted.chosen.map_or(ChosenBy::Configuration, |_| ChosenBy::Operator),
+            chosen_by: target.chosen.map_or(ChosenBy::Configuration, |_| ChosenBy::Operator),
             serving,
             leaving,
             settled: is_on_target && serving == setting.count(),
         }
     }
 
-    /// Returns how many daemons serve, how many are leaving, and whether exactly `count` will stay.
+    /// Returns how many daemons serve, how many are leaving, and whether exactly `count` daemons
+    /// will stay.
     fn daemons_status(&self, served: &[Arc<ServiceShared>], count: u16) -> (u16, u16, bool) {
         let numbers = self.daemons.numbers();
         let externals_of = |number: &u16| {
@@ -233,11 +242,11 @@ impl Turbo {
     /// Add and remove instances to match the target, for as long as the future is polled. Runs on
     /// the control core.
     pub async fn run(&self) {
-        let Some(sender) = &self.wanted else { return std::future::pending().await };
-        let mut wanted = sender.subscribe();
+        let Some(sender) = &self.target else { return std::future::pending().await };
+        let mut target = sender.subscribe();
         let error_log = Repeats::new();
         let mut draining = Draining::new();
-        let mut add_after = None::<Instant>;
+        let mut retry_add_at = None::<Instant>;
         // The old process of an upgrade may have accepted a command after this process read the
         // stored choice.
         let before = *sender.borrow();
@@ -246,34 +255,36 @@ impl Turbo {
             self.set_target(TurboOptions { chosen, ..before });
         }
         if before.engine == Engine::Ctor {
-            // The daemons' own loop makes the changes.
+            // `follow_daemons` adds and removes C tor daemons.
             return std::future::pending().await;
         }
         loop {
-            let count = wanted.borrow_and_update().setting().count();
-            let seen = self.poll(&mut draining);
-            let is_on_target = seen.len() == usize::from(count)
-                && seen.iter().all(|instance| instance.stage == Stage::Serves);
+            let count = target.borrow_and_update().setting().count();
+            let states = self.poll(&mut draining);
+            let is_on_target = states.len() == usize::from(count)
+                && states.iter().all(|instance| instance.stage == Stage::Serves);
             if is_on_target {
                 // Cannot fail: `self` holds the sender.
-                let _ = wanted.changed().await;
+                let _ = target.changed().await;
                 continue;
             }
-            // During a hand-over the instances stay as they are, since the upgrade may fail.
+            // During an upgrade the instances stay as they are, since the upgrade may fail.
             if let Ok(_change) = self.change_lock.begin() {
-                let steps = rustbalance_policy::turbo::steps(count, self.data_cores.cpus(), &seen);
+                let steps = rustbalance_policy::turbo::steps(count, self.threads.cpus(), &states);
                 // A failed step delays only additions, not the other kinds of step.
-                let may_add = add_after.is_none_or(|at| Instant::now() >= at);
-                let due = |step: &TurboStep| may_add || !matches!(step, TurboStep::Add(_));
-                for step in steps.into_iter().filter(due) {
+                let may_add = retry_add_at.is_none_or(|at| Instant::now() >= at);
+                let is_due = |step: &TurboStep| may_add || !matches!(step, TurboStep::Add(_));
+                for step in steps.into_iter().filter(is_due) {
                     let Err(error) = self.apply_step(step) else { continue };
-                    add_after =
+                    retry_add_at =
                         Some(Instant::now() + Duration::from_secs(limits::TURBO_RETRY_SECONDS));
                     if let Some(more) = error_log.say() {
                         tracing::error!("the number of instances cannot change: {error}{more}");
                     }
                     break;
                 }
+                // If only some instances keep a service's introduction points, choose others in
+                // place of those that drain.
                 self.instances.replace_holders();
             }
             runtime::sleep(Duration::from_millis(limits::TURBO_POLL_MS)).await;
@@ -284,7 +295,7 @@ impl Turbo {
     fn apply_step(&self, step: TurboStep) -> Result<(), AddError> {
         tracing::debug!("{step:?}");
         match step {
-            TurboStep::Add(core) => drop(self.data_cores.add_instance(core)?),
+            TurboStep::Add(core) => drop(self.threads.add_instance(core)?),
             TurboStep::Drain(number) => self.instances.drain(number)?,
             TurboStep::Leave(number) => self.instances.leave(number)?,
             TurboStep::Remove(number) => self.instances.remove(number)?,
@@ -292,16 +303,17 @@ impl Turbo {
         Ok(())
     }
 
-    /// The policy's view of every instance. Also closes the idle circuits of leaving instances.
-    fn poll(&self, draining: &mut Draining) -> Vec<SeenInstance> {
+    /// Returns the state of every instance, as input for the policy. Also closes the idle circuits
+    /// of leaving instances.
+    fn poll(&self, draining: &mut Draining) -> Vec<InstanceSnapshot> {
         let entries = self.instances.all();
         let now = Instant::now();
         draining.retain(|(known, _)| entries.iter().any(|entry| Arc::ptr_eq(entry, known)));
-        let links: BTreeSet<u16> =
+        let cores_with_links: BTreeSet<u16> =
             self.cores.group.links().iter().filter_map(|link| link.data_core()).collect();
         let services = self.registry.all();
         let served = self.registry.served();
-        let seen = |entry: &Arc<InstanceEntry>| {
+        let state_of = |entry: &Arc<InstanceEntry>| {
             let stage = entry.stage();
             let waited = match draining.iter().find(|(known, _)| Arc::ptr_eq(known, entry)) {
                 Some((_, since)) => now.saturating_duration_since(*since),
@@ -317,18 +329,20 @@ impl Turbo {
                 locals.iter().for_each(|local| close_idle(local));
             }
             let number = usize::from(entry.number);
-            SeenInstance {
+            InstanceSnapshot {
                 number: entry.number,
                 core: entry.core,
                 stage,
                 has_points: (locals.iter())
                     .all(|local| !local.is_point_holder() || !local.points().is_empty()),
-                drives_a_link: links.contains(&entry.core),
-                is_unnamed: served.iter().all(|form| has_left(form, number, waited)),
+                drives_a_link: cores_with_links.contains(&entry.core),
+                is_unpublished: served
+                    .iter()
+                    .all(|form| is_out_of_descriptors(form, number, waited)),
                 is_empty: locals.iter().all(|local| local.is_empty() && !local.keeps_points()),
             }
         };
-        entries.iter().map(seen).collect()
+        entries.iter().map(state_of).collect()
     }
 }
 
@@ -346,9 +360,9 @@ fn is_published(service: &ServiceShared, instance: usize) -> bool {
     publisher.by_another || !descriptors.is_empty() && descriptors.iter().all(lists_or_is_full)
 }
 
-/// Whether the HSDirs that clients ask have descriptors without this instance, or the wait has
-/// timed out.
-fn has_left(service: &ServiceShared, instance: usize, waited: Duration) -> bool {
+/// Whether the HSDirs that clients ask have descriptors without this instance. Also true if the
+/// service is ending, or if the instance has `waited` for the maximum time.
+fn is_out_of_descriptors(service: &ServiceShared, instance: usize, waited: Duration) -> bool {
     let timeout = Duration::from_secs(limits::TURBO_LEAVE_SECONDS_MAX);
     let half_is_enough = waited >= Duration::from_secs(limits::TURBO_UPLOADS_SECONDS_MAX);
     let omits_instance = |descriptor: &DescriptorStatus| {

@@ -20,9 +20,9 @@ const LOCALHOST: &str = "localhost";
 /// The port in the examples of error messages.
 const EXAMPLE_PORT: &str = "8080";
 
-/// Read `IP:port`, `[v6]:port`, `localhost:port`, `unix:/path`, `unix:"/path"` as in a torrc,
-/// `unix:@abstract` or `<56 characters>.onion:port`. A relative path starts at `base`. `allowed`
-/// lists, in lower case, the host names that may be looked up.
+/// Parse a backend address: `IP:port`, `[v6]:port`, `localhost:port`, `unix:/path`, `unix:"/path"`
+/// as in a torrc, `unix:@abstract` or `<56 characters>.onion:port`. A relative path starts at
+/// `base`. `allowed` lists, in lower case, the host names that may be looked up.
 ///
 /// # Errors
 /// [`AddressError`]; other host names are refused.
@@ -36,7 +36,7 @@ pub fn parse_backend(
         return Err(AddressError::Empty);
     }
     if let Some(path) = text.strip_prefix("unix:") {
-        return unix(path, base);
+        return parse_unix(path, base);
     }
     if let Some(name) = text.strip_prefix("handler:") {
         return match name {
@@ -46,7 +46,7 @@ pub fn parse_backend(
         };
     }
     if let Some((scheme, rest)) = text.split_once("://") {
-        return Err(url(scheme, rest));
+        return Err(url_error(scheme, rest));
     }
     match text.parse::<SocketAddr>() {
         Ok(address) if address.port() == 0 => {
@@ -57,15 +57,16 @@ pub fn parse_backend(
             Err(AddressError::Zone { right: format!("[{}%2]:{}", address.ip(), address.port()) })
         }
         Ok(address) => Ok(BackendAddress::Tcp(address)),
-        Err(_) => host_and_port(text, allowed).unwrap_or_else(|| Err(explain(text))),
+        Err(_) => parse_host_and_port(text, allowed).unwrap_or_else(|| Err(explain(text))),
     }
 }
 
-/// Returns the onion address of a remote instance, trimmed and in lower case.
+/// Check that `text` has nothing but an onion address, as the address of a remote instance must.
+/// Returns the text trimmed and in lower case.
 ///
 /// # Errors
-/// [`AddressError::MoreThanOnion`] for an address in a URL or with a port; a text that is not an
-/// onion address is not checked.
+/// [`AddressError::MoreThanOnion`] if the onion address is part of a URL, or has a port. A text
+/// that is not an onion address at all is not an error here.
 pub fn onion_alone(text: &str) -> Result<String, AddressError> {
     let text = text.trim().to_ascii_lowercase();
     let rest = text.split_once("://").map_or(text.as_str(), |(_, rest)| rest);
@@ -78,7 +79,10 @@ pub fn onion_alone(text: &str) -> Result<String, AddressError> {
 
 /// Parse an onion address, localhost or an allowed name, each with a port. Returns `None` for
 /// anything else.
-fn host_and_port(text: &str, allowed: &[String]) -> Option<Result<BackendAddress, AddressError>> {
+fn parse_host_and_port(
+    text: &str,
+    allowed: &[String],
+) -> Option<Result<BackendAddress, AddressError>> {
     let (host, port_text) = text.rsplit_once(':').unwrap_or((text, ""));
     let host = host.to_ascii_lowercase();
     let is_onion = is_onion(&host);
@@ -104,8 +108,8 @@ fn host_and_port(text: &str, allowed: &[String]) -> Option<Result<BackendAddress
 
 /// Parse a port number, which must not be 0.
 fn port_number(text: &str) -> Option<u16> {
-    let digits = text.bytes().all(|byte| byte.is_ascii_digit());
-    text.parse().ok().filter(|port| digits && *port > 0)
+    let is_digits = text.bytes().all(|byte| byte.is_ascii_digit());
+    text.parse().ok().filter(|port| is_digits && *port > 0)
 }
 
 /// Whether a host name ends in `.onion`.
@@ -113,14 +117,15 @@ pub(crate) fn is_onion(host: &str) -> bool {
     host.to_ascii_lowercase().ends_with(".onion")
 }
 
-/// Whether an address is link-local, and so needs an interface (RFC 4291, section 2.5.6).
+/// Whether an address is link-local, and so needs a zone, which is the index of an interface (RFC
+/// 4291, section 2.5.6).
 fn needs_zone(address: Ipv6Addr) -> bool {
     address.segments()[0] & 0xffc0 == 0xfe80
 }
 
-/// Parse a unix socket's path, or its abstract name (unix(7)) after an `@`. A quoted text is always
-/// a path.
-fn unix(text: &str, base: &Path) -> Result<BackendAddress, AddressError> {
+/// Parse the text after `unix:`. It is a socket's path, or an `@` and an abstract name (unix(7)). A
+/// quoted text is always a path.
+fn parse_unix(text: &str, base: &Path) -> Result<BackendAddress, AddressError> {
     if let Some(name) = text.strip_prefix('@') {
         check_unix_path(Path::new(name))?;
         return match name {
@@ -154,14 +159,15 @@ pub(crate) fn check_unix_path(path: &Path) -> Result<(), AddressError> {
     }
 }
 
-/// The error for a URL. It suggests the URL's host and port as the address, if they are valid.
-fn url(scheme: &str, rest: &str) -> AddressError {
+/// Returns the error for a text that is a URL. It suggests the URL's host and port as the address,
+/// if they are valid.
+fn url_error(scheme: &str, rest: &str) -> AddressError {
     let tls = ["https", "wss"].iter().any(|secure| scheme.eq_ignore_ascii_case(secure));
     let host = rest.split(['/', '?', '#']).next().unwrap_or(rest);
     let host = host.rsplit_once('@').map_or(host, |(_, host)| host);
     let port = if tls { 443 } else { 80 };
-    let read = |text: &str| parse_backend(text, Path::new("/"), &[]).ok();
-    let address = read(host).or_else(|| read(&format!("{host}:{port}")));
+    let parse = |text: &str| parse_backend(text, Path::new("/"), &[]).ok();
+    let address = parse(host).or_else(|| parse(&format!("{host}:{port}")));
     let address = address.filter(|address| !matches!(address, BackendAddress::Unix(_)));
     let example = || format!("127.0.0.1:{EXAMPLE_PORT}");
     AddressError::Url { address: address.map_or_else(example, |address| address.to_string()), tls }
@@ -172,13 +178,13 @@ fn host_of(text: &str) -> &str {
     text.rsplit_once(':').map_or(text, |(host, _)| host)
 }
 
-/// Why a text does not parse as a socket address.
+/// Returns the error that best explains why `text` does not parse as a socket address.
 fn explain(text: &str) -> AddressError {
     if text.starts_with(['/', '.']) {
         return AddressError::PathAlone { path: text.to_owned() };
     }
-    let digits = |text: &str| !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_digit());
-    if digits(text) {
+    let is_number = |text: &str| !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_digit());
+    if is_number(text) {
         return AddressError::PortAlone { port: text.to_owned() };
     }
     if let Some(rest) = text.strip_prefix('[') {
@@ -207,19 +213,20 @@ fn explain(text: &str) -> AddressError {
         }
         Ok(IpAddr::V6(host)) => port_problem(&format!("[{host}]"), port),
         Ok(IpAddr::V4(host)) => port_problem(&host.to_string(), port),
-        Err(_) if host.is_empty() && digits(port) => {
+        Err(_) if host.is_empty() && is_number(port) => {
             AddressError::PortAlone { port: port.to_owned() }
         }
         Err(_) if host == "*" => {
             let port = if port_number(port).is_some() { port } else { EXAMPLE_PORT };
             AddressError::Every { right: format!("127.0.0.1:{port}") }
         }
-        Err(_) if is_name(host) => AddressError::HostName,
+        Err(_) if is_host_name(host) => AddressError::HostName,
         Err(_) => AddressError::NoForm,
     }
 }
 
-/// Why a bracketed `host`, followed by the text `after`, is not an address.
+/// Returns the error for an invalid address with brackets. `host` is the text inside the brackets,
+/// and `after` is the text that follows them.
 fn explain_brackets(host: &str, after: &str) -> AddressError {
     let port = after.strip_prefix(':').unwrap_or(after);
     let port_or_example = if port_number(port).is_some() { port } else { EXAMPLE_PORT };
@@ -254,7 +261,7 @@ fn port_problem(host: &str, port: &str) -> AddressError {
 
 /// Whether this can be a host name: letters, digits, hyphens, underscores and dots. The last label
 /// must have a letter, which rules out a mistyped IPv4 address.
-fn is_name(host: &str) -> bool {
+fn is_host_name(host: &str) -> bool {
     let is_allowed = |c: char| c.is_alphanumeric() || c == '-' || c == '.' || c == '_';
     let last = host.rsplit('.').next().unwrap_or(host);
     host.chars().all(is_allowed) && last.chars().any(char::is_alphabetic)
@@ -262,13 +269,15 @@ fn is_name(host: &str) -> bool {
 
 /// The index of a network interface of this machine, as text.
 pub(crate) fn interface_number(name: &str) -> Option<String> {
-    let simple = !name.is_empty() && name != "." && name != ".." && !name.contains(['/', '\0']);
+    let is_plain_name =
+        !name.is_empty() && name != "." && name != ".." && !name.contains(['/', '\0']);
     let file = Path::new("/sys/class/net").join(name).join("ifindex");
-    let text = simple.then(|| std::fs::read_to_string(file).ok()).flatten()?;
+    let text = is_plain_name.then(|| std::fs::read_to_string(file).ok()).flatten()?;
     Some(text.trim().to_owned()).filter(|text| port_number(text).is_some())
 }
 
-/// [`parse_backend`] for the command line, where a relative path is below the working directory.
+/// As [`parse_backend`], for a command-line argument. A relative path starts at the working
+/// directory.
 ///
 /// # Errors
 /// As [`parse_backend`].

@@ -47,7 +47,7 @@ impl ConfigBuilder {
     /// only one process can use at a time.
     pub fn new(state_dir: impl AsRef<Path>) -> ConfigBuilder {
         let builder = ConfigBuilder { tables: Table::new() };
-        builder.set("state_dir", path(state_dir.as_ref()))
+        builder.set("state_dir", path_text(state_dir.as_ref()))
     }
 
     /// Add a service. Only [`build_full`](Self::build_full) accepts a configuration without
@@ -58,7 +58,8 @@ impl ConfigBuilder {
         self
     }
 
-    /// Set the number of Tor instances in this process. The default is one for each data core.
+    /// Set the number of Tor instances in this process. The default is one for each data core (a
+    /// thread that carries clients).
     #[must_use]
     pub fn instances(mut self, instances: u16) -> ConfigBuilder {
         let turbo = self.tables.entry("turbo").or_insert_with(|| Table::new().into());
@@ -74,18 +75,20 @@ impl ConfigBuilder {
         self.set("arti", arti)
     }
 
-    /// Set a top-level key of the configuration file. A table replaces the earlier one as a whole.
+    /// Set a top-level key of the configuration file. If the value is a table, it replaces any
+    /// earlier table of that key; the two are not merged.
     #[must_use]
     pub fn set(mut self, key: &str, value: impl Into<Value>) -> ConfigBuilder {
         self.tables.insert(key.to_owned(), value.into());
         self
     }
 
-    /// Check the configuration as a file is checked. Relative paths start at the working directory.
+    /// Check and build the configuration, by the same rules as for a file. Relative paths start at
+    /// the working directory.
     ///
     /// # Errors
-    /// [`ConfigError::Wrong`] with every problem. Line numbers refer to a generated text, so
-    /// identify a problem by [`Problem::key`](crate::Problem::key).
+    /// [`ConfigError::Wrong`] with every problem. The line numbers refer to TOML text that is
+    /// generated internally, so identify a problem by [`Problem::key`](crate::Problem::key).
     pub fn build_full(&self) -> Result<FullConfig, ConfigError> {
         let base = std::env::current_dir().unwrap_or_else(|_| PathBuf::from("/"));
         let mut tables = self.tables.clone();
@@ -96,7 +99,8 @@ impl ConfigBuilder {
     /// Like [`build_full`](Self::build_full), but returns a [`Config`].
     ///
     /// # Errors
-    /// Also [`ConfigError::Wrong`] for a key that only a [`FullConfig`] can carry.
+    /// As [`build_full`](Self::build_full). Also [`ConfigError::Wrong`] if a key is set for which
+    /// only [`FullConfig`] has a field.
     pub fn build(&self) -> Result<Config, ConfigError> {
         self.build_full()?.try_into()
     }
@@ -110,10 +114,11 @@ impl ServiceBuilder {
         ServiceBuilder { table: Table::new() }.set("name", name)
     }
 
-    /// Use this master key file, which must exist: tor's `hs_ed25519_secret_key`, or PKCS#8 PEM.
+    /// Use this master key file, which must exist. Its format is that of tor's
+    /// `hs_ed25519_secret_key`, or PKCS#8 PEM.
     #[must_use]
     pub fn key(self, file: impl AsRef<Path>) -> ServiceBuilder {
-        self.set("key", path(file.as_ref()))
+        self.set("key", path_text(file.as_ref()))
     }
 
     /// Add a virtual port. Ports must not overlap.
@@ -130,7 +135,7 @@ impl ServiceBuilder {
         self
     }
 
-    /// Returns the keys that were set.
+    /// Returns the `[[service]]` table that was built.
     #[doc(hidden)]
     pub fn into_table(self) -> Table {
         self.table
@@ -153,7 +158,7 @@ impl PortBuilder {
         self
     }
 
-    /// Add a backend inside this program: the inbox that
+    /// Add a backend inside this program. Its streams arrive in the inbox that
     /// [`Handlers::add`](rustbalance_proxy::handler::Handlers::add) returned for `name`.
     #[must_use]
     pub fn handler(self, name: &str) -> PortBuilder {
@@ -168,8 +173,9 @@ impl PortBuilder {
     }
 }
 
-/// Convert a path to a string. Invalid UTF-8 is replaced, so a later error names a missing file.
-fn path(path: &Path) -> String {
+/// Convert a path to a string. Invalid UTF-8 is replaced, which changes the path: it is later
+/// reported as a missing file.
+fn path_text(path: &Path) -> String {
     path.to_string_lossy().into_owned()
 }
 

@@ -1,34 +1,38 @@
-//! Characters that an operator cannot see in a file, or that a terminal would act on.
+//! Handles troublesome characters for error messages: escapes those that a terminal would act on,
+//! and finds those that an operator cannot recognize in a file.
 
 use std::borrow::Cow;
 
-/// The text with its control characters escaped, for a terminal or a line of a file.
+/// Returns the text with its control characters escaped, so that it is safe to print as one line.
 pub(crate) fn printable(text: &str) -> Cow<'_, str> {
     if !text.contains(char::is_control) {
         return text.into();
     }
-    let escaped = |one: char| match one.is_control() {
-        true => one.escape_default().to_string(),
-        false => one.to_string(),
+    let escaped = |character: char| match character.is_control() {
+        true => character.escape_default().to_string(),
+        false => character.to_string(),
     };
     text.chars().map(escaped).collect()
 }
 
-/// The first character of a text that looks like syntax, or like nothing, as web pages and word
-/// processors write them: a reason that names it, and the fix.
+/// Find the first character that is invisible, or that only looks like an ASCII space, quote or
+/// dash. Text copied from a web page or a word processor often has such characters. Returns a
+/// message that names the character and its column, and advice on how to fix it.
 pub(crate) fn lookalike(text: &str) -> Option<(String, &'static str)> {
-    const SPACE: &str = "type a plain space in its place";
-    text.chars().enumerate().find_map(|(at, one)| {
-        let (name, fix) = match one {
-            '\u{a0}' | '\u{2007}' | '\u{202f}' => ("a no-break space", SPACE),
+    const SPACE_FIX: &str = "type a plain space in its place";
+    text.chars().enumerate().find_map(|(index, character)| {
+        let (name, fix) = match character {
+            '\u{a0}' | '\u{2007}' | '\u{202f}' => ("a no-break space", SPACE_FIX),
             '\u{200b}'..='\u{200f}' | '\u{2060}' | '\u{feff}' | '\u{ad}' => {
                 ("an invisible character", "remove it")
             }
             '\u{2018}'..='\u{201f}' => ("a typographic quote", "type \" in its place"),
             '\u{2010}'..='\u{2015}' | '\u{2212}' => ("a typographic dash", "type - in its place"),
-            _ if one.is_whitespace() && !one.is_ascii() => ("an unusual space", SPACE),
+            _ if character.is_whitespace() && !character.is_ascii() => {
+                ("an unusual space", SPACE_FIX)
+            }
             _ => return None,
         };
-        Some((format!("column {} has {name} (U+{:04X})", at + 1, u32::from(one)), fix))
+        Some((format!("column {} has {name} (U+{:04X})", index + 1, u32::from(character)), fix))
     })
 }

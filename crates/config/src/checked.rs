@@ -1,5 +1,5 @@
-//! Validates the raw configuration, and builds the checked configuration from it. Each submodule
-//! checks one table.
+//! Validates the raw configuration, which is the file as it was parsed, and builds a [`Config`]
+//! from it. Most submodules check one TOML table.
 
 use std::path::Path;
 use std::time::Duration;
@@ -38,8 +38,9 @@ mod service;
 mod single_onion;
 
 impl Config {
-    /// One service with virtual port 80 and a key in the default state directory, as `run
-    /// --backend` makes it. With `hello`, the built-in page replaces `backends`.
+    /// Returns the configuration for `run --backend`: one service with virtual port 80, whose key
+    /// is in the default state directory. With `hello`, the service shows the built-in test page,
+    /// and `backends` is ignored.
     pub fn from_backends(backends: &[BackendAddress], hello: bool) -> Config {
         let target =
             if hello { PortTarget::Hello } else { PortTarget::backends(backends.to_vec()) };
@@ -64,7 +65,7 @@ impl Config {
         }
     }
 
-    /// The configuration, overridden by the options of the command line.
+    /// Apply the command-line options that override keys of the configuration.
     ///
     /// # Errors
     /// If the number of instances is out of range, or the state directory would make the admin
@@ -83,6 +84,7 @@ impl Config {
         if let Some(instances) = overrides.instances {
             let all_have_remotes =
                 self.services.iter().all(|service| !service.settings.remotes.is_empty());
+            // No local instance is needed if every service has a remote instance.
             let least = u16::from(!all_have_remotes);
             if instances < least || instances > INSTANCES_MAX {
                 let reason = format!("{instances} is out of range");
@@ -110,7 +112,8 @@ impl Config {
         }
     }
 
-    /// Further [`warnings`](Self::warnings) that depend on the number of CPUs the process may use.
+    /// Returns warnings in addition to [`warnings`](Self::warnings), for a process that may use
+    /// `cpus` CPUs.
     pub fn machine_warnings(&self, cpus: usize) -> Vec<String> {
         let mut warnings = Vec::new();
         let instances = self.turbo.instance_count(cpus);
@@ -131,8 +134,8 @@ impl Config {
             ));
         }
         let daemons = self.ctor.instances;
-        let busy = usize::from(daemons) + usize::from(instances);
-        if daemons > 0 && busy > cpus {
+        let cpus_needed = usize::from(daemons) + usize::from(instances);
+        if daemons > 0 && cpus_needed > cpus {
             warnings.push(format!(
                 "ctor.instances: {instances} instances and {daemons} C tor daemons share {cpus} \
                  CPUs; lower turbo.instances or ctor.instances"
@@ -176,7 +179,8 @@ impl Config {
     }
 }
 
-/// Check the raw configuration of `file`. `problems` has the problems that the parser found.
+/// Check the raw configuration of `file`. `problems` has the problems that the parser has already
+/// found.
 pub(crate) fn from_raw(
     raw: RawConfig,
     file: &Path,

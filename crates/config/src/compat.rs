@@ -1,6 +1,8 @@
-//! Keeps programs that use the released API compiling. It has functions with their released
-//! signatures, which `src/compat/` exports, and a `Deref` for the fields that have moved out of
-//! `Service`. The orphan rule requires that `Deref` to be in this crate.
+//! Keeps programs compiling that were written for an earlier release of the library.
+//!
+//! The functions here take a [`Config`], as they did then, and `src/compat/` of the top-level crate
+//! exports them. The `Deref` for [`Service`] gives access to the fields that have since moved into
+//! `Service::settings`. The orphan rule requires that `impl` to be in this crate.
 
 use std::ops::{Deref, DerefMut};
 
@@ -8,13 +10,14 @@ use rustbalance_onion::config::ServiceSettings;
 
 use crate::{Config, Service};
 
-/// Returns the text of `check --explain`. Keys for which `Config` has no field show their defaults.
+/// Returns the configuration as commented TOML, as `rustbalance check --explain` prints it. Keys
+/// of the file for which `Config` has no field are printed with their defaults.
 pub fn explain(config: &Config) -> String {
     crate::explain::explain(&config.clone().into())
 }
 
-/// Returns the changed keys that take effect only at the next start. Compares only the keys for
-/// which `Config` has a field.
+/// Returns the keys that differ between `before` and `now`, and whose change takes effect only at
+/// the next start. Compares only the keys for which `Config` has a field.
 pub fn differences(before: &Config, now: &Config) -> Vec<String> {
     crate::restart::differences(&before.clone().into(), &now.clone().into())
 }

@@ -1,5 +1,6 @@
-//! The macro `table!`, which turns the key declarations in [`crate::keys`] into structs, their
-//! readers and their schema.
+//! The macro `table!`, with which [`crate::keys`] declares each table of the configuration file.
+//! From one declaration it generates a struct for the values as written (the *raw* values), the
+//! code that reads this struct from TOML, and the schema from which the documentation is made.
 
 /// Declares a table and its keys:
 ///
@@ -16,15 +17,17 @@
 /// ```
 ///
 /// This generates the struct `RawPort` with a field for each key, and implements `RawTable`, which
-/// reads the struct from TOML. `Uncommented` says how the example file shows the table (a `Form`).
-/// `FullPort` is the type that holds the table's checked values.
+/// reads the struct from TOML. `Uncommented` is a `schema::Form`: it says how the generated example
+/// configuration file shows the table. `FullPort` is the type that holds the table's values after
+/// they have been checked.
 ///
 /// * A key has the name of its field, unless `as "key"` follows the field.
-/// * Four parts follow `=`: the default, the unit (optional), the `Effect` of a change, and a
-///   closure that returns the checked value for `check --explain`.
+/// * Four parts follow `=`: the default; the unit (optional); when a change takes effect (a
+///   `schema::Effect`); and a closure that returns the value that `check --explain` prints.
+/// * `.in_words("...")` after the default describes the default for the documentation.
 /// * The optional `[place]` adds a field with the table's position in the file.
-/// * A key with a plain default also gets a method of the field's name. It returns the value in the
-///   file, or else the default ([`crate::value`]).
+/// * A key whose default is `number(..)`, `text(..)` or `switch(..)` also gets a method of the
+///   field's name. It returns the value in the file, or else the default ([`crate::value`]).
 macro_rules! table {
     (
         $(#[doc = $about:literal])*
@@ -32,8 +35,8 @@ macro_rules! table {
             $(
                 $(#[doc = $text:literal])*
                 $field:ident $(as $name:literal)?: $kind:ty =
-                    $how:ident $default:tt $(.in_words $words:tt)?,
-                    $($unit:literal,)? $effect:ident, |$part:pat_param| $shown:expr;
+                    $default_fn:ident $default_args:tt $(.in_words $words:tt)?,
+                    $($unit:literal,)? $effect:ident, |$argument:pat_param| $printed_value:expr;
             )*
         }
     ) => {
@@ -51,7 +54,7 @@ macro_rules! table {
         }
 
         impl $raw {
-            $($crate::value::method!($field: $kind = $how $default $($words)?);)*
+            $($crate::value::method!($field: $kind = $default_fn $default_args $($words)?);)*
         }
 
         impl $crate::kinds::RawTable for $raw {
@@ -63,7 +66,7 @@ macro_rules! table {
                 form: $crate::schema::Form::$form,
                 keys: &[$($crate::schema::Key {
                     name: $crate::declaration::name!($field $($name)?),
-                    default: $how $default $(.in_words $words)?,
+                    default: $default_fn $default_args $(.in_words $words)?,
                     unit: concat!($($unit)?),
                     effect: $crate::schema::Effect::$effect,
                     text: concat!($($text, "\n"),*),
@@ -72,9 +75,9 @@ macro_rules! table {
             };
 
             const SHOWN: &'static [fn(&$checked) -> $crate::shown::Shown] =
-                &[$(|$part| $crate::shown::Shown::from($shown)),*];
+                &[$(|$argument| $crate::shown::Shown::from($printed_value)),*];
 
-            fn take<'i>(
+            fn from_table<'i>(
                 table: &$crate::reader::TableReader<'_, 'i>,
                 document: &mut $crate::reader::Document<'i>,
             ) -> $raw {
@@ -89,7 +92,8 @@ macro_rules! table {
             }
         }
 
-        /// A single table; if it is absent, its keys have their defaults.
+        /// Lets this table be the value of a key in another table. If the file lacks the table, its
+        /// keys have their defaults.
         impl $crate::kinds::KeyType for $raw {
             type Raw = $raw;
 
@@ -103,7 +107,7 @@ macro_rules! table {
             ) -> $raw {
                 let inner = <$raw as $crate::kinds::RawTable>::TABLE;
                 let table = table.table(name, inner, document);
-                table.map(|table| $crate::kinds::RawTable::take(&table, document))
+                table.map(|table| $crate::kinds::RawTable::from_table(&table, document))
                     .unwrap_or_default()
             }
         }

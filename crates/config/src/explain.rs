@@ -1,8 +1,9 @@
 //! Prints the effective configuration as TOML with comments, for `check --explain`. The output is a
 //! valid configuration file, and contains no secret key and no password.
 //!
-//! Each key's declaration (in `keys`) defines its printed value. This module orders the tables, and
-//! adds comments and `[arti]`.
+//! Each key's declaration in the module `keys` says how its value is printed. This module puts the
+//! tables in order and adds comments. It also prints `[arti]`, whose keys are arti's own and have
+//! no declarations.
 
 use std::fmt::Write;
 
@@ -74,6 +75,7 @@ fn write_service(config: &FullConfig, service: &Service, out: &mut String) -> st
     write_table::<RawClients>(service, out)?;
     write_table::<RawPow>(service, out)?;
     for port in &service.ports {
+        // `proxy_protocol = "tor"` is stored as `V1`, with the port listed in `tor_line_ports`.
         let has_tor_header = port.proxy_protocol == Some(ProxyProtocol::V1)
             && service.extension.tor_line_ports.contains(&port.virtual_first);
         write_table::<RawPort>(&FullPort { port: port.clone(), has_tor_header }, out)?;
@@ -90,15 +92,16 @@ fn write_table<T: RawTable>(table: &T::Checked, out: &mut String) -> std::fmt::R
     write_keys::<T>(table, out)
 }
 
-/// Writes the keys of a table, in the order of their declarations.
+/// Writes the keys of a table, in the order of their declarations. `T::SHOWN` has a function for
+/// each key, which takes the key's value from `table`.
 fn write_keys<T: RawTable>(table: &T::Checked, out: &mut String) -> std::fmt::Result {
-    for (key, shown) in T::TABLE.keys.iter().zip(T::SHOWN) {
-        match shown(table) {
+    for (key, value_of) in T::TABLE.keys.iter().zip(T::SHOWN) {
+        match value_of(table) {
             Shown::Value(value) if key.unit.is_empty() => writeln!(out, "{} = {value}", key.name)?,
             Shown::Value(value) => writeln!(out, "{} = {value}  # {}", key.name, key.unit)?,
             Shown::Unset => {
-                let words = key.default.words.replace('`', "");
-                writeln!(out, "# {} is not set: {words}", key.name)?;
+                let default = key.default.words.replace('`', "");
+                writeln!(out, "# {} is not set: {default}", key.name)?;
             }
             Shown::Nothing => {}
         }

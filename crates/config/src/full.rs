@@ -1,11 +1,13 @@
-//! The whole configuration: the released [`Config`], and beside it the keys for which `Config` has
-//! no field.
+//! [`FullConfig`], the whole checked configuration: a [`Config`], and the keys of the file for
+//! which `Config` has no field.
 //!
-//! Other programs may build a `Config` and its field types with struct literals, so adding a field
-//! or a variant would break them. A new key becomes a field of [`ConfigExtension`] or
-//! [`ServiceExtension`] instead, and is called an *extension key*. The functions that return a
-//! `Config` refuse a file that sets one. They detect it by comparing the extension with its
-//! default, so no list of extension keys has to be maintained.
+//! `Config` is public, and other programs may build it and its field types with struct literals, so
+//! adding a field or a variant would break them. A new key becomes a field of [`ConfigExtension`]
+//! or [`ServiceExtension`] instead, and is called an *extension key*.
+//!
+//! The functions that return a plain `Config` refuse a file that sets an extension key. They detect
+//! such a key by comparing the `ConfigExtension` with its default, so no list of extension keys has
+//! to be maintained.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -39,19 +41,21 @@ pub struct FullConfig {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct ConfigExtension {
-    /// Whether new clients are served while earlier streams drain.
+    /// Whether new clients are still served after SIGTERM, while the process waits for the open
+    /// streams to end.
     pub drain_serves_new: bool,
-    /// `[control]`
+    /// The table `[control]`, which configures the control port.
     pub control: ControlKeys,
     /// The key `added_services_max`. `None` means the default; see
     /// [`ConfigExtension::added_services_max`].
     pub(crate) added_services_max: Option<usize>,
-    /// `[defence]`, if no service is configured. Otherwise it is in the settings of each service.
+    /// The table `[defence]`, if the file has no service. Otherwise each service's settings have a
+    /// copy of the table, and this field is unused.
     pub(crate) defence: DefenceSettings,
-    /// `[single_onion]`, if no service is configured. Otherwise it is in the settings of each
-    /// service.
+    /// The table `[single_onion]`, if the file has no service. Otherwise each service's settings
+    /// have a copy of the table, and this field is unused.
     pub(crate) single_onion: Option<SingleOnion>,
-    /// The keys of each service, by its name; see [`ConfigExtension::service`].
+    /// The extension keys of each service, by its name; see [`ConfigExtension::service`].
     pub(crate) services: BTreeMap<String, ServiceExtension>,
 }
 
@@ -65,8 +69,9 @@ pub struct ServiceExtension {
     pub is_queue_rate_auto: bool,
     /// The maximum number of instances that keep introduction points; `None` for all.
     pub intro_instances: Option<u16>,
-    /// The port ranges that send C tor's variant of the PROXY line (`proxy_protocol = "tor"`), each
-    /// by its first virtual port. The `PortConfig` of such a range has `ProxyProtocol::V1`.
+    /// The first virtual port of each port range with `proxy_protocol = "tor"`. Such a range sends
+    /// its backends C tor's variant of the PROXY protocol line. Its `PortConfig` cannot express
+    /// that, and has `ProxyProtocol::V1`.
     pub tor_line_ports: BTreeSet<u16>,
 }
 
@@ -107,8 +112,8 @@ pub(crate) struct FullPort {
 impl FullConfig {
     /// Returns the settings of single onion mode, if the process uses that mode.
     pub fn single_onion(&self) -> Option<&SingleOnion> {
-        let without_services = self.extension.single_onion.as_ref();
-        self.config.single_onion().or(without_services.filter(|_| self.services.is_empty()))
+        let fallback = self.extension.single_onion.as_ref();
+        self.config.single_onion().or(fallback.filter(|_| self.services.is_empty()))
     }
 
     /// The settings of `[defence]`.
@@ -137,8 +142,8 @@ impl ConfigExtension {
         self.added_services_max.unwrap_or(ADDED_SERVICES_DEFAULT)
     }
 
-    /// Stores the extension keys of a service. Defaults are not stored, so that equal
-    /// configurations compare equal.
+    /// Stores the extension keys of a service. A service that sets none gets no entry, so that a
+    /// file without extension keys yields `ConfigExtension::default()`.
     pub(crate) fn set_service(&mut self, name: &str, extension: ServiceExtension) {
         if extension != ServiceExtension::default() {
             self.services.insert(name.to_owned(), extension);

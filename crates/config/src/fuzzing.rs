@@ -1,8 +1,8 @@
 //! The entry point of the fuzz target for the torrc import.
 //!
-//! Called by `fuzz/` and by the test that replays its corpus. The function panics when an invariant
+//! Called by `fuzz/` and by the test that replays its corpus. [`torrc`] panics when an invariant
 //! is broken, and returns whether the input was accepted. No input can make it open a real file:
-//! `%include` lines are dropped, and every path is moved below a directory that cannot exist.
+//! `%include` lines are dropped, and every path is prefixed with a directory that cannot exist.
 
 use std::path::Path;
 
@@ -13,12 +13,14 @@ use crate::import::torrc::import_text;
 /// the input's part of the path, even if that part begins with `..`.
 const NOWHERE: &str = "/proc/no-such-directory/";
 
-/// The tables that an import writes.
+/// The top-level TOML tables that the converted configuration may have.
 const TABLES: [&str; 4] = ["service", "single_onion", "turbo", "arti"];
 
-/// Imports `data` as a torrc, with `--without Sandbox`, and checks the result.
+/// Converts `data` as `rustbalance import torrc --without Sandbox` would, and checks the result.
+/// `--without` makes the import ignore an option.
 pub fn torrc(data: &[u8]) -> bool {
-    let imported = import_text(&String::from_utf8_lossy(data), &["Sandbox".to_owned()], confined);
+    let imported =
+        import_text(&String::from_utf8_lossy(data), &["Sandbox".to_owned()], confine_path);
     let (text, warnings) = match imported {
         Ok(imported) => imported,
         Err(refusal) => {
@@ -31,16 +33,16 @@ pub fn torrc(data: &[u8]) -> bool {
     let tables: toml::Table = text.parse().expect("an import writes TOML");
     assert!(tables.keys().all(|name| TABLES.contains(&name.as_str())), "{text}");
     let services = tables["service"].as_array().expect("services are an array of tables");
-    let commands = text.lines().filter(|line| line.starts_with("#   rustbalance key import "));
-    assert_eq!(commands.count(), services.len(), "{text}");
+    let key_imports = text.lines().filter(|line| line.starts_with("#   rustbalance key import "));
+    assert_eq!(key_imports.count(), services.len(), "{text}");
     let config = FullConfig::from_text(&text, &Path::new(NOWHERE).join("rustbalance.toml"));
     let config = config.unwrap_or_else(|error| panic!("the result is refused: {error}\n{text}"));
     assert_eq!(config.services.len(), services.len());
     true
 }
 
-/// Returns an option's value with its path moved below [`NOWHERE`].
-fn confined(name: &str, value: &str) -> String {
+/// Returns the `value` of the torrc option `name`, with [`NOWHERE`] in front of any path in it.
+fn confine_path(name: &str, value: &str) -> String {
     if name == "HiddenServiceDir" {
         return format!("{NOWHERE}{value}");
     }
@@ -58,7 +60,7 @@ fn assert_printable(text: &str) {
 
 #[cfg(test)]
 mod tests {
-    use super::{NOWHERE, confined, import_text};
+    use super::{NOWHERE, confine_path, import_text};
 
     #[test]
     fn the_corpus_of_torrcs_breaks_no_invariant() {
@@ -69,7 +71,7 @@ mod tests {
     fn no_path_of_an_input_is_used() {
         let torrc = "%include /missing\n+hiddenservicedir /a\nHiddenServicePort 1 unix:/b\n\
                      HiddenServicePort 2 unix:\"/c\"\n";
-        let (text, _) = import_text(torrc, &[], confined).expect("the torrc is valid");
+        let (text, _) = import_text(torrc, &[], confine_path).expect("the torrc is valid");
         for name in ["a", "b", "c"] {
             assert!(text.contains(&format!("{NOWHERE}/{name}")), "{text}");
         }

@@ -1,14 +1,18 @@
-//! The classic stack for one configuration: N C tor daemons, OnionBalance and HAProxy, which
-//! systemd or the operator runs. Called by `rustbalance ctor generate`; starts nothing.
+//! Writes the files with which other programs serve a RustBalance configuration: several C tor
+//! daemons, OnionBalance and HAProxy (the *classic setup*). Called by `rustbalance ctor generate`.
+//! It starts nothing: systemd or the operator runs the programs.
 //!
 //! ```text
-//!   clients --> tor 1..N --unix socket, PROXY line--> HAProxy --> backends
-//!                  '--own descriptors--> HSDirs --> OnionBalance, by a tor of its own --> HSDirs
+//!   streams:      clients --> tor daemons --(unix sockets, PROXY protocol)--> HAProxy --> backends
+//!   descriptors:  tor daemons --(one each)--> HSDirs --> OnionBalance --(merged)--> HSDirs
 //! ```
 //!
-//! The instances' keys are made here, so that OnionBalance's list of addresses is complete before a
-//! daemon has run. Everything goes into one new directory that other users cannot read; no existing
-//! file is overwritten. Everything that can be refused is refused before the first file.
+//! Each daemon runs an *instance* of each service, with an onion address of its own. OnionBalance
+//! reaches the HSDirs through one more daemon, the *publisher*. The instances' keys are made here,
+//! so that OnionBalance's list of addresses is complete before a daemon has run.
+//!
+//! All files go into one new directory that other users cannot read, and no existing file is
+//! overwritten. All checks are made before the first file is written.
 
 mod haproxy;
 mod layout;
@@ -34,36 +38,38 @@ use crate::{Config, Service, limits};
 pub struct GenerateRequest {
     /// The directory to make; it may exist if it is empty.
     pub directory: PathBuf,
-    /// Daemons; `None`: one for each CPU, and no more than [`limits::CTOR_DAEMONS_PROPOSED_MAX`].
+    /// The number of tor daemons. `None` means one for each CPU, but at most
+    /// [`limits::CTOR_DAEMONS_PROPOSED_MAX`].
     pub daemons: Option<u16>,
-    /// The CPUs that there are, in order; at least one.
+    /// The numbers of the CPUs to which the daemons are pinned, in order; at least one.
     pub cpus: Vec<usize>,
-    /// For Debian's `tor-instance-create` and `tor@.service`.
+    /// Whether to write the files for Debian's packages, whose daemons are created with
+    /// `tor-instance-create` and run as `tor@.service`.
     pub debian: bool,
-    /// Lines for every torrc.
+    /// Further lines to add to every torrc.
     pub extra: String,
 }
 
-/// What was made.
+/// The summary of a generated setup.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Generated {
     /// The services' addresses, with `.onion`.
     pub onions: Vec<String>,
-    /// Daemons.
+    /// The number of tor daemons that serve clients.
     pub daemons: u16,
-    /// What the operator should know.
+    /// Warnings to show to the operator.
     pub warnings: Vec<String>,
     /// The file with the next steps for the operator.
     pub readme: PathBuf,
 }
 
-/// Why nothing, or not all of it, was made.
+/// Why the setup was not written, or was written only in part.
 #[derive(Debug, thiserror::Error)]
 pub enum GenerateError {
-    /// This stack cannot serve the configuration: a line for each port.
+    /// HAProxy cannot serve some ports of the configuration. There is one error for each of them.
     #[error("{}", .0.iter().map(ToString::to_string).collect::<Vec<_>>().join("\n"))]
     Config(Vec<HaproxyError>),
-    /// The directory is not empty.
+    /// The output directory is not empty.
     #[error(
         "{path} is not empty, and existing files are never overwritten; name a new directory",
         path = .path.display()
@@ -72,7 +78,7 @@ pub enum GenerateError {
         /// The directory.
         path: PathBuf,
     },
-    /// Other users can read or change what would be written.
+    /// The output directory belongs to another user, or other users have access to it.
     #[error(
         "{path} is open to others or belongs to another user, and would hold keys; name a \
          new directory",
@@ -88,51 +94,54 @@ pub enum GenerateError {
     /// A key cannot be written.
     #[error(transparent)]
     Key(#[from] KeyError),
-    /// The system refuses.
+    /// A file system operation failed.
     #[error("cannot {action} {path}: {source}", path = .path.display())]
     Io {
-        /// What was done.
+        /// The operation, as a verb for the message.
         action: &'static str,
         /// The file or directory.
         path: PathBuf,
-        /// What the system says.
+        /// The operating system's error.
         #[source]
         source: std::io::Error,
     },
 }
 
 /// A file that is to be written.
-struct Pending {
+struct PendingFile {
     path: PathBuf,
-    /// What; none of it is secret.
+    /// The file's contents, which are never secret.
     text: String,
 }
 
-/// Everything but keys, which are made last.
-struct Stack<'a> {
+/// The description of the setup from which its files are generated. It holds no keys.
+struct ClassicSetup<'a> {
     layout: Layout,
     services: &'a [Service],
-    /// The CPU of each daemon.
-    cpus: Vec<usize>,
-    /// Lines for every torrc.
-    extra: &'a str,
+    /// The CPU of each daemon, so the length is the number of daemons.
+    daemon_cpus: Vec<usize>,
+    /// Further lines to add to every torrc.
+    extra_torrc: &'a str,
 }
 
-/// Make the stack for `config`, with the master key that each service has: `None` makes a new one.
+/// Writes the setup for `config`. `keys` has the master key of each service, in the order of
+/// `config.services`. For a `None`, a new key is generated.
 ///
 /// # Errors
-/// [`GenerateError`]; nothing was written unless it is [`GenerateError::Io`] or a key's.
+/// After [`GenerateError::Io`] or [`GenerateError::Key`], some files may have been written. After
+/// any other error, none was.
 pub fn generate(
     config: &Config,
     keys: Vec<Option<MasterKey>>,
     request: &GenerateRequest,
 ) -> Result<Generated, GenerateError> {
-    let cpus = daemon_cpus(request);
+    let daemon_cpus = assign_cpus(request);
     let root = check_directory(&request.directory)?;
     let layout = Layout { root, debian: request.debian };
-    let stack = Stack { layout, services: &config.services, cpus, extra: &request.extra };
-    stack.check_sockets()?;
-    let mut warnings = warnings(request, stack.cpus.len());
+    let extra_torrc = request.extra.as_str();
+    let setup = ClassicSetup { layout, services: &config.services, daemon_cpus, extra_torrc };
+    setup.check_sockets()?;
+    let mut warnings = daemon_count_warnings(request, setup.daemon_cpus.len());
     warnings.extend(config.proxy_problem(&request.extra));
     for service in config.services.iter().filter(|service| service.settings.pow.enabled) {
         warnings.push(format!(
@@ -140,43 +149,45 @@ pub fn generate(
             service.settings.name
         ));
     }
-    let haproxy = haproxy::text(&stack, &mut warnings).map_err(GenerateError::Config)?;
-    let mut pending = vec![Pending { path: stack.layout.haproxy(), text: haproxy }];
-    for number in 1..=stack.cpus.len() {
-        pending.push(Pending { path: stack.layout.torrc(number), text: stack.torrc(number)? });
+    let haproxy = haproxy::text(&setup, &mut warnings).map_err(GenerateError::Config)?;
+    let mut pending = vec![PendingFile { path: setup.layout.haproxy(), text: haproxy }];
+    for number in 1..=setup.daemon_cpus.len() {
+        pending.push(PendingFile { path: setup.layout.torrc(number), text: setup.torrc(number)? });
         if request.debian {
-            let text = text::drop_in(stack.cpus[number - 1]);
-            pending.push(Pending { path: stack.layout.drop_in(number), text });
+            let text = text::drop_in(setup.daemon_cpus[number - 1]);
+            pending.push(PendingFile { path: setup.layout.drop_in(number), text });
         }
     }
     if !request.debian {
-        let text = stack.publisher_torrc()?;
-        pending.push(Pending { path: stack.layout.publisher_torrc(), text });
+        let text = setup.publisher_torrc()?;
+        pending.push(PendingFile { path: setup.layout.publisher_torrc(), text });
     }
     let masters: Vec<MasterKey> =
         keys.into_iter().map(|key| key.unwrap_or_else(MasterKey::generate)).collect();
-    let instances: Vec<Vec<MasterKey>> = masters
+    // For each service, one key for each daemon.
+    let instance_keys: Vec<Vec<MasterKey>> = masters
         .iter()
-        .map(|_| stack.cpus.iter().map(|_| MasterKey::generate()).collect())
+        .map(|_| setup.daemon_cpus.iter().map(|_| MasterKey::generate()).collect())
         .collect();
-    let (yaml, readme) = (stack.layout.onionbalance(), stack.layout.readme());
-    pending.push(Pending { path: yaml, text: stack.onionbalance(&instances)? });
-    pending.push(Pending { path: readme.clone(), text: text::readme(&stack, &masters) });
+    let (yaml, readme) = (setup.layout.onionbalance(), setup.layout.readme());
+    pending.push(PendingFile { path: yaml, text: setup.onionbalance_config(&instance_keys)? });
+    pending.push(PendingFile { path: readme.clone(), text: text::readme(&setup, &masters) });
 
-    make_directory(&stack.layout.root)?;
+    make_directory(&setup.layout.root)?;
     for file in &pending {
-        write(&stack.layout.written(&file.path), &file.text)?;
+        write(&setup.layout.output_path(&file.path), &file.text)?;
     }
-    stack.write_keys(&masters, &instances)?;
+    setup.write_keys(&masters, &instance_keys)?;
     let onions = masters.iter().map(|master| master.onion_address().to_string()).collect();
-    let daemons = u16::try_from(stack.cpus.len()).unwrap_or(u16::MAX);
+    let daemons = u16::try_from(setup.daemon_cpus.len()).unwrap_or(u16::MAX);
     Ok(Generated { onions, daemons, warnings, readme })
 }
 
-impl Stack<'_> {
-    /// Whether HAProxy can listen where the daemons will connect.
+impl ClassicSetup<'_> {
+    /// Checks that HAProxy can listen on the sockets to which the daemons will connect. The last
+    /// daemon's sockets have the longest paths.
     fn check_sockets(&self) -> Result<(), TorrcError> {
-        let last = self.cpus.len();
+        let last = self.daemon_cpus.len();
         self.services.iter().try_for_each(|service| {
             service.ports.iter().try_for_each(|port| {
                 let socket = self.layout.socket(last, &service.settings.name, port.virtual_first);
@@ -185,10 +196,10 @@ impl Stack<'_> {
         })
     }
 
-    /// The torrc of one daemon.
+    /// Returns the torrc of daemon `number`, counted from 1.
     fn torrc(&self, number: usize) -> Result<String, TorrcError> {
         let services = self.services.iter().map(|service| HiddenService {
-            directory: self.layout.service(number, &service.settings.name),
+            directory: self.layout.service_dir(number, &service.settings.name),
             ports: service
                 .ports
                 .iter()
@@ -206,7 +217,10 @@ impl Stack<'_> {
                 .map(|streams| (streams, service.circuit_limits.over == OverLimit::Close)),
         });
         let comment = vec![
-            format!("Daemon {number} of {}, made by `rustbalance ctor generate`.", self.cpus.len()),
+            format!(
+                "Daemon {number} of {}, made by `rustbalance ctor generate`.",
+                self.daemon_cpus.len()
+            ),
             "Its own onion addresses are known to OnionBalance alone; clients never see them."
                 .to_owned(),
         ];
@@ -214,27 +228,28 @@ impl Stack<'_> {
             comment,
             publish: true,
             services: services.collect(),
-            extra: self.extra.to_owned(),
-            ..self.daemon(&self.layout.data(number))
+            extra: self.extra_torrc.to_owned(),
+            ..self.base_torrc(&self.layout.data_dir(number))
         };
         torrc.text()
     }
 
-    /// The torrc of the tor that OnionBalance fetches and publishes through.
+    /// Returns the torrc of the daemon through which OnionBalance fetches and uploads descriptors.
     fn publisher_torrc(&self) -> Result<String, TorrcError> {
         let data = self.layout.publisher_data();
         let torrc = Torrc {
             comment: vec!["OnionBalance fetches and publishes through this one.".to_owned()],
             control_socket: Some(self.layout.publisher_control()),
             publish: true,
-            extra: self.extra.to_owned(),
-            ..self.daemon(&data)
+            extra: self.extra_torrc.to_owned(),
+            ..self.base_torrc(&data)
         };
         torrc.text()
     }
 
-    /// What a daemon has that nothing but its torrc configures; Debian's defaults do the same.
-    fn daemon(&self, data: &Path) -> Torrc {
+    /// Returns the options that all daemons need: the data directory `data`, a PID file, a log file
+    /// and `RunAsDaemon`. On Debian it returns none, because the package's defaults cover them.
+    fn base_torrc(&self, data: &Path) -> Torrc {
         if self.layout.debian {
             return Torrc::default();
         }
@@ -248,32 +263,34 @@ impl Stack<'_> {
         }
     }
 
-    /// OnionBalance's `config.yaml`.
-    fn onionbalance(&self, instances: &[Vec<MasterKey>]) -> Result<String, TorrcError> {
+    /// Returns the text of OnionBalance's `config.yaml`.
+    fn onionbalance_config(&self, instance_keys: &[Vec<MasterKey>]) -> Result<String, TorrcError> {
         let addresses = |keys: &Vec<MasterKey>| {
             keys.iter().map(|key| key.onion_address().to_string()).collect::<Vec<_>>()
         };
         let services: Vec<(String, Vec<String>)> = self
             .services
             .iter()
-            .zip(instances)
+            .zip(instance_keys)
             .map(|(service, keys)| (Layout::key_name(&service.settings.name), addresses(keys)))
             .collect();
         let status = (!self.layout.debian).then(|| self.layout.onionbalance_status());
         text::onionbalance(&services, status.as_deref())
     }
 
-    /// The master keys, and each daemon's directories with their keys.
+    /// Writes the master keys, and each daemon's `HiddenServiceDir`s with the instances' keys.
+    /// Except on Debian, also creates the directories for the publisher's data and the sockets.
     fn write_keys(
         &self,
         masters: &[MasterKey],
-        instances: &[Vec<MasterKey>],
+        instance_keys: &[Vec<MasterKey>],
     ) -> Result<(), GenerateError> {
-        for ((service, master), keys) in self.services.iter().zip(masters).zip(instances) {
-            master.create_new(&self.layout.written(&self.layout.key(&service.settings.name)))?;
+        for ((service, master), keys) in self.services.iter().zip(masters).zip(instance_keys) {
+            master
+                .create_new(&self.layout.output_path(&self.layout.key(&service.settings.name)))?;
             for (index, key) in keys.iter().enumerate() {
-                let directory =
-                    self.layout.written(&self.layout.service(index + 1, &service.settings.name));
+                let final_path = self.layout.service_dir(index + 1, &service.settings.name);
+                let directory = self.layout.output_path(&final_path);
                 make_directory(&directory)?;
                 key.create_new(&directory.join("hs_ed25519_secret_key"))?;
                 let public = key.onion_address().to_tor_public_file_bytes();
@@ -285,21 +302,22 @@ impl Stack<'_> {
         }
         if !self.layout.debian {
             make_directory(&self.layout.publisher_data())?;
-            make_directory(&self.layout.sockets())?;
+            make_directory(&self.layout.socket_dir())?;
         }
         Ok(())
     }
 }
 
-fn daemon_cpus(request: &GenerateRequest) -> Vec<usize> {
+/// Chooses the number of daemons, and returns the CPU of each. CPUs are assigned round-robin.
+fn assign_cpus(request: &GenerateRequest) -> Vec<usize> {
     let cpus = if request.cpus.is_empty() { &[0][..] } else { &request.cpus };
-    let proposed = cpus.len().min(usize::from(limits::CTOR_DAEMONS_PROPOSED_MAX));
-    let daemons = request.daemons.map_or(proposed, usize::from).max(1);
-    (0..daemons).map(|turn| cpus[turn % cpus.len()]).collect()
+    let default_count = cpus.len().min(usize::from(limits::CTOR_DAEMONS_PROPOSED_MAX));
+    let daemons = request.daemons.map_or(default_count, usize::from).max(1);
+    (0..daemons).map(|index| cpus[index % cpus.len()]).collect()
 }
 
-/// What the operator should know of so many daemons.
-fn warnings(request: &GenerateRequest, daemons: usize) -> Vec<String> {
+/// Returns the warnings that follow from the number of daemons.
+fn daemon_count_warnings(request: &GenerateRequest, daemons: usize) -> Vec<String> {
     let mut warnings = Vec::new();
     let cpus = request.cpus.len();
     if request.daemons.is_none() && cpus > daemons {
@@ -318,7 +336,8 @@ fn warnings(request: &GenerateRequest, daemons: usize) -> Vec<String> {
     warnings
 }
 
-/// The directory's absolute path, if it may be made or is empty and ours alone.
+/// Checks the output directory, and returns its absolute path. The directory must either not exist
+/// yet, or be empty and accessible only to the current user.
 fn check_directory(path: &Path) -> Result<PathBuf, GenerateError> {
     let failed = |action, source| GenerateError::Io { action, path: path.to_owned(), source };
     match std::fs::symlink_metadata(path) {
@@ -331,14 +350,16 @@ fn check_directory(path: &Path) -> Result<PathBuf, GenerateError> {
             Ok(parent.join(name))
         }
         Err(error) => Err(failed("inspect", error)),
-        Ok(found) if !found.is_dir() => Err(GenerateError::NotEmpty { path: path.to_owned() }),
-        Ok(found) => {
+        Ok(metadata) if !metadata.is_dir() => {
+            Err(GenerateError::NotEmpty { path: path.to_owned() })
+        }
+        Ok(metadata) => {
             let mut entries = std::fs::read_dir(path).map_err(|error| failed("read", error))?;
             if entries.next().is_some() {
                 return Err(GenerateError::NotEmpty { path: path.to_owned() });
             }
-            let ours = found.uid() == nix::unistd::geteuid().as_raw();
-            if !ours || found.mode() & 0o077 != 0 {
+            let is_owned = metadata.uid() == nix::unistd::geteuid().as_raw();
+            if !is_owned || metadata.mode() & 0o077 != 0 {
                 return Err(GenerateError::Open { path: path.to_owned() });
             }
             path.canonicalize().map_err(|error| failed("name", error))
@@ -346,7 +367,7 @@ fn check_directory(path: &Path) -> Result<PathBuf, GenerateError> {
     }
 }
 
-/// Make a directory and those above it, for us alone.
+/// Creates a directory and its missing parents, accessible only to the current user.
 fn make_directory(path: &Path) -> Result<(), GenerateError> {
     std::fs::DirBuilder::new()
         .recursive(true)
@@ -355,7 +376,7 @@ fn make_directory(path: &Path) -> Result<(), GenerateError> {
         .map_err(|source| GenerateError::Io { action: "make", path: path.to_owned(), source })
 }
 
-/// Write a new file, and make its directory.
+/// Writes a new file that only the current user can read, and creates its directory if necessary.
 fn write(path: &Path, text: &str) -> Result<(), GenerateError> {
     if let Some(parent) = path.parent() {
         make_directory(parent)?;

@@ -6,8 +6,10 @@
 //! | [`first_rustbalance`] | the first RustBalance's `config.toml` | commented TOML |
 //! | [`torrc`] | a C tor's torrc | commented TOML |
 //!
-//! Called by `rustbalance-cli`. Reads the given files and the files that they include, and never a
-//! secret key.
+//! "The first RustBalance" is this program's predecessor, which had another configuration format.
+//!
+//! Called by `rustbalance-cli`. An import reads the given files and the files that they include. It
+//! never reads a secret key.
 
 pub mod escape;
 pub mod first_rustbalance;
@@ -27,7 +29,8 @@ pub const AUTHORIZED_CLIENTS: &str = "authorized_clients";
 /// Reads the authorized clients of a `HiddenServiceDir`. If there are none, the service is public.
 ///
 /// # Errors
-/// [`ClientFileError`], also if the directory is a dangling symbolic link.
+/// The clients' files cannot be read. A missing `authorized_clients` is not an error, but a
+/// dangling symbolic link of that name is.
 pub fn client_files(service_directory: &Path) -> Result<Vec<ClientFile>, ClientFileError> {
     let directory = service_directory.join(AUTHORIZED_CLIENTS);
     match directory.symlink_metadata() {
@@ -36,21 +39,24 @@ pub fn client_files(service_directory: &Path) -> Result<Vec<ClientFile>, ClientF
     }
 }
 
-/// Checks `text`, the conversion of `file`, as `rustbalance check` would, so that an import never
-/// prints an invalid configuration. Problems for which `is_marked` returns true are ignored: they
-/// are gaps that a comment in `text` asks the operator to fill.
+/// Checks `text`, the TOML to which `file` was converted, as `rustbalance check` would. This keeps
+/// an import from printing an invalid configuration.
+///
+/// Problems for which `is_expected` returns true are ignored. They concern values that the import
+/// could not supply, and that a comment in `text` asks the operator to fill in.
 ///
 /// # Errors
 /// The remaining problems, each with its key and without a line number.
 pub fn check_result(
     text: &str,
     file: &Path,
-    is_marked: impl Fn(&Problem) -> bool,
+    is_expected: impl Fn(&Problem) -> bool,
 ) -> Result<(), ConfigError> {
-    // Set `state_dir`, because its default depends on the user who runs the service.
+    // The default `state_dir` depends on the current user, who may not be the one to run the
+    // service. Check with a fixed directory instead.
     let text = format!("state_dir = \"/var/lib/rustbalance\"\n{text}");
     let Err(error) = FullConfig::from_text(&text, file) else { return Ok(()) };
-    let problems = error.problems().iter().filter(|problem| !is_marked(problem)).map(|problem| {
+    let problems = error.problems().iter().filter(|problem| !is_expected(problem)).map(|problem| {
         let reason = format!("`check` would refuse this key of the result: {}", problem.reason);
         Problem { line: None, reason, ..problem.clone() }
     });

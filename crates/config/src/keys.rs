@@ -1,15 +1,15 @@
-//! Declares every configuration key once: its type, its default, its documentation, when a change
-//! takes effect, and how `check --explain` prints it.
+//! Declares every key of the configuration file once: its type, its default, its documentation,
+//! when a change takes effect, and how `rustbalance check --explain` prints it.
 //!
-//! [`crate::checked`] checks the values. The declarations generate:
+//! The declarations do not check values; [`crate::checked`] does that. They are the source of:
 //!
 //! * the structs into which the file is read ([`crate::raw`]);
 //! * the default values ([`crate::value`]);
 //! * the suggestions for a misspelt key ([`crate::schema::advice`]);
 //! * the output of `check --explain` ([`crate::explain`]);
 //! * the list of changes that a reload cannot apply ([`crate::restart`]);
-//! * the annotated example file and the tables of the reference. `tests/documents.rs`, beside this
-//!   file, explains how to regenerate them.
+//! * the annotated example configuration, and the tables of keys in the reference documentation.
+//!   This crate's `src/tests/documents.rs` explains how to regenerate them.
 
 mod cluster;
 mod control;
@@ -32,5 +32,5 @@ pub(crate) use self::pow::RawPow;
 pub(crate) use self::process::{
     RawAdmin, RawConfig, RawCtor, RawListen, RawLog, RawTurbo, RawVault,
 };
-pub(crate) use self::service::{CLUSTERS_KEY, OVER_LIMIT, RawClients, RawRemote, RawService};
+pub(crate) use self::service::{KEY_FROM_CLUSTER, OVER_LIMIT, RawClients, RawRemote, RawService};
 pub(crate) use self::single_onion::RawSingleOnion;

@@ -1,4 +1,8 @@
-//! The types that a key may have, and how the value of each is read.
+//! The types that a configuration key may have, and how a value of each type is read from TOML.
+//!
+//! The key declarations in [`crate::keys`] name these marker types. Each one implements
+//! [`KeyType`], which checks only the TOML type of a value. The result is called *raw*, because its
+//! range and meaning are checked later. An [`At`] is a value with its line and its key's path.
 
 use std::fmt;
 
@@ -30,7 +34,7 @@ pub(crate) struct Texts;
 /// A list of integers.
 pub(crate) struct Numbers;
 
-/// A port, or a range of them in quotes.
+/// A port number, or a string with a range of ports, as in `"8000-8010"`.
 pub(crate) struct PortOrRange;
 
 /// A whole number, or `"auto"`.
@@ -39,7 +43,7 @@ pub(crate) struct NumberOrAuto;
 /// A whole number, or `"per-instance"`.
 pub(crate) struct NumberOrPerInstance;
 
-/// A table that is passed unchecked to another crate.
+/// A top-level table that is passed unchecked to another crate, such as `[arti]`.
 pub(crate) struct OpaqueTable;
 
 impl KeyType for Text {
@@ -126,9 +130,9 @@ impl KeyType for OpaqueTable {
             doc.wrong_type(&value, &format!("a table with the heading [{name}]"));
             return toml::Table::new();
         }
-        // The text has already been parsed once, so this cannot fail.
-        let whole: toml::Table = doc.text.parse().unwrap_or_default();
-        whole.get(name).and_then(toml::Value::as_table).cloned().unwrap_or_default()
+        // Parse the file again to get an owned table. It has been parsed once, so this cannot fail.
+        let whole_file: toml::Table = doc.text.parse().unwrap_or_default();
+        whole_file.get(name).and_then(toml::Value::as_table).cloned().unwrap_or_default()
     }
 }
 
@@ -140,7 +144,7 @@ impl<T: RawTable + std::fmt::Debug> KeyType for Vec<T> {
 
     fn read<'i>(table: &TableReader<'_, 'i>, name: &str, doc: &mut Document<'i>) -> Self::Raw {
         let tables = table.tables(name, T::TABLE, doc);
-        tables.iter().map(|table| T::take(table, doc)).collect()
+        tables.iter().map(|table| T::from_table(table, doc)).collect()
     }
 }
 
@@ -151,7 +155,7 @@ impl<T: RawTable + std::fmt::Debug> KeyType for Option<T> {
     const INNER: Option<&'static Table> = Some(T::TABLE);
 
     fn read<'i>(table: &TableReader<'_, 'i>, name: &str, doc: &mut Document<'i>) -> Self::Raw {
-        table.table(name, T::TABLE, doc).map(|table| T::take(&table, doc))
+        table.table(name, T::TABLE, doc).map(|table| T::from_table(&table, doc))
     }
 }
 
@@ -173,11 +177,12 @@ fn number<'i>(value: &At<&DeValue<'i>>, doc: &mut Document<'i>) -> Option<At<i64
     number
 }
 
-/// Reads the key `name` as an integer or a string, or reports a wrong type.
+/// Reads the key `name` as an integer or a string, or reports a wrong type. `expected` describes
+/// the valid values in that report.
 fn scalar<'i>(
     table: &TableReader<'_, 'i>,
     name: &str,
-    wanted: &str,
+    expected: &str,
     doc: &mut Document<'i>,
 ) -> Option<At<Scalar>> {
     let value = table.value(name, doc)?;
@@ -186,13 +191,13 @@ fn scalar<'i>(
     }
     let number = integer(&value);
     if number.is_none() {
-        doc.wrong_type(&value, wanted);
+        doc.wrong_type(&value, expected);
     }
     number.map(|number| number.with(Scalar::Integer(number.value)))
 }
 
-/// Returns `value` if it is an integer. An overflow saturates to `i64::MIN` or `i64::MAX`, for the
-/// range check to refuse.
+/// Returns `value` if it is an integer. A number that does not fit becomes `i64::MIN` or
+/// `i64::MAX`, so that the key's range check refuses it later.
 fn integer(value: &At<&DeValue<'_>>) -> Option<At<i64>> {
     let number = value.value.as_integer()?;
     let saturated = if number.as_str().starts_with('-') { i64::MIN } else { i64::MAX };
@@ -209,16 +214,17 @@ pub(crate) trait RawTable: Sized {
     /// The table's schema.
     const TABLE: &'static Table;
 
-    /// For each key of [`RawTable::TABLE`], a function that returns its checked value for printing.
+    /// One function for each key of [`RawTable::TABLE`], in the same order. It returns the key's
+    /// checked value as `rustbalance check --explain` prints it.
     const SHOWN: &'static [fn(&Self::Checked) -> Shown];
 
     /// Reads the table's values, and records problems in `document`.
-    fn take<'i>(table: &TableReader<'_, 'i>, document: &mut Document<'i>) -> Self;
+    fn from_table<'i>(table: &TableReader<'_, 'i>, document: &mut Document<'i>) -> Self;
 }
 
-/// The type of a key: how its value is read.
+/// The type of a configuration key. It defines how the key's value is read from TOML.
 pub(crate) trait KeyType {
-    /// The unchecked value with its line. `Default` stands for an absent key.
+    /// The unchecked value with its line. If the key is absent, the value is `Default::default()`.
     type Raw: fmt::Debug + Default;
 
     /// The schema of the key's value, if the value is a table or a list of tables.

@@ -1,20 +1,20 @@
-//! Reads, checks and prints the configuration, and converts it from and to the formats of other
-//! programs.
+//! Reads, checks and prints RustBalance's configuration. Also imports the configurations of other
+//! programs, such as a torrc, and generates configuration files for other programs.
 //!
 //! 1. `keys` declares each key once: its name, type, default and documentation.
 //! 2. A file, the [`builder`] or an import yields the *raw* configuration: the values as written,
-//!    each with its line number. The code calls such a value `typed`, as in "typed in".
-//! 3. [`checked`] turns it into a [`FullConfig`], or into a [`ConfigError`] that gives the line,
-//!    the key, the reason and a fix for each problem.
+//!    each with its line number. The checks call such a value an `entry`.
+//! 3. [`checked`] turns the raw configuration into a [`FullConfig`], or into a [`ConfigError`] that
+//!    gives the line, the key, the reason and a fix for each problem.
 //! 4. [`explain`] prints the checked configuration, and [`generate`] writes other programs' files
 //!    from it.
 //!
 //! A new key is declared in `keys`, checked in [`checked`], stored in [`full`], and used in the
-//! crate that it concerns. A crate below this one never sees the whole configuration: it defines a
-//! type for its own settings, and this crate fills it in.
+//! crate that it concerns. The crates that this one depends on never see the whole configuration.
+//! Each of them defines a type for its own settings, and this crate fills that type in.
 //!
-//! Only [`generate`] writes files. Nothing here looks up a host name; an error text may look up the
-//! number of a network interface.
+//! Only [`generate`] writes files. This crate never resolves a host name. It may look up the index
+//! of a network interface, for the zone of an IPv6 address.
 
 pub mod address;
 pub mod builder;

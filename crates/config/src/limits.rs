@@ -1,4 +1,14 @@
-//! The limits and defaults of the configuration, and the relations between them.
+//! The limits and defaults of the configuration's keys, and compile-time checks of the relations
+//! between them.
+//!
+//! Names in backticks, such as `queue_max`, are keys of the configuration file. Other terms:
+//!
+//! * An *instance* is a set of introduction points and circuits that carries part of a service. A
+//!   *remote* instance is a C tor on another machine.
+//! * A *node* is one machine of a cluster. The *publisher* is the node that uploads descriptors.
+//! * *Hydra* replaces a flooded instance in the descriptor with a standby. This is a *swap*.
+//! * *Roulette* changes which nodes are in the descriptors once per *epoch*.
+//! * A *round* builds the descriptors of a time period once, and uploads them.
 
 pub(crate) use rustbalance_ctor::limits::*;
 pub(crate) use rustbalance_onion::limits::*;
@@ -20,28 +30,31 @@ pub(crate) const PROBLEMS_PRINTED_MAX: usize = 50;
 /// after which systemd kills the process.
 pub const DRAIN_SECONDS_DEFAULT: u64 = 30;
 
-/// Longest drain that can be configured.
+/// The longest `drain_s`: the time for which open streams are served after SIGTERM.
 pub const DRAIN_SECONDS_MAX: u64 = 3600;
 
 /// The default memory budget, as a percentage of the machine's or the cgroup's memory.
 pub const MEMORY_PERCENT_DEFAULT: u8 = 75;
 
-/// The smallest configurable memory budget. Even an idle instance uses more.
+/// The smallest configurable memory budget. Even an idle instance uses more memory than this.
 pub const MEMORY_BYTES_MIN: u64 = 32 << 20;
 
 /// The highest configurable CPU number: the kernel's `cpu_set_t` has 1024 bits.
 pub const CPU_NUMBER_MAX: u16 = 1023;
 
-/// How long a data core may poll before it sleeps. A core that polls for longer would hardly sleep.
+/// The largest `spin_us`: how long an idle thread that carries clients polls for work before it
+/// sleeps. With a larger value, the thread would hardly ever sleep.
 pub const SPIN_MICROSECONDS_MAX: u32 = 1_000;
 
-/// The largest `warn_days`.
+/// The largest `warn_days`: how many days before a service's credentials expire the log warns.
+/// Credentials are the keys for publishing in some time periods, without the master key.
 pub const CREDENTIALS_WARN_DAYS_MAX: u64 = 366;
 
-/// The maximum number of time periods for which a service with a sealed key stores credentials.
+/// The largest `stored_periods`: the number of time periods for which a service with an encrypted
+/// key file stores credentials on disk.
 pub const STORED_PERIODS_MAX: u32 = 30;
 
-/// The longest time in `[defence]`: a year.
+/// The longest duration that a key of `[defence]` accepts: a year.
 pub(crate) const DEFENCE_SECONDS_MAX: u64 = 365 * 24 * 3600;
 
 const _: () = assert!(DRAIN_SECONDS_DEFAULT <= DRAIN_SECONDS_MAX);
@@ -70,14 +83,16 @@ pub const STREAMS_PER_CIRCUIT_MAX: u32 = 65_535;
 /// The largest configurable rate and burst of a circuit, in streams or bytes.
 pub const CIRCUIT_RATE_MAX: u64 = 1 << 40;
 
-/// The shortest `verify_interval_s`. The periodic check is off by default: no other software
-/// queries all HSDirs of a service, so the check reveals that the service runs RustBalance.
+/// The shortest `verify_interval_s`: the time between two checks of which descriptors the service's
+/// HSDirs hold. The check is off by default. No other software queries all HSDirs of a service, so
+/// the check reveals that the service runs RustBalance.
 pub const VERIFY_SECONDS_MIN: u64 = 60;
 
 /// The longest `verify_interval_s`.
 pub const VERIFY_SECONDS_MAX: u64 = 24 * 3600;
 
-/// The shortest `theft_check_s`.
+/// The shortest `theft_check_s`: the time between two checks for a stolen key. The check asks one
+/// HSDir whether it holds a descriptor that is signed with the key but was not published here.
 pub const THEFT_CHECK_SECONDS_MIN: u64 = 60;
 
 /// The longest `theft_check_s`.
@@ -86,10 +101,12 @@ pub const THEFT_CHECK_SECONDS_MAX: u64 = 7 * 24 * 3600;
 /// Largest weight of a remote instance.
 pub const REMOTE_WEIGHT_MAX: u16 = 100;
 
-/// A `remote_interval_min_s` below this causes a warning, because each poll builds some circuits.
+/// The smallest `remote_interval_min_s` that causes no warning. Each poll of a remote instance
+/// builds some circuits.
 pub const REMOTE_INTERVAL_SECONDS_CALM_MIN: u64 = 15;
 
-/// The longest interval for remote instances: HSDirs forget a descriptor after three hours.
+/// The longest time between two fetches of a remote instance's descriptor. It is well below the
+/// three hours after which HSDirs forget a descriptor.
 pub const REMOTE_INTERVAL_SECONDS_MAX: u64 = 3600;
 
 const _: () = assert!(STREAMS_PER_CIRCUIT_DEFAULT <= STREAMS_PER_CIRCUIT_MAX);
@@ -101,13 +118,14 @@ const _: () = assert!(THEFT_CHECK_SECONDS_DEFAULT <= THEFT_CHECK_SECONDS_MAX);
 
 // Backends and listeners.
 
-/// Largest number of connections of a backend that can be configured.
+/// The largest `connections_max` of a backend.
 pub const BACKEND_CONNECTIONS_MAX: u32 = 1_000_000;
 
-/// The largest `queue_max`. Each entry of the queue keeps a stream of a client's circuit open.
+/// The largest `queue_max`: the number of streams that may wait for a free backend connection. Each
+/// of them stays open on its client's circuit while it waits.
 pub const BACKEND_QUEUE_MAX: u32 = 65_536;
 
-/// Longest slow start that can be configured.
+/// The longest `slow_start_s`: the time in which a recovered backend grows to its full weight.
 pub const BACKEND_SLOW_START_SECONDS_MAX: u64 = 3600;
 
 /// The longest configurable wait for a backend. A Tor client times out its BEGIN before that.
@@ -151,7 +169,7 @@ pub const HOST_NAME_CHARS_MAX: usize = 253;
 /// `net.core.somaxconn` (4096 by default).
 pub const LISTEN_BACKLOG_DEFAULT: u32 = 4096;
 
-/// Largest backlog that can be configured.
+/// The largest configurable listen(2) backlog.
 pub const LISTEN_BACKLOG_MAX: u32 = 65_535;
 
 /// The maximum number of `[[listen]]` tables.
@@ -162,14 +180,17 @@ const _: () = assert!(BACKEND_CONNECT_SECONDS_MAX <= BACKEND_ATTEMPTS_SECONDS_MA
 const _: () = assert!(ONION_CONNECT_SECONDS_DEFAULT <= BACKEND_CONNECT_SECONDS_MAX);
 const _: () = assert!(ONION_CHECK_SECONDS_DEFAULT <= BACKEND_CONNECT_SECONDS_MAX);
 const _: () = assert!(BACKEND_RETRY_MS < HEALTH_MS);
+// Hydra detects a steady flood within twice its hold time (`hold_s`). That time equals `HEALTH_MS`,
+// so that Hydra reacts to a flood before the introduction points are redistributed.
 const _: () = assert!(HYDRA_HOLD_SECONDS_MAX == HEALTH_MS / 2000);
 
 // The cluster.
 
-/// The longest `rotation_s`.
+/// The longest `rotation_s`: how long a node is the publisher before another node takes over.
 pub const CLUSTER_ROTATION_SECONDS_MAX: u64 = 86_400;
 
-/// The longest `island_after_s`, `refound_after_s` and `evict_s`.
+/// The longest `island_after_s`, `refound_after_s` and `evict_s`. These keys set how long a node
+/// waits for nodes that it cannot reach.
 pub const CLUSTER_WAIT_SECONDS_MAX: u64 = 86_400;
 
 /// The largest weight of a node in the random choice of the publisher.
@@ -181,10 +202,12 @@ pub const ROULETTE_EPOCH_SECONDS_DEFAULT: u64 = 600;
 /// The default number of nodes that Roulette publishes at a time.
 pub const ROULETTE_DRAW_DEFAULT: u16 = 3;
 
-/// The largest `draw`: Roulette needs twice as many nodes as it publishes.
+/// The largest `draw`: the number of nodes that Roulette publishes at a time. The cluster needs
+/// twice that many nodes.
 pub const ROULETTE_DRAW_MAX: u16 = CLUSTER_MEMBERS_MAX as u16 / 2;
 
-// C tor daemons, managed and generated.
+// C tor daemons: those that this process runs (`[ctor]`), and those for which the command
+// `rustbalance ctor generate` writes configuration files.
 
 /// The maximum number of daemons that `ctor generate` chooses by default. On a machine with more
 /// CPUs, the command notes that more daemons are possible.
@@ -195,7 +218,8 @@ pub const CTOR_DAEMONS_PROPOSED_MAX: u16 = 8;
 /// `INTRO_POINTS_MAX`.
 pub const CTOR_DAEMONS_MAX: u16 = 10;
 
-/// The file descriptor limit of a generated daemon, which needs one for each stream and each link.
+/// The limit on open files (`LimitNOFILE`) that `ctor generate` sets for a daemon. A daemon needs a
+/// file descriptor for each stream and for each connection to a relay.
 pub const CTOR_DESCRIPTORS: u32 = 262_144;
 
 /// The maximum number of daemons that one process manages. Each can keep a core busy.
@@ -205,7 +229,8 @@ pub const CTOR_INSTANCES_MAX: u16 = 64;
 /// appended.
 pub const HAPROXY_SOCKET_PATH_BYTES_MAX: usize = 97;
 
-/// The maximum length of the suffix of a unix socket's temporary name: a dot and a process ID.
+/// The room that a unix socket's path must leave for a suffix. The socket is first bound under a
+/// temporary name, which is its path followed by a dot and a process ID.
 pub const SOCKET_SUFFIX_BYTES_MAX: usize = 8;
 
 const _: () = assert!(CTOR_DAEMONS_MAX * 2 <= INTRO_POINTS_MAX as u16);
@@ -224,11 +249,12 @@ pub(crate) const TORRC_BYTES_MAX: usize = 1 << 20;
 /// `MAX_INCLUDE_RECURSION_LEVEL`).
 pub(crate) const TORRC_DEPTH_MAX: usize = 31;
 
-/// The maximum number of files that are read. A file counts each time that it is included.
+/// The maximum number of files that a torrc import reads. A file counts each time that it is
+/// included.
 pub(crate) const TORRC_FILES_MAX: usize = 1024;
 
-/// The maximum number of options in all files. It leaves room for a `HiddenServicePort` line for
-/// every port that a configuration can have.
+/// The maximum number of options in a torrc and its included files. It leaves room for a
+/// `HiddenServicePort` line for every port that a configuration can have.
 pub(crate) const TORRC_OPTIONS_MAX: usize = 20_000;
 
 /// The maximum number of directory entries that all `%include` lines together examine.
@@ -253,15 +279,17 @@ const _: () = assert!(TORRC_DEPTH_MAX <= TORRC_FILES_MAX && TORRC_FILES_MAX <= T
 
 const _: () = assert!(HYDRA_HOLD_SECONDS_DEFAULT < HYDRA_HARM_SECONDS_MAX);
 const _: () = assert!(HYDRA_HOLD_SECONDS_DEFAULT <= HYDRA_HOLD_SECONDS_MAX);
-// A descriptor upload that hangs is retried before Hydra stops waiting for the HSDirs.
+// After a swap, Hydra waits for the HSDirs to accept the new descriptors. An upload that hangs must
+// be retried before that wait ends.
 const _: () = assert!(
     HYDRA_ALL_UPLOADS_SECONDS_MAX * 1000 > UPLOAD_ATTEMPT_MS_MAX + 2 * UPLOAD_BACKOFF_MS_MIN
 );
-// Each Hydra swap removes an instance from the descriptor, so each swap of a burst needs its own
-// round of uploads.
+// Each swap removes an instance from the descriptor, and so needs its own round of uploads. The
+// burst of rounds that is reserved for lost instances must therefore cover a burst of swaps.
 const _: () = assert!(HYDRA_SWAPS_BURST <= LOSS_ROUNDS_BURST);
-// The rate limit on rounds of uploads allows a round for each swap and each Roulette epoch. The
-// list of published descriptors' digests (`PUBLISHED_KEPT_MAX`) then has room for them too.
+// The rate limit on rounds of uploads must allow a round for each swap and each Roulette epoch. If
+// it does, the list in which a service remembers its own descriptors (`PUBLISHED_KEPT_MAX` entries)
+// also has room for the descriptors of those rounds.
 const _: () = assert!(
     HYDRA_SWAPS_PER_HOUR_MAX as u64 + 3600 / ROULETTE_EPOCH_SECONDS_MIN
         <= 3600 / PUBLISH_ROUND_INTERVAL_SECONDS

@@ -1,5 +1,8 @@
-//! Loads a configuration from a file, a text or a value: [`crate::raw`] reads it, and
-//! [`crate::checked`] checks it.
+//! Loads a configuration from a file, from TOML text or from a serializable value. [`crate::raw`]
+//! parses it, and [`crate::checked`] checks it.
+//!
+//! The result is a [`FullConfig`] or a [`Config`]. `Config` is the older public type, which cannot
+//! get new fields. `FullConfig` is a `Config` plus an *extension*, which holds all newer keys.
 
 use std::path::Path;
 
@@ -22,7 +25,8 @@ impl FullConfig {
         FullConfig::from_text(&read_file(file)?, file)
     }
 
-    /// Check a value that serializes to the tables of a file. Relative paths in it start at `base`.
+    /// Serializes `value` to TOML, and checks the result like a configuration file. Relative paths
+    /// in it start at `base`.
     ///
     /// # Errors
     /// [`ConfigError::Wrong`] with every problem. Line numbers refer to the value written as TOML.
@@ -48,8 +52,9 @@ impl FullConfig {
     /// [`ConfigError::Wrong`] with every problem.
     pub fn from_text(text: &str, file: &Path) -> Result<FullConfig, ConfigError> {
         let (raw, problems) = raw::read(text);
-        let syntax_failed = problems.iter().any(|problem| problem.key.is_empty());
-        if syntax_failed {
+        // Only syntax errors have no key.
+        let has_syntax_error = problems.iter().any(|problem| problem.key.is_empty());
+        if has_syntax_error {
             return Err(ConfigError::wrong(file, problems));
         }
         from_raw(raw, file, problems)
@@ -59,7 +64,8 @@ impl FullConfig {
 impl TryFrom<FullConfig> for Config {
     type Error = ConfigError;
 
-    /// Fails with a problem for each key that is set and for which `Config` has no field.
+    /// Fails if the configuration has no service, or if it sets keys for which `Config` has no
+    /// field. The error lists each such key.
     fn try_from(full: FullConfig) -> Result<Config, ConfigError> {
         if full.services.is_empty() {
             let fix = "add a [[service]], or change the program to `FullConfig`";
@@ -72,13 +78,13 @@ impl TryFrom<FullConfig> for Config {
         if full.extension == ConfigExtension::default() {
             return Ok(full.config);
         }
-        // `check --explain` prints every key. To name the lost keys, compare its output with and
-        // without the extension.
-        let printed = |config: &FullConfig| {
+        // The error should name the keys that the conversion would lose. `explain` prints every key
+        // as TOML, so compare its output with and without the extension.
+        let to_toml = |config: &FullConfig| {
             explain(config).parse().map_or(Value::Boolean(false), Value::Table)
         };
         let reduced = FullConfig::from(full.config.clone());
-        let mut keys = differing_keys("", &printed(&full), Some(&printed(&reduced)));
+        let mut keys = differing_keys("", &to_toml(&full), Some(&to_toml(&reduced)));
         if keys.is_empty() {
             keys.push(String::new());
         }
@@ -89,7 +95,8 @@ impl TryFrom<FullConfig> for Config {
     }
 }
 
-/// Returns the paths of the keys below `path` whose values differ between `full` and `reduced`.
+/// Returns the dotted paths of the keys below `path` whose values differ. `full` is the value at
+/// `path` in the whole configuration. `reduced` is the value there without the extension, if any.
 fn differing_keys(path: &str, full: &Value, reduced: Option<&Value>) -> Vec<String> {
     match full {
         _ if Some(full) == reduced => Vec::new(),
@@ -115,7 +122,8 @@ impl Config {
     /// Like [`FullConfig::load`], but returns a `Config`.
     ///
     /// # Errors
-    /// Also [`ConfigError::Wrong`] for a key for which `Config` has no field.
+    /// The same as for `FullConfig`. In addition, [`ConfigError::Wrong`] if a key is set for which
+    /// `Config` has no field.
     pub fn load(file: &Path) -> Result<Config, ConfigError> {
         FullConfig::load(file)?.try_into()
     }
@@ -123,7 +131,8 @@ impl Config {
     /// Like [`FullConfig::from_value`], but returns a `Config`.
     ///
     /// # Errors
-    /// Also [`ConfigError::Wrong`] for a key for which `Config` has no field.
+    /// The same as for `FullConfig`. In addition, [`ConfigError::Wrong`] if a key is set for which
+    /// `Config` has no field.
     pub fn from_value(value: &impl serde::Serialize, base: &Path) -> Result<Config, ConfigError> {
         FullConfig::from_value(value, base)?.try_into()
     }
@@ -131,7 +140,8 @@ impl Config {
     /// Like [`FullConfig::from_text`], but returns a `Config`.
     ///
     /// # Errors
-    /// Also [`ConfigError::Wrong`] for a key for which `Config` has no field.
+    /// The same as for `FullConfig`. In addition, [`ConfigError::Wrong`] if a key is set for which
+    /// `Config` has no field.
     pub fn from_text(text: &str, file: &Path) -> Result<Config, ConfigError> {
         FullConfig::from_text(text, file)?.try_into()
     }

@@ -1,15 +1,15 @@
-//! `memory_max`: how much memory the process may hold.
+//! Parses and prints the value of the configuration key `memory_max`, the process's memory limit.
 
 use std::fmt;
 
 use crate::limits::{MEMORY_BYTES_MIN, MEMORY_PERCENT_DEFAULT};
 
-/// How much memory the process may hold.
+/// The maximum amount of memory that the process may use.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum MemoryMax {
-    /// So many bytes.
+    /// A fixed number of bytes.
     Bytes(u64),
-    /// This part of what the machine or the cgroup has, 1 to 100.
+    /// A percentage, 1 to 100, of the memory of the machine or of the process's cgroup.
     Percent(u8),
 }
 
@@ -20,18 +20,20 @@ impl Default for MemoryMax {
 }
 
 impl MemoryMax {
-    /// In bytes, where `available` bytes are there; `None` where that is not known and matters.
+    /// Returns the limit in bytes. `available` is the memory of the machine or cgroup, in bytes.
+    /// Returns `None` if the limit is a percentage and `available` is unknown.
     pub fn bytes(self, available: Option<u64>) -> Option<u64> {
         match self {
             MemoryMax::Bytes(bytes) => Some(bytes),
             MemoryMax::Percent(percent) => {
-                let part = available? / 100 * u64::from(percent);
-                Some(part.max(MEMORY_BYTES_MIN))
+                let bytes = available? / 100 * u64::from(percent);
+                Some(bytes.max(MEMORY_BYTES_MIN))
             }
         }
     }
 
-    /// Read what was written: `"75 %"`, `"2 GiB"`, `"500 MB"`.
+    /// Parses a value such as `"75 %"`, `"2 GiB"` or `"500 MB"`. Returns `None` if it is malformed,
+    /// a percentage outside 1 to 100, or an amount below [`MEMORY_BYTES_MIN`].
     pub(crate) fn parse(text: &str) -> Option<MemoryMax> {
         if let Some(percent) = text.strip_suffix('%') {
             let percent = percent.trim().parse().ok()?;

@@ -1,29 +1,32 @@
-//! Where state lies when nothing is configured.
+//! Chooses the state directory for a configuration that does not set `state_dir`. That directory
+//! holds the keys, the admin socket and Tor's state.
 
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 
 use nix::unistd::{AccessFlags, access, geteuid};
 
-/// The system's place for state.
+/// The system-wide state directory.
 pub const SYSTEM_STATE_DIR: &str = "/var/lib/rustbalance";
 
-/// The state directory by default: [`SYSTEM_STATE_DIR`] for root and for a user with write
-/// permission there, else `rustbalance` in the user's XDG state directory (XDG Base Directory
-/// Specification 0.8). Creates nothing.
+/// Returns the default state directory, without creating it.
+///
+/// This is [`SYSTEM_STATE_DIR`] for root and for a user who may write to it. For other users it is
+/// `rustbalance` in their XDG state directory (XDG Base Directory Specification 0.8).
 pub fn default_state_dir() -> PathBuf {
-    let system = Path::new(SYSTEM_STATE_DIR);
-    let ours = geteuid().is_root() || access(system, AccessFlags::W_OK).is_ok();
-    choose(ours, |name| std::env::var_os(name))
+    let system_dir = Path::new(SYSTEM_STATE_DIR);
+    let may_use_system_dir = geteuid().is_root() || access(system_dir, AccessFlags::W_OK).is_ok();
+    choose(may_use_system_dir, |name| std::env::var_os(name))
 }
 
-/// The choice, with the environment as an argument.
-fn choose(system: bool, environment: impl Fn(&str) -> Option<OsString>) -> PathBuf {
+/// Chooses between the system-wide and the user's state directory. `environment` looks up an
+/// environment variable; it is a parameter so that tests can replace it.
+fn choose(may_use_system_dir: bool, environment: impl Fn(&str) -> Option<OsString>) -> PathBuf {
     let directory = |name| environment(name).map(PathBuf::from).filter(|path| path.is_absolute());
-    let user = directory("XDG_STATE_HOME")
+    let user_dir = directory("XDG_STATE_HOME")
         .or_else(|| directory("HOME").map(|home| home.join(".local/state")));
-    match user {
-        Some(user) if !system => user.join("rustbalance"),
+    match user_dir {
+        Some(user_dir) if !may_use_system_dir => user_dir.join("rustbalance"),
         _ => PathBuf::from(SYSTEM_STATE_DIR),
     }
 }

@@ -1,4 +1,7 @@
-//! What is wrong with a configuration: one sentence each, with file, line, key, reason and fix.
+//! The errors of loading and checking a configuration.
+//!
+//! A [`ConfigError`] lists every [`Problem`] that was found. Each is printed as one line, with the
+//! file, the line number, the key, the reason and a fix.
 
 use std::fmt;
 use std::path::{Path, PathBuf};
@@ -9,19 +12,19 @@ use crate::limits::PROBLEMS_PRINTED_MAX;
 /// One mistake in a configuration.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Problem {
-    /// Line in the file, from 1; `None` where nothing was written (a missing table, an option of
-    /// the command line).
+    /// The line in the file, counted from 1. `None` if the problem has no line, as for a missing
+    /// table or a command-line option.
     pub line: Option<usize>,
     /// The key's path, as in `service[0].port[1].virtual`; empty for the file as a whole.
     pub key: String,
-    /// What is wrong.
+    /// A description of the mistake.
     pub reason: String,
-    /// What to do about it.
+    /// Advice on how the operator can correct the mistake.
     pub fix: String,
 }
 
 impl Problem {
-    /// A problem at a line.
+    /// Creates a problem in the given line of the file.
     pub(crate) fn at(
         line: usize,
         key: &str,
@@ -32,7 +35,8 @@ impl Problem {
         Problem { line: Some(line), key: key.to_owned(), reason, fix }
     }
 
-    /// A problem with something that is not there, or does not come from the file.
+    /// Creates a problem without a line number: a key is missing, or its value does not come from
+    /// the file.
     pub(crate) fn nowhere(key: &str, reason: impl Into<String>, fix: impl Into<String>) -> Problem {
         Problem { line: None, key: key.to_owned(), reason: reason.into(), fix: fix.into() }
     }
@@ -52,7 +56,7 @@ pub enum ConfigError {
     Read {
         /// The file.
         path: PathBuf,
-        /// The system's answer.
+        /// The I/O error.
         #[source]
         source: std::io::Error,
     },
@@ -67,18 +71,18 @@ pub enum ConfigError {
         /// The limit, in bytes.
         bytes_max: usize,
     },
-    /// Mistakes, in the order of the file.
+    /// The configuration contains mistakes.
     #[error("{}", ProblemLines { file, problems })]
     Wrong {
-        /// The file, or `command line`.
+        /// The file's path, or the text `command line` if the values came from there.
         file: PathBuf,
-        /// All that is wrong; never empty.
+        /// All problems, in the order of their lines. The list is never empty.
         problems: Vec<Problem>,
     },
 }
 
 impl ConfigError {
-    /// The problems, in the order of the file; empty where the file could not be read.
+    /// Returns the problems in the order of their lines, or none if the file could not be read.
     pub fn problems(&self) -> &[Problem] {
         match self {
             ConfigError::Wrong { problems, .. } => problems,
@@ -86,13 +90,14 @@ impl ConfigError {
         }
     }
 
+    /// Creates [`ConfigError::Wrong`]. Sorts the problems by line, and puts those without one last.
     pub(crate) fn wrong(file: &Path, mut problems: Vec<Problem>) -> ConfigError {
         problems.sort_by_key(|problem| problem.line.unwrap_or(usize::MAX));
         ConfigError::Wrong { file: file.to_owned(), problems }
     }
 }
 
-/// Prints `file:line: key: reason; fix`, one line each.
+/// Displays each problem in a line of its own, as `file:line: key: reason; fix`.
 struct ProblemLines<'a> {
     file: &'a Path,
     problems: &'a [Problem],

@@ -1,5 +1,5 @@
-//! Parses a file's text into a [`RawConfig`], in which each value has its line number. The values
-//! are checked later, by [`crate::checked`].
+//! Parses the text of a configuration file into a [`RawConfig`], in which each value has its line
+//! number. The values are checked later, by [`crate::checked`].
 
 use toml::de::DeTable;
 
@@ -9,7 +9,8 @@ use crate::kinds::RawTable as _;
 use crate::problem::Problem;
 use crate::reader::{Document, TableReader};
 
-/// Returns the values that could be read, and all syntax errors, wrong types and unknown keys.
+/// Parses `text`. Returns the values that could be read, and a problem for each syntax error, wrong
+/// type and unknown key. If there is a syntax error, no values are returned.
 pub(crate) fn read(text: &str) -> (RawConfig, Vec<Problem>) {
     let mut document = Document::new(text, RawConfig::TABLE);
     let (parsed, errors) = DeTable::parse_recoverable(text);
@@ -20,6 +21,8 @@ pub(crate) fn read(text: &str) -> (RawConfig, Vec<Problem>) {
     errors.dedup_by_key(|(line, _)| *line);
     for (line, error) in errors {
         let text = line.map_or("", |line| document.line_text(line));
+        // If the line has a character that only looks like syntax, such as a typographic quote,
+        // report that character instead of the parser's message.
         let (reason, fix) = lookalike(without_comment(text)).unwrap_or_else(|| {
             let key = key_of(text).map_or_else(String::new, |key| format!(", at {key}"));
             let message = error.message().replace('\n', ", ");
@@ -31,17 +34,18 @@ pub(crate) fn read(text: &str) -> (RawConfig, Vec<Problem>) {
         // After a syntax error the parser's result is a guess, and would cause misleading errors.
         return (RawConfig::default(), document.problems);
     }
-    let top = TableReader::top(parsed.get_ref(), &mut document);
-    let raw = RawConfig::take(&top, &mut document);
+    let top_table = TableReader::top(parsed.get_ref(), &mut document);
+    let raw = RawConfig::from_table(&top_table, &mut document);
     (raw, document.problems)
 }
 
-/// A line up to its first `#`.
+/// Returns the part of a line before its first `#`.
 fn without_comment(line: &str) -> &str {
     line.split_once('#').map_or(line, |(before, _)| before)
 }
 
-/// Returns the key or the table heading in an invalid line, for an error message; never a value.
+/// Returns the key or the table heading of an invalid line, for an error message. The result never
+/// includes the line's value.
 fn key_of(line: &str) -> Option<&str> {
     let line = line.trim();
     let key = match line.split_once('=') {

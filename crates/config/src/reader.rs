@@ -1,5 +1,8 @@
 //! Reads values with their line numbers from a parsed TOML document. Records every wrong type and
 //! every unknown key instead of stopping at the first.
+//!
+//! The code that the key declarations in [`crate::keys`] generate uses it to read a configuration
+//! file. The lifetime `'i` is that of the input text, and `'t` that of the parsed tables.
 
 use toml::Spanned;
 use toml::de::{DeTable, DeValue};
@@ -19,6 +22,7 @@ pub(crate) struct At<T> {
 }
 
 impl<T> At<T> {
+    /// Returns a problem with this value's line and key.
     pub(crate) fn problem(&self, reason: impl Into<String>, fix: impl Into<String>) -> Problem {
         Problem::at(self.line, &self.key, reason, fix)
     }
@@ -35,19 +39,19 @@ pub(crate) struct Document<'i> {
     /// The file's contents.
     pub text: &'i str,
     /// The schema of the top-level table, which includes all other tables.
-    top: &'static Table,
-    /// The byte at which each line begins.
+    top_schema: &'static Table,
+    /// The byte offset at which each line begins.
     line_starts: Vec<usize>,
     /// The problems, in the order found.
     pub problems: Vec<Problem>,
 }
 
 impl<'i> Document<'i> {
-    /// A document with no problems found yet.
-    pub(crate) fn new(text: &'i str, top: &'static Table) -> Document<'i> {
-        let after_breaks = text.match_indices('\n').map(|(at, _)| at + 1);
-        let line_starts = std::iter::once(0).chain(after_breaks).collect();
-        Document { text, top, line_starts, problems: Vec::new() }
+    /// Creates a document with an empty list of problems.
+    pub(crate) fn new(text: &'i str, top_schema: &'static Table) -> Document<'i> {
+        let after_newlines = text.match_indices('\n').map(|(offset, _)| offset + 1);
+        let line_starts = std::iter::once(0).chain(after_newlines).collect();
+        Document { text, top_schema, line_starts, problems: Vec::new() }
     }
 
     /// Returns the number of the line, from 1, that contains this byte offset.
@@ -55,34 +59,37 @@ impl<'i> Document<'i> {
         self.line_starts.partition_point(|start| *start <= byte)
     }
 
-    /// The text of a line, counted from 1.
+    /// Returns the text of the line with this number, counted from 1.
     pub(crate) fn line_text(&self, line: usize) -> &'i str {
         let start = self.line_starts.get(line.wrapping_sub(1));
         start.and_then(|start| self.text[*start..].lines().next()).unwrap_or_default()
     }
 
-    pub(crate) fn wrong_type(&mut self, value: &At<&DeValue<'i>>, wanted: &str) {
+    /// Records the problem that `value` has the wrong type. `expected` describes a valid value, as
+    /// in "a whole number".
+    pub(crate) fn wrong_type(&mut self, value: &At<&DeValue<'i>>, expected: &str) {
         let found = value.value.type_str();
         self.problems.push(
-            value.problem(format!("this is a value of type {found}"), format!("write {wanted}")),
+            value.problem(format!("this is a value of type {found}"), format!("write {expected}")),
         );
     }
 }
 
-/// One table that is being read.
+/// Reads the values of one parsed TOML table.
 #[derive(Debug)]
 pub(crate) struct TableReader<'t, 'i> {
     /// The parsed table.
     table: &'t DeTable<'i>,
-    /// Path of the table; empty for the top.
+    /// The table's dotted path, as in `service[0].pow`; empty for the top-level table.
     key: String,
     /// The line of the table's heading.
     line: usize,
 }
 
 impl<'t, 'i> TableReader<'t, 'i> {
+    /// Creates the reader for the document's top-level table.
     pub(crate) fn top(table: &'t DeTable<'i>, document: &mut Document<'i>) -> TableReader<'t, 'i> {
-        TableReader::new(table, document.top, String::new(), 1, document)
+        TableReader::new(table, document.top_schema, String::new(), 1, document)
     }
 
     /// Creates a reader, and records a problem for each key that `schema` does not have.
@@ -98,7 +105,7 @@ impl<'t, 'i> TableReader<'t, 'i> {
             let text: &str = name.get_ref();
             if !schema.has(text) {
                 let line = document.line(name.span().start);
-                let advice = schema::advice(document.top, schema, text);
+                let advice = schema::advice(document.top_schema, schema, text);
                 let problem = Problem::at(line, &reader.path(text), "there is no such key", advice);
                 document.problems.push(problem);
             }
@@ -111,7 +118,7 @@ impl<'t, 'i> TableReader<'t, 'i> {
         At { value: (), line: self.line, key: self.key.clone() }
     }
 
-    /// The path of one of this table's keys.
+    /// Returns the dotted path of this table's key `name`.
     pub(crate) fn path(&self, name: &str) -> String {
         if self.key.is_empty() { name.to_owned() } else { format!("{}.{name}", self.key) }
     }
@@ -131,19 +138,19 @@ impl<'t, 'i> TableReader<'t, 'i> {
         document: &mut Document<'i>,
     ) -> Option<At<Vec<TextOrTable<'t, 'i>>>> {
         let value = self.value(name, document)?;
-        let wanted = "a list, as in [\"127.0.0.1:8080\"]";
-        let mut found = Vec::new();
-        for element in self.elements(&value, wanted, document)? {
+        let expected = "a list, as in [\"127.0.0.1:8080\"]";
+        let mut items = Vec::new();
+        for element in self.elements(&value, expected, document)? {
             if let Some(text) = element.value.as_str() {
-                found.push(TextOrTable::Text(element.with(text.to_owned())));
+                items.push(TextOrTable::Text(element.with(text.to_owned())));
             } else if let Some(table) = element.value.as_table() {
                 let table = TableReader::new(table, schema, element.key, element.line, document);
-                found.push(TextOrTable::Table(table));
+                items.push(TextOrTable::Table(table));
             } else {
                 document.wrong_type(&element, "an address in quotes");
             }
         }
-        Some(value.with(found))
+        Some(value.with(items))
     }
 
     /// Returns a reader for the subtable `[name]`, if present.
@@ -157,14 +164,14 @@ impl<'t, 'i> TableReader<'t, 'i> {
         match value.value.as_table() {
             Some(table) => Some(TableReader::new(table, schema, value.key, value.line, document)),
             None => {
-                let wanted = format!("a table with the heading [{}]", self.path(name));
-                document.wrong_type(&value, &wanted);
+                let expected = format!("a table with the heading [{}]", self.path(name));
+                document.wrong_type(&value, &expected);
                 None
             }
         }
     }
 
-    /// Returns a reader for each table `[[name]]`. Each path includes the index, as in
+    /// Returns a reader for each table `[[name]]`. The path of each table includes its index, as in
     /// `service[0]`.
     pub(crate) fn tables(
         &self,
@@ -173,8 +180,8 @@ impl<'t, 'i> TableReader<'t, 'i> {
         document: &mut Document<'i>,
     ) -> Vec<TableReader<'t, 'i>> {
         let Some(value) = self.value(name, document) else { return Vec::new() };
-        let wanted = format!("a table with the heading {}", schema.heading);
-        let Some(elements) = self.elements(&value, &wanted, document) else { return Vec::new() };
+        let expected = format!("a table with the heading {}", schema.heading);
+        let Some(elements) = self.elements(&value, &expected, document) else { return Vec::new() };
         let mut tables = Vec::new();
         for element in elements {
             match element.value.as_table() {
@@ -183,37 +190,38 @@ impl<'t, 'i> TableReader<'t, 'i> {
                     let line = element.line;
                     tables.push(TableReader::new(table, schema, key, line, document));
                 }
-                None => document.wrong_type(&element, &wanted),
+                None => document.wrong_type(&element, &expected),
             }
         }
         tables
     }
 
-    /// Returns the elements of a list, each with its own line and with its index in its path.
+    /// Returns the elements of the list `value`. Each element has its own line, and a path that
+    /// ends with its index. If `value` is not a list, records that `expected` should be written.
     pub(crate) fn elements(
         &self,
         value: &At<&'t DeValue<'i>>,
-        wanted: &str,
+        expected: &str,
         document: &mut Document<'i>,
     ) -> Option<Vec<At<&'t DeValue<'i>>>> {
         let Some(array) = value.value.as_array() else {
-            document.wrong_type(value, wanted);
+            document.wrong_type(value, expected);
             return None;
         };
-        let place = |(index, element): (usize, &'t Spanned<DeValue<'i>>)| At {
+        let with_position = |(index, element): (usize, &'t Spanned<DeValue<'i>>)| At {
             value: element.get_ref(),
             line: document.line(element.span().start),
             key: format!("{}[{index}]", value.key),
         };
-        Some(array.iter().enumerate().map(place).collect())
+        Some(array.iter().enumerate().map(with_position).collect())
     }
 }
 
 /// A list element that may be written as a string or as a table.
 #[derive(Debug)]
 pub(crate) enum TextOrTable<'t, 'i> {
-    /// The short form.
+    /// The short form: a string, such as a backend's address.
     Text(At<String>),
-    /// The long form.
+    /// The long form: a table, such as a backend's address with its options.
     Table(TableReader<'t, 'i>),
 }

@@ -1,5 +1,9 @@
-//! The schema types that the key declarations in [`crate::keys`] fill in, and the advice for a
-//! misspelt key. Tests generate the annotated example file and the reference from the schema.
+//! The schema of the configuration file: types that describe its tables, keys and defaults.
+//!
+//! The key declarations in [`crate::keys`] create the values of these types. [`advice`] uses the
+//! schema to suggest a correction for an unknown key. Tests generate two documents from it: the
+//! *example file*, an annotated configuration with every key, and the *reference*, the page of the
+//! documentation that lists the keys.
 
 use std::fmt;
 
@@ -36,11 +40,12 @@ pub(crate) enum Form {
 pub(crate) struct Key {
     /// The name in the file.
     pub name: &'static str,
-    /// The default.
+    /// The key's default, and the form of its line in the example file.
     pub default: DefaultValue,
-    /// The unit or a short note, if the name does not end with a unit. `check --explain` prints it
-    /// after the value.
+    /// The value's unit or a short note; empty if the key's name is clear without one.
+    /// `rustbalance check --explain` prints it after the value.
     pub unit: &'static str,
+    /// When a change of the key takes effect.
     pub effect: Effect,
     /// The description. The example file has its first paragraph, and the reference has all of it.
     pub text: &'static str,
@@ -83,7 +88,7 @@ pub(crate) enum Toml {
     Text(&'static str),
     Switch(bool),
     /// Any other value, in TOML syntax.
-    Written(&'static str),
+    Literal(&'static str),
 }
 
 /// When a change of a key takes effect in a running process.
@@ -91,9 +96,10 @@ pub(crate) enum Toml {
 pub(crate) enum Effect {
     /// At a reload (SIGHUP).
     Reload,
-    /// At the next start or upgrade; a reload reports the pending change.
+    /// When the process is restarted or upgraded. A reload succeeds, and reports the change as
+    /// pending.
     Restart,
-    /// At the next start; a reload refuses the change.
+    /// Only when the process is started anew. A reload refuses the change.
     Start,
 }
 
@@ -113,29 +119,31 @@ pub(crate) const fn switch(on: bool) -> DefaultValue {
 }
 
 /// Declares a default of another type, in TOML syntax.
-pub(crate) const fn written(toml: &'static str) -> DefaultValue {
-    DefaultValue { words: "", value: Toml::Written(toml), line: ExampleLine::Default }
+pub(crate) const fn toml_literal(toml: &'static str) -> DefaultValue {
+    DefaultValue { words: "", value: Toml::Literal(toml), line: ExampleLine::Default }
 }
 
-/// Declares a key that is unset by default. `words` describe what applies then, and `sample` is a
-/// value for the example file.
-pub(crate) const fn unset(words: &'static str, sample: &'static str) -> DefaultValue {
-    DefaultValue { words, value: Toml::Written(sample), line: ExampleLine::Sample }
+/// Declares a key that is unset by default. `description` says what applies while it is unset, and
+/// `sample` is a value for the example file.
+pub(crate) const fn unset(description: &'static str, sample: &'static str) -> DefaultValue {
+    DefaultValue { words: description, value: Toml::Literal(sample), line: ExampleLine::Sample }
 }
 
-/// Declares a required or recommended key. `words` describe what happens without it.
-pub(crate) const fn needed(words: &'static str, sample: &'static str) -> DefaultValue {
-    DefaultValue { words, value: Toml::Written(sample), line: ExampleLine::Uncommented }
+/// Declares a required or recommended key, which the example file sets to `sample`. `description`
+/// says what happens without the key.
+pub(crate) const fn needed(description: &'static str, sample: &'static str) -> DefaultValue {
+    let value = Toml::Literal(sample);
+    DefaultValue { words: description, value, line: ExampleLine::Uncommented }
 }
 
-/// Declares a key for subtables, which are absent by default.
-pub(crate) const fn absent() -> DefaultValue {
-    DefaultValue { words: "", value: Toml::Written(""), line: ExampleLine::None }
+/// Declares a key whose value is a subtable or a list of subtables. It is absent by default.
+pub(crate) const fn subtable() -> DefaultValue {
+    DefaultValue { words: "", value: Toml::Literal(""), line: ExampleLine::None }
 }
 
 /// Declares a table that another crate reads. The example file shows `sample`.
 pub(crate) const fn foreign(sample: &'static str) -> DefaultValue {
-    DefaultValue { words: "", value: Toml::Written(sample), line: ExampleLine::Foreign }
+    DefaultValue { words: "", value: Toml::Literal(sample), line: ExampleLine::Foreign }
 }
 
 impl DefaultValue {
@@ -152,7 +160,7 @@ impl fmt::Display for Toml {
             Toml::Number(number) => number.fmt(f),
             Toml::Text(text) => f.write_str(&quoted(text)),
             Toml::Switch(on) => on.fmt(f),
-            Toml::Written(toml) => f.write_str(toml),
+            Toml::Literal(toml) => f.write_str(toml),
         }
     }
 }
@@ -160,23 +168,24 @@ impl fmt::Display for Toml {
 impl Table {
     /// Returns this table and all nested tables, in the order of the example file.
     pub(crate) fn all(&'static self) -> Vec<&'static Table> {
-        let below = self.keys.iter().filter_map(|key| key.inner).flat_map(Table::all);
-        std::iter::once(self).chain(below).collect()
+        let nested = self.keys.iter().filter_map(|key| key.inner).flat_map(Table::all);
+        std::iter::once(self).chain(nested).collect()
     }
 
-    /// Whether there is a key of this name.
+    /// Whether the table has a key of this name.
     pub(crate) fn has(&self, name: &str) -> bool {
         self.keys.iter().any(|key| key.name == name)
     }
 }
 
-/// Returns advice for an operator who wrote the key `unknown` in `table`. `top` is the top-level
-/// table.
+/// Returns advice for an operator who wrote the key `unknown` in `table`. It names a similar key,
+/// or else the table that has such a key, or else all keys of `table`. `top` is the top-level table
+/// of the schema.
 pub(crate) fn advice(top: &'static Table, table: &Table, unknown: &str) -> String {
-    if let Some(near) = nearest(table, unknown) {
-        return format!("did you mean `{near}`?");
+    if let Some(similar) = nearest(table, unknown) {
+        return format!("did you mean `{similar}`?");
     }
-    // Skip the top-level table, which has no heading to name.
+    // Skip the top-level table: it has no heading that the advice could name.
     let owner = top.all().into_iter().skip(1).find(|candidate| candidate.has(unknown));
     if let Some(owner) = owner {
         return format!("it belongs to {}", owner.heading);
@@ -185,7 +194,8 @@ pub(crate) fn advice(top: &'static Table, table: &Table, unknown: &str) -> Strin
     format!("remove it; the keys here are {}", names.join(", "))
 }
 
-/// Returns the key that is closest to `unknown`, allowing one edit for every three characters.
+/// Returns the key of `table` with the smallest edit distance to `unknown`. The distance may be at
+/// most one edit for every three characters of `unknown`.
 fn nearest(table: &Table, unknown: &str) -> Option<&'static str> {
     let edits_max = (unknown.chars().count() / 3).max(1);
     let names = table.keys.iter().map(|key| key.name);

@@ -1,5 +1,18 @@
-//! The types of the checked configuration, which the rest of the program is given. [`crate::keys`]
-//! declares their keys, and [`crate::checked`] makes their values.
+//! The types that hold the checked configuration, which the rest of the program reads.
+//!
+//! [`crate::keys`] declares the keys of the file, and [`crate::checked`] fills these types in.
+//!
+//! | term | meaning |
+//! |---|---|
+//! | instance | a set of introduction points and circuits that carries part of a service |
+//! | data core | the thread that runs one instance and carries its clients |
+//! | control core | the thread that has the Tor directory and the keys, and publishes descriptors |
+//! | Tor stack | arti's link, guard and circuit managers, with a Tor directory |
+//! | credentials | the keys for publishing in some time periods, without the master key |
+//! | sealed key | an encrypted key file |
+//! | node, publisher | a machine of a cluster; the node that uploads the descriptors |
+//! | standby | an instance or node whose introduction points are not published |
+//! | swap | a standby takes the place of another instance or node in the descriptors |
 
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
@@ -19,15 +32,18 @@ pub const SERVICE_NAME_DEFAULT: &str = "main";
 /// The name of the onion service that serves the dashboard.
 pub const DASHBOARD_SERVICE: &str = "dashboard";
 
-/// The backend socket of the dashboard's service, below the state directory.
+/// The name of the unix socket, in the state directory, to which the dashboard's onion service
+/// forwards its streams.
 pub const DASHBOARD_SOCKET: &str = "dashboard.sock";
 
-/// The admin socket, below the state directory.
+/// The default name of the admin socket in the state directory.
 pub const ADMIN_SOCKET_DEFAULT: &str = "admin.sock";
 
-/// Logs RustBalance from `info` up and arti from `warn` up, with three exceptions. `tor_netdir`
-/// warns every second on small networks. `tor_circmgr::mgr` and `tor_dirmgr::bootstrap` warn at
-/// each attempt while the network is down, which RustBalance reports itself.
+/// The default log filter: RustBalance from `info` up, and arti from `warn` up.
+///
+/// Three parts of arti log only errors. `tor_netdir` would warn every second on small networks.
+/// `tor_circmgr::mgr` and `tor_dirmgr::bootstrap` would warn at each attempt while the network is
+/// down, and RustBalance reports that outage itself.
 pub const LOG_LEVEL_DEFAULT: &str =
     "warn,rustbalance=info,tor_netdir=error,tor_circmgr::mgr=error,tor_dirmgr::bootstrap=error";
 
@@ -49,19 +65,20 @@ pub struct Config {
     pub memory_max: MemoryMax,
     /// The services; at least one.
     pub services: Vec<Service>,
-    /// Listeners for C tor daemons and balancers; no two at one address.
+    /// The sockets on which C tor daemons or other load balancers pass clients to a service's
+    /// backends. Each has a different address.
     pub listens: Vec<ListenConfig>,
-    /// In-process instances.
+    /// The instances that run in this process.
     pub turbo: Turbo,
-    /// Keys and credentials.
+    /// How master keys and credentials are protected.
     pub vault: Vault,
-    /// When a flooded instance is replaced by a standby.
+    /// Flood detection, and the replacement of a flooded instance by a standby.
     pub hydra: Hydra,
     /// C tor daemons that this process runs.
     pub ctor: Ctor,
     /// The cluster that this process is a node of.
     pub cluster: Cluster,
-    /// The table `[arti]`, which the Tor stack checks at the start.
+    /// The table `[arti]`, with arti's own configuration. The Tor stack checks it when it starts.
     pub arti: toml::Table,
     /// The admin socket, the dashboard and the metrics.
     pub admin: Admin,
@@ -81,10 +98,10 @@ pub struct Service {
     pub key_path: Option<PathBuf>,
     /// The credentials file that replaces the key, if any.
     pub credentials_path: Option<PathBuf>,
-    /// Whether the keys come from another node of the cluster.
+    /// Whether the service gets its key from another node of the cluster (`key = "cluster"`).
     pub has_clusters_key: bool,
-    /// `[service.clients] public`: the service is meant to be public, even if C tor's directory of
-    /// the key lists authorized clients.
+    /// `[service.clients] public`: the service is meant to be public, even if there is a C tor
+    /// `authorized_clients` directory with clients next to its key file.
     pub is_declared_public: bool,
     /// The limits of each client circuit.
     pub circuit_limits: CircuitLimits,
@@ -92,22 +109,24 @@ pub struct Service {
     pub ports: Vec<PortConfig>,
 }
 
-/// Keys and credentials, of all services.
+/// The table `[vault]`: how the master keys and credentials of all services are protected.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Vault {
-    /// How long before credentials expire the log starts to warn.
+    /// The log starts to warn this long before a service's credentials expire.
     pub warn_before: Duration,
     /// The source of the secret that decrypts sealed key files.
     pub unlock: Unlock,
-    /// Whether a master key must be in protected memory.
+    /// Whether a service may start only if its master key is in protected memory: memory that no
+    /// other process can read, or that is not swapped.
     pub requires_memory: bool,
     /// For how many time periods a service with a sealed key stores credentials.
     pub stored_periods: u32,
-    /// Whether every hand-over of keys in a cluster needs `cluster approve`.
+    /// Whether a restarted node gets its keys from another node only after the operator has run
+    /// `rustbalance cluster approve`.
     pub requires_approval: bool,
 }
 
-/// In-process instances.
+/// The table `[turbo]`: the instances that run in this process, and their threads.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Turbo {
     /// If `false`, there is one instance, regardless of `instances`.
@@ -121,11 +140,11 @@ pub struct Turbo {
     pub source_addresses: Vec<Ipv4Addr>,
     /// The CPUs that data cores are pinned to, in order; `None`: chosen by the machine's topology.
     pub cores: Option<Vec<usize>>,
-    /// `false`: no thread and no daemon is pinned.
+    /// Whether threads and C tor daemons are pinned to CPUs.
     pub pin: bool,
     /// How long a data core polls for work before it sleeps.
     pub spin: Duration,
-    /// The engine of clients' circuits.
+    /// The implementation that builds and carries clients' circuits.
     pub circuits: CircuitEngine,
 }
 
@@ -149,7 +168,8 @@ impl std::fmt::Display for CircuitEngine {
 }
 
 impl Turbo {
-    /// The number of instances for a process with `cpus` CPUs; for `"auto"`, the upper bound.
+    /// Returns the number of instances for a process with `cpus` CPUs. For [`InstanceCount::Auto`]
+    /// the result is only an upper bound.
     pub fn instance_count(&self, cpus: usize) -> u16 {
         if !self.enabled {
             return 1;
@@ -172,8 +192,8 @@ impl Turbo {
         .max(1)
     }
 
-    /// Returns the most sets of guards that see one source address. Each of the `stacks` Tor stacks
-    /// has its own set.
+    /// Returns the largest number of guard sets to which one source address connects. Each of the
+    /// `stacks` Tor stacks has one set, and the stacks are spread evenly over the addresses.
     pub fn guard_sets(&self, stacks: u16) -> u16 {
         let sources = u16::try_from(self.source_addresses.len()).unwrap_or(u16::MAX).max(1);
         stacks.div_ceil(sources)
@@ -198,7 +218,8 @@ pub enum StackCount {
     PerInstance,
 }
 
-/// C tor daemons that this process runs: each carries an instance of every service.
+/// The table `[ctor]`: the C tor daemons that this process runs. Each daemon runs an instance of
+/// every service.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Ctor {
     /// The number of daemons.
@@ -232,18 +253,19 @@ pub struct Cluster {
     pub listen: Option<SocketAddr>,
     /// The address at which other nodes reach this node, if it differs from `listen`.
     pub advertise: Option<SocketAddr>,
-    /// The timeouts between nodes: the key `profile`.
+    /// Whether the nodes use timeouts for a LAN or for a WAN. The key `profile` sets it.
     pub pace: ClusterPace,
     /// The node's weight in the random choice of the publisher.
     pub weight: u16,
     /// How long a node is the publisher before another node takes over.
     pub rotation: Duration,
-    /// How long the node may be without a majority before it starts to rediscover the other nodes.
+    /// How long the node may be cut off from a majority of the voting nodes. After that it starts
+    /// *rediscovery*, a search for the other nodes.
     pub island_after: Duration,
     /// How long rediscovery lasts. The node then continues with the nodes that it has found.
     pub refound_after: Duration,
-    /// How long a node may be silent before it counts as `away`. It is then no longer a member, but
-    /// is not evicted: it may rejoin by itself.
+    /// How long a node may be silent before the cluster drops it as a member and lists it as
+    /// `away`. Despite the field's name, the node is not evicted: it may rejoin by itself.
     pub evict_after: Duration,
     /// Standby nodes, and when one replaces a flooded node.
     pub hydra: ClusterHydra,
@@ -261,8 +283,8 @@ pub enum ClusterPace {
     Wan,
 }
 
-/// The values of `[cluster] profile`.
-pub(crate) const PACES: [(&str, ClusterPace); 2] =
+/// The values of the key `profile` in `[cluster]`.
+pub(crate) const PROFILES: [(&str, ClusterPace); 2] =
     [("lan", ClusterPace::Lan), ("wan", ClusterPace::Wan)];
 
 /// The interfaces for monitoring and control: admin socket, dashboard, HTTP API and metrics.
@@ -282,7 +304,7 @@ pub struct Admin {
     pub onion: bool,
 }
 
-/// The log of the binary.
+/// The log settings of the `rustbalance` binary.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Log {
     /// The filter directives of `tracing`. The binary validates them, not this crate.
@@ -350,7 +372,7 @@ impl Config {
     }
 }
 
-/// The settings for standby nodes.
+/// The table `[cluster.hydra]`: the standby nodes, and when one replaces a flooded node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ClusterHydra {
     /// Whether swaps are off, manual or automatic.
@@ -361,27 +383,30 @@ pub struct ClusterHydra {
     pub swaps_per_hour: u32,
 }
 
-/// Roulette: the selection of published nodes changes every few minutes.
+/// The table `[cluster.roulette]`. With Roulette, the descriptors list the introduction points of
+/// only some nodes, and this selection of nodes changes every few minutes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Roulette {
-    /// The level, until the operator sets another.
+    /// How often the selection changes. `rustbalance cluster roulette` overrides it at run time.
     pub level: RouletteLevel,
     /// The number of nodes that are published at a time.
     pub draw: u16,
     /// How long one selection lasts at the level `Calm`.
     pub epoch: Duration,
-    /// Whether a node keeps its introduction points until it is selected again.
+    /// Whether a node that leaves the selection keeps its introduction points for the next time
+    /// that it is selected.
     pub reuse_points: bool,
-    /// How long retired introduction points still answer; `None` means the level's default.
+    /// How long introduction points still answer after they have left the descriptors. `None` means
+    /// the default for `level`.
     pub grace: Option<Duration>,
 }
 
-/// How often the selection changes.
+/// How often Roulette changes the selection of published nodes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum RouletteLevel {
     /// Never.
     Off,
-    /// After each epoch.
+    /// After each [`Roulette::epoch`].
     Calm,
     /// Every five minutes; clients could not follow faster changes.
     Panic,

@@ -1,5 +1,5 @@
-//! Values as `check --explain` prints them. Each declaration in [`crate::keys`] converts its key's
-//! value to a [`Shown`].
+//! Formats configuration values for `rustbalance check --explain`, which prints the configuration
+//! in effect. Each key declaration in [`crate::keys`] converts its key's value to a [`Shown`].
 
 use std::path::Path;
 use std::time::Duration;
@@ -11,7 +11,8 @@ pub(crate) enum Shown {
     Value(String),
     /// Prints a comment that the key is not set, with a description of its default.
     Unset,
-    /// Prints nothing: the key names subtables, or another key makes it irrelevant.
+    /// Prints nothing. Used for a key whose value is a subtable, which is printed separately, and
+    /// for a key that has no effect because of another key's value.
     Nothing,
 }
 
@@ -25,6 +26,7 @@ impl Shown {
     }
 }
 
+/// Converts `Some` to the value, and `None` to [`Shown::Unset`].
 impl<T> From<Option<T>> for Shown
 where
     Shown: From<T>,
@@ -72,7 +74,8 @@ impl From<Duration> for Shown {
     }
 }
 
-/// Returns the configuration's word for `value`, from the table `words`.
+/// Returns the word that stands for `value` in a configuration file. `words` pairs each allowed
+/// word with its value, as in `("json", LogFormat::Json)`.
 pub(crate) fn word<T: PartialEq>(words: &[(&'static str, T)], value: &T) -> &'static str {
     let found = words.iter().find(|(_, candidate)| candidate == value);
     found.map(|(word, _)| *word).expect("each value has a word")

@@ -1,7 +1,10 @@
-//! The value of a key that has a default: the value in the file, or else the declared default.
+//! Applies the defaults of configuration keys. A [`KeyValue`] is a key's value in the file, or its
+//! declared default if the file does not set the key.
 //!
-//! [`crate::declaration::table`] generates a method for each such key. This keeps the declared
-//! default the only one: if [`crate::checked`] used another, the method would be dead code.
+//! For each key with a constant default, [`crate::declaration::table`] generates a method that
+//! returns its `KeyValue`, and [`crate::checked`] calls that method. If `checked` used a default of
+//! its own instead, the compiler would report the method as dead code. So the declared default
+//! cannot differ from the one in effect.
 
 use crate::kinds::{KeyType, Scalar};
 use crate::reader::At;
@@ -9,20 +12,22 @@ use crate::reader::At;
 /// A key's value, together with its default.
 #[derive(Clone, Debug)]
 pub(crate) struct KeyValue<T> {
-    /// The value in the file, or else the default with line 0. Both are checked in the same way.
+    /// The value in the file with its line number, or else the default with the line number 0. A
+    /// default thus goes through the same checks as a value from the file.
     pub at: At<T>,
     pub default: T,
 }
 
 impl<T: Clone> KeyValue<T> {
+    /// Creates the value of the key named `key`. `in_file` is `None` if the file does not set it.
     pub(crate) fn new(
         key: &str,
-        typed: Option<&At<T>>,
+        in_file: Option<&At<T>>,
         default: impl DeclaredDefault<T>,
     ) -> KeyValue<T> {
         let default = default.to_raw();
-        let unwritten = || At { value: default.clone(), line: 0, key: key.to_owned() };
-        KeyValue { at: typed.map_or_else(unwritten, At::clone), default }
+        let default_at_line_0 = || At { value: default.clone(), line: 0, key: key.to_owned() };
+        KeyValue { at: in_file.map_or_else(default_at_line_0, At::clone), default }
     }
 
     /// Returns the value in the file, or else the default.
@@ -31,13 +36,14 @@ impl<T: Clone> KeyValue<T> {
     }
 }
 
-/// Names the value type `T` of a raw table's field `Option<At<T>>`.
-pub(crate) trait OneValue {
+/// Extracts `T` from the type `Option<At<T>>`, in which a key's unchecked value is stored. Only
+/// [`ValueOf`] uses it.
+pub(crate) trait InnerValueType {
     /// The type `T`.
     type Value;
 }
 
-impl<T> OneValue for Option<At<T>> {
+impl<T> InnerValueType for Option<At<T>> {
     type Value = T;
 }
 
@@ -77,8 +83,9 @@ impl DeclaredDefault<Scalar> for &str {
     }
 }
 
-/// Generates a key's method if its default is a plain `number`, `text` or `switch`. Other defaults,
-/// such as those that depend on other keys, get no method.
+/// Generates the method that returns a key's [`KeyValue`], if the key's default is declared as just
+/// `number(..)`, `text(..)` or `switch(..)`. Other keys get no method, for example a key whose
+/// default depends on other keys.
 macro_rules! method {
     ($field:ident: $kind:ty = number($default:expr)) => {
         $crate::value::method!($field: $kind, $default);
@@ -93,8 +100,8 @@ macro_rules! method {
     ($field:ident: $kind:ty, $default:expr) => {
         /// Returns the value of this key in the file, or else its default.
         pub(crate) fn $field(&self) -> $crate::value::ValueOf<$kind> {
-            let typed = self.$field.as_ref();
-            $crate::value::KeyValue::new(stringify!($field), typed, $default)
+            let in_file = self.$field.as_ref();
+            $crate::value::KeyValue::new(stringify!($field), in_file, $default)
         }
     };
 }
@@ -102,4 +109,4 @@ macro_rules! method {
 pub(crate) use method;
 
 /// The [`KeyValue`] of a key whose [`KeyType`] is `K`.
-pub(crate) type ValueOf<K> = KeyValue<<<K as KeyType>::Raw as OneValue>::Value>;
+pub(crate) type ValueOf<K> = KeyValue<<<K as KeyType>::Raw as InnerValueType>::Value>;

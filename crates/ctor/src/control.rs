@@ -1,12 +1,12 @@
-//! A conversation with a C tor daemon's control port (control-spec, version 1).
+//! A client for the control port of a C tor daemon (control-spec, version 1).
 //!
-//! ```text
-//!   AUTHENTICATE cookie --> commands, each with one reply
-//!                       '-> 650 events between them: those of introduction circuits are noted
-//! ```
+//! [`crate::daemon`] uses it. The client authenticates with the daemon's cookie file. It then sends
+//! one command at a time, and reads the reply. tor may also send asynchronous events (code 650).
+//! The client remembers whether an event concerned an introduction circuit, and ignores all others.
 //!
-//! Used by [`crate::daemon`]. Every read is bounded in bytes and in time. A reply that cannot be
-//! parsed ends the conversation; an error contains only the code and the text of a refusal.
+//! The size of a reply and the wait for it are limited. After a reply that cannot be parsed, the
+//! connection is unusable. Errors quote the daemon only if it refuses a command: then they contain
+//! the code and the text of its reply.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -20,48 +20,49 @@ use zeroize::Zeroizing;
 use crate::limits;
 use crate::lines::LineReader;
 
-/// Bytes of a control port's cookie.
+/// The length of the control port's authentication cookie.
 const COOKIE_BYTES: usize = 32;
 
-/// Bytes of a reply's line before its text: the code and one separator.
-const LINE_HEAD_BYTES: usize = 4;
+/// The length of the prefix of a reply line: the three-digit code and one separator.
+const LINE_PREFIX_BYTES: usize = 4;
 
-/// A conversation.
+/// An authenticated connection to a daemon's control port.
 #[derive(Debug)]
 pub struct Control {
     stream: ControlStream<BufReader<UnixStream>>,
 }
 
-/// Commands, replies and events on any stream, without a time limit.
+/// The control protocol on any byte stream. It has no timeouts; [`Control`] adds one for commands.
 #[derive(Debug)]
 pub(crate) struct ControlStream<S> {
     /// The lines that tor sends; commands go to the same socket.
     lines: LineReader<S>,
-    /// Whether an event of an introduction circuit has arrived since the last check.
+    /// Whether an event about an introduction circuit has arrived, and `wait_for_intro_event` has
+    /// not yet returned for it.
     intro_changed: bool,
 }
 
-/// Why the conversation could not begin, or has ended.
+/// Why connecting to the control port, or using the connection, has failed.
 #[derive(Debug, thiserror::Error)]
 pub enum ControlError {
-    /// The socket.
+    /// An operation on the control socket failed.
     #[error("cannot {action} the control port {path}: {source}", path = .path.display())]
     Socket {
-        /// What was done.
+        /// The failed operation, as a verb.
         action: &'static str,
-        /// Where it is.
+        /// The socket's path.
         path: PathBuf,
         /// The system's error.
         #[source]
         source: io::Error,
     },
-    /// The cookie file is missing, or is no cookie.
+    /// The cookie file cannot be read, or has the wrong length.
     #[error("there is no cookie in {path}", path = .path.display())]
     Cookie {
-        /// Its file.
+        /// The cookie file's path.
         path: PathBuf,
     },
-    /// tor or the system has closed it.
+    /// tor has closed the connection, or reading or writing has failed.
     #[error("the control port is closed: {0}")]
     Closed(#[from] io::Error),
     /// tor does not answer in time.
@@ -82,21 +83,22 @@ pub enum ControlError {
     },
 }
 
-/// One line of a reply, with its data.
+/// One line of a reply. If its separator is `+`, it includes the block of data that follows.
 struct ReplyLine {
-    /// Three digits.
+    /// The three-digit status code.
     code: String,
     /// Whether it is the reply's last line.
-    last: bool,
-    /// The rest of the line, and each line of data after it.
+    is_last: bool,
+    /// The text after the separator, followed by the lines of the data block, if there is one.
     text: String,
 }
 
 impl Control {
-    /// Connect to the unix socket `path` and authenticate with the file `cookie`.
+    /// Connects to the unix socket `path`, and authenticates with the cookie in the file `cookie`.
     ///
     /// # Errors
-    /// [`ControlError`]; a daemon that has just been started is not there yet.
+    /// [`ControlError`]. A daemon that has just been started may not have created its socket and
+    /// its cookie yet, so the caller should retry.
     pub async fn connect(path: &Path, cookie: &Path) -> Result<Control, ControlError> {
         let failed =
             |action, source| ControlError::Socket { action, path: path.to_owned(), source };
@@ -116,37 +118,38 @@ impl Control {
         Ok(control)
     }
 
-    /// Send a command, and wait for its reply: the text of each line, without its code, with its
-    /// data.
+    /// Sends a command, and waits for its reply. Returns one string for each line of the reply,
+    /// without the status code. A block of data is part of the string of the line that starts it.
     ///
     /// # Errors
-    /// [`ControlError`]; only [`ControlError::Refused`] leaves a conversation that can go on.
+    /// [`ControlError`]. After any error but [`ControlError::Refused`], the connection is unusable.
     pub async fn command(&mut self, command: &str) -> Result<Vec<String>, ControlError> {
-        let patience = Duration::from_millis(limits::CTOR_ANSWER_MS_MAX);
-        let answered = tokio::time::timeout(patience, self.stream.exchange(command)).await;
-        answered.unwrap_or(Err(ControlError::Silent))
+        let timeout = Duration::from_millis(limits::CTOR_ANSWER_MS_MAX);
+        let reply = tokio::time::timeout(timeout, self.stream.exchange(command)).await;
+        reply.unwrap_or(Err(ControlError::Silent))
     }
 
-    /// Wait until an introduction circuit has come up or gone. Dropping the call loses nothing.
+    /// Waits until tor reports that an introduction circuit has changed its state. Returns at once
+    /// if such an event has arrived during a command. This method is cancel safe.
     ///
     /// # Errors
-    /// When the conversation has ended.
+    /// The connection has closed, or tor has sent a line that is not an event.
     pub async fn intro_circuit(&mut self) -> Result<(), ControlError> {
-        self.stream.intro_circuit().await
+        self.stream.wait_for_intro_event().await
     }
 }
 
 impl<S: AsyncBufRead + AsyncWrite + Unpin> ControlStream<S> {
-    /// A stream from which nothing was read yet.
+    /// Wraps a stream from which nothing has been read yet.
     pub(crate) fn new(stream: S) -> ControlStream<S> {
         let lines = LineReader::new(stream, limits::CTOR_LINE_BYTES_MAX);
         ControlStream { lines, intro_changed: false }
     }
 
-    /// [`Control::intro_circuit`].
-    pub(crate) async fn intro_circuit(&mut self) -> Result<(), ControlError> {
+    /// Waits for an event about an introduction circuit; see [`Control::intro_circuit`].
+    pub(crate) async fn wait_for_intro_event(&mut self) -> Result<(), ControlError> {
         while !std::mem::take(&mut self.intro_changed) {
-            let line = self.line().await?;
+            let line = self.read_line().await?;
             if !line.starts_with("650") {
                 return Err(ControlError::Malformed);
             }
@@ -155,15 +158,16 @@ impl<S: AsyncBufRead + AsyncWrite + Unpin> ControlStream<S> {
         Ok(())
     }
 
-    /// [`Control::command`] without a time limit.
+    /// Sends a command and reads its reply, like [`Control::command`] but without a timeout.
     pub(crate) async fn exchange(&mut self, command: &str) -> Result<Vec<String>, ControlError> {
         let writer = self.lines.reader_mut();
         writer.write_all(command.as_bytes()).await?;
         writer.write_all(b"\r\n").await?;
         writer.flush().await?;
-        let (mut texts, mut bytes) = (Vec::new(), 0);
+        let mut texts = Vec::new();
+        let mut reply_bytes = 0;
         loop {
-            let line = self.reply_line().await?;
+            let line = self.read_reply_line().await?;
             if line.code == "650" {
                 continue;
             }
@@ -172,65 +176,65 @@ impl<S: AsyncBufRead + AsyncWrite + Unpin> ControlStream<S> {
                 let text = line.text.chars().take(limits::CTOR_REFUSAL_CHARS_MAX).collect();
                 return Err(ControlError::Refused { command, code: line.code, text });
             }
-            // Lines without a text count too: each takes memory.
-            bytes += LINE_HEAD_BYTES + line.text.len();
-            if bytes > limits::CTOR_REPLY_BYTES_MAX {
+            // Count the prefix too, so that an endless series of empty lines reaches the limit.
+            reply_bytes += LINE_PREFIX_BYTES + line.text.len();
+            if reply_bytes > limits::CTOR_REPLY_BYTES_MAX {
                 return Err(ControlError::Malformed);
             }
             texts.push(line.text);
-            if line.last {
+            if line.is_last {
                 return Ok(texts);
             }
         }
     }
 
-    /// One line of a reply, or an event.
-    async fn reply_line(&mut self) -> Result<ReplyLine, ControlError> {
-        let line = self.line().await?;
+    /// Reads and parses one line of a reply or of an event, together with its block of data.
+    async fn read_reply_line(&mut self) -> Result<ReplyLine, ControlError> {
+        let line = self.read_line().await?;
         self.note_event(&line);
         let Some((code, rest)) = line.split_at_checked(3) else {
             return Err(ControlError::Malformed);
         };
-        let Some((kind, text)) = rest.split_at_checked(1) else {
+        let Some((separator, text)) = rest.split_at_checked(1) else {
             return Err(ControlError::Malformed);
         };
         let mut text = text.to_owned();
-        if kind == "+" {
+        if separator == "+" {
             loop {
-                let data = self.line().await?;
+                let data = self.read_line().await?;
                 if data == "." {
                     break;
                 }
                 text.push('\n');
-                // In data, a dot at the beginning of a line is doubled.
+                // tor doubles a dot at the start of a data line; remove the extra one.
                 text.push_str(data.strip_prefix('.').unwrap_or(&data));
                 if text.len() > limits::CTOR_REPLY_BYTES_MAX {
                     return Err(ControlError::Malformed);
                 }
             }
         }
-        Ok(ReplyLine { code: code.to_owned(), last: kind == " ", text })
+        Ok(ReplyLine { code: code.to_owned(), is_last: separator == " ", text })
     }
 
-    /// If a line says that an introduction circuit has changed, note it.
+    /// Sets `intro_changed` if `line` is an event about an introduction circuit.
     fn note_event(&mut self, line: &str) {
         if line.starts_with("650 CIRC ") && line.contains("PURPOSE=HS_SERVICE_INTRO") {
             self.intro_changed = true;
         }
     }
 
-    /// One line.
-    async fn line(&mut self) -> Result<String, ControlError> {
+    /// Reads one line. The end of the stream is an error.
+    async fn read_line(&mut self) -> Result<String, ControlError> {
         let line = self.lines.next().await?;
         line.ok_or_else(|| ControlError::Closed(io::ErrorKind::UnexpectedEof.into()))
     }
 }
 
-/// A daemon's text for the log: one line, with its control characters escaped.
+/// Escapes the control characters in a text from the daemon, so that it can be logged as one line.
 fn printable(text: &str) -> String {
-    let escaped = |one: char| match one.is_control() {
-        true => one.escape_default().to_string(),
-        false => one.to_string(),
+    let escaped = |character: char| match character.is_control() {
+        true => character.escape_default().to_string(),
+        false => character.to_string(),
     };
     text.chars().map(escaped).collect()
 }

@@ -1,14 +1,21 @@
 //! Runs one managed C tor daemon: starts it, watches it, restarts it with back-off, ends it.
 //!
 //! Each run writes the daemon's files, starts the process and connects to its control port. It then
-//! queries the descriptors every second, and whenever an introduction circuit changes. After a
-//! failure the next run begins; the wait before it doubles with each failure in a row.
+//! queries the daemon's onion service descriptors every second, and whenever an introduction
+//! circuit changes. After a failure the next run begins; the wait before it doubles with each
+//! failure in a row.
 //!
-//! The daemon runs an instance of every service and publishes no descriptor. This module reads the
-//! instances' descriptors from the control port and reports them to the crate `components`, which
-//! passes their introduction points on to the service's own publisher. tor closes all its points at
-//! once when the shared random value changes; the next query, within a second, finds the new
-//! points.
+//! The daemon runs an *instance* of every service, as an OnionBalance backend does: an onion
+//! service with its own address, whose introduction points are published under the service's
+//! address. The daemon itself publishes no descriptor. The crate `components` calls [`run`],
+//! receives the instances' descriptors as reports, and passes their introduction points on to the
+//! code that publishes the service's descriptor.
+//!
+//! tor closes all its introduction points at once when the shared random value changes. The next
+//! query, within a second, finds the new points.
+//!
+//! In an *upgrade*, a new RustBalance process takes over while the old one still runs. The new
+//! process starts its daemon only after the old process has ended its own.
 
 use std::fs::{DirBuilder, File, TryLockError};
 use std::io::{self, Write as _};
@@ -40,7 +47,7 @@ pub struct DaemonSettings {
     pub extra: String,
 }
 
-/// A service of which the daemon runs an instance.
+/// A service that the daemon *carries*, which means that it runs an instance of the service.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Carried {
     /// The service's name, which also names the instance's directory.
@@ -54,34 +61,35 @@ pub struct Carried {
 /// A status update about a daemon.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum DaemonReport<'a> {
-    /// The current descriptor of a service, and the instance's address, without `.onion`.
+    /// The current descriptor of the daemon's instance of a service.
     Descriptor {
         /// The service's name.
         name: &'a str,
-        /// The instance's own address.
+        /// The instance's own onion address, without `.onion`.
         address: &'a str,
         /// The descriptor's text.
         text: &'a str,
     },
-    /// A service has no descriptor yet.
+    /// The daemon's instance of a service has no descriptor yet.
     NoDescriptor {
         /// The service's name.
         name: &'a str,
     },
-    /// The daemon has links to these guards.
+    /// The daemon has open connections to these guards.
     Guards {
         /// The guards' identities, each as `$` and the fingerprint.
         guards: &'a [String],
     },
     /// The daemon is down and serves no client.
     Down {
-        /// The reason, as a sentence that contains no address.
+        /// The reason, as a sentence that is safe to log: it contains no onion or IP address.
         reason: &'a str,
     },
 }
 
 impl DaemonReport<'_> {
-    /// The report during an upgrade, while the old process still runs its daemon.
+    /// The report that the daemon cannot start yet, because the old process of an upgrade (the
+    /// predecessor) still runs its own daemon.
     pub const WITH_PREDECESSOR: DaemonReport<'static> =
         DaemonReport::Down { reason: "the old process still runs the daemons" };
 }
@@ -89,9 +97,11 @@ impl DaemonReport<'_> {
 /// A request to close a client's circuit.
 #[derive(Debug)]
 pub struct Close {
-    /// The circuit's number, as in tor's PROXY line.
+    /// The circuit's ID in the daemon. tor sends it in the PROXY header of each of the circuit's
+    /// streams (`HiddenServiceExportCircuitID`).
     pub circuit: u32,
-    /// Receives whether the circuit was open. Dropped without an answer if the daemon is down.
+    /// Sends the answer: whether the circuit was open. It is dropped without an answer if the
+    /// daemon is down.
     pub closed: oneshot::Sender<bool>,
 }
 
@@ -132,7 +142,7 @@ enum DaemonError {
     Control(#[from] ControlError),
     /// The control port did not appear in time.
     #[error("the daemon has no control port after {} s", limits::CTOR_START_SECONDS_MAX)]
-    NoControl,
+    ControlPortTimeout,
 }
 
 impl DaemonSettings {
@@ -142,12 +152,12 @@ impl DaemonSettings {
     }
 
     /// The path of the daemon's control socket.
-    fn control(&self) -> PathBuf {
+    fn control_socket(&self) -> PathBuf {
         self.directory.join("control.sock")
     }
 
     /// The daemon's `DataDirectory`.
-    fn data(&self) -> PathBuf {
+    fn data_directory(&self) -> PathBuf {
         self.directory.join("data")
     }
 
@@ -161,9 +171,9 @@ impl DaemonSettings {
                 "Written by RustBalance at each start of this daemon; see [ctor] in its".to_owned(),
                 "configuration.".to_owned(),
             ],
-            data_directory: Some(self.data()),
+            data_directory: Some(self.data_directory()),
             options: vec![("Log", "notice stdout".to_owned()), ("RunAsDaemon", "0".to_owned())],
-            control_socket: Some(self.control()),
+            control_socket: Some(self.control_socket()),
             owner: Some(std::process::id()),
             services: services.iter().map(|instance| instance.service.clone()).collect(),
             extra: self.extra.clone(),
@@ -173,8 +183,10 @@ impl DaemonSettings {
     }
 }
 
-/// Runs a daemon until `stop` completes. When `service_updates` changes, the daemon reloads its
-/// torrc, and keeps the unchanged services. Each of the `close_requests` goes to the tor process
+/// Runs a daemon until `stop` completes, and calls `report` with each status update.
+///
+/// `service_updates` holds the list of services. When the list changes, the daemon reloads its
+/// torrc; unchanged services keep running. Each of the `close_requests` goes to the tor process
 /// that is running when the request is received.
 pub async fn run(
     settings: &DaemonSettings,
@@ -184,14 +196,14 @@ pub async fn run(
     stop: impl Future<Output = ()>,
 ) {
     let mut stop = std::pin::pin!(stop);
-    let _locked = tokio::select! {
-        locked = lock(&settings.directory, &mut report) => locked,
+    let _directory_lock = tokio::select! {
+        lock = lock_directory(&settings.directory, &mut report) => lock,
         () = stop.as_mut() => return,
     };
     let mut back_off = Duration::from_millis(limits::CTOR_RESTART_MS_MIN);
     loop {
         let started = Instant::now();
-        let ended = run_once(
+        let failure = run_once(
             settings,
             &mut service_updates,
             &mut close_requests,
@@ -199,7 +211,7 @@ pub async fn run(
             stop.as_mut(),
         )
         .await;
-        let Some(error) = ended else { return };
+        let Some(error) = failure else { return };
         if started.elapsed() >= Duration::from_secs(limits::CTOR_RAN_WELL_SECONDS) {
             back_off = Duration::from_millis(limits::CTOR_RESTART_MS_MIN);
         }
@@ -218,8 +230,12 @@ pub async fn run(
 /// starting the daemon then reports why.
 ///
 /// In an upgrade, this waits until the old process has ended its daemon. Without the wait, the new
-/// tor would exit, and this process would connect to the old tor's control port and end that too.
-async fn lock(directory: &Path, report: &mut impl FnMut(DaemonReport<'_>)) -> Option<File> {
+/// tor would exit because the old tor still uses the directory. This process would also connect to
+/// the old tor's control port, take ownership of that tor, and so end it too.
+async fn lock_directory(
+    directory: &Path,
+    report: &mut impl FnMut(DaemonReport<'_>),
+) -> Option<File> {
     make_directory(directory).ok()?;
     let directory = File::open(directory).ok()?;
     loop {
@@ -232,8 +248,8 @@ async fn lock(directory: &Path, report: &mut impl FnMut(DaemonReport<'_>)) -> Op
     }
 }
 
-/// Writes the files and runs one tor process until it ends. Returns the reason, or `None` if `stop`
-/// ended it.
+/// Writes the daemon's files, and runs one tor process until it ends. Returns why it ended, or
+/// `None` if `stop` ended it.
 async fn run_once(
     settings: &DaemonSettings,
     service_updates: &mut watch::Receiver<Vec<Carried>>,
@@ -254,8 +270,10 @@ async fn run_once(
     // Drop the queued requests: their circuits ended with the previous tor process.
     while close_requests.try_recv().is_ok() {}
     let end = {
-        let (up, is_up) = watch::channel(false);
-        let polling = poll_control(settings, services, service_updates, close_requests, report, up);
+        // The daemon is *up* once its control port has answered.
+        let (up_sender, is_up) = watch::channel(false);
+        let polling =
+            poll_control(settings, services, service_updates, close_requests, report, up_sender);
         let mut polling = std::pin::pin!(polling);
         let mut stop = std::pin::pin!(stop);
         loop {
@@ -270,7 +288,7 @@ async fn run_once(
             }
         }
     };
-    let end = match end {
+    let failure = match end {
         DaemonEnd::Stopped => None,
         DaemonEnd::Process(ended) => Some(ended_error(ended, &mut process)),
         DaemonEnd::Control(error) => {
@@ -283,7 +301,7 @@ async fn run_once(
         }
     };
     process.end().await;
-    end
+    failure
 }
 
 /// Why a run of the daemon ended: a stop, the exit of the process, or a failed control connection.
@@ -301,36 +319,39 @@ async fn wait_until_up(is_up: &watch::Receiver<bool>) {
     }
 }
 
-/// The error for a process that has ended.
+/// Returns the error for a tor process that has exited. If its control port never answered, the
+/// error includes tor's last warning, which is then about its configuration.
 fn ended_error(ended: io::Result<std::process::ExitStatus>, process: &mut Process) -> DaemonError {
     let exit_status = ended.map_or_else(|error| error.to_string(), |status| status.to_string());
-    let last_warning = process.complaint.take().filter(|_| !process.is_up);
+    let last_warning = process.last_startup_warning.take().filter(|_| !process.is_up);
     DaemonError::Ended {
         exit_status,
         last_warning: last_warning.map_or_else(String::new, |text| format!(": {text}")),
     }
 }
 
-/// Poll the daemon's control port until the connection fails.
+/// Connects to the daemon's control port, and sends `true` to `up_sender`. Then polls the guards
+/// and the descriptors, closes circuits on request, and reloads tor when the services change.
+/// Returns only when one of these steps fails.
 async fn poll_control(
     settings: &DaemonSettings,
     mut services: Vec<Carried>,
     service_updates: &mut watch::Receiver<Vec<Carried>>,
     close_requests: &mut mpsc::Receiver<Close>,
     report: &mut impl FnMut(DaemonReport<'_>),
-    up: watch::Sender<bool>,
+    up_sender: watch::Sender<bool>,
 ) -> DaemonError {
     let mut control = match connect(settings).await {
         Ok(control) => control,
         Err(error) => return error,
     };
-    up.send_replace(true);
+    up_sender.send_replace(true);
     tracing::info!(daemon = settings.number, "the daemon is up");
     let mut next_guards_poll = Instant::now();
     loop {
         if Instant::now() >= next_guards_poll {
             next_guards_poll = Instant::now() + Duration::from_millis(limits::CTOR_GUARDS_POLL_MS);
-            match guards(&mut control).await {
+            match query_guards(&mut control).await {
                 Ok(guards) => report(DaemonReport::Guards { guards: &guards }),
                 Err(error) => return error.into(),
             }
@@ -340,12 +361,12 @@ async fn poll_control(
                 return error.into();
             }
         }
-        let earliest =
+        let next_poll_earliest =
             tokio::time::Instant::now() + Duration::from_millis(limits::CTOR_POLL_MS_MIN);
-        let next = tokio::time::Instant::now() + Duration::from_millis(limits::CTOR_POLL_MS);
-        let changed = loop {
+        let next_poll = tokio::time::Instant::now() + Duration::from_millis(limits::CTOR_POLL_MS);
+        let services_changed = loop {
             let close = tokio::select! {
-                () = tokio::time::sleep_until(next) => break false,
+                () = tokio::time::sleep_until(next_poll) => break false,
                 event = control.intro_circuit() => match event {
                     Ok(()) => break false,
                     Err(error) => return error.into(),
@@ -357,7 +378,7 @@ async fn poll_control(
                 return error.into();
             }
         };
-        if changed {
+        if services_changed {
             services = service_updates.borrow_and_update().clone();
             let reloaded = match write_files(settings, &services) {
                 Ok(_) => control.command("SIGNAL RELOAD").await.map_err(DaemonError::from),
@@ -369,16 +390,17 @@ async fn poll_control(
         }
         // Introduction circuits often open three at a time. Wait, so that one query covers them
         // all.
-        tokio::time::sleep_until(earliest).await;
+        tokio::time::sleep_until(next_poll_earliest).await;
     }
 }
 
-/// Connect to a daemon that was just started, and take ownership of it.
+/// Connects to the control port of a daemon that was just started. Takes ownership of the daemon,
+/// and subscribes to its circuit events.
 async fn connect(settings: &DaemonSettings) -> Result<Control, DaemonError> {
     let timeout = Duration::from_secs(limits::CTOR_START_SECONDS_MAX);
     let deadline = Instant::now() + timeout;
-    let socket = settings.control();
-    let cookie = settings.data().join("control_auth_cookie");
+    let socket = settings.control_socket();
+    let cookie = settings.data_directory().join("control_auth_cookie");
     let mut control = loop {
         match Control::connect(&socket, &cookie).await {
             Ok(control) => break control,
@@ -386,7 +408,7 @@ async fn connect(settings: &DaemonSettings) -> Result<Control, DaemonError> {
             // socket of an earlier run may exist before either.
             Err(error) if Instant::now() >= deadline => {
                 tracing::debug!(daemon = settings.number, "{error}");
-                return Err(DaemonError::NoControl);
+                return Err(DaemonError::ControlPortTimeout);
             }
             Err(_) => {}
         }
@@ -422,21 +444,21 @@ async fn query_descriptor(
         Err(ControlError::Refused { .. }) => Vec::new(),
         Err(error) => return Err(error),
     };
-    match &descriptor_in(&reply, &key) {
+    match &parse_descriptor_reply(&reply, &key) {
         Some(text) => report(DaemonReport::Descriptor { name, address, text }),
         None => report(DaemonReport::NoDescriptor { name }),
     }
     Ok(())
 }
 
-/// The descriptor in the reply to `GETINFO key`.
-pub(crate) fn descriptor_in(reply: &[String], key: &str) -> Option<String> {
+/// Extracts the descriptor from the reply to `GETINFO <key>`.
+pub(crate) fn parse_descriptor_reply(reply: &[String], key: &str) -> Option<String> {
     let text = reply.first()?.strip_prefix(key)?.strip_prefix("=\n")?;
     // Every line of a descriptor ends with a newline, the last one too.
     Some(format!("{text}\n"))
 }
 
-/// Close a circuit, by the number in tor's PROXY line.
+/// Asks tor to close the requested circuit, and answers the request with whether it was open.
 async fn close_circuit(control: &mut Control, close: Close) -> Result<(), ControlError> {
     let Close { circuit, closed } = close;
     let was_open = match control.command(&format!("CLOSECIRCUIT {circuit}")).await {
@@ -445,18 +467,19 @@ async fn close_circuit(control: &mut Control, close: Close) -> Result<(), Contro
         Err(ControlError::Refused { .. }) => false,
         Err(error) => return Err(error),
     };
-    // The requester may not wait for the answer.
+    // The requester may have stopped waiting for the answer.
     let _ = closed.send(was_open);
     Ok(())
 }
 
-/// Queries the guards to which the daemon has links.
-async fn guards(control: &mut Control) -> Result<Vec<String>, ControlError> {
-    Ok(guards_in(&control.command("GETINFO entry-guards orconn-status").await?))
+/// Asks the daemon for the guards to which it has an open connection.
+async fn query_guards(control: &mut Control) -> Result<Vec<String>, ControlError> {
+    Ok(parse_guards_reply(&control.command("GETINFO entry-guards orconn-status").await?))
 }
 
-/// The guards that a reply lists as up and as connected, each as `$` and its fingerprint.
-pub(crate) fn guards_in(reply: &[String]) -> Vec<String> {
+/// Parses the reply to `GETINFO entry-guards orconn-status`. Returns the guards that are both up
+/// and connected, each as `$` followed by its fingerprint.
+pub(crate) fn parse_guards_reply(reply: &[String]) -> Vec<String> {
     let is_identity = |text: &&str| {
         text.strip_prefix('$').is_some_and(|hex| hex.bytes().all(|byte| byte.is_ascii_hexdigit()))
     };
@@ -465,16 +488,17 @@ pub(crate) fn guards_in(reply: &[String]) -> Vec<String> {
         let lines = text.lines().filter(|line| line.contains(state));
         lines.filter_map(|line| line.get(..41)).filter(is_identity).map(str::to_owned).collect()
     };
-    let linked = relays("orconn-status=", " CONNECTED");
+    let connected = relays("orconn-status=", " CONNECTED");
     let mut guards = relays("entry-guards=", " up");
-    guards.retain(|guard| linked.contains(guard));
+    guards.retain(|guard| connected.contains(guard));
     guards
 }
 
-/// Write the torrc and the files beside it; returns the torrc's path.
+/// Creates the daemon's directories, and writes its torrc and each instance's `ob_config`. Returns
+/// the torrc's path.
 fn write_files(settings: &DaemonSettings, services: &[Carried]) -> Result<PathBuf, DaemonError> {
     let text = settings.torrc(services)?;
-    make_directory(&settings.data())?;
+    make_directory(&settings.data_directory())?;
     for service in services {
         let directory = settings.service_dir(&service.name);
         make_directory(&directory)?;

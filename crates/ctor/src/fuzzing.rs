@@ -1,45 +1,48 @@
 //! The entry point of the fuzz target for the output of a C tor daemon's control port.
 //!
-//! Called by `fuzz/` and by the test that replays its corpus. The function panics when an invariant
-//! is broken, and returns whether the input was accepted. It opens no socket and no file.
+//! [`control_reply`] is called by `fuzz/` and by the test that replays the fuzz corpus. It panics
+//! when an invariant is broken, and opens no socket and no file.
 
 use futures::FutureExt as _;
 use tokio::io::BufReader;
 
 use crate::control::{ControlError, ControlStream};
-use crate::daemon::{descriptor_in, guards_in};
+use crate::daemon::{parse_descriptor_reply, parse_guards_reply};
 use crate::limits::{CTOR_REFUSAL_CHARS_MAX, CTOR_REPLY_BYTES_MAX};
 use crate::lines::LineReader;
 
-/// The `GETINFO` key of the requested descriptor.
+/// The `GETINFO` key under which the target looks for an onion service descriptor in each reply.
 const DESCRIPTOR_KEY: &str = "hs/service/desc/id/a";
 
 /// A line length limit that is small enough for short inputs to exceed.
 const SHORT_LINE_BYTES_MAX: usize = 64;
 
 /// Parses `data` as control port output, once whole and once in small pieces, and checks that the
-/// results are the same.
+/// results are the same. Returns whether `data` contains at least one successful reply.
 pub fn control_reply(data: &[u8]) -> bool {
-    let splits = [data.len().max(1), 1 + data.len() % 7];
-    let [whole, split] = splits.map(|piece_bytes| short_lines(data, piece_bytes));
+    let piece_sizes = [data.len().max(1), 1 + data.len() % 7];
+    let [whole, split] = piece_sizes.map(|piece_bytes| short_lines(data, piece_bytes));
     assert_eq!(whole, split, "the split changes the lines");
-    let [whole, split] = splits.map(|piece_bytes| intro_events(data, piece_bytes));
+    let [whole, split] = piece_sizes.map(|piece_bytes| count_intro_events(data, piece_bytes));
     assert_eq!(whole, split, "the split changes the events");
-    let [whole, split] = splits.map(|piece_bytes| replies(data, piece_bytes));
+    let [whole, split] = piece_sizes.map(|piece_bytes| replies(data, piece_bytes));
     assert_eq!(format!("{whole:?}"), format!("{split:?}"), "the split changes the replies");
     for reply in whole.iter().flatten() {
         assert!(!reply.is_empty());
         assert!(reply.iter().map(|text| 1 + text.len()).sum::<usize>() <= CTOR_REPLY_BYTES_MAX);
-        for guard in guards_in(reply) {
+        for guard in parse_guards_reply(reply) {
+            // A fingerprint is `$` and 40 hexadecimal digits.
             assert!(guard.len() == 41 && guard.bytes().all(|byte| byte.is_ascii_graphic()));
         }
-        assert!(descriptor_in(reply, DESCRIPTOR_KEY).is_none_or(|text| text.ends_with('\n')));
+        assert!(
+            parse_descriptor_reply(reply, DESCRIPTOR_KEY).is_none_or(|text| text.ends_with('\n'))
+        );
     }
     whole.iter().any(Result::is_ok)
 }
 
 /// A fake control port that sends `data` in pieces of `piece_bytes`, and discards commands.
-fn port(
+fn fake_port(
     data: &[u8],
     piece_bytes: usize,
 ) -> ControlStream<BufReader<tokio::io::Join<&[u8], tokio::io::Sink>>> {
@@ -49,7 +52,7 @@ fn port(
 
 /// Sends commands until the connection fails, and returns all replies.
 fn replies(data: &[u8], piece_bytes: usize) -> Vec<Result<Vec<String>, ControlError>> {
-    let mut port = port(data, piece_bytes);
+    let mut port = fake_port(data, piece_bytes);
     let mut replies = Vec::new();
     loop {
         let reply = port.exchange("GETINFO a").now_or_never().expect("the stream never waits");
@@ -68,13 +71,13 @@ fn replies(data: &[u8], piece_bytes: usize) -> Vec<Result<Vec<String>, ControlEr
 }
 
 /// Counts the introduction circuit events in `data` while no command is pending.
-fn intro_events(data: &[u8], piece_bytes: usize) -> usize {
-    let mut port = port(data, piece_bytes);
-    let next = || port.intro_circuit().now_or_never().expect("the stream never waits").ok();
+fn count_intro_events(data: &[u8], piece_bytes: usize) -> usize {
+    let mut port = fake_port(data, piece_bytes);
+    let next = || port.wait_for_intro_event().now_or_never().expect("the stream never waits").ok();
     std::iter::from_fn(next).count()
 }
 
-/// Returns the lines before the first line that is too long.
+/// Splits `data` into lines. Stops at the first line that exceeds [`SHORT_LINE_BYTES_MAX`].
 fn short_lines(data: &[u8], piece_bytes: usize) -> Vec<String> {
     let source = BufReader::with_capacity(piece_bytes, data);
     let mut reader = LineReader::new(source, SHORT_LINE_BYTES_MAX);
@@ -88,7 +91,7 @@ fn short_lines(data: &[u8], piece_bytes: usize) -> Vec<String> {
 
 #[cfg(test)]
 mod tests {
-    use super::{CTOR_REPLY_BYTES_MAX, ControlError, guards_in, replies};
+    use super::{CTOR_REPLY_BYTES_MAX, ControlError, parse_guards_reply, replies};
 
     #[test]
     fn the_corpus_of_control_replies_breaks_no_invariant() {
@@ -115,6 +118,6 @@ mod tests {
             format!("entry-guards=\n{good}~a up\n{bad}~b up"),
             format!("orconn-status=\n{good}~a CONNECTED\n{bad}~b CONNECTED"),
         ];
-        assert_eq!(guards_in(&reply), [good]);
+        assert_eq!(parse_guards_reply(&reply), [good]);
     }
 }

@@ -1,4 +1,6 @@
-//! Managed C tor daemons: their files, their processes and their control ports.
+//! Runs C tor daemons as child processes: writes their files, starts them, and talks to their
+//! control ports. Each daemon is an *instance* of an onion service: it has keys and introduction
+//! points of its own, and answers for the service's address, as under OnionBalance.
 //!
 //! | module | job |
 //! |---|---|
@@ -8,10 +10,10 @@
 //! | `lines` | reads lines of bounded length |
 //! | [`torrc`] | generates the text of a torrc |
 //!
-//! The crate `components` runs the daemons, and `config::generate` writes torrcs; both pass in the
-//! services. This crate does not use arti, parse descriptors or connect to backends. The files that
-//! it writes contain no secret: tor generates the instances' keys itself, and never gets the master
-//! key.
+//! The crate `components` calls this crate to run the daemons, and `config::generate` calls it to
+//! write torrc files. Both callers say which onion services a daemon carries. This crate does not
+//! use arti, parse descriptors or connect to backends. The files that it writes contain no secret:
+//! tor generates the instances' keys itself, and never gets a service's master key.
 
 pub mod control;
 pub mod daemon;

@@ -1,45 +1,47 @@
-//! Lines from another process, of bounded length: from its control port, and from its log.
+//! Reads lines of bounded length from a C tor daemon's control port or log.
 
 use std::io;
 
 use tokio::io::{AsyncBufRead, AsyncBufReadExt as _};
 
-/// Reads lines. A call that is dropped loses nothing: the next call goes on with what was read.
+/// Splits a byte stream into lines. [`LineReader::next`] is cancel-safe: if its future is dropped,
+/// the next call continues with the bytes that were already read.
 #[derive(Debug)]
 pub(crate) struct LineReader<R> {
     reader: R,
-    /// The beginning of the next one.
+    /// The part of the next line that has been read so far.
     partial: Vec<u8>,
-    /// Bytes of a line at most.
+    /// The maximum length of a line, including its newline.
     bytes_max: usize,
 }
 
 impl<R: AsyncBufRead + Unpin> LineReader<R> {
-    /// Reads lines of at most `bytes_max` bytes.
+    /// Creates a reader for lines of at most `bytes_max` bytes.
     pub(crate) fn new(reader: R, bytes_max: usize) -> LineReader<R> {
         LineReader { reader, partial: Vec::new(), bytes_max }
     }
 
-    /// The source, for writing to it.
+    /// Returns the underlying stream, so that the caller can write to it.
     pub(crate) fn reader_mut(&mut self) -> &mut R {
         &mut self.reader
     }
 
-    /// The next line without its newline; `None` at the end of the source.
+    /// Returns the next line without its trailing white space, or `None` at the end of the stream.
+    /// Fails if the line is too long.
     pub(crate) async fn next(&mut self) -> io::Result<Option<String>> {
         loop {
-            let room = self.reader.fill_buf().await?;
-            if room.is_empty() {
+            let buffered = self.reader.fill_buf().await?;
+            if buffered.is_empty() {
                 return Ok(None);
             }
-            let end = room.iter().position(|byte| *byte == b'\n');
-            let taken = end.map_or(room.len(), |end| end + 1);
-            if self.partial.len() + taken > self.bytes_max {
+            let newline_at = buffered.iter().position(|byte| *byte == b'\n');
+            let length = newline_at.map_or(buffered.len(), |at| at + 1);
+            if self.partial.len() + length > self.bytes_max {
                 return Err(io::Error::new(io::ErrorKind::InvalidData, "a line is too long"));
             }
-            self.partial.extend_from_slice(&room[..taken]);
-            self.reader.consume(taken);
-            if end.is_some() {
+            self.partial.extend_from_slice(&buffered[..length]);
+            self.reader.consume(length);
+            if newline_at.is_some() {
                 let line = std::mem::take(&mut self.partial);
                 return Ok(Some(String::from_utf8_lossy(&line).trim_end().to_owned()));
             }

@@ -1,9 +1,11 @@
-//! One C tor process: finds the program, starts it, reads its log, ends it.
+//! Runs one C tor process for `daemon`: finds the program, starts it, reads its log, and stops it.
 //!
-//! The process gets its torrc, an empty defaults torrc, and an environment of its own: with ours,
-//! tor would tell our systemd that *tor* is ready. The process ends with ours: tor polls for our
-//! process (`__OwningControllerProcess`), and when we die, the control connection that owns tor
-//! closes.
+//! tor gets its torrc, an empty defaults torrc, and a clean environment. If it inherited our
+//! environment, it would send its own readiness notification to systemd, which would take it for
+//! ours.
+//!
+//! tor exits when RustBalance does, for two reasons: it polls for our PID
+//! (`__OwningControllerProcess`), and it exits when the control connection that owns it closes.
 
 use std::path::{Path, PathBuf};
 use std::process::{ExitStatus, Stdio};
@@ -19,27 +21,27 @@ use tokio::process::{Child, ChildStdout, Command};
 use crate::limits;
 use crate::lines::LineReader;
 
-/// Directories of programs, besides those in `PATH`.
+/// The directories that [`find_program`] searches after those in `PATH`.
 const SYSTEM_PATHS: [&str; 4] = ["/usr/local/sbin", "/usr/sbin", "/sbin", "/usr/bin"];
 
 /// A running daemon.
 #[derive(Debug)]
 pub(crate) struct Process {
-    /// Its number, for the log.
+    /// The daemon's number, which identifies it in our log.
     number: u16,
     /// The process; killed when this is dropped.
     child: Child,
-    /// Its standard output; `None` once the process has closed it.
+    /// tor's standard output, to which it logs; `None` once tor has closed it.
     output: Option<LineReader<BufReader<ChildStdout>>>,
-    /// Whether it has answered at its control port. Warnings before that are about its
-    /// configuration, and go into our log.
+    /// Whether tor has answered on its control port; the caller sets this. Until then, tor's
+    /// warnings are about its configuration, and are repeated as warnings in our log.
     pub(crate) is_up: bool,
-    /// The last such warning.
-    pub(crate) complaint: Option<String>,
+    /// The last warning that tor logged before `is_up` was set. It explains a failed start.
+    pub(crate) last_startup_warning: Option<String>,
 }
 
 impl Process {
-    /// Start `binary` with this torrc, on this CPU alone.
+    /// Starts `binary` with the configuration file `torrc`, and pins it to `cpu` if one is given.
     pub(crate) fn start(
         number: u16,
         binary: &Path,
@@ -59,11 +61,13 @@ impl Process {
             .stdin(Stdio::null())
             .stdout(Stdio::piped())
             .stderr(Stdio::null())
-            // Ctrl-C at our terminal must reach only us: we drain first.
+            // Ctrl-C at our terminal must not reach tor, which has to keep running while we let
+            // open streams finish.
             .process_group(0)
             .kill_on_drop(true);
+        // RustBalance disables transparent huge pages for itself; tor must not inherit that.
         let mut child = memory::with_huge_pages(|| command.spawn())?;
-        // Set before the process has threads, which inherit the first thread's CPU.
+        // Pin tor now, before it starts threads: they inherit the main thread's CPU affinity.
         if let (Some(cpu), Some(pid)) = (cpu, child.id())
             && let Err(error) = pinning::pin_process(pid, cpu)
         {
@@ -72,43 +76,45 @@ impl Process {
         let output = child.stdout.take();
         let output =
             output.map(|out| LineReader::new(BufReader::new(out), limits::CTOR_LINE_BYTES_MAX));
-        Ok(Process { number, child, output, is_up: false, complaint: None })
+        Ok(Process { number, child, output, is_up: false, last_startup_warning: None })
     }
 
-    /// Pass on its log until it has ended.
+    /// Copies tor's log to ours until tor exits, and returns its exit status.
     pub(crate) async fn run(&mut self) -> std::io::Result<ExitStatus> {
         loop {
             let Some(output) = &mut self.output else { return self.child.wait().await };
-            // The output closes when the process ends; the rest of it is read first.
+            // Read the log to its end before waiting for the exit, so that no line is lost.
             match output.next().await {
-                Ok(Some(line)) => self.pass_on(&line),
+                Ok(Some(line)) => self.log_line(&line),
                 _ => self.output = None,
             }
         }
     }
 
-    /// Write a line of its log to ours. Addresses and relays appear only in debug lines.
-    fn pass_on(&mut self, line: &str) {
+    /// Writes a line of tor's log to ours at debug level. A warning during startup is also logged
+    /// as a warning, with addresses and relay fingerprints redacted.
+    fn log_line(&mut self, line: &str) {
         tracing::debug!(daemon = self.number, "tor: {line}");
         let is_warning = line.contains("[warn]") || line.contains("[err]");
         if is_warning && !self.is_up {
             let text = scrubbed(line);
             tracing::warn!(daemon = self.number, "tor: {text}");
-            // tor's last line only refers to earlier warnings.
+            // After a failed start, tor's last line only says to see the earlier warnings.
             if !text.contains("see warnings above") {
-                self.complaint = Some(text);
+                self.last_startup_warning = Some(text);
             }
         }
     }
 
-    /// End the process: by SIGTERM, and by SIGKILL if that takes too long.
+    /// Stops tor with SIGTERM, and with SIGKILL if that takes too long.
     pub(crate) async fn end(mut self) {
         if let Some(pid) = self.child.id().and_then(|pid| i32::try_from(pid).ok()) {
-            // The process may have ended already; its id is not reused before it was waited for.
+            // tor may have exited already. That is harmless: its PID is not reused until we reap
+            // it.
             let _ = kill(Pid::from_raw(pid), Signal::SIGTERM);
         }
-        let patience = Duration::from_millis(limits::CTOR_END_MS_MAX);
-        let ended = tokio::time::timeout(patience, self.run()).await;
+        let grace_period = Duration::from_millis(limits::CTOR_END_MS_MAX);
+        let ended = tokio::time::timeout(grace_period, self.run()).await;
         if ended.is_err() {
             tracing::warn!(daemon = self.number, "the daemon ignores SIGTERM; killing it");
             let _ = self.child.kill().await;
@@ -116,7 +122,8 @@ impl Process {
     }
 }
 
-/// Find a program by its path, or by its name in the directories of programs.
+/// Finds an executable file. A bare `name` is searched for in `PATH` and in the usual system
+/// directories; a path is only checked.
 pub fn find_program(name: &Path) -> Option<PathBuf> {
     let is_program = |path: &PathBuf| {
         use nix::unistd::{AccessFlags, access};
@@ -126,37 +133,38 @@ pub fn find_program(name: &Path) -> Option<PathBuf> {
         return Some(name.to_owned()).filter(is_program);
     }
     let path = std::env::var_os("PATH").unwrap_or_default();
-    let places = std::env::split_paths(&path).filter(|place| place.is_absolute());
-    let all = places.chain(SYSTEM_PATHS.iter().map(PathBuf::from));
-    all.map(|place| place.join(name)).find(is_program)
+    let path_dirs = std::env::split_paths(&path).filter(|dir| dir.is_absolute());
+    let dirs = path_dirs.chain(SYSTEM_PATHS.iter().map(PathBuf::from));
+    dirs.map(|dir| dir.join(name)).find(is_program)
 }
 
-/// A line of tor's log without onion addresses, IP addresses and fingerprints of relays, and of
-/// bounded length.
+/// Returns a line of tor's log with onion addresses, IP addresses and relay fingerprints redacted,
+/// and cut to a bounded length.
 fn scrubbed(line: &str) -> String {
-    // Before the severity is a time, which our own log has as well.
+    // Drop tor's timestamp, which precedes the `[severity]`: our log adds its own.
     let line = line.find('[').map_or(line, |at| &line[at..]);
     let line: String = line.chars().take(limits::CTOR_LOG_CHARS_MAX).collect();
-    let words = line.split(' ').map(|word| if is_telling(word) { REDACTED } else { word });
+    let words = line.split(' ').map(|word| if is_sensitive(word) { REDACTED } else { word });
     words.collect::<Vec<_>>().join(" ")
 }
 
 /// Whether a word identifies a service, a client or a relay.
-fn is_telling(word: &str) -> bool {
+fn is_sensitive(word: &str) -> bool {
     let bare = word.trim_matches(|c: char| !c.is_ascii_alphanumeric());
     let parts = || bare.split(|c: char| !c.is_ascii_alphanumeric());
-    let hex = |part: &str| part.len() >= 40 && part.bytes().all(|byte| byte.is_ascii_hexdigit());
-    let base32 = |part: &str| {
+    let is_fingerprint =
+        |part: &str| part.len() >= 40 && part.bytes().all(|byte| byte.is_ascii_hexdigit());
+    let is_onion_id = |part: &str| {
         part.len() == 56 && part.bytes().all(|byte| matches!(byte, b'a'..=b'z' | b'2'..=b'7'))
     };
-    let ip = |text: &str| {
+    let is_ip = |text: &str| {
         text.parse::<std::net::IpAddr>().is_ok() || text.parse::<std::net::SocketAddr>().is_ok()
     };
     word.contains(".onion")
         || word.starts_with('$')
-        || parts().any(|part| hex(part) || base32(part))
-        || ip(bare)
-        || ip(word.trim_matches(|c: char| !c.is_ascii_alphanumeric() && !"[]:".contains(c)))
+        || parts().any(|part| is_fingerprint(part) || is_onion_id(part))
+        || is_ip(bare)
+        || is_ip(word.trim_matches(|c: char| !c.is_ascii_alphanumeric() && !"[]:".contains(c)))
 }
 
 #[cfg(test)]

@@ -1,14 +1,18 @@
-//! Writes the torrc of one C tor, and the `ob_config` beside an instance's keys, from a value.
+//! Generates the text of a C tor daemon's torrc, and of the `ob_config` file in each of its hidden
+//! service directories. Neither file contains a secret.
 //!
-//! Values that tor would misread are quoted, as tor's own writer does it (`kv_line` of torrc: `"`
-//! begins a C string, `#` ends a value that is not one). Neither file contains a secret.
+//! Each hidden service is an OnionBalance *instance*: it has keys of its own, and also answers for
+//! the *master address*, the onion address that clients use.
+//!
+//! In a torrc, `"` begins a C string, and outside of such a string `#` begins a comment. A value
+//! that tor would misread is therefore written as a C string, as tor itself would write it.
 
 use std::fmt::Write as _;
 use std::path::{Path, PathBuf};
 
 use crate::limits;
 
-/// A torrc.
+/// The contents of a torrc. [`Torrc::text`] turns them into the file's text.
 #[derive(Clone, Debug, Default)]
 pub struct Torrc {
     /// Comments at the top, one line each.
@@ -17,17 +21,19 @@ pub struct Torrc {
     pub data_directory: Option<PathBuf>,
     /// Further options, one line each, whose values need no quotes.
     pub options: Vec<(&'static str, String)>,
-    /// Further options with a path.
+    /// Further options whose value is a path, which is quoted if necessary.
     pub paths: Vec<(&'static str, PathBuf)>,
-    /// Where notices go; `None`: the system's default.
+    /// The file to which tor logs at level notice; `None`: the system's default.
     pub log_file: Option<PathBuf>,
-    /// The unix socket of the control port; its cookie lies in the data directory.
+    /// The unix socket of the control port. tor writes the authentication cookie to its data
+    /// directory.
     pub control_socket: Option<PathBuf>,
-    /// Whether tor uploads the instances' own descriptors: for OnionBalance, which fetches them.
+    /// Whether tor uploads the instances' own descriptors. OnionBalance needs that, because it
+    /// fetches them from the HSDirs.
     pub publish: bool,
-    /// The process at whose end tor is to end, too.
+    /// The PID of the owning process: tor exits when that process does.
     pub owner: Option<u32>,
-    /// The instances: one of each service.
+    /// The hidden services of this tor: one instance for each master address.
     pub services: Vec<HiddenService>,
     /// The operator's own lines, which come last and so override the others.
     pub extra: String,
@@ -36,26 +42,28 @@ pub struct Torrc {
 /// An instance: a hidden service of this tor that also answers for a master address.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct HiddenService {
-    /// The directory of its keys and `ob_config`.
+    /// The `HiddenServiceDir`, which holds the instance's keys and its `ob_config`.
     pub directory: PathBuf,
-    /// Where its streams go, by virtual port.
+    /// The virtual ports, and the sockets to which tor connects their streams.
     pub ports: Vec<HiddenPort>,
-    /// Introduction points that it keeps, if tor accepts the number: tor has a minimum.
+    /// The number of introduction points. It is clamped to the range that tor accepts.
     pub intro_points: u8,
-    /// The introduction points' DoS defence: INTRODUCE2 a second, and at once.
+    /// The DoS defence at the introduction points: the rate of INTRODUCE2 cells per second, and the
+    /// burst.
     pub intro_dos: Option<(u32, u32)>,
-    /// Streams that one circuit may have open, and whether it closes at one more.
+    /// The maximum number of open streams on a circuit, and whether tor closes a circuit that
+    /// exceeds it.
     pub streams_max: Option<(u32, bool)>,
 }
 
-/// Virtual ports that lead to one unix socket.
+/// An inclusive range of virtual ports whose streams go to one unix socket.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct HiddenPort {
     /// The first port.
     pub first: u16,
     /// The last port.
     pub last: u16,
-    /// The socket.
+    /// The path of the unix socket.
     pub socket: PathBuf,
 }
 
@@ -85,10 +93,10 @@ pub enum TorrcError {
 }
 
 impl Torrc {
-    /// The file's text.
+    /// Returns the text of the torrc.
     ///
     /// # Errors
-    /// [`TorrcError`].
+    /// [`TorrcError`] if a path is not UTF-8, or is too long for a unix socket.
     pub fn text(&self) -> Result<String, TorrcError> {
         let mut text = String::new();
         for line in &self.comment {
@@ -104,7 +112,8 @@ impl Torrc {
             let _ = writeln!(text, "{option} {value}");
         }
         if let Some(path) = &self.log_file {
-            // tor takes everything after `file` as the path, quotes included.
+            // tor takes everything after `file` as the path, quotes included. So the whole value is
+            // quoted, and not only the path.
             let line = format!("notice file {}", as_text(path)?);
             let plain = is_plain(as_text(path)?);
             let _ = writeln!(text, "Log {}", if plain { line } else { c_string(&line) });
@@ -112,8 +121,8 @@ impl Torrc {
         // The service needs no SOCKS port for local programs.
         text.push_str("SocksPort 0\n");
         if let Some(path) = &self.control_socket {
-            // ControlSocket would split a path at its spaces.
-            let _ = writeln!(text, "ControlPort {}", unix("", path)?);
+            // `ControlPort unix:` is used because `ControlSocket` would split a path at its spaces.
+            let _ = writeln!(text, "ControlPort {}", unix_socket_value("", path)?);
             text.push_str("CookieAuthentication 1\n");
         }
         if !self.publish {
@@ -133,13 +142,13 @@ impl Torrc {
 }
 
 impl HiddenService {
-    /// Its lines.
+    /// Appends this service's torrc lines to `text`.
     fn write(&self, text: &mut String) -> Result<(), TorrcError> {
         let _ = writeln!(text, "\nHiddenServiceDir {}", quoted(as_text(&self.directory)?));
         text.push_str("HiddenServiceVersion 3\n");
         for ports in &self.ports {
             for port in ports.first..=ports.last {
-                let target = unix(&format!("{port} "), &ports.socket)?;
+                let target = unix_socket_value(&format!("{port} "), &ports.socket)?;
                 let _ = writeln!(text, "HiddenServicePort {target}");
             }
         }
@@ -156,31 +165,31 @@ impl HiddenService {
                  HiddenServiceEnableIntroDoSBurstPerSec {burst}"
             );
         }
-        if let Some((streams, close)) = self.streams_max {
-            // The largest value of tor's option.
+        if let Some((streams, close_circuit)) = self.streams_max {
+            // tor accepts at most 65535 for `HiddenServiceMaxStreams`.
             let streams = streams.min(u32::from(u16::MAX));
             let _ = writeln!(
                 text,
                 "HiddenServiceMaxStreams {streams}\nHiddenServiceMaxStreamsCloseCircuit {}",
-                u8::from(close)
+                u8::from(close_circuit)
             );
         }
         Ok(())
     }
 }
 
-/// The file `ob_config` in an instance's directory: the address for which it answers as well (tor's
-/// `hs_ob.c`). `master` has its `.onion`.
+/// Returns the text of an instance's `ob_config` file, which names the master address that the
+/// instance also answers for (tor's `hs_ob.c`). `master` must include the suffix `.onion`.
 pub fn ob_config(master: &str) -> String {
     format!("MasterOnionAddress {master}\n")
 }
 
-/// A path as text.
+/// Returns `path` as a string; fails if it is not UTF-8.
 fn as_text(path: &Path) -> Result<&str, TorrcError> {
     path.to_str().ok_or_else(|| TorrcError::NotText { path: path.to_owned() })
 }
 
-/// Refuse a socket's path that is longer than `bytes_max`.
+/// Checks that a socket's path is at most `bytes_max` bytes long.
 ///
 /// # Errors
 /// [`TorrcError::SocketTooLong`].
@@ -192,29 +201,29 @@ pub fn check_socket(path: &Path, bytes_max: usize) -> Result<(), TorrcError> {
     }
 }
 
-/// A unix socket as part of a value, after `before`.
-fn unix(before: &str, path: &Path) -> Result<String, TorrcError> {
+/// Returns the option value `{prefix}unix:{path}`, quoted if necessary.
+fn unix_socket_value(prefix: &str, path: &Path) -> Result<String, TorrcError> {
     check_socket(path, limits::UNIX_SOCKET_PATH_BYTES_MAX)?;
     let path = as_text(path)?;
     Ok(match is_plain(path) {
-        true => format!("{before}unix:{path}"),
+        true => format!("{prefix}unix:{path}"),
         // Quoted twice: the socket's path is quoted, and so is a value that contains quotes.
-        false => c_string(&format!("{before}unix:{}", c_string(path))),
+        false => c_string(&format!("{prefix}unix:{}", c_string(path))),
     })
 }
 
-/// A value: unchanged if tor reads it as it is, else as a C string.
+/// Returns `value` unchanged if it needs no quotes, and otherwise as a C string.
 fn quoted(value: &str) -> String {
     if is_plain(value) { value.to_owned() } else { c_string(value) }
 }
 
-/// Whether tor reads a value unchanged.
+/// Whether tor reads `value` correctly without quotes.
 fn is_plain(value: &str) -> bool {
     let plain = |c: char| c.is_ascii_graphic() && !matches!(c, '"' | '#' | '\\');
     !value.is_empty() && value.chars().all(plain)
 }
 
-/// A C string, with only those escapes that tor's `unescape_string` knows.
+/// Quotes `value` as a C string, using only the escapes that tor's `unescape_string` knows.
 fn c_string(value: &str) -> String {
     let mut text = String::from("\"");
     for c in value.chars() {

@@ -1,4 +1,5 @@
-//! Released functions that the program no longer calls. Only `src/compat/` uses them.
+//! Functions that remain only because they are part of the released library API. The program no
+//! longer calls them; `src/compat/` re-exports them.
 
 use std::path::Path;
 
@@ -8,12 +9,14 @@ use crate::cpus::{self, Plan};
 use crate::sizing;
 use crate::topology::Topology;
 
-/// [`cpus::plan`] for a process that may use these CPUs, without a quota.
+/// Plans the pinning of threads as [`cpus::plan`] does, but for the given `cpus` and without a
+/// cgroup CPU quota. `explicit` lists the CPUs that the operator has chosen for the data cores.
 pub fn plan_on(cpus: &[usize], instances: Option<usize>, explicit: Option<&[usize]>) -> Plan {
     cpus::plan_for_topology(&Topology::read(Path::new("/"), cpus), None, instances, explicit)
 }
 
-/// [`sizing::plan`] for a process that may use these CPUs, without a quota.
+/// Plans the pinning of threads for `config` as [`sizing::plan`] does, but for the given `cpus` and
+/// without a cgroup CPU quota.
 pub fn plan_configuration_on(config: &Config, cpus: &[usize]) -> Plan {
     sizing::plan_for_topology(config, &Topology::read(Path::new("/"), cpus), None)
 }

@@ -1,9 +1,12 @@
-//! Plans which CPU the control core and each data core are pinned to. A *core* here is one of
-//! RustBalance's pinned threads.
+//! Plans which CPU each of RustBalance's main threads is pinned to. These threads are called
+//! *cores*. A *data core* carries clients, and runs one *instance* of the service (a set of
+//! introduction points and circuits). The single *control core* handles the directory, keys and
+//! descriptors.
 //!
-//! Respects the CPUs that this process may use (`sched_getaffinity(2)`, so cpusets and `taskset`)
-//! and the CPU time that its cgroup grants (`cpu.max`). With four or more CPUs the control core has
-//! a CPU to itself; with fewer it shares the first data core's CPU. [`Topology`] orders the CPUs.
+//! The plan respects the CPUs that this process may use (`sched_getaffinity(2)`, which reflects
+//! cpusets and `taskset`) and the CPU time that its cgroup grants (`cpu.max`). With four or more
+//! CPUs the control core has a CPU to itself; with fewer it shares the first data core's CPU.
+//! [`Topology`] decides in which order the CPUs are assigned.
 
 use std::path::Path;
 
@@ -23,8 +26,8 @@ pub struct Plan {
     pub control: Option<usize>,
     /// The CPU of each data core that exists at the start.
     pub data: Vec<usize>,
-    /// The CPUs available to data cores, in order. If empty, no thread is pinned, and only the
-    /// length of `data` matters.
+    /// All CPUs that data cores may get, in the order of assignment. If this is empty, no thread is
+    /// pinned, and only the length of `data` matters.
     pub cpus: Vec<usize>,
     /// Warnings for the operator.
     pub warnings: Vec<String>,
@@ -58,12 +61,14 @@ pub fn available_topology() -> Topology {
 /// Returns the CPU quota of this process's cgroup or its ancestors, in CPUs; `None` without a quota
 /// (`cpu.max` of cgroup v2, `cpu.cfs_quota_us` of v1).
 pub fn quota_cpus() -> Option<f64> {
-    quota_below(Path::new(cgroup::MOUNT), &cgroup::own())
+    smallest_quota(Path::new(cgroup::MOUNT), &cgroup::of_this_process())
 }
 
-/// Decides which CPU runs which core. `explicit` lists the data cores' CPUs. If `instances` is
-/// `None`, there is one data core for each physical core except the control core's. That number is
-/// lowered so that a quarter of the CPUs stays free and the cgroup's quota is not exceeded.
+/// Decides which CPU runs which core. `explicit` lists the CPUs that the operator has chosen for
+/// the data cores (`turbo.cores`). `instances` is the number of data cores.
+///
+/// If both are `None`, each physical core except the control core's gets one data core. That number
+/// is then lowered so that a quarter of the CPUs stays free and the cgroup's quota is not exceeded.
 ///
 /// If the quota is below the number of CPUs, threads are pinned only if `explicit` is given: such a
 /// process shares its CPUs with other processes, which would all choose the same CPUs.
@@ -72,7 +77,7 @@ pub fn plan(instances: Option<usize>, explicit: Option<&[usize]>) -> Plan {
     plan_for_topology(&available_topology(), quota_cpus(), instances, explicit)
 }
 
-/// [`plan`] for a machine with these CPUs and this quota.
+/// Does the work of [`plan`], for the CPUs of `topology` and a cgroup `quota`, in CPUs.
 pub(crate) fn plan_for_topology(
     topology: &Topology,
     quota: Option<f64>,
@@ -87,7 +92,7 @@ pub(crate) fn plan_for_topology(
     }
     let explicit = explicit.filter(|explicit| !explicit.is_empty());
     // The control core's CPU, the CPUs for data cores, and the default number of data cores.
-    let (control, data, auto_count) = match explicit {
+    let (control, data_cpus, auto_count) = match explicit {
         Some(explicit) => {
             for cpu in explicit.iter().filter(|cpu| !allowed.contains(cpu)) {
                 warnings.push(format!("turbo.cores: CPU {cpu} may not be used by this process"));
@@ -105,32 +110,33 @@ pub(crate) fn plan_for_topology(
     };
     // Round up: a fraction of a CPU is still worth an instance.
     let quota_count = quota.map_or(usize::MAX, |cpus| cpus.ceil().max(1.0) as usize);
-    let wanted = instances.unwrap_or(auto_count.min(quota_count));
-    let wanted = wanted.clamp(1, usize::from(limits::INSTANCES_MAX));
-    if let Some(cpus) = quota.filter(|_| quota_count < auto_count.max(wanted)) {
+    let core_count = instances.unwrap_or(auto_count.min(quota_count));
+    let core_count = core_count.clamp(1, usize::from(limits::INSTANCES_MAX));
+    if let Some(cpus) = quota.filter(|_| quota_count < auto_count.max(core_count)) {
         warnings.push(format!(
-            "the cgroup grants {cpus:.1} CPUs of time, for {wanted} instances on a machine with \
-             {}: when it is used up, every circuit waits; raise CPUQuota (systemd) or --cpus",
+            "the cgroup grants {cpus:.1} CPUs of time, for {core_count} instances on a machine \
+             with {}: when it is used up, every circuit waits; raise CPUQuota (systemd) or --cpus",
             allowed.len()
         ));
     }
-    if wanted > data.len() {
+    if core_count > data_cpus.len() {
         warnings.push(format!(
-            "{wanted} instances on {} data cores: some share a core, which adds introduction \
+            "{core_count} instances on {} data cores: some share a core, which adds introduction \
              points but no speed",
-            data.len()
+            data_cpus.len()
         ));
     }
-    let cpus = data;
-    let data = (0..wanted).map(|index| cpus[index % cpus.len()]).collect();
-    let is_shared = quota.is_some_and(|cpus| cpus < allowed.len() as f64);
-    let plan = Plan { control: (!is_shared).then_some(control), data, cpus, warnings };
-    if is_shared && explicit.is_none() { plan.unpinned() } else { plan }
+    let cpus = data_cpus;
+    let data = (0..core_count).map(|index| cpus[index % cpus.len()]).collect();
+    let shares_cpus = quota.is_some_and(|cpus| cpus < allowed.len() as f64);
+    let plan = Plan { control: (!shares_cpus).then_some(control), data, cpus, warnings };
+    if shares_cpus && explicit.is_none() { plan.unpinned() } else { plan }
 }
 
-/// Returns a CPU for each of `daemons` child processes, such as C tor daemons: first the CPUs
-/// without a thread of `plan`, then the data cores' CPUs in reverse order. Returns an empty list if
-/// `plan` pins nothing.
+/// Chooses a CPU for each child process, such as a C tor daemon, that runs beside the threads of
+/// `plan`. `daemons` is the number of these processes. They first get those of `cpus` that have no
+/// pinned thread, then the data cores' CPUs in reverse order. Returns an empty list if `plan` pins
+/// nothing.
 pub fn cpus_beside(plan: &Plan, cpus: &[usize], daemons: usize) -> Vec<usize> {
     if !plan.is_pinned() {
         return Vec::new();
@@ -141,8 +147,9 @@ pub fn cpus_beside(plan: &Plan, cpus: &[usize], daemons: usize) -> Vec<usize> {
     (0..daemons).map(|index| order[index % order.len()]).collect()
 }
 
-/// Returns the smallest quota of the process's cgroup and its ancestors; see [`cgroup::smallest`].
-fn quota_below(root: &Path, proc_self_cgroup: &str) -> Option<f64> {
+/// Returns the smallest quota of the process's cgroup and its ancestors, in CPUs. `root` is where
+/// the cgroup file system is mounted, and `proc_self_cgroup` is the text of `/proc/self/cgroup`.
+fn smallest_quota(root: &Path, proc_self_cgroup: &str) -> Option<f64> {
     cgroup::smallest(root, proc_self_cgroup, "cpu", quota_of)
 }
 
@@ -159,13 +166,13 @@ fn quota_of(group: &Path) -> Option<f64> {
             (quota, read("cpu.cfs_period_us")?.trim().parse::<f64>().ok()?)
         }
     };
-    // Version 1 writes -1 for no quota.
+    // cgroup v1 writes -1 for no quota.
     (quota > 0.0 && period > 0.0).then(|| quota / period)
 }
 
 #[cfg(test)]
 mod tests {
-    use super::{Plan, Topology, cpus_beside, plan_for_topology, quota_below};
+    use super::{Plan, Topology, cpus_beside, plan_for_topology, smallest_quota};
 
     /// Plans for these CPUs, without a quota.
     fn plan_for(cpus: &[usize], instances: Option<usize>, explicit: Option<&[usize]>) -> Plan {
@@ -195,22 +202,22 @@ mod tests {
             std::fs::write(group.join(name), text).expect("a new file");
         };
         write("system.slice/rb.service", "cpu.max", "max 100000\n");
-        assert_eq!(quota_below(root.path(), "0::/system.slice/rb.service\n"), None);
+        assert_eq!(smallest_quota(root.path(), "0::/system.slice/rb.service\n"), None);
         write("system.slice", "cpu.max", "150000 100000\n");
-        assert_eq!(quota_below(root.path(), "0::/system.slice/rb.service\n"), Some(1.5));
-        assert_eq!(quota_below(root.path(), "0::/user.slice\n"), None);
+        assert_eq!(smallest_quota(root.path(), "0::/system.slice/rb.service\n"), Some(1.5));
+        assert_eq!(smallest_quota(root.path(), "0::/user.slice\n"), None);
         // In a container, the host's cgroup path is not mounted.
         write("", "cpu.max", "50000 100000\n");
-        assert_eq!(quota_below(root.path(), "0::/docker/1234\n"), Some(0.5));
+        assert_eq!(smallest_quota(root.path(), "0::/docker/1234\n"), Some(0.5));
         // Version 1, beside other controllers.
         let own = "3:cpuset:/\n2:cpu,cpuacct:/job\n";
-        assert_eq!(quota_below(root.path(), own), None);
+        assert_eq!(smallest_quota(root.path(), own), None);
         write("cpu,cpuacct/job", "cpu.cfs_quota_us", "-1\n");
         write("cpu,cpuacct/job", "cpu.cfs_period_us", "100000\n");
-        assert_eq!(quota_below(root.path(), own), None);
+        assert_eq!(smallest_quota(root.path(), own), None);
         write("cpu,cpuacct/job", "cpu.cfs_quota_us", "300000\n");
-        assert_eq!(quota_below(root.path(), own), Some(3.0));
-        assert_eq!(quota_below(root.path(), "nonsense\n\n"), None);
+        assert_eq!(smallest_quota(root.path(), own), Some(3.0));
+        assert_eq!(smallest_quota(root.path(), "nonsense\n\n"), None);
     }
 
     #[test]

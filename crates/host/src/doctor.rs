@@ -1,4 +1,5 @@
-//! Finds what would go wrong on this machine. Starts and writes nothing.
+//! The checks of `rustbalance doctor`, which looks for problems that an onion service would have on
+//! this machine. Each check returns a [`Finding`]. No check starts the service or writes a file.
 
 pub mod capacity;
 pub mod machine;
@@ -10,31 +11,33 @@ use serde::Serialize;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Grade {
-    /// As it should be.
+    /// No problem was found.
     Ok,
-    /// It works, but worse than it could.
+    /// The service will work, but worse than it could.
     Warn,
-    /// It will not work.
+    /// The service will not work.
     Fail,
 }
 
-/// One finding.
+/// The result of one check.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct Finding {
-    /// How bad it is.
+    /// The severity.
     pub grade: Grade,
-    /// What was checked.
+    /// The name of the check, such as `clock`.
     pub what: &'static str,
-    /// What was found, and what to do.
+    /// A description of the result. Advice for the operator follows after ` -> `.
     pub text: String,
 }
 
-/// A finding.
+/// Creates a [`Finding`].
 pub fn finding(grade: Grade, what: &'static str, text: impl Into<String>) -> Finding {
     Finding { grade, what, text: text.into() }
 }
 
-/// How many guards the choice of stacks exposes the machine to.
+/// Checks how many sets of guards see this machine's address, and warns if there are several. Each
+/// Tor *stack* (arti's link, guard and circuit managers) has its own set. The number of stacks can
+/// depend on the number of `cpus`.
 pub fn guards(config: &Config, cpus: usize) -> Finding {
     let stacks = config.turbo.stack_count(config.turbo.instance_count(cpus));
     let links = if stacks == 1 { "link" } else { "links" };

@@ -1,4 +1,6 @@
-//! The host machine: its CPUs, the pinning of threads, the kernel's settings, and checks of them.
+//! Inspects and tunes the machine that RustBalance runs on: plans the pinning of threads to CPUs,
+//! changes kernel settings, and checks for problems. An *instance* is a set of introduction points
+//! and circuits that carries part of an onion service; it runs on one thread, or in a C tor daemon.
 //!
 //! | module | job |
 //! |---|---|

@@ -1,23 +1,28 @@
-//! The bounds of this crate, and the relations between them.
+//! Size limits for the files that this crate reads, and thresholds for `rustbalance tune`.
 
 pub(crate) use rustbalance_config::limits::*;
 pub(crate) use rustbalance_types::limits::*;
 
-/// Bytes of one file of a profile.
+/// The maximum size of one file of a tuning profile, the TOML files that list the wanted kernel
+/// settings.
 pub const PROFILE_BYTES_MAX: u64 = 1 << 20;
 
-/// Files of one profile.
+/// The maximum number of files in a tuning profile.
 pub const PROFILE_FILES_MAX: usize = 100;
 
-/// Bytes of the file that has the originals.
+/// The maximum size of the file in which `tune apply` saves the settings' original values.
 pub const ORIGINALS_BYTES_MAX: u64 = 16 << 20;
 
-/// Bytes of one file of the kernel's, or below sysctl.d.
+/// The maximum size of a file that is read from `/proc`, `/sys`, or the configuration directories
+/// of sysctl and systemd.
 pub const SETTING_BYTES_MAX: u64 = 1 << 20;
 
-/// CPUs that serve a network card, at least. With fewer free ones on the card's node, the service's
-/// own CPUs there serve the card too.
+/// The minimum number of CPUs that should handle a network card's interrupts. `tune` prefers the
+/// *free* CPUs of the card's NUMA node, those that RustBalance does not use. If there are fewer
+/// than this, it also uses RustBalance's CPUs on that node.
 pub(crate) const INTERRUPT_CPUS_MIN: usize = 2;
 
-/// The same holds when the service has more CPUs than this for each free one. An estimate.
+/// One free CPU is assumed to handle the interrupts for at most this many of RustBalance's CPUs.
+/// With too few free CPUs for this ratio, RustBalance's CPUs on the card's NUMA node handle
+/// interrupts too. The number is an estimate.
 pub(crate) const CPUS_PER_INTERRUPT_CPU_MAX: usize = 4;

@@ -1,5 +1,10 @@
-//! Decides how many instances to start, and on which CPUs. The inputs are `[turbo]`, the machine,
-//! and the operator's choice, which `rustbalance turbo` stores in the state directory.
+//! Decides how many instances to start, and on which CPUs. An *instance* is a set of introduction
+//! points and circuits that carries part of a service. It runs either on a *data core*, a pinned
+//! thread of this process, or in a C tor daemon. *Turbo* is the feature that runs several
+//! instances.
+//!
+//! The inputs are the configuration's `[turbo]` section, the machine's CPUs, and the operator's
+//! override of the number, which `rustbalance turbo` stores in the state directory.
 
 pub mod choice;
 
@@ -30,7 +35,7 @@ impl TurboOptions {
     }
 
     /// Returns the maximum number of instances for `engine`.
-    pub fn most(&self) -> u16 {
+    pub fn instances_max(&self) -> u16 {
         match self.engine {
             Engine::Ctor => limits::CTOR_INSTANCES_MAX,
             _ => limits::INSTANCES_MAX,
@@ -38,12 +43,13 @@ impl TurboOptions {
     }
 }
 
-/// Plans the CPUs for the operator's chosen number of instances, or else the configured number.
+/// Plans which CPU each thread is pinned to. The number of instances is the operator's override, or
+/// else the configured number.
 pub fn plan(config: &Config) -> Plan {
-    plan_for(&effective_turbo(config))
+    plan_for_turbo(&effective_turbo(config))
 }
 
-/// [`plan`] for a process with these CPUs and this CPU quota.
+/// Like [`plan`], but for the CPUs of `topology` and a cgroup `quota`, in CPUs.
 pub(crate) fn plan_for_topology(config: &Config, topology: &Topology, quota: Option<f64>) -> Plan {
     let turbo = effective_turbo(config);
     let cores = cores_wanted(&turbo, topology.order().len());
@@ -51,15 +57,15 @@ pub(crate) fn plan_for_topology(config: &Config, topology: &Topology, quota: Opt
     if turbo.pin { plan } else { plan.unpinned() }
 }
 
-/// Returns the configuration with `instances = "auto"` replaced by the number for this machine, for
-/// warnings that depend on that number.
+/// Returns the configuration with `instances = "auto"` replaced by the number for this machine.
+/// Callers use it to compute warnings that depend on that number.
 pub fn with_auto_counted(config: &Config) -> Config {
-    let mut counted = config.clone();
+    let mut resolved = config.clone();
     if config.turbo.instances == InstanceCount::Auto {
-        let instances = u16::try_from(plan_for(&config.turbo).data.len());
-        counted.turbo.instances = InstanceCount::Fixed(instances.unwrap_or(limits::INSTANCES_MAX));
+        let instances = u16::try_from(plan_for_turbo(&config.turbo).data.len());
+        resolved.turbo.instances = InstanceCount::Fixed(instances.unwrap_or(limits::INSTANCES_MAX));
     }
-    counted
+    resolved
 }
 
 /// Returns `[turbo]` with the operator's override applied.
@@ -81,8 +87,8 @@ pub fn chosen_instances(config: &Config) -> Option<u16> {
     turbo_options(config)?.chosen.map(TurboSetting::count)
 }
 
-/// [`plan`] for `turbo` as it is, without the operator's choice.
-fn plan_for(turbo: &Turbo) -> Plan {
+/// Like [`plan`], but for exactly this `[turbo]` section: the operator's override is not read.
+fn plan_for_turbo(turbo: &Turbo) -> Plan {
     let cores = cores_wanted(turbo, pinning::available_cores().len());
     let plan = crate::cpus::plan(cores, turbo.cores.as_deref());
     if turbo.pin { plan } else { plan.unpinned() }
@@ -95,30 +101,34 @@ fn cores_wanted(turbo: &Turbo, cpus: usize) -> Option<usize> {
     match turbo.instances {
         // Only `cpus::plan` knows the topology and the cgroup's quota.
         InstanceCount::Auto if turbo.enabled => None,
-        // Without instances, data cores are still needed: each one serves the listeners.
+        // Data cores are needed even without instances: they serve the listeners, the sockets on
+        // which other programs bring clients.
         _ if instances == 0 => None,
         _ => Some(usize::from(instances)),
     }
 }
 
 /// Returns the configured number of instances, with the operator's override from the state
-/// directory, if any. Returns `None` if the process runs no instances.
+/// directory, if any.
+///
+/// With `instances = 0` in `[turbo]`, the number is that of the C tor daemons. The result is then
+/// `None` if there are no daemons, or if Turbo is off.
 pub fn turbo_options(config: &Config) -> Option<TurboOptions> {
     if config.turbo.instances == InstanceCount::Fixed(0) {
         let instances = config.ctor.instances;
-        let written = ConfiguredCount::of(&config.turbo, Some(instances));
+        let as_written = ConfiguredCount::of(&config.turbo, Some(instances));
         return (config.turbo.enabled && instances > 0).then(|| TurboOptions {
             engine: Engine::Ctor,
-            configured: (written, TurboSetting { enabled: true, instances }),
-            chosen: choice::load(&config.state_dir, written),
+            configured: (as_written, TurboSetting { enabled: true, instances }),
+            chosen: choice::load(&config.state_dir, as_written),
         });
     }
-    let enabled_plan = plan_for(&Turbo { enabled: true, ..config.turbo.clone() });
+    let enabled_plan = plan_for_turbo(&Turbo { enabled: true, ..config.turbo.clone() });
     let instances = u16::try_from(enabled_plan.data.len()).unwrap_or(limits::INSTANCES_MAX);
-    let written = ConfiguredCount::of(&config.turbo, None);
+    let as_written = ConfiguredCount::of(&config.turbo, None);
     Some(TurboOptions {
         engine: Engine::Arti,
-        configured: (written, TurboSetting { enabled: config.turbo.enabled, instances }),
-        chosen: choice::load(&config.state_dir, written),
+        configured: (as_written, TurboSetting { enabled: config.turbo.enabled, instances }),
+        chosen: choice::load(&config.state_dir, as_written),
     })
 }

@@ -1,8 +1,10 @@
-//! The order in which CPUs are given to threads: one CPU of each physical core first, NUMA node by
-//! NUMA node, and their SMT siblings last.
+//! Reads the CPU topology from sysfs, and decides in which order CPUs are assigned to pinned
+//! threads. One CPU of each physical core comes first, grouped by NUMA node. The SMT siblings of
+//! those CPUs come last.
 //!
-//! CPU numbers say nothing of this: siblings may be 0 and 1, or 0 and 64, and nodes may alternate.
-//! Where sysfs is silent, each CPU counts as a physical core of node 0.
+//! The topology cannot be guessed from CPU numbers: siblings may be 0 and 1, or 0 and 64, and
+//! consecutive CPUs may be on different nodes. If sysfs has no data for a CPU, the CPU counts as a
+//! physical core of its own on node 0.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
@@ -15,38 +17,43 @@ use crate::limits::SETTING_BYTES_MAX;
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Topology {
     order: Vec<usize>,
-    /// How many physical cores they belong to; so many CPUs at the start have one each.
+    /// The number of physical cores that the CPUs belong to. The first `physical_cores` entries of
+    /// `order` are all on different physical cores.
     physical_cores: usize,
 }
 
 impl Topology {
-    /// These CPUs of the machine whose files are below `root`, which is `/` for this machine.
+    /// Orders `cpus` by the topology in the sysfs below `root`. For the running machine, `root` is
+    /// `/`.
     pub fn read(root: &Path, cpus: &[usize]) -> Topology {
         let system = root.join("sys/devices/system");
-        let listed = |path: &str| {
-            list(&bounded_file::read_regular_text(&system.join(path), SETTING_BYTES_MAX).ok()?)
+        let read_list = |path: &str| {
+            let text = bounded_file::read_regular_text(&system.join(path), SETTING_BYTES_MAX);
+            parse_list(&text.ok()?)
         };
-        let mut nodes = BTreeMap::new();
-        for node in listed("node/online").unwrap_or_default() {
-            let of_node = listed(&format!("node/node{node}/cpulist")).unwrap_or_default();
-            nodes.extend(of_node.into_iter().map(|cpu| (cpu, node)));
+        let mut node_of_cpu = BTreeMap::new();
+        for node in read_list("node/online").unwrap_or_default() {
+            let node_cpus = read_list(&format!("node/node{node}/cpulist")).unwrap_or_default();
+            node_of_cpu.extend(node_cpus.into_iter().map(|cpu| (cpu, node)));
         }
         let cpus: BTreeSet<usize> = cpus.iter().copied().collect();
-        let place = |cpu: &usize| {
-            let siblings = listed(&format!("cpu/cpu{cpu}/topology/thread_siblings_list"));
+        let sort_key = |cpu: &usize| {
+            let siblings = read_list(&format!("cpu/cpu{cpu}/topology/thread_siblings_list"));
             let siblings = siblings.unwrap_or_default();
-            // A sibling that may not be used leaves the physical core to this CPU.
-            let before = siblings.iter().filter(|one| *one < cpu && cpus.contains(*one)).count();
-            (before, nodes.get(cpu).copied().unwrap_or(0), *cpu)
+            // Only siblings in `cpus` count: a CPU whose lower siblings are all unusable is the
+            // first of its physical core.
+            let smt_rank =
+                siblings.iter().filter(|other| *other < cpu && cpus.contains(*other)).count();
+            (smt_rank, node_of_cpu.get(cpu).copied().unwrap_or(0), *cpu)
         };
-        let places: BTreeSet<(usize, usize, usize)> = cpus.iter().map(place).collect();
+        let sort_keys: BTreeSet<(usize, usize, usize)> = cpus.iter().map(sort_key).collect();
         Topology {
-            physical_cores: places.iter().filter(|(before, ..)| *before == 0).count(),
-            order: places.into_iter().map(|(.., cpu)| cpu).collect(),
+            physical_cores: sort_keys.iter().filter(|(smt_rank, ..)| *smt_rank == 0).count(),
+            order: sort_keys.into_iter().map(|(.., cpu)| cpu).collect(),
         }
     }
 
-    /// The CPUs, the first choice first.
+    /// Returns the CPUs in the order in which threads get them.
     pub fn order(&self) -> &[usize] {
         &self.order
     }
@@ -56,15 +63,15 @@ impl Topology {
         self.physical_cores
     }
 
-    /// CPUs that are physical cores of one node.
+    /// Creates a topology without SMT and with one NUMA node.
     #[cfg(test)]
     pub(crate) fn flat(cpus: &[usize]) -> Topology {
         Topology { order: cpus.to_vec(), physical_cores: cpus.len() }
     }
 }
 
-/// `0-2,5`, as sysfs writes CPUs and nodes.
-fn list(text: &str) -> Option<Vec<usize>> {
+/// Parses a list such as `0-2,5`, the format of sysfs for CPUs and nodes.
+fn parse_list(text: &str) -> Option<Vec<usize>> {
     let mut numbers = Vec::new();
     for part in text.trim().split(',').filter(|part| !part.is_empty()) {
         let (first, last) = part.split_once('-').unwrap_or((part, part));

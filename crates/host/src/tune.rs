@@ -1,13 +1,16 @@
-//! Shows what a machine lacks for an onion service, changes it, checks it, and
-//! puts it back.
+//! The work behind `rustbalance tune`: compares the kernel's settings with those that an onion
+//! service needs, changes them, and can restore them.
 //!
-//! ```text
-//!   tuning/*.toml --profile--> settings --attribute--> files of the kernel --plan--> lines
-//!                                                                                   |
-//!              originals (on disk) <---noted before the first write--- change: apply, rollback
-//! ```
+//! | module | job |
+//! |---|---|
+//! | [`profile`] | reads the wanted settings, the *profile*, from `tuning/*.toml` |
+//! | [`machine`] | describes the machine's CPUs and network cards |
+//! | `attribute` | finds the kernel files and parameters that hold a setting on this machine |
+//! | [`plan`](mod@plan) | compares their current values with the wanted values |
+//! | [`change`] | applies a plan, or rolls it back; no other module writes to the kernel |
+//! | [`originals`] | saves the original values on disk before the first write, for a rollback |
 //!
-//! `doctor` reads the same plan. Only `change` writes to the kernel.
+//! `rustbalance doctor` reports from the same plan, through the functions in this file.
 
 mod attribute;
 pub mod change;
@@ -32,15 +35,16 @@ use self::machine::Machine;
 use self::plan::{PlanLine, TuneStep, plan};
 use self::profile::Profile;
 
-/// The command that mends what a plan finds.
-pub const MEND: &str = "sudo rustbalance tune apply";
+/// The command that applies the changes of a plan. Messages to the operator quote it.
+pub const APPLY_COMMAND: &str = "sudo rustbalance tune apply";
 
-/// What `apply` would change on this machine, for `doctor`: each setting once, with its values.
-pub fn wanting(config: Option<&Config>) -> Vec<String> {
+/// Describes each setting that `tune apply` would change on this machine, with its current and its
+/// wanted value.
+pub fn pending_changes(config: Option<&Config>) -> Vec<String> {
     let machine = Machine::at(Path::new("/"), config);
     let mut lines = plan(&Profile::built_in(), &machine, false);
     lines.retain(|line| line.step == TuneStep::Change);
-    lines.dedup_by(|one, before| one.name == before.name);
+    lines.dedup_by(|line, previous| line.name == previous.name);
     let text = |line: &PlanLine| {
         let now = line.now.as_deref().unwrap_or("?");
         format!("{} = {now}, wanted {}", line.name, line.wanted)
@@ -48,10 +52,10 @@ pub fn wanting(config: Option<&Config>) -> Vec<String> {
     lines.iter().map(text).collect()
 }
 
-/// The number that the profile wants of a setting, for `doctor`.
+/// Returns the number that the built-in profile wants for the setting `name`.
 ///
 /// # Panics
-/// Where there is no such number: a test of `doctor` asks for each.
-pub fn wanted(name: &str) -> u64 {
+/// If the profile has no number for `name`. A test covers each name that `doctor` passes.
+pub fn wanted_number(name: &str) -> u64 {
     Profile::built_in().number(name).expect("tuning/*.toml has a number for it")
 }

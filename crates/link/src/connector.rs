@@ -1,5 +1,7 @@
-//! The TLS connector and stream that arti uses for a link. The stream is arti's end of a
-//! [`SharedLink`].
+//! Implements arti's TLS traits for a *link*, a TLS connection to a relay. [`Connector`] does the
+//! TLS handshake and puts the connection into a [`SharedLink`], which arti shares with
+//! RustBalance's own circuit code. arti gets a [`LinkTls`], a plaintext stream that carries only
+//! arti's cells.
 
 use std::borrow::Cow;
 use std::io;
@@ -18,7 +20,7 @@ use crate::{replay, tls};
 /// The stream on which arti reads and writes a link's cells.
 pub struct LinkTls {
     stream: LinkPipe,
-    /// The relay's TLS certificate, which its CERTS cell has to name.
+    /// The relay's TLS certificate. arti checks it against the relay's CERTS cell.
     certificate: Option<Vec<u8>>,
 }
 
@@ -50,8 +52,8 @@ impl AsyncWrite for LinkTls {
     }
 }
 
-// Socket options are not passed on: `LinkStream::open` sets TCP_NOTSENT_LOWAT, regardless of the
-// consensus's KIST parameters.
+// arti cannot set socket options through this stream, so the consensus's KIST parameters have no
+// effect. `LinkStream::open` sets TCP_NOTSENT_LOWAT itself.
 impl StreamOps for LinkTls {}
 
 impl CertifiedConn for LinkTls {
@@ -83,6 +85,8 @@ impl TlsConnector<LinkStream> for Connector {
         mut stream: LinkStream,
         sni_hostname: &str,
     ) -> io::Result<LinkTls> {
+        // In an upgrade, arti may be adopting a link that the old process opened. Such a link needs
+        // no TLS handshake.
         if let Some((stream, certificate)) = replay::take_stream() {
             return Ok(LinkTls { stream, certificate: Some(certificate) });
         }

@@ -1,9 +1,9 @@
-//! Observes the cells of a link in both directions, and records in the link's [`FirstHop`] the
-//! relay's identity and how the relay answers CREATE cells. No cell is changed.
+//! Observes the cells of a link to a relay, in both directions, and changes none. It records two
+//! facts in the link's [`FirstHop`]: the relay's identity, and how the relay answers CREATE cells.
 //!
-//! Neither fact is available otherwise. arti does not expose the refusals of circuits that it
-//! builds for itself. A socket's address does not identify the relay behind an `outbound_proxy`.
-//! Cells are as in tor-spec, "Cell format"; certificates as in cert-spec.
+//! Neither fact is available otherwise. arti does not report when a relay refuses one of arti's own
+//! circuits. If the link goes through an `outbound_proxy`, the socket's address does not identify
+//! the relay. The formats are those of tor-spec, "Cell format", and of cert-spec.
 //!
 //! The identity is taken from the first CERTS cell, which is the cell that arti verifies. It is
 //! recorded only after arti has accepted the handshake by sending NETINFO.
@@ -56,8 +56,8 @@ pub(crate) struct FirstHopObserver {
     claimed_identity: Option<Option<RelayIdentity>>,
     unanswered: UnansweredCreates,
     first_hop: FirstHop,
-    /// The shared record from which other components read `first_hop`; `None` if the link was
-    /// opened on a thread that is neither a data core nor the control core.
+    /// The shared record from which other components read `first_hop`. It is `None` if the link was
+    /// not opened on one of RustBalance's main threads (a data core or the control core).
     record: Option<Arc<LinkRecord>>,
 }
 
@@ -78,7 +78,8 @@ impl FirstHopObserver {
         self.first_hop.is_guard = true;
     }
 
-    /// Forgets the pending CREATEs, whose answers may go to the other process of an upgrade.
+    /// Forgets the unanswered CREATEs. Called in an upgrade, where old and new process share the
+    /// link, and the answers may reach the other process.
     pub(crate) fn forget_unanswered(&mut self) {
         self.unanswered = UnansweredCreates::default();
         self.first_hop.silent_since = None;
@@ -88,11 +89,12 @@ impl FirstHopObserver {
     /// Records a cell from the relay.
     #[inline]
     pub(crate) fn received(&mut self, LinkCell { circuit, command, bytes }: LinkCell<'_>) {
-        // Release builds have no trace level.
+        // This costs nothing in release builds, which compile out the trace level.
         tracing::trace!(circuit, command, "a cell has come");
         match command {
             CERTS if self.claimed_identity.is_none() => {
-                self.claimed_identity = Some(identity(&bytes[BODY_AT + 2..]).ok().flatten())
+                // The body of a variable-length cell follows a two-byte length.
+                self.claimed_identity = Some(parse_identity(&bytes[BODY_AT + 2..]).ok().flatten())
             }
             CREATED2 if self.unanswered.remove(circuit) => {
                 self.first_hop.created_at = Some(time::now())
@@ -113,6 +115,7 @@ impl FirstHopObserver {
         match command {
             NETINFO => self.first_hop.relay = self.claimed_identity.flatten(),
             CREATE2 | CREATE_FAST => {
+                // Multi-hop circuits begin with CREATE2, directory requests with CREATE_FAST.
                 self.first_hop.is_guard |= command == CREATE2;
                 self.first_hop.is_dir_cache |= command == CREATE_FAST;
                 self.first_hop.silent_since.get_or_insert_with(time::now);
@@ -124,7 +127,8 @@ impl FirstHopObserver {
         self.update_record();
     }
 
-    /// Copies the current `first_hop` to the shared record.
+    /// Updates the times in `first_hop` that depend on the unanswered CREATEs: `late_at` if the
+    /// oldest was overdue, and `asked_at`. Then copies `first_hop` to the shared record.
     fn update_record(&mut self) {
         let now = time::now();
         if self.first_hop.is_late(now) {
@@ -138,7 +142,7 @@ impl FirstHopObserver {
 }
 
 /// Parses the relay's Ed25519 identity from the body of a CERTS cell.
-fn identity(certs: &[u8]) -> tor_bytes::Result<Option<RelayIdentity>> {
+fn parse_identity(certs: &[u8]) -> tor_bytes::Result<Option<RelayIdentity>> {
     let mut certs = Reader::from_slice(certs);
     for _ in 0..certs.take_u8()? {
         let (kind, length) = (certs.take_u8()?, certs.take_u16()?);

@@ -1,18 +1,21 @@
-//! The entry point of the fuzz target `tls_record`. Unit tests replay its corpus.
+//! The entry point of the fuzz target `tls_record`, which tests the decryption of TLS records on a
+//! link to a relay. `fuzz/` calls it, and unit tests replay the fuzz corpus through it.
 
 use crate::tls::keys::{TlsSuite, TrafficKeys};
 use crate::tls::{Plaintext, RecordLayer, SealedBytes};
 
-/// Feeds a record layer the bytes of a simulated relay, and returns whether every record was
-/// accepted. The input's first byte selects the cipher suite, and the second the size of the pieces
-/// in which bytes are received. The rest are the relay's steps: it seals a record with arbitrary
-/// content and type, updates its keys, flips a bit, or sends raw bytes.
+/// Feeds a [`RecordLayer`] the bytes of a simulated relay, and returns whether every record was
+/// accepted. The input's first byte selects the cipher suite. The second selects the size of the
+/// pieces in which the bytes are received. The remaining bytes encode the relay's steps. In each
+/// step the relay encrypts a record with arbitrary content and type, updates its keys, flips a bit,
+/// or sends raw bytes.
 ///
 /// # Panics
-/// If the record layer yields data that the relay has not sent, or if the piece size or an export
-/// and import of the state changes the outcome.
+/// If the record layer yields data that the relay has not sent. Also if the outcome depends on the
+/// piece size, or on exporting and re-importing the layer's state between pieces.
 pub fn tls_record(input: &[u8]) -> bool {
     let [suite, piece_size, steps @ ..] = input else { return false };
+    // Also try the whole input as an exported state: a malformed state must not cause a panic.
     if let Some(mut imported) = RecordLayer::import(input) {
         let _ = imported.open(&mut steps.to_vec(), &mut Plaintext::default());
     }
@@ -21,7 +24,7 @@ pub fn tls_record(input: &[u8]) -> bool {
         let suite = TlsSuite::new(0x1301 + u16::from(suite % 3)).expect("there are three suites");
         TrafficKeys::new(suite, secret.into(), 0)
     };
-    let (wire, sent) = play_relay(keys(), steps);
+    let (wire, sent) = simulate_relay(keys(), steps);
     let [whole, in_pieces] = [usize::MAX, usize::from(*piece_size) + 1].map(|piece_bytes| {
         let mut layer = RecordLayer::new(keys(), keys());
         let mut data = Vec::new();
@@ -43,25 +46,30 @@ pub fn tls_record(input: &[u8]) -> bool {
     whole.1.is_ok()
 }
 
-/// Simulates the relay. Returns the bytes on the wire, and the application data sealed in them.
-fn play_relay(mut keys: TrafficKeys, mut steps: &[u8]) -> (Vec<u8>, Vec<u8>) {
+/// Simulates the relay. Returns the bytes on the wire, and the application data that is encrypted
+/// in them.
+fn simulate_relay(mut keys: TrafficKeys, mut steps: &[u8]) -> (Vec<u8>, Vec<u8>) {
     let (mut wire, mut sent): (Vec<u8>, Vec<u8>) = Default::default();
-    while let [operation, kind, length, rest @ ..] = steps {
+    // `argument` is a record's content type or, for a bit flip, the distance from the end of
+    // `wire`.
+    while let [operation, argument, length, rest @ ..] = steps {
         let content;
         (content, steps) = rest.split_at(rest.len().min((*length).into()));
         let mut sealed = SealedBytes::default();
         match operation % 8 {
             0 => keys.update(),
             1 => wire.extend(content),
-            2 => wire.iter_mut().nth_back((*kind).into()).into_iter().for_each(|byte| *byte ^= 1),
+            2 => {
+                wire.iter_mut().nth_back((*argument).into()).into_iter().for_each(|byte| *byte ^= 1)
+            }
             _ => {
-                let mut inner = content.repeat(if *operation == u8::MAX { 128 } else { 1 });
-                keys.seal_message(*kind, &mut sealed, &inner);
+                let mut plaintext = content.repeat(if *operation == u8::MAX { 128 } else { 1 });
+                keys.seal_message(*argument, &mut sealed, &plaintext);
                 // Trailing zeros are padding, and the last non-zero byte is the content type. 23 is
                 // application data.
-                inner.push(*kind);
-                while inner.pop_if(|byte| *byte == 0).is_some() {}
-                sent.extend(inner.strip_suffix(&[23]).unwrap_or_default());
+                plaintext.push(*argument);
+                while plaintext.pop_if(|byte| *byte == 0).is_some() {}
+                sent.extend(plaintext.strip_suffix(&[23]).unwrap_or_default());
             }
         }
         wire.extend(sealed.to_wire());

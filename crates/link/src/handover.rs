@@ -1,15 +1,19 @@
-//! Passes the open links of a process to the new process of an upgrade. Opening a second link
-//! instead could trigger a guard's denial-of-service defence.
+//! In an upgrade, passes the old process's open links (TLS connections to relays) to the new
+//! process. Opening a second link to a guard instead could trigger the guard's denial-of-service
+//! defence.
+//!
+//! For a while both processes use each link. One of them has the socket. The other is a *guest*: it
+//! sends and receives its cells through the first, as `shared::connection::forwarding` describes.
 //!
 //! 1. The old process [offers](offer_all) each link, and the new one
 //!    [becomes a guest](InheritedLinks::receive) on it.
 //! 2. The new process's arti [verifies](verify_inherited) each link by its recorded handshake.
-//! 3. Once it is ready, the new process [takes](InheritedLinks::take) the sockets and the TLS
-//!    states, and the old one is the guest until it ends.
+//! 3. Once it is ready, the new process [takes over](InheritedLinks::take_over) the sockets and the
+//!    TLS states. The old process is then the guest until it exits.
 //!
-//! A *guest* sends and receives its cells through the process that has the link's socket;
-//! `shared::connection::forwarding` describes that protocol. The functions here must be called on a
-//! core, and act on the links of the whole process.
+//! The functions here act on the links of the whole process. They must be called on a *core*, one
+//! of RustBalance's executor threads. A *stack* is one set of arti's link, guard and circuit
+//! managers; a process may have several, and each link belongs to one.
 
 #[cfg(test)]
 mod tests;
@@ -40,11 +44,11 @@ pub const VERSION: u32 = 1;
 pub struct InheritedLinks {
     links: Vec<Arc<SharedLink>>,
     /// Set if one of the links to a guard closes before this process has taken it over.
-    lost: Arc<LostGuardLink>,
+    lost_guard: Arc<LostGuardLink>,
 }
 
-/// Describes an inherited link. The caller makes arti dial this relay; arti then verifies and
-/// adopts the link instead of opening a new one.
+/// Describes an inherited link to the caller of [`verify_inherited`]. The caller makes arti dial
+/// this relay; arti then verifies and adopts the link instead of opening a new one.
 pub struct InheritedLink {
     /// The relay's identity.
     pub relay: RelayIdentity,
@@ -54,28 +58,30 @@ pub struct InheritedLink {
     pub is_direct: bool,
 }
 
-/// Whether every link to a guard can pass to another process.
+/// Whether every link to a guard can be handed over to another process. A link that uses TLS 1.2
+/// cannot.
 pub fn can_pass_guards() -> bool {
     all_guard_links(LinkConnection::can_hand_over)
 }
 
-/// Whether every link to a guard is shared with the other process: no such link has opened since
-/// the offer, and no dial is in progress.
+/// Whether every link to a guard is shared with the other process of the upgrade. Returns false if
+/// a link to a guard has opened after [`offer_all`], or if a connection to a relay is being opened.
 pub fn shares_all_guards() -> bool {
     !is_dialling() && all_guard_links(|connection| connection.is_guest() || connection.has_guest())
 }
 
-/// Offers each verified link that can be passed on, then sends an empty message to end the list.
+/// Called in the old process. Sends an offer on `stream` for each link that arti has verified and
+/// that can be handed over. An empty message ends the list.
 pub async fn offer_all(stream: UnixStream) -> io::Result<()> {
-    let until = time::now() + Duration::from_secs(limits::OFFER_DIAL_SECONDS_MAX);
-    while is_dialling() && time::now() < until {
+    let deadline = time::now() + Duration::from_secs(limits::OFFER_DIAL_SECONDS_MAX);
+    while is_dialling() && time::now() < deadline {
         time::sleep(Duration::from_millis(10)).await;
     }
     let links: Vec<_> = shared_links().collect();
-    exchange(stream, move |stream| {
+    transfer_blocking(stream, move |stream| {
         for (record, link) in links {
             let offered = link.with_connection(|connection| {
-                let offer = describe(&record, connection)?;
+                let offer = build_offer(&record, connection)?;
                 Some((offer, connection.add_guest()))
             });
             if let Some((offer, sockets)) = offered.flatten() {
@@ -96,9 +102,10 @@ pub fn remove_guests() {
 }
 
 impl InheritedLinks {
-    /// Become a guest on each link that the old process offers.
+    /// Called in the new process. Reads the old process's offers from `stream`, and becomes a guest
+    /// on each offered link.
     pub async fn receive(stream: UnixStream) -> io::Result<InheritedLinks> {
-        let mut offers = exchange(stream, receive_offers).await?;
+        let mut offers = transfer_blocking(stream, receive_offers).await?;
         // Assign links round-robin, guards first, so that a stack's guards get different cores.
         offers.sort_by_key(|(offer, _)| (offer.stack, !offer.is_guard));
         let mut inherited = InheritedLinks::default();
@@ -106,38 +113,41 @@ impl InheritedLinks {
             let cores = cores_of_stack(offer.stack);
             let core = index.checked_rem(cores.len()).map(|at| &cores[at]);
             let core = core.ok_or_else(|| io::Error::other("a Tor stack has no data core"))?;
-            let lost = if offer.is_guard { Arc::downgrade(&inherited.lost) } else { Weak::new() };
-            let (done, link) = oneshot::channel();
-            core.spawn(async move { drop(done.send(inherit(offer, sockets, lost))) });
-            inherited.links.push(link.await.map_err(io::Error::other)??);
+            let lost =
+                if offer.is_guard { Arc::downgrade(&inherited.lost_guard) } else { Weak::new() };
+            let (sender, receiver) = oneshot::channel();
+            core.spawn(async move { drop(sender.send(inherit(offer, sockets, lost))) });
+            inherited.links.push(receiver.await.map_err(io::Error::other)??);
         }
         Ok(inherited)
     }
 
-    /// Whether a link to a guard has closed before this process took it over. This process then
-    /// dials no guard until `self` is dropped.
+    /// Whether a link to a guard has closed before this process took it over. After such a loss,
+    /// this process opens no link to a guard until `self` is dropped.
     pub fn has_lost_guard(&self) -> bool {
-        self.lost.get().is_some()
+        self.lost_guard.get().is_some()
     }
 
-    /// Asks the old process for the socket and the TLS state of each link, without waiting. A link
-    /// whose writes are stalled is handed over once they have been flushed.
-    pub fn take(&self) {
+    /// Asks the old process for the socket and the TLS state of each link, and returns without
+    /// waiting; poll [`InheritedLinks::are_taken_over`] for the result. The old process hands a
+    /// link over only after it has flushed the link's pending writes.
+    pub fn take_over(&self) {
         for link in &self.links {
             link.with_connection(LinkConnection::ask_for_state);
         }
     }
 
     /// Whether each link has been taken over or has closed.
-    pub fn are_taken(&self) -> bool {
-        let is_guest = |link: &Arc<SharedLink>| link.with_connection(|open| open.is_guest());
+    pub fn are_taken_over(&self) -> bool {
+        let is_guest =
+            |link: &Arc<SharedLink>| link.with_connection(|connection| connection.is_guest());
         !self.links.iter().any(|link| is_guest(link) == Some(true))
     }
 }
 
-/// Calls `dial` once for each inherited link of a stack. `dial` must poll arti's dial of the relay
-/// once; that poll replays the handshake and gives arti the link. A link that arti does not accept
-/// is closed.
+/// Makes the arti of `stack` verify and adopt its inherited links. Calls `dial` for each link.
+/// `dial` must ask arti for a link to the relay, and poll that future once. During that poll, the
+/// recorded handshake is replayed to arti. A link that arti does not accept is closed.
 pub fn verify_inherited(stack: u16, mut dial: impl FnMut(InheritedLink)) {
     for (record, link) in shared_links().filter(|(record, _)| record.stack == stack) {
         let relay = link.unverified_relay.lock().unwrap_or_else(PoisonError::into_inner).take();
@@ -154,6 +164,7 @@ pub fn verify_inherited(stack: u16, mut dial: impl FnMut(InheritedLink)) {
     }
 }
 
+/// Returns the open links of this process, each with the record that names its stack and its relay.
 fn shared_links() -> impl Iterator<Item = (Arc<LinkRecord>, Arc<SharedLink>)> {
     let records = open_links().into_iter();
     records.filter_map(|record| link_record::shared_link(&record).map(|link| (record, link)))
@@ -166,7 +177,7 @@ fn all_guard_links(check: fn(&mut LinkConnection) -> bool) -> bool {
 }
 
 /// Builds a link's offer. Returns `None` if the link is not verified or cannot be handed over.
-fn describe(record: &LinkRecord, connection: &mut LinkConnection) -> Option<LinkOffer> {
+fn build_offer(record: &LinkRecord, connection: &mut LinkConnection) -> Option<LinkOffer> {
     let relay = record.first_hop().relay.filter(|_| connection.can_hand_over())?;
     let is_guard = connection.leads_to_guard();
     let transcript = connection.transcript();
@@ -194,7 +205,9 @@ fn receive_offers(stream: &UnixStream) -> io::Result<Vec<(LinkOffer, [OwnedFd; 2
     }
 }
 
-/// Start an offered link on the calling core.
+/// Starts this process's guest end of an offered link, on the calling core. Cells pass through the
+/// socket `unix` until this process takes over `tcp`, the socket to the relay. `lost` is set if the
+/// link closes before that.
 fn inherit(
     offer: LinkOffer,
     [unix, tcp]: [OwnedFd; 2],
@@ -208,7 +221,7 @@ fn inherit(
 }
 
 /// Runs `transfer`, which sends or receives on `stream`, on a blocking thread and with timeouts.
-async fn exchange<T: Send + 'static>(
+async fn transfer_blocking<T: Send + 'static>(
     stream: UnixStream,
     transfer: impl FnOnce(&UnixStream) -> io::Result<T> + Send + 'static,
 ) -> io::Result<T> {

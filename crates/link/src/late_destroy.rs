@@ -1,10 +1,11 @@
-//! Delays the DESTROY cells for arti by [`limits::DESTROY_HELD_MS`].
+//! Holds back each DESTROY cell that a relay sends on one of arti's circuits, and passes it to arti
+//! [`limits::DESTROY_HELD_MS`] later. This works around a race in arti.
 //!
-//! tor-proto 0.47 closes a link, with all its circuits, if a DESTROY arrives for a circuit that has
-//! just ended on our side, before the link's reactor has handled that end (arti's issue 269; the
-//! log shows "Programming error"). Both sides often end a circuit for the same reason at the same
-//! time, and a client can cause that on purpose. The delay gives the reactor time to handle the
-//! local end first.
+//! The race: a circuit has just ended on our side, arti's reactor for the link has not yet handled
+//! that end, and a DESTROY for the circuit arrives. tor-proto 0.47 then closes the link with all
+//! its circuits (arti's issue 269; the log shows "Programming error"). Both sides often end a
+//! circuit for the same reason at the same time, and a client can cause that on purpose. The delay
+//! gives the reactor time to handle the local end first.
 
 use std::collections::VecDeque;
 use std::time::{Duration, Instant};
@@ -19,9 +20,10 @@ use crate::limits;
 pub(crate) struct LateDestroys(VecDeque<(Instant, [u8; BODY_AT + 1])>);
 
 impl LateDestroys {
+    /// Queues a received DESTROY cell until its delay has passed.
     pub(crate) fn hold(&mut self, cell: &[u8], now: Instant) {
         let due = now + Duration::from_millis(limits::DESTROY_HELD_MS);
-        self.0.extend(cell.first_chunk().map(|start| (due, *start)));
+        self.0.extend(cell.first_chunk().map(|head| (due, *head)));
     }
 
     /// Returns when the oldest cell is due.
@@ -32,11 +34,11 @@ impl LateDestroys {
     /// Appends the due cells to `for_arti`. If too many cells are waiting, the oldest are released
     /// early.
     pub(crate) fn release(&mut self, for_arti: &mut Vec<u8>, now: Instant) {
-        while let Some((due, start)) = self.0.front()
+        while let Some((due, head)) = self.0.front()
             && (*due <= now || self.0.len() > limits::DESTROYS_HELD_MAX)
         {
-            for_arti.extend_from_slice(start);
-            for_arti.resize(for_arti.len() + CELL_BYTES - start.len(), 0);
+            for_arti.extend_from_slice(head);
+            for_arti.resize(for_arti.len() + CELL_BYTES - head.len(), 0);
             self.0.pop_front();
         }
     }

@@ -1,5 +1,10 @@
-//! Links to relays. arti opens a link through [`CoreRuntime`] and verifies its relay; from the end
-//! of the TLS handshake on, the link's records and cells are handled here.
+//! Links: the TLS connections to Tor relays, which the specifications call channels. arti opens a
+//! link through [`CoreRuntime`] and verifies the relay's identity. After the TLS handshake, this
+//! crate encrypts and decrypts the link's TLS records, and routes its cells.
+//!
+//! arti shares each link with RustBalance's own circuit *engines*, which build clients' circuits
+//! and carry their cells. Each data core (a pinned thread) has one engine. `LinkPipe` is arti's end
+//! of a link, and `LinkPort` is an engine's end.
 //!
 //! ```text
 //!   arti's reactor <--> LinkPipe <--.
@@ -7,9 +12,8 @@
 //!   engine, core 1 <--> LinkPort <--'
 //! ```
 //!
-//! [`multiplexer`] and [`tls::RecordLayer`] have no I/O. [`shared`] joins them with the socket.
-//! In an upgrade, [`handover`] passes open links to the new process. An *engine* is RustBalance's
-//! circuit engine, of which each data core has one.
+//! [`multiplexer`] and [`tls::RecordLayer`] do no I/O; [`shared`] connects them to the socket. In
+//! an upgrade, [`handover`] passes open links to the new process.
 
 mod connector;
 mod creates;

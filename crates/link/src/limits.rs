@@ -1,4 +1,8 @@
-//! The bounds of this crate, and the relations between them.
+//! Size limits and timeouts for links, the TLS connections to relays.
+//!
+//! arti shares a link with RustBalance's circuit *engines*, one on each core (a pinned thread). An
+//! engine gives the link its outgoing cells in *batches*. In an upgrade, the old process *offers*
+//! its links to the new process, and for a while both use them.
 
 use rustbalance_circuit::cell::CELL_BYTES;
 pub(crate) use rustbalance_runtime::limits::{DESTROY_HELD_MS, DESTROYS_HELD_MAX};
@@ -15,53 +19,59 @@ pub(crate) const RECORDS_PER_KEY_MAX: u64 = 1 << 24;
 /// records. One more closes the link.
 pub(crate) const IDLE_RECORDS_MAX: u8 = 64;
 
-/// The maximum number of an engine's cells in one TLS write. It determines the record lengths.
+/// The maximum number of an engine's cells in one TLS write. This number determines the lengths of
+/// the TLS records on the wire.
 pub(crate) const WRITE_CELLS_MAX: usize = 63;
 
-/// The maximum number of cells in a batch from an engine to a link: about one SENDME increment for
-/// each of eight circuits.
+/// The maximum number of cells in a batch. It lets eight circuits each send about one SENDME
+/// increment.
 pub const BATCH_CELLS_MAX: usize = 4 * WRITE_CELLS_MAX;
 
-/// The space after a batch's cells for its records' headers and tags, and for a KeyUpdate.
+/// The space that is reserved after a batch's cells for TLS: record headers, authentication tags
+/// and a KeyUpdate.
 pub(crate) const BATCH_TLS_BYTES_MAX: usize = 256;
 
-/// The maximum number of batches that an engine may queue for a link of another core. At the limit
-/// the engine stops encrypting: a deeper queue would hide the link's speed from congestion control.
+/// The maximum number of batches that an engine may queue for a link that runs on another core. At
+/// the limit the engine stops encrypting cells. A deeper queue would hide the link's speed from
+/// congestion control.
 pub(crate) const BATCHES_OUTWARD_MAX: usize = 2;
 
 /// Reading from a link pauses while this many bytes wait for one engine or for arti.
 pub(crate) const UNDELIVERED_BYTES_MAX: usize = 1024 * CELL_BYTES;
 
-/// An engine's queue holds runs of consecutive cells. Up to this many runs point into receive
-/// buffers, and so keep those allocated. Further runs are copied.
+/// Received cells are queued for an engine in *runs* of consecutive cells. Up to this many queued
+/// runs are references into the receive buffers, which keeps those buffers allocated. Further runs
+/// are copied.
 pub(crate) const SHARED_RUNS_MAX: usize = 64;
 
 /// arti's writes wait while this many of its bytes are queued for a link.
 pub(crate) const ARTI_BYTES_MAX: usize = 64 * 1024;
 
 /// The maximum number of reads or writes before a link's task yields to the core's other tasks.
-pub(crate) const TURNS_MAX: usize = 16;
+pub(crate) const IO_CALLS_PER_POLL_MAX: usize = 16;
 
 /// The maximum number of engines on one link: for each core, one running and one shutting down. A
 /// further engine gets no circuit on the link.
 pub(crate) const ENGINES_MAX: usize = 2 * INSTANCES_MAX as usize;
 
-/// A circuit ID is not used again for this long after a DESTROY, and its cells are dropped.
+/// For this long after a DESTROY, the circuit's ID is not reused, and cells that arrive for it are
+/// dropped.
 pub(crate) const ID_HELD_SECONDS: u64 = 60;
 
-/// Reading from a link pauses while the other process of an upgrade has no room for its cells.
-/// After this time, that process loses its circuits on the link.
+/// In an upgrade, the process that has a link's socket forwards cells to the other process, the
+/// *guest*. Reading from the link pauses while the guest accepts no more cells. If such a pause
+/// lasts this long, the guest loses its circuits on the link.
 pub(crate) const GUEST_STALL_MS_MAX: u64 = 3_000;
 
 /// The timeout of each read and write while the links are offered. A timeout fails the upgrade.
 pub(crate) const OFFER_SECONDS_MAX: u64 = 10;
 
-/// In an upgrade, the longest wait for dials in progress before the links are offered to the new
-/// process. A link that opens later is not offered.
+/// Before it offers its links, the old process waits at most this long for links that are still
+/// being opened. A link that opens later is not offered.
 pub(crate) const OFFER_DIAL_SECONDS_MAX: u64 = 3;
 
-/// The maximum size of a link's exported state, which has four bytes for each circuit ID. A larger
-/// state closes the link.
+/// The maximum size of the state that is passed to the new process with a link. The state has four
+/// bytes for each circuit ID. If it is larger, the link is closed.
 pub(crate) const LINK_STATE_BYTES_MAX: usize = 64 << 20;
 
 const _: () = assert!(WRITE_CELLS_MAX * CELL_BYTES <= 2 * RECORD_DATA_BYTES_MAX);

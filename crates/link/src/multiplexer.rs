@@ -1,5 +1,7 @@
-//! Shares one link to a relay, by circuit ID, between arti and the circuit engines of several cores
-//! (the *parties*). A second link could trigger the relay's denial-of-service defence.
+//! Routes the cells of one link (a TLS connection to a relay) by circuit ID, so that several
+//! *parties* can share the link. The parties are arti and RustBalance's own circuit *engines*, one
+//! on each data thread. They share it because a second link could trigger the relay's
+//! denial-of-service defence.
 //!
 //! Each party chooses its IDs at random from the whole range, so the relay cannot tell the parties
 //! apart. An ID belongs to the party that sent its CREATE, until a DESTROY in either direction. A
@@ -32,12 +34,13 @@ pub enum LinkParty {
     Engine(u32),
 }
 
-/// Takes the cells that a [`Multiplexer`] has routed.
+/// The callbacks through which a [`Multiplexer`] delivers and reports cells.
 pub trait CellSink {
     /// Called with a received cell for `party`. An engine gets only cells of fixed length.
     fn received(&mut self, party: LinkParty, cell: LinkCell<'_>);
 
-    /// Called when a CREATE of `party` is not sent. `destroy` is the answer for that party.
+    /// Called when a CREATE of `party` is not sent because its circuit ID is not free. `destroy` is
+    /// a locally made DESTROY that must be delivered to `party` as the answer.
     fn refused(&mut self, party: LinkParty, destroy: LinkCell<'_>);
 
     /// Called with each cell that a party sends to the relay.
@@ -55,7 +58,8 @@ pub struct Multiplexer {
     ids: Ids,
     /// The padding timer.
     padding: Padding,
-    /// Whether an earlier process did the handshake. If so, arti's handshake cells are not sent.
+    /// Whether the link was inherited from the old process of an upgrade. That process has done the
+    /// handshake, so arti's handshake cells are not sent to the relay.
     is_inherited: bool,
 }
 
@@ -64,7 +68,8 @@ pub struct Multiplexer {
 struct Ids {
     /// The owner of each ID; `None` while the ID is held back from reuse after its DESTROY.
     owners: HashMap<u32, Option<LinkParty>>,
-    /// The held IDs with their expiry times, the earliest first.
+    /// The IDs that are held back from reuse, each with the time at which it becomes free; the
+    /// earliest first.
     held: VecDeque<(Instant, u32)>,
 }
 
@@ -73,16 +78,17 @@ impl Multiplexer {
     pub fn receive(&mut self, bytes: &[u8], now: Instant, sink: &mut impl CellSink) {
         let ids = &mut self.ids;
         // Cache the last lookup: the cells of a circuit often follow each other.
-        let mut last = None;
+        let mut last_lookup = None;
         self.inward.read(bytes, |cell| {
-            let owner = match last {
+            let owner = match last_lookup {
                 Some((circuit, owner)) if circuit == cell.circuit => owner,
                 _ => ids.owners.get(&cell.circuit).copied().unwrap_or(Some(LinkParty::Arti)),
             };
-            last = Some((cell.circuit, owner));
+            last_lookup = Some((cell.circuit, owner));
+            // Drop the cells of a circuit that was recently destroyed.
             let Some(owner) = owner else { return };
             if cell.command == command::DESTROY && ids.destroy(cell.circuit, owner, now) {
-                last = None;
+                last_lookup = None;
             }
             sink.received(owner, cell);
         });
@@ -116,17 +122,17 @@ impl Multiplexer {
         sink: &mut impl CellSink,
     ) {
         let (cells, _) = wire.as_chunks_mut::<CELL_BYTES>();
-        let mut kept = 0;
+        let mut kept_count = 0;
         for at in 0..cells.len() {
             if self.ids.admit(LinkParty::Engine(engine), LinkCell::new(&cells[at]), now, sink) {
-                if kept < at {
-                    cells[kept] = cells[at];
+                if kept_count < at {
+                    cells[kept_count] = cells[at];
                 }
-                kept += 1;
+                kept_count += 1;
             }
         }
-        wire.truncate(kept * CELL_BYTES);
-        if kept > 0 {
+        wire.truncate(kept_count * CELL_BYTES);
+        if kept_count > 0 {
             self.padding.note_sent(now);
         }
     }
@@ -150,7 +156,8 @@ impl Multiplexer {
     }
 
     /// Takes over the link's padding from arti, whose timer sees only arti's own cells. `range` is
-    /// the consensus's `nf_ito_low` and `nf_ito_high`.
+    /// the shortest and the longest idle time before a PADDING cell: the consensus's `nf_ito_low`
+    /// and `nf_ito_high`.
     pub fn take_over_padding(&mut self, range: (Duration, Duration)) {
         self.padding.range = Some(range);
     }
@@ -198,11 +205,11 @@ impl Ids {
 
     /// Handles a DESTROY: if `party` owns `id`, holds the ID back from reuse and returns true.
     fn destroy(&mut self, id: u32, party: LinkParty, now: Instant) -> bool {
-        let is_own = self.owners.get(&id) == Some(&Some(party));
-        if is_own {
+        let is_owner = self.owners.get(&id) == Some(&Some(party));
+        if is_owner {
             self.hold(id, now);
         }
-        is_own
+        is_owner
     }
 
     /// Keeps `id` from being reused for `ID_HELD_SECONDS`.
@@ -211,12 +218,13 @@ impl Ids {
         self.held.push_back((now + Duration::from_secs(limits::ID_HELD_SECONDS), id));
     }
 
-    /// Free the IDs that were held for long enough.
+    /// Frees the IDs that have been held back for long enough.
     fn expire(&mut self, now: Instant) {
         while let Some(&(until, id)) = self.held.front()
             && until <= now
         {
-            // A held ID may be in use again, after the import of another process's state.
+            // A held ID may have an owner again, if an upgrade has imported the other process's
+            // IDs.
             if self.owners.get(&id) == Some(&None) {
                 self.owners.remove(&id);
             }

@@ -1,11 +1,12 @@
-//! The message in which the old process of an upgrade offers one link:
+//! In an upgrade, the old process offers its open links to the new process. This module encodes and
+//! decodes the message that describes one link, a [`LinkOffer`]:
 //!
 //! ```text
-//!   stack: 2 | is_direct | is_guard | relay: 32 | age in ms: 8 | address | certificate | cells
+//!   stack: 2 | is_direct | is_guard | relay: 32 | age in ms: 8 | peer | certificate | cells
 //! ```
 //!
 //! Sizes are in bytes, and each flag has one byte. The last three fields each have a four-byte
-//! length prefix. The address is text.
+//! length prefix. `peer` is written as text.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -13,16 +14,19 @@ use std::time::Duration;
 use rustbalance_runtime::first_hop::RelayIdentity;
 use tor_bytes::Reader;
 
-/// The description of an open link, from which the new process replays the handshake.
+/// The description of an open link. The new process replays the recorded handshake to arti, so that
+/// arti verifies and adopts the link.
 pub(crate) struct LinkOffer {
-    /// The number of the Tor stack that uses the link.
+    /// The number of the Tor stack (one set of arti's managers) that uses the link.
     pub(crate) stack: u16,
     /// Whether the link was opened for one-hop circuits, in single onion mode.
     pub(crate) is_direct: bool,
+    /// Whether the old process uses the relay as a guard.
     pub(crate) is_guard: bool,
     pub(crate) relay: RelayIdentity,
     /// The time since the handshake.
     pub(crate) age: Duration,
+    /// The relay's address.
     pub(crate) peer: SocketAddr,
     /// The relay's TLS certificate.
     pub(crate) certificate: Vec<u8>,
@@ -51,14 +55,15 @@ impl LinkOffer {
             is_guard: bytes.take_u8().ok()? == 1,
             relay: bytes.extract().ok()?,
             age: Duration::from_millis(bytes.take_u64().ok()?),
-            peer: str::from_utf8(take_field(&mut bytes)?).ok()?.parse().ok()?,
-            certificate: take_field(&mut bytes)?.to_vec(),
-            cells: take_field(&mut bytes)?.to_vec(),
+            peer: str::from_utf8(take_prefixed(&mut bytes)?).ok()?.parse().ok()?,
+            certificate: take_prefixed(&mut bytes)?.to_vec(),
+            cells: take_prefixed(&mut bytes)?.to_vec(),
         })
     }
 }
 
-fn take_field<'a>(bytes: &mut Reader<'a>) -> Option<&'a [u8]> {
+/// Reads a field that has a four-byte length prefix.
+fn take_prefixed<'a>(bytes: &mut Reader<'a>) -> Option<&'a [u8]> {
     let length = bytes.take_u32().ok()?;
     bytes.take(length as usize).ok()
 }

@@ -1,6 +1,7 @@
-//! Makes arti adopt a link that is already open, after an upgrade. Inside [`replaying`], a dial
-//! opens no socket, the TLS connector returns the inherited link, and the relay's recorded cells
-//! answer arti's handshake.
+//! Makes arti adopt an open link that this process has inherited in an upgrade. arti dials the
+//! relay as usual, but inside [`replaying`] the link's original handshake is replayed: no socket is
+//! opened, the TLS connector returns the inherited link, and arti reads the cells that the relay
+//! sent in that handshake.
 //!
 //! During the replay, arti's wall clock is set back to the time of the original handshake.
 //! Otherwise the link's certificate, which C tor issues for two days, could have expired, and arti
@@ -13,7 +14,7 @@ use crate::shared::LinkPipe;
 
 /// The data for one replay.
 pub(crate) struct Replay {
-    /// arti's end of the link and the TLS certificate, until arti has taken them.
+    /// arti's end of the link, and the relay's TLS certificate. `None` once arti has taken them.
     pub(crate) stream: Option<(LinkPipe, Vec<u8>)>,
     /// The time since the handshake.
     pub(crate) age: Duration,
@@ -25,7 +26,7 @@ thread_local! {
 
 /// Calls `open` with `replay` active on this thread. `open` must make arti dial the link's relay.
 pub(crate) fn replaying<T>(replay: Replay, open: impl FnOnce() -> T) -> T {
-    /// Ends the replay after a panic too.
+    /// Ends the replay when dropped, even if `open` panics.
     struct Replaying;
     impl Drop for Replaying {
         fn drop(&mut self) {
@@ -37,12 +38,12 @@ pub(crate) fn replaying<T>(replay: Replay, open: impl FnOnce() -> T) -> T {
     open()
 }
 
-/// Returns the age of the handshake that the calling thread replays.
+/// Returns the age of the handshake that the calling thread replays; `None` outside a replay.
 pub(crate) fn age() -> Option<Duration> {
     REPLAY.try_with(|replay| Some(replay.borrow().as_ref()?.age)).ok()?
 }
 
-/// Takes [`Replay::stream`].
+/// Takes [`Replay::stream`] from the calling thread's replay. The TLS connector calls this.
 pub(crate) fn take_stream() -> Option<(LinkPipe, Vec<u8>)> {
     REPLAY.with_borrow_mut(|replay| replay.as_mut()?.stream.take())
 }

@@ -1,14 +1,16 @@
 //! Implements arti's `Runtime` as a zero-sized type.
 //!
 //! arti clones and boxes its runtime for every cell sent, which is free for a zero-sized type.
-//! Every operation uses the *calling thread's* core, so a circuit's reactor runs on the core that
-//! requested the circuit. The one exception is a link's reactor: arti spawns it on whichever core
-//! first requested the link, and [`CoreRuntime`] moves it to a data core. Left on the control
-//! core, a link would load that core with a third of a data core's work.
+//! Every operation uses the executor of the *calling thread* (its *core*), so a circuit's reactor
+//! runs on the core that requested the circuit.
 //!
-//! How a link's reactor is recognised: `spawn_obj` is `#[track_caller]` and arti's
-//! `SpawnExt::spawn` passes the location on, so the source file of the spawn is known. This holds
-//! for the pinned arti version only; when it no longer does, the test
+//! The one exception is a link's reactor. arti spawns it on whichever core first requested the
+//! link, and [`CoreRuntime`] moves it to a data core, a thread that carries clients. On the control
+//! core, which keeps the directory and publishes, a link would cause a third of a data core's load.
+//!
+//! A link's reactor is recognised by the source file that spawns it: `spawn_obj` is
+//! `#[track_caller]`, and arti's `SpawnExt::spawn` passes its caller's location on. This works only
+//! with the pinned version of arti. If another version breaks it, the test
 //! `one_link_to_a_guard_and_reactors_where_they_belong` in `tests/end_to_end/serve.rs` fails.
 
 use std::cell::{Cell, RefCell};
@@ -45,7 +47,7 @@ use crate::{replay, tls};
 #[derive(Clone, Copy, Debug, Default)]
 pub struct CoreRuntime;
 
-/// The kind of the task, by the source file of the spawn.
+/// Tells from the source file of a spawn whether the task belongs to a link or to a circuit.
 fn spawn_kind(caller: &Location<'_>) -> Option<SpawnKind> {
     let file = caller.file();
     if file.contains("tor-chanmgr") && file.ends_with("builder.rs") {
@@ -59,26 +61,26 @@ fn spawn_kind(caller: &Location<'_>) -> Option<SpawnKind> {
 
 thread_local! {
     /// Whether the task being polled builds a circuit.
-    static IN_BUILD: Cell<bool> = const { Cell::new(false) };
+    static IN_BUILD_TASK: Cell<bool> = const { Cell::new(false) };
     /// Whether the task being polled is a background task of arti's guard manager.
     static IN_GUARD_TASK: Cell<bool> = const { Cell::new(false) };
-    /// The tasks that arti has spawned within [`without_spawning`].
-    static HELD_BACK: RefCell<Option<Vec<FutureObj<'static, ()>>>> = const { RefCell::new(None) };
+    /// The tasks that arti has spawned within [`without_spawning`]; `None` outside that function.
+    static CAPTURED: RefCell<Option<Vec<FutureObj<'static, ()>>>> = const { RefCell::new(None) };
 }
 
 /// Runs `call`. The tasks that arti spawns meanwhile are not started, but returned to the caller.
 pub fn without_spawning<T>(call: impl FnOnce() -> T) -> (T, Vec<FutureObj<'static, ()>>) {
     /// Restores normal spawning on drop, also after a panic.
-    struct Holding;
-    impl Drop for Holding {
+    struct CaptureGuard;
+    impl Drop for CaptureGuard {
         fn drop(&mut self) {
-            HELD_BACK.set(None);
+            CAPTURED.set(None);
         }
     }
-    HELD_BACK.set(Some(Vec::new()));
-    let _holding = Holding;
+    CAPTURED.set(Some(Vec::new()));
+    let _guard = CaptureGuard;
     let returned = call();
-    (returned, HELD_BACK.take().unwrap_or_default())
+    (returned, CAPTURED.take().unwrap_or_default())
 }
 
 /// Polls `task` with the thread-local `flag` set.
@@ -99,7 +101,7 @@ fn poll_flagged(
     Pin::new(task).poll(cx)
 }
 
-/// Whether a background task of a guard manager is the caller.
+/// Whether the calling code runs in a background task of arti's guard manager.
 pub fn is_guard_manager_task() -> bool {
     IN_GUARD_TASK.get()
 }
@@ -107,6 +109,7 @@ pub fn is_guard_manager_task() -> bool {
 /// A background task of a guard manager, that is, a task spawned in tor-guardmgr's `lib.rs`.
 struct GuardTask(FutureObj<'static, ()>);
 
+/// Wraps `task` in a [`GuardTask`] if arti's guard manager has spawned it.
 fn mark_guard_task(task: FutureObj<'static, ()>, caller: &Location<'_>) -> FutureObj<'static, ()> {
     match caller.file().contains("tor-guardmgr") && caller.file().ends_with("src/lib.rs") {
         true => Box::new(GuardTask(task)).into(),
@@ -124,35 +127,35 @@ impl Future for GuardTask {
 
 /// A task that builds a circuit. tor-circmgr's `build.rs` spawns two tasks for each circuit: first
 /// this task, and then, from inside it, the circuit's reactor.
-struct Build(FutureObj<'static, ()>);
+struct BuildTask(FutureObj<'static, ()>);
 
-static BUILDS: AtomicUsize = AtomicUsize::new(0);
+static BUILD_TASK_COUNT: AtomicUsize = AtomicUsize::new(0);
 
 /// Returns the number of circuits that arti is building in this process, including builds whose
 /// callers have given up.
 pub fn circuit_builds() -> usize {
-    BUILDS.load(Ordering::Relaxed)
+    BUILD_TASK_COUNT.load(Ordering::Relaxed)
 }
 
-impl Build {
-    /// Count the task until it is dropped.
-    fn new(task: FutureObj<'static, ()>) -> Build {
-        BUILDS.fetch_add(1, Ordering::Relaxed);
-        Build(task)
+impl BuildTask {
+    /// Wraps `task`, which counts in [`circuit_builds`] until it is dropped.
+    fn new(task: FutureObj<'static, ()>) -> BuildTask {
+        BUILD_TASK_COUNT.fetch_add(1, Ordering::Relaxed);
+        BuildTask(task)
     }
 }
 
-impl Drop for Build {
+impl Drop for BuildTask {
     fn drop(&mut self) {
-        BUILDS.fetch_sub(1, Ordering::Relaxed);
+        BUILD_TASK_COUNT.fetch_sub(1, Ordering::Relaxed);
     }
 }
 
-impl Future for Build {
+impl Future for BuildTask {
     type Output = ();
 
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<()> {
-        poll_flagged(&IN_BUILD, &mut self.0, cx)
+        poll_flagged(&IN_BUILD_TASK, &mut self.0, cx)
     }
 }
 
@@ -160,17 +163,17 @@ impl Spawn for CoreRuntime {
     #[track_caller]
     fn spawn_obj(&self, future: FutureObj<'static, ()>) -> Result<(), SpawnError> {
         let future = mark_guard_task(future, Location::caller());
-        if HELD_BACK.with_borrow(Option::is_some) {
-            HELD_BACK.with_borrow_mut(|held| held.get_or_insert_default().push(future));
+        if CAPTURED.with_borrow(Option::is_some) {
+            CAPTURED.with_borrow_mut(|tasks| tasks.get_or_insert_default().push(future));
             return Ok(());
         }
         let is_spawned = match spawn_kind(Location::caller()) {
             Some(SpawnKind::Link) => spawn_link_reactor(take_last_flushed_core(), future),
-            Some(SpawnKind::Circuit) if IN_BUILD.get() => {
+            Some(SpawnKind::Circuit) if IN_BUILD_TASK.get() => {
                 note_circuit_started();
                 try_spawn(future)
             }
-            Some(SpawnKind::Circuit) => try_spawn(Build::new(future)),
+            Some(SpawnKind::Circuit) => try_spawn(BuildTask::new(future)),
             None => try_spawn(future),
         };
         // Return a failed spawn as an error. Otherwise arti would blame the guard for a dead link.
@@ -182,7 +185,8 @@ impl SleepProvider for CoreRuntime {
     type SleepFuture = Sleep;
 
     fn sleep(&self, duration: Duration) -> Self::SleepFuture {
-        // arti sleeps for a zero duration before it dials, but a replay must finish in one poll.
+        // arti sleeps for a zero duration before it dials. That sleep must not yield while the
+        // handshake of an inherited link is replayed, since a replay has to finish in one poll.
         match duration.is_zero() && replay::age().is_some() {
             true => time::no_sleep(),
             false => time::sleep(duration),
@@ -194,6 +198,7 @@ impl SleepProvider for CoreRuntime {
     }
 
     fn wallclock(&self) -> SystemTime {
+        // During a replay, arti sees the time of the link's original handshake.
         SystemTime::now() - replay::age().unwrap_or_default()
     }
 }
@@ -242,7 +247,7 @@ impl Blocking for CoreRuntime {
     }
 }
 
-/// The error of an operation that a service never does.
+/// Returns the error for an operation that an onion service never needs.
 fn unsupported(reason: &'static str) -> io::Error {
     io::Error::new(io::ErrorKind::Unsupported, reason)
 }
@@ -260,6 +265,7 @@ impl NetStreamProvider<SocketAddr> for CoreRuntime {
         _options: &Self::ConnectOptions,
     ) -> io::Result<LinkStream> {
         match replay::age() {
+            // A handshake is being replayed, so the link is open already.
             Some(_) => LinkStream::placeholder(*addr),
             None => LinkStream::connect(*addr).await,
         }
@@ -270,7 +276,7 @@ impl NetStreamProvider<SocketAddr> for CoreRuntime {
     }
 }
 
-/// A listener for links: a service has none, and this type has no values.
+/// The listener type that arti requires. Uninhabited, since an onion service accepts no links.
 pub enum NoListener {}
 
 /// The stream of connections of a [`NoListener`].
@@ -320,7 +326,7 @@ impl NetStreamProvider<UnixAddr> for CoreRuntime {
     }
 }
 
-/// A UDP socket: a service has none, and this type has no values.
+/// The UDP socket type that arti requires. Uninhabited, since an onion service uses no UDP.
 pub enum NoUdpSocket {}
 
 #[async_trait]

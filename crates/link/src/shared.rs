@@ -1,16 +1,21 @@
-//! A link that arti and the circuit engines share.
+//! A link to a relay that arti and RustBalance's circuit engines share. Each data core (a thread
+//! that carries clients) has one engine.
 //!
-//! | sender | path of its cells to the `LinkConnection`, which writes to the socket |
+//! Each link has a task, which runs on *the link's core*: the core whose io_uring has the socket.
+//! The task ends when the socket fails or arti drops its end of the link.
+//!
+//! An engine attaches to the link through a [`LinkPort`] (a *port*), and sends its cells in
+//! batches. A batch is encrypted in the engine's buffer, and io_uring sends it from there. The task
+//! decrypts received records in io_uring's buffers, and gives each engine references to its cells.
+//!
+//! | sender | how its cells reach the `LinkConnection`, which writes to the socket |
 //! |---|---|
 //! | an engine on the link's core | a direct call |
 //! | an engine on another core | a lock-free queue, which the link's task reads |
-//! | arti's reactor | a buffer under a lock, which the link's task reads |
+//! | arti's reactor | a buffer under a lock (the *pipe*), which the link's task reads |
 //!
-//! An engine attaches to the link through a [`LinkPort`], and sends its cells in batches. A batch
-//! is encrypted in the engine's buffer, and the I/O ring sends it from there. The link's task
-//! decrypts received records in the ring's buffers, and gives each engine references to its cells.
-//! The task runs on the core whose ring has the socket, and ends when the socket fails or arti
-//! drops its end.
+//! In an upgrade, the new process *inherits* the old process's links. It first sends its cells
+//! through the old process, and later takes over each link's socket and TLS state.
 
 mod connection;
 mod parties;
@@ -37,28 +42,30 @@ use self::task::LinkTask;
 use crate::tls::TlsSession;
 
 /// Set when an inherited link to a guard closes while the old process still has its socket. The old
-/// process then dials the guard again, and the `DialHold` keeps this process from doing so too.
+/// process then dials the guard again. The stored `DialHold` keeps this process from dialling too.
 pub(crate) type LostGuardLink = OnceLock<Option<DialHold>>;
 
 /// The state that a link's task shares with arti and the engines.
 pub struct SharedLink {
     /// The core that runs the task.
     owner: CoreId,
-    /// Locked by the `owner` core, and by other cores to attach an engine. `None` once the task has
-    /// ended. Only the task may wake other tasks while it holds this lock: on a core that is
-    /// shutting down, a wake drops the woken task.
+    /// The socket and its protocol state; `None` once the task has ended. The `owner` core locks
+    /// it, and other cores do so to attach an engine. Only the link's task may wake other tasks
+    /// while holding this lock, because on a core that is shutting down, a wake drops the woken
+    /// task.
     connection: Mutex<Option<Box<LinkConnection>>>,
-    /// Messages from the ports to the task, each with its port's number. The queue is bounded:
-    /// there are few ports, and each queued batch costs its port one of a few *credits*.
+    /// Messages from the ports to the task, each with its port's number. The queue stays short,
+    /// because the number of ports is limited, and each port has only a few *credits*. A port
+    /// spends a credit to queue a batch, and the task returns the credit after sending the batch.
     messages: SegQueue<(u32, PortMessage)>,
     /// Wakes the link's task.
-    task: AtomicWaker,
+    task_waker: AtomicWaker,
     /// Bytes from and to arti.
     pipe: Mutex<PipeState>,
-    /// The relay's identity, while an inherited link has not yet been given to arti.
+    /// The relay's identity, if the link is inherited and has not yet been given to arti to verify.
     pub(crate) unverified_relay: Mutex<Option<RelayIdentity>>,
-    /// Set by arti when it has written or dropped its end. The task locks `pipe` for sending only
-    /// if this is set.
+    /// Set when arti has written to the pipe or dropped its end. The task looks in `pipe` for bytes
+    /// to send only if this is set.
     pipe_changed: AtomicBool,
     /// Set by the task as it ends.
     is_closed: AtomicBool,
@@ -66,12 +73,12 @@ pub struct SharedLink {
 
 /// A message from a port to the task.
 enum PortMessage {
-    /// A batch to send: from another core, or from the link's core during a hand-over of the TLS
-    /// state.
+    /// A batch to send. A port on the link's core uses this message only while an upgrade is
+    /// handing the TLS state over.
     Cells(Vec<u8>),
-    /// A port on the link's core has sent a batch directly. It may send the next batch once the
-    /// task has handled this message and returned the credit.
-    Written,
+    /// A port on the link's core has sent a batch directly. The port may send its next batch once
+    /// the task has handled this message and returned the port's credit.
+    SentDirectly,
     /// The port was dropped, so its circuits must be destroyed.
     Detach,
 }
@@ -87,29 +94,30 @@ impl SharedLink {
     }
 
     /// Creates a link from a new or inherited connection, and spawns its task. arti can read the
-    /// cells already queued for it before the task first runs.
+    /// cells already queued for it before the task first runs. The task sets `lost_guard_link` if
+    /// the link closes while the old process still has its socket.
     pub(crate) fn spawn(
         mut connection: LinkConnection,
-        lost: Weak<LostGuardLink>,
+        lost_guard_link: Weak<LostGuardLink>,
     ) -> Arc<SharedLink> {
-        let record = connection.stream.record();
+        let link_entry = connection.stream.record();
         let inward = std::mem::take(&mut connection.parties.for_arti).into();
-        let data_core = record.as_ref().and_then(|record| record.data_core());
+        let data_core = link_entry.as_ref().and_then(|entry| entry.data_core());
         let link = Arc::new(SharedLink {
             owner: data_core.map_or(CoreId::CONTROL, CoreId::data),
             connection: Mutex::new(Some(Box::new(connection))),
             messages: SegQueue::new(),
-            task: AtomicWaker::new(),
+            task_waker: AtomicWaker::new(),
             pipe: Mutex::new(PipeState { inward, ..PipeState::default() }),
             unverified_relay: Mutex::default(),
             pipe_changed: AtomicBool::new(false),
             is_closed: AtomicBool::new(false),
         });
         // If the spawn fails, the task is dropped, which closes the link.
-        let task = LinkTask::new(Arc::clone(&link), lost);
-        match record {
-            Some(record) => {
-                link_record::set_shared(&record, link.clone());
+        let task = LinkTask::new(Arc::clone(&link), lost_guard_link);
+        match link_entry {
+            Some(entry) => {
+                link_record::set_shared(&entry, link.clone());
                 runtime::core::spawn_on(link.owner, task);
             }
             None => runtime::spawn(task),
@@ -117,7 +125,8 @@ impl SharedLink {
         link
     }
 
-    /// Returns the newest open link of a stack to this relay, once arti has accepted the relay.
+    /// Returns the newest open link to `relay` of the Tor stack with the number `stack`. A link is
+    /// found only after arti has verified its relay.
     pub fn find(stack: u16, relay: &RelayIdentity) -> Option<Arc<SharedLink>> {
         link_record::shared_links::<SharedLink>(stack, relay).find(|link| !link.is_closed())
     }
@@ -134,7 +143,7 @@ impl SharedLink {
         call: impl FnOnce(&mut LinkConnection) -> T,
     ) -> Option<T> {
         let returned = self.connection().as_deref_mut().map(call);
-        self.task.wake();
+        self.task_waker.wake();
         returned
     }
 

@@ -1,5 +1,6 @@
-//! The TLS of a link. rustls does the handshake. The records of TLS 1.3 are then sealed and opened
-//! in place by the [`RecordLayer`]; those of TLS 1.2 stay with rustls, which copies them.
+//! TLS for the links to relays. rustls does the handshake. With TLS 1.3, our own [`RecordLayer`]
+//! then encrypts (seals) and decrypts (opens) the records in place. With TLS 1.2, rustls handles
+//! the records too, and copies their data.
 
 mod handshake;
 pub(crate) mod keys;

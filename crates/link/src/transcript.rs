@@ -1,5 +1,6 @@
 //! Records the cells that the relay sent in a link's handshake. The transcript is kept while the
-//! link is open, so that after an upgrade arti can verify the link in the new process.
+//! link is open. In an upgrade, the new process replays it to arti, which thereby verifies the
+//! inherited link.
 
 use std::time::Instant;
 
@@ -8,7 +9,7 @@ use rustbalance_runtime::time;
 
 use crate::multiplexer::LinkCell;
 
-/// The cells that arti requires of a relay, in order.
+/// The commands of the handshake cells that arti requires from a relay, in order.
 const COMMANDS: [u8; 4] = [VERSIONS, CERTS, AUTH_CHALLENGE, NETINFO];
 
 /// The relay's certificate and handshake cells: about 3 kB from C tor, and always below 260 kB.
@@ -16,9 +17,10 @@ const COMMANDS: [u8; 4] = [VERSIONS, CERTS, AUTH_CHALLENGE, NETINFO];
 pub(crate) struct Transcript {
     /// The TLS certificate.
     pub(crate) certificate: Vec<u8>,
+    /// The handshake cells that have arrived, concatenated.
     pub(crate) cells: Vec<u8>,
     cell_count: usize,
-    /// The time at which the relay's NETINFO cell arrived.
+    /// When the handshake ended, that is, when the relay's NETINFO cell arrived.
     pub(crate) ended_at: Option<Instant>,
 }
 

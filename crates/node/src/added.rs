@@ -1,8 +1,8 @@
 //! Services that are added and removed while the process runs.
 //!
 //! [`AddedServices`] enters them into the [`ServiceRegistry`]. Requests to add or remove a service
-//! come from `Running`, the admin socket and the control port. In an upgrade, the new process gets
-//! the services' definitions and keys from the old process.
+//! come from an embedding program (through `Running`), the admin socket and the control port. In an
+//! upgrade, the new process gets the services' definitions and keys from the old process.
 //!
 //! An added service is an ordinary member of the registry, with a directory of its own ([`files`]).
 //! Its key is in memory only, so the service ends with the last process that has the key. A reload
@@ -35,16 +35,18 @@ use crate::handlers::missing_handlers;
 pub(crate) struct AddedServices {
     registry: Arc<ServiceRegistry>,
     change_lock: Arc<ChangeLock>,
+    /// Whether the whole process is to serve, drain or stop.
     command: watch::Receiver<RunCommand>,
     /// The configuration in force; `None` in a process that was started without one.
     config: Mutex<Option<Arc<FullConfig>>>,
-    /// The added services that have not been removed, the oldest first. Changed only under the lock
-    /// of [`ChangeLock`].
+    /// The added services that have not been removed, the oldest first. Changed only while
+    /// `change_lock` is held.
     entries: Mutex<Vec<AddedEntry>>,
 }
 
 #[derive(Clone)]
 struct AddedEntry {
+    /// The running service, as the registry holds it.
     shared: Arc<ServiceShared>,
     definition: ServiceDefinition,
     /// If set, an upgrade does not hand the service over.
@@ -54,7 +56,7 @@ struct AddedEntry {
 /// Everything but the key that the new process of an upgrade needs to serve an added service.
 #[derive(Clone, Serialize, Deserialize)]
 pub(crate) struct ServiceDefinition {
-    /// Names the service's directory.
+    /// A random number that names the service's directory.
     id: u64,
     /// The service's `[[service]]` table.
     table: toml::Table,
@@ -68,6 +70,7 @@ pub(crate) struct ServiceDefinition {
 pub(crate) struct CheckedService {
     definition: ServiceDefinition,
     options: ServiceOptions,
+    /// The settings for which `options` has no field.
     extension: ServiceExtension,
 }
 
@@ -76,7 +79,8 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 }
 
 impl ServiceDefinition {
-    /// Check the service for a process with this configuration and these handlers.
+    /// Check that a process with this configuration can serve the service. `handlers` are the
+    /// in-process backends that an embedding program has registered.
     pub(crate) fn check(
         self,
         key: MasterKey,
@@ -127,8 +131,8 @@ impl AddedServices {
         }
     }
 
-    /// Check services that are added from now on against `config`. `[admin]`, `[arti]` and
-    /// `[cluster]` keep their earlier values, since only a restart changes them.
+    /// Set the configuration against which services are checked when they are added. `[admin]`,
+    /// `[arti]` and `[cluster]` keep their earlier values, since only a restart changes them.
     pub(crate) fn set_config(&self, config: &FullConfig) {
         let mut config = config.clone();
         let mut current = lock(&self.config);
@@ -141,7 +145,7 @@ impl AddedServices {
     }
 
     /// Serve the added services that the old process of an upgrade has handed over. Call it before
-    /// any core runs. Blocks.
+    /// the threads of the process are started. Blocks.
     pub(crate) fn inherit(&self, services: Vec<CheckedService>) -> Result<(), ServiceError> {
         services.into_iter().try_for_each(|service| {
             self.check_can_serve(&service)?;
@@ -159,18 +163,18 @@ impl AddedServices {
         let directory = files::directory(&common.state_dir, id);
         table.entry("name").or_insert_with(|| format!("added-{:08x}", id >> 32).into());
         if !clients.is_empty() {
-            authorize(&mut table, clients.len(), files::clients_directory(&directory))?;
+            require_client_auth(&mut table, clients.len(), files::clients_directory(&directory))?;
         }
-        let is_new = key.is_none();
+        let is_new_key = key.is_none();
         let key = key.unwrap_or_else(MasterKey::generate);
-        let new_key = is_new.then(|| duplicate(&key));
+        let new_key = is_new_key.then(|| copy_key(&key));
         let base = std::env::current_dir().unwrap_or_else(|_| PathBuf::from("/"));
         let is_single_onion = common.is_single_onion;
         let definition = ServiceDefinition { id, table, base, is_single_onion };
         let checked = definition.check(key, &config, &common.handlers)?;
         self.check_can_serve(&checked)?;
         self.check_count(config.extension.added_services_max())?;
-        if !is_new {
+        if !is_new_key {
             let onion = checked.options.keys.onion_address().to_string();
             let refusal =
                 single_onion::refusal(&common.state_dir, &checked.options.settings, &onion);
@@ -186,8 +190,8 @@ impl AddedServices {
         Ok(added)
     }
 
-    /// Remove the service with this name or address. Its open streams are served for the drain
-    /// time.
+    /// Remove the service with this name or address. Its open streams may continue until the time
+    /// limit for draining is reached.
     pub(crate) fn remove(&self, service: &str) -> Result<(), ServiceError> {
         let is_target = |shared: &ServiceShared| {
             shared.name() == service
@@ -234,11 +238,11 @@ impl AddedServices {
 
     /// Returns the services that the new process of an upgrade shall serve, with their keys.
     #[cfg_attr(not(feature = "admin"), expect(dead_code, reason = "there is no upgrade"))]
-    pub(crate) fn for_successor(&self) -> Vec<(ServiceDefinition, Arc<ServiceKeys>)> {
+    pub(crate) fn for_new_process(&self) -> Vec<(ServiceDefinition, Arc<ServiceKeys>)> {
         let entries = lock(&self.entries);
-        let lasting = entries.iter().filter(|entry| !entry.ends_with_process);
+        let handed_over = entries.iter().filter(|entry| !entry.ends_with_process);
         let keys = |entry: &AddedEntry| Arc::clone(&entry.shared.keys.borrow());
-        lasting.map(|entry| (entry.definition.clone(), keys(entry))).collect()
+        handed_over.map(|entry| (entry.definition.clone(), keys(entry))).collect()
     }
 
     /// Returns an error message for each configured service that has the name or the key of an
@@ -260,7 +264,7 @@ impl AddedServices {
     }
 
     /// Remove the directories of added services that this process does not run. Call it only when
-    /// no other process needs them. Blocks.
+    /// no other process needs these directories. Blocks.
     pub(crate) fn erase_unused_files(&self) {
         let _one_at_a_time = self.change_lock.lock();
         let services = self.registry.all().into_iter().filter(|shared| shared.is_added);
@@ -276,14 +280,16 @@ impl AddedServices {
         }
     }
 
-    /// Take the change lock. Refused during an upgrade, since a change would be lost if the upgrade
-    /// failed.
+    /// Take the lock for changing services. Fails during an upgrade, since a change would be lost
+    /// if the upgrade failed. In the new process, `owns_points` is false until the old process can
+    /// no longer take the services back.
     fn lock_changes(&self) -> Result<MutexGuard<'_, ()>, ServiceError> {
         let guard = self.change_lock.begin().map_err(change_refused)?;
         self.registry.owns_points().then_some(guard).ok_or(ServiceError::Upgrading)
     }
 
-    /// Check that an instance can carry the service, and that its name and address are free.
+    /// Check that this process has an instance (a set of introduction points and circuits) to run
+    /// the service on, and that the service's name and address are free.
     fn check_can_serve(&self, service: &CheckedService) -> Result<(), ServiceError> {
         if self.registry.common().instances.all().is_empty() {
             return Err(ServiceError::NoInstance);
@@ -304,15 +310,16 @@ impl AddedServices {
     /// Check that fewer than `count_max` added services run, and that at most `count_max` removed
     /// services still drain.
     fn check_count(&self, count_max: usize) -> Result<(), ServiceError> {
-        let live = lock(&self.entries).len();
+        let running = lock(&self.entries).len();
         let added_count = self.registry.all().iter().filter(|shared| shared.is_added).count();
         match () {
-            () if live >= count_max => Err(ServiceError::Full(count_max)),
-            () if added_count.saturating_sub(live) > count_max => Err(ServiceError::Draining),
+            () if running >= count_max => Err(ServiceError::Full(count_max)),
+            () if added_count.saturating_sub(running) > count_max => Err(ServiceError::Draining),
             () => Ok(()),
         }
     }
 
+    /// Start a checked service, by entering it into the registry and into `entries`.
     fn serve(
         &self,
         CheckedService { definition, options, extension }: CheckedService,
@@ -331,8 +338,9 @@ impl AddedServices {
     }
 }
 
-/// Make the service of `table` private, with the keys of its `count` clients in `directory`.
-fn authorize(
+/// Turn client authorization on in a `[[service]]` table. The keys of the `count` clients will be
+/// read from `directory`.
+fn require_client_auth(
     table: &mut toml::Table,
     count: usize,
     directory: PathBuf,
@@ -350,6 +358,6 @@ fn authorize(
     }
 }
 
-fn duplicate(key: &MasterKey) -> MasterKey {
+fn copy_key(key: &MasterKey) -> MasterKey {
     MasterKey::from_tor_file_bytes(&key.to_tor_file_bytes()).expect("a key reads its own bytes")
 }

@@ -1,5 +1,11 @@
-//! Answers other processes of this machine: status and commands on the admin socket, status on
-//! OnionBalance's socket, the dashboard, and the hand-over in an upgrade ([`upgrade`]).
+//! Answers requests from other processes of this machine. [`AdminHandler`] runs on the control
+//! thread, and serves:
+//!
+//! * the admin socket, with status and commands;
+//! * a status socket in OnionBalance's format;
+//! * the dashboard;
+//! * the hand-over in an upgrade ([`upgrade`]), where the old process is called the *predecessor*
+//!   and the new process the *successor*.
 //!
 //! Compiled with the feature `admin`; otherwise `no_admin_handler.rs` replaces it.
 
@@ -65,17 +71,19 @@ pub(crate) struct AdminHandler {
     admin_socket: Option<PathBuf>,
     /// The socket that reports status in OnionBalance's format.
     onionbalance_socket: Option<PathBuf>,
-    /// The program's log, if the program has provided it with `Launch::log_book`.
+    /// Access to the log's recent entries and its level, if `Launch::log_book` has provided it.
     log_book: Option<Arc<dyn LogBook>>,
     /// The dashboard's address, and its additional host names.
     dashboard: Option<(SocketAddr, Vec<String>)>,
     /// The connection to the old process of an upgrade, kept after that process has ended.
     old_process: OnceLock<Arc<OldProcess>>,
+    /// The state of handing the links to relays over in an upgrade.
     links: UpgradeLinks,
-    /// Whether the new process of this upgrade has asked for the added services.
+    /// Whether the new process of the current upgrade has fetched the services that were added at
+    /// run time.
     has_sent_services: AtomicBool,
-    /// Signals that an upgrade has failed and this process continues. The new process may have
-    /// replaced or removed the socket files.
+    /// Signals that an upgrade has failed and this process continues. The sockets are then bound
+    /// again if the new process has replaced or removed their files.
     upgrade_failed: watch::Sender<()>,
 }
 
@@ -103,7 +111,7 @@ impl AdminHandler {
     }
 
     /// Whether the old process of an upgrade still runs.
-    fn is_beside_predecessor(&self) -> bool {
+    fn predecessor_runs(&self) -> bool {
         self.components.change_lock.predecessor_runs.load(Ordering::Relaxed)
     }
 
@@ -118,15 +126,15 @@ impl AdminHandler {
         closed.map_err(|error| error.to_string())
     }
 
-    /// Serve the admin socket, once `owner` says that this process holds the state directory. With
-    /// `is_upgrade`, the new socket replaces the old process's. Returns only with an error.
+    /// Serve the admin socket, once `owns_state_dir` is true. If this is the new process of an
+    /// upgrade, its socket replaces the old process's socket. Returns only with an error.
     pub(crate) async fn serve(
         self: &Arc<AdminHandler>,
-        mut owner: watch::Receiver<bool>,
+        mut owns_state_dir: watch::Receiver<bool>,
         is_upgrade: bool,
     ) -> String {
         let Some(path) = &self.admin_socket else { return std::future::pending().await };
-        if owner.wait_for(|owner| *owner).await.is_err() {
+        if owns_state_dir.wait_for(|owns| *owns).await.is_err() {
             return std::future::pending().await;
         }
         let source = Arc::clone(self) as _;
@@ -137,22 +145,21 @@ impl AdminHandler {
         }
     }
 
-    /// Serve the status socket in OnionBalance's format, once `owner` says that this process holds
-    /// the state directory. Never returns: a socket that cannot be bound does not stop the service,
-    /// as in OnionBalance. The bind is retried, since OnionBalance itself may still hold the
-    /// socket.
+    /// Serve the status socket in OnionBalance's format, once `owns_state_dir` is true. Never
+    /// returns: as in OnionBalance, a socket that cannot be bound does not stop the service. The
+    /// bind is retried, since OnionBalance itself may still hold the socket.
     pub(crate) async fn serve_onionbalance(
         self: &Arc<AdminHandler>,
-        mut owner: watch::Receiver<bool>,
+        mut owns_state_dir: watch::Receiver<bool>,
         is_upgrade: bool,
     ) {
         let Some(path) = &self.onionbalance_socket else { return std::future::pending().await };
         let mut path_state = path_state(is_upgrade);
-        if owner.wait_for(|owner| *owner).await.is_err() {
+        if owns_state_dir.wait_for(|owns| *owns).await.is_err() {
             return std::future::pending().await;
         }
         let source: Arc<dyn StatusSource> = Arc::clone(self) as _;
-        let mut logged = String::new();
+        let mut logged_error = String::new();
         loop {
             let upgrade_failed = self.upgrade_failed.subscribe();
             let ended = onionbalance::serve(path, path_state, &source, upgrade_failed).await;
@@ -160,9 +167,9 @@ impl AdminHandler {
             // The message names the admin socket; reword it for this socket.
             let error = error.replace("the admin socket", "the socket");
             let error = error.replace("[admin] socket", "[admin] onionbalance_socket");
-            if error != logged {
+            if error != logged_error {
                 tracing::error!("cannot serve the OnionBalance status socket: {error}");
-                logged = error;
+                logged_error = error;
             }
             path_state = PathState::Free;
             tokio::time::sleep(Duration::from_secs(limits::SOCKET_RETRY_SECONDS)).await;
@@ -170,6 +177,7 @@ impl AdminHandler {
     }
 }
 
+/// Returns what to expect at a socket's path: in an upgrade, the old process's socket.
 fn path_state(is_upgrade: bool) -> PathState {
     if is_upgrade { PathState::Predecessor } else { PathState::Free }
 }
@@ -263,11 +271,12 @@ impl StatusSource for AdminHandler {
     }
 
     fn old_process(&self) -> Option<Arc<OldProcess>> {
-        self.old_process.get().filter(|_| self.is_beside_predecessor()).cloned()
+        self.old_process.get().filter(|_| self.predecessor_runs()).cloned()
     }
 
     fn follow_clients(&self, onion: &str, update: &ClientsUpdate) -> bool {
-        // During a reload, an address has an old and a new form of its service; use the newest.
+        // Apply the revocations that the new process of an upgrade has sent. During a reload, the
+        // service runs in two forms, with the old and with the new settings; use the newest.
         let form = self.components.registry.forms(onion).pop();
         form.map(|form| form.service.follow_clients(update)).is_some()
     }
@@ -345,6 +354,8 @@ fn command_backend(registry: &ServiceRegistry, request: &BackendRequest) -> usiz
     let BackendRequest { address, service, port, order: command } = request;
     let is_target =
         |shared: &ServiceShared| service.as_ref().is_none_or(|name| shared.name() == name);
+    // During a reload, the old and the new copy of a service share one proxy (`plane`). Each proxy
+    // must get the command only once.
     let services = registry.one_per_plane(is_target).into_iter();
     let changed = services.map(|shared| shared.plane.set_order(address, *port, *command)).sum();
     if changed > 0 {
@@ -377,6 +388,7 @@ async fn verify(shared: &ServiceShared) -> VerifiedStatus {
     let is_published = !publisher.borrow().descriptors.is_empty();
     let request_number = shared.service.want_check();
     let wait_max = Duration::from_secs(limits::VERIFY_SECONDS_WAIT_MAX);
+    // `answers` is the number of the latest request that a verification answers.
     let checked = publisher.wait_for(|status| {
         status.verification.as_ref().is_some_and(|found| found.answers >= request_number)
     });
@@ -407,7 +419,8 @@ async fn verify(shared: &ServiceShared) -> VerifiedStatus {
     }
 }
 
-/// Find the running process that serves this configuration's state directory, for an upgrade.
+/// Find the process to take over from in an upgrade: the one that listens on this configuration's
+/// admin socket. It shares its links to relays only if `link_settings` match its own.
 ///
 /// # Errors
 /// A sentence for the operator that says what prevents the upgrade.
@@ -432,22 +445,22 @@ pub(crate) fn served_by(predecessor: &Predecessor) -> &[String] {
 }
 
 /// Check that the admin socket's path is free.
-fn check_path(config: &Config) -> Result<(), AdminError> {
+fn check_socket_path(config: &Config) -> Result<(), AdminError> {
     let socket = config.admin_socket();
     rustbalance_admin::check(&socket, socket.parent() == Some(&*config.state_dir))
 }
 
 /// Check that the admin socket's path is free; the error is a sentence for the operator.
 pub(crate) fn check_socket(config: &Config) -> Result<(), String> {
-    check_path(config).map_err(|error| error.to_string())
+    check_socket_path(config).map_err(|error| error.to_string())
 }
 
-/// Returns the problem with the admin socket's path, if any, and whether the cause is that the
-/// service already runs.
+/// Returns why the admin socket cannot be bound, if there is a reason. The flag is true if the
+/// reason is that another process already runs the service.
 pub(crate) fn socket_problem(config: &Config) -> Option<(String, bool)> {
     let socket = config.admin_socket();
     let in_state_dir = socket.parent() == Some(&*config.state_dir);
-    match check_path(config) {
+    match check_socket_path(config) {
         Err(error @ AdminError::InUse { .. }) => Some((error.to_string(), true)),
         Err(error) => Some((error.to_string(), false)),
         Ok(()) if in_state_dir && socket_file::is_listened_on(&socket) => {

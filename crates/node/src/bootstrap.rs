@@ -1,5 +1,6 @@
-//! Progress of the first directory download, for which the services wait. The control core writes
-//! it; status and [`crate::Progress`] read it.
+//! Records why a starting process cannot publish its services yet. Usually it is waiting for its
+//! first download of the Tor directory. The control thread writes this state; the status report and
+//! [`crate::Progress`] read it.
 
 use std::sync::{Mutex, PoisonError};
 use std::time::SystemTime;
@@ -9,11 +10,11 @@ use tokio::sync::watch;
 
 use crate::limits;
 
-/// What the start waits for, and why.
+/// The progress of the process's start.
 pub(crate) struct Bootstrap {
-    /// `None` once services can be published.
+    /// A text for the operator about the current step; `None` once services can be published.
     waiting_for: watch::Sender<Option<String>>,
-    /// Why the directory does not arrive, and the time of the next attempt.
+    /// Why the directory download is failing, and the time of the next attempt.
     trouble: Mutex<Option<(String, SystemTime)>>,
 }
 
@@ -24,7 +25,7 @@ impl Bootstrap {
     }
 
     /// Record the progress of the download.
-    pub(crate) fn note(&self, progress: BootstrapProgress) {
+    pub(crate) fn note_progress(&self, progress: BootstrapProgress) {
         let BootstrapProgress { fraction, text, trouble, next_try } = progress;
         let percent = (fraction * 100.0) as u32;
         let step = format!("{percent} %: {text}");
@@ -46,21 +47,21 @@ impl Bootstrap {
         self.set_trouble(None);
     }
 
-    /// Record what the start waits for; `None` once services can be published.
-    pub(crate) fn wait_for(&self, what: Option<&str>) {
-        self.waiting_for.send_replace(what.map(str::to_owned));
+    /// Record what the process is waiting for; `None` once services can be published.
+    pub(crate) fn set_waiting_for(&self, step: Option<&str>) {
+        self.waiting_for.send_replace(step.map(str::to_owned));
     }
 
     pub(crate) fn waiting_for(&self) -> Option<String> {
         self.waiting_for.borrow().clone()
     }
 
-    /// Watch what the start waits for.
+    /// Watch for changes of [`Self::waiting_for`].
     pub(crate) fn subscribe(&self) -> watch::Receiver<Option<String>> {
         self.waiting_for.subscribe()
     }
 
-    /// Why the directory does not arrive, and the time of the next attempt.
+    /// Why the directory download is failing, and the time of the next attempt.
     pub(crate) fn trouble(&self) -> Option<(String, SystemTime)> {
         self.trouble.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }

@@ -2,27 +2,31 @@
 //! and for the status, which reports on all of them. Other code gets just the components that it
 //! needs.
 //!
-//! | component | state | written by |
+//! In the table, `start` and `reload` are modules of this crate. A *data core* is a thread that
+//! carries clients, and the *control core* is the thread that publishes. An *instance* is a set of
+//! introduction points and circuits that carries part of a service.
+//!
+//! | component | what it holds | written by |
 //! |---|---|---|
 //! | [`Cores`] | each data core's I/O driver, and which cores run | each data core |
 //! | [`DataCores`] | the threads of the data cores | `start`; control core |
-//! | [`ConfigExtension`] | configuration keys that `Options` lacks | `start`, `reload` |
+//! | [`ConfigExtension`] | the settings for which `Options` has no field | `start`, `reload` |
 //! | [`HostnameFiles`] | which `hostname_file` cannot be written | control core |
-//! | [`ControlPort`] | upload events, which process has the port | publishers; admin handler |
-//! | [`Hydra`] | flooded and standby instances | `reload`; admin handler; control core |
-//! | [`Turbo`] | how many instances are wanted | `reload`; admin handler |
-//! | [`Stacks`] | Tor stacks, their circuit rate limit | the stack's own core; admin handler |
-//! | [`Bootstrap`] | progress of the directory download | control core |
+//! | [`ControlPort`] | upload events; whether the port is handed over | publishers; admin handler |
+//! | [`Hydra`] | which instances are flooded or standby | `reload`; admin handler; control core |
+//! | [`Turbo`] | how many instances should run | `reload`; admin handler |
+//! | [`Stacks`] | arti's managers, and their circuit rate limit | their own core; admin handler |
+//! | [`Bootstrap`] | the progress of the directory download | control core |
 //! | [`ServiceRegistry`] | the running services | `start`, `reload`; control core |
-//! | [`AddedServices`] | services added at run time | `Running`; admin handler; control port |
-//! | [`Instances`] | the local instances of every service | `start`; Turbo |
-//! | [`ChangeLock`] | whether services may change | `reload`; admin handler |
-//! | [`Cluster`] | the other nodes | its own thread; admin handler; control core |
-//! | [`Daemons`] | managed C tor daemons | control core |
-//! | [`Listeners`] | `[[listen]]` sockets | `start`, `reload`; admin handler; control core |
-//! | [`Memory`] | the memory budget, whether memory is short | control core |
-//! | [`Vault`] | key files, which keys are locked | control core; admin handler |
-//! | [`OnionClients`] | each core's client for onion backends | each core |
+//! | [`AddedServices`] | the services added at run time | `Running`; admin handler; control port |
+//! | [`Instances`] | every service's instances in this process | `start`; `Turbo` |
+//! | [`ChangeLock`] | whether services may be changed now | `reload`; admin handler |
+//! | [`Cluster`] | the state of the other nodes | its own thread; admin handler; control core |
+//! | [`Daemons`] | the managed C tor daemons | control core |
+//! | [`Listeners`] | the `[[listen]]` sockets | `start`, `reload`; admin handler; control core |
+//! | [`Memory`] | the memory budget, and whether memory is short | control core |
+//! | [`Vault`] | the key files, and which keys are locked | control core; admin handler |
+//! | [`OnionClients`] | each core's Tor client for backends at onion addresses | each core |
 
 use std::sync::{Arc, OnceLock};
 
@@ -70,7 +74,7 @@ pub(crate) struct Components {
     pub(crate) extension: watch::Sender<ConfigExtension>,
     pub(crate) hostname_files: Arc<HostnameFiles>,
     pub(crate) control_port: Arc<ControlPort>,
-    /// The configuration file, if there is one; set by `launch`.
+    /// The path of the configuration file, if there is one; set by `launch`.
     pub(crate) config_file: Arc<OnceLock<String>>,
     /// Whether the whole process is to serve, drain or stop.
     pub(crate) command: watch::Receiver<RunCommand>,

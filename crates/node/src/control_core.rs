@@ -1,8 +1,12 @@
-//! The control core: runs the first Tor stack, the publishers, the admin socket and the control
-//! port, and sequences the shutdown.
+//! The control core, the thread named `control`. It runs the first Tor stack (arti's directory,
+//! guard and circuit managers), publishes the services' descriptors, serves the admin socket and
+//! the control port, and sequences the shutdown.
 //!
-//! Runs on the thread `control`. It cannot stall a data core: the cores share queues and atomics,
-//! but no lock that is held across an await.
+//! Other threads, the *data cores*, carry the clients. The control core cannot stall them: it
+//! shares queues and atomics with them, but no lock that is held across an await.
+//!
+//! A *form* is a service with one set of settings. After a reload has changed the settings, the old
+//! form runs beside the new form until its clients have left.
 
 mod control_port;
 mod controlled_process;
@@ -49,12 +53,13 @@ pub(crate) struct ControlCore {
     pub(crate) arti: ArtiSettings,
     /// Whether the process is a node of a cluster, whose services may still lack their keys.
     pub(crate) is_node: bool,
-    /// How long a drain may take.
-    pub(crate) drain: Duration,
+    /// How long open streams may continue when a service or the process ends.
+    pub(crate) drain_timeout: Duration,
     /// Listeners to open once the old process of an upgrade has released them.
     pub(crate) listens: Vec<ListenConfig>,
+    /// Reports the process's state, such as readiness, to the `Running` handle.
     pub(crate) progress: watch::Sender<Progress>,
-    /// Commands the data threads to stop.
+    /// Commands all threads to drain or stop.
     pub(crate) command: watch::Sender<RunCommand>,
     /// Locked until this process ends, or until another process takes over.
     pub(crate) state_dir: Arc<StateDir>,
@@ -62,9 +67,10 @@ pub(crate) struct ControlCore {
     pub(crate) predecessor: Option<Predecessor>,
     /// Whether this process holds the state directory; in an upgrade, not until the old one
     /// releases it.
-    pub(crate) owner: watch::Sender<bool>,
-    /// The `[control]` table as it was at the start.
+    pub(crate) owns_state_dir: watch::Sender<bool>,
+    /// The control port's settings (`[control]`), as they were at the start.
     pub(crate) control_keys: ControlKeys,
+    /// Takes the reload requests that arrive on the control port.
     pub(crate) reloads: ReloadQueue,
 }
 
@@ -133,23 +139,23 @@ impl ControlCore {
         } = &self.components;
         let stack = TorStack::new(&self.arti, stacks.plan(), stacks.share())
             .map_err(|error| error.to_string())?;
-        let upgrade = predecessor.is_some();
-        let mut admin = std::pin::pin!(self.admin_handler.serve(self.owner.subscribe(), upgrade));
-        let onionbalance = self.admin_handler.serve_onionbalance(self.owner.subscribe(), upgrade);
-        let dashboard = self.admin_handler.serve_dashboard(self.owner.subscribe(), upgrade);
+        let is_upgrade = predecessor.is_some();
+        let owns_dir = || self.owns_state_dir.subscribe();
+        let mut admin = std::pin::pin!(self.admin_handler.serve(owns_dir(), is_upgrade));
+        let onionbalance = self.admin_handler.serve_onionbalance(owns_dir(), is_upgrade);
+        let dashboard = self.admin_handler.serve_dashboard(owns_dir(), is_upgrade);
         let publish = self.publish(Arc::clone(&stack), predecessor);
         let watch_progress = self.watch_progress();
-        let mut owner = self.owner.subscribe();
+        let mut cluster_may_start = owns_dir();
         let run_cluster = async {
-            if owner.wait_for(|owner| *owner).await.is_ok() {
-                cluster.begin(upgrade);
+            if cluster_may_start.wait_for(|owns| *owns).await.is_ok() {
+                cluster.start_membership(is_upgrade);
             }
             cluster.run(registry, hydra).await;
         };
         let follow_daemon_count = turbo.follow_daemons(listeners);
         let (end_daemons, daemons_end) = watch::channel(false);
-        let owner = self.owner.subscribe();
-        let daemons = daemons.run(&stack, owner, self.components.command.clone(), daemons_end);
+        let daemons = daemons.run(&stack, owns_dir(), self.components.command.clone(), daemons_end);
         let mut daemons = std::pin::pin!(daemons);
         let ended = tokio::select! {
             ended = publish => ended,
@@ -178,26 +184,27 @@ impl ControlCore {
     fn spawn_tasks_without_tor(&self) {
         self.watch_backends();
         self.watch_deadlines();
-        self.watch_extension();
+        self.watch_config_extension();
         let process = ControlledProcess {
             components: self.components.clone(),
             admin_handler: Arc::clone(&self.admin_handler),
             reloads: self.reloads.clone(),
         };
-        let keys = self.control_keys.clone();
+        let settings = self.control_keys.clone();
         let is_upgrade = self.predecessor.is_some();
-        runtime::spawn(control_port::serve(process, keys, self.owner.subscribe(), is_upgrade));
+        let owns_state_dir = self.owns_state_dir.subscribe();
+        runtime::spawn(control_port::serve(process, settings, owns_state_dir, is_upgrade));
     }
 
-    /// Apply the configuration keys in `ConfigExtension` (`hostname_file`, the automatic
-    /// proof-of-work queue rate) whenever the services or these keys change.
-    fn watch_extension(&self) {
+    /// Apply two settings of `ConfigExtension`: write each `hostname_file`, and turn the automatic
+    /// rate of each proof-of-work queue on or off. Repeats whenever services or settings change.
+    fn watch_config_extension(&self) {
         let Components { hostname_files, registry, extension, .. } = self.components.clone();
         runtime::spawn(async move {
             let mut services = registry.subscribe();
-            let mut keys = extension.subscribe();
+            let mut settings = extension.subscribe();
             loop {
-                let current = keys.borrow_and_update().clone();
+                let current = settings.borrow_and_update().clone();
                 hostname_files.write_all(&registry, &current);
                 for service in registry.all_configured() {
                     if let Some(pow) = &service.service.pow {
@@ -207,7 +214,7 @@ impl ControlCore {
                 // Neither channel closes: this task holds the senders.
                 tokio::select! {
                     _ = services.changed() => {}
-                    _ = keys.changed() => {}
+                    _ = settings.changed() => {}
                 }
             }
         });
@@ -219,6 +226,7 @@ impl ControlCore {
         let registry = Arc::clone(&self.components.registry);
         runtime::spawn(async move {
             let watch = |service: Arc<ServiceShared>| {
+                // `plane` is the service's proxy, with its ports and backends.
                 runtime::spawn(rustbalance_proxy::health::watch(Arc::downgrade(&service.plane)));
                 futures::future::ready(())
             };
@@ -226,9 +234,9 @@ impl ControlCore {
         });
     }
 
-    /// Close the circuits of revoked clients, and drop the keys that were shared with a new
-    /// process, when their deadlines pass. This is a separate task, so that it runs in every state
-    /// of a service or an upgrade.
+    /// Enforce two kinds of deadline: close the circuits of revoked clients, and drop the copies of
+    /// keys that the new process of an upgrade has had time to read. This is a separate task, so
+    /// that it runs in every state of a service or an upgrade.
     fn watch_deadlines(&self) {
         let registry = Arc::clone(&self.components.registry);
         let vault = Arc::clone(&self.components.vault);
@@ -249,7 +257,7 @@ impl ControlCore {
         predecessor: Option<Predecessor>,
     ) -> Result<(), String> {
         let Components { bootstrap, stacks, registry, onion_clients, .. } = &self.components;
-        let note_progress = |progress| bootstrap.note(progress);
+        let note_progress = |progress| bootstrap.note_progress(progress);
         // Several stacks must use different guards. The task that separates them has to run as soon
         // as there is a directory, since a stack requests no circuit until it knows which guards
         // are its own.
@@ -273,9 +281,10 @@ impl ControlCore {
         // arti stores guards only once a minute. Store them now, so that a process that is killed
         // earlier keeps its guards.
         stack.store_state();
-        stacks.enter(0, &stack);
+        stacks.register(0, &stack);
         let pool = stack.circuit_pool().map_err(|error| error.to_string())?;
-        // Started before the take-over, which needs the external instances' points as well.
+        // Fetch the introduction points of instances on other machines. This starts before the
+        // take-over from an old process, which waits for these points too.
         let externals = registry.for_each(|service| fetch_remotes(service, pool.clone()));
         let mut externals = std::pin::pin!(externals);
         let successor = tokio::select! {
@@ -283,9 +292,9 @@ impl ControlCore {
             () = &mut externals => None,
             () = &mut maintenance => None,
         };
-        bootstrap.wait_for(None);
+        bootstrap.set_waiting_for(None);
         let client = OnionClient::new(&pool, &self.arti).map_err(|error| error.to_string())?;
-        onion_clients.enter(CoreId::CONTROL, client);
+        onion_clients.register(CoreId::CONTROL, client);
         let services =
             registry.for_each(|service| self.run_service(service, stack.clone(), pool.clone()));
         let upgrade = async {
@@ -309,20 +318,22 @@ impl ControlCore {
         stack: Arc<TorStack>,
         pool: CircuitPool,
     ) {
-        let Some(publish_state) = service.take_control_part() else { return };
+        let Some(control_part) = service.take_control_part() else { return };
         let serve_late_clients = async {
             service.wait_until(RunCommand::HandedOver).await;
             // Clients that hold an older descriptor still use its introduction points.
-            let _ = tokio::time::timeout(self.drain, service.wait_until(RunCommand::Drain)).await;
+            let draining = service.wait_until(RunCommand::Drain);
+            let _ = tokio::time::timeout(self.drain_timeout, draining).await;
         };
         let Components { stacks, memory, vault, cluster, hydra, .. } = &self.components;
-        hydra.settle(&service);
+        hydra.assign_first_roles(&service);
+        // In a cluster, the fence must approve each upload of a descriptor.
         let fence = cluster.fence(&service);
         let observer = self.components.control_port.observer(service.keys.borrow().onion_address());
         tokio::select! {
             () = cluster.run_service(&service) => {}
             () = renewal::run(&service, vault) => {}
-            () = publish_service(&service, publish_state, fence, observer, stack, pool) => {}
+            () = publish_service(&service, control_part, fence, observer, stack, pool) => {}
             () = hydra.watch(&service) => {}
             () = health::watch(&service, stacks, &memory.overload) => {}
             () = serve_late_clients => {}
@@ -340,7 +351,7 @@ impl ControlCore {
                 // serves the address.
                 self.components.registry.address_removed(&service.onion).await;
             }
-            tokio::time::sleep(self.drain).await;
+            tokio::time::sleep(self.drain_timeout).await;
         };
         tokio::select! {
             () = clients_gone => {}
@@ -359,18 +370,18 @@ impl ControlCore {
     }
 
     /// Take over from the old process, if there is one. Afterwards this process holds the state
-    /// directory, with the revision counters that were published last.
+    /// directory, and so has the revision counters of the descriptors that were published last.
     async fn take_over(
         &self,
         predecessor: Option<Predecessor>,
     ) -> Result<Option<Successor>, String> {
         let Some(predecessor) = predecessor else { return Ok(None) };
-        self.components.bootstrap.wait_for(Some("about to take over"));
+        self.components.bootstrap.set_waiting_for(Some("about to take over"));
         let successor = self.admin_handler.take_over(predecessor).await?;
-        self.owner.send_replace(true);
+        self.owns_state_dir.send_replace(true);
         clients::read_all(&self.components.registry);
         for error in self.components.listeners.take_over(&self.listens) {
-            // Clients over Tor and those of the other listeners are still served.
+            // Not fatal: clients that come over Tor or through other listeners are still served.
             tracing::error!("{error}; free the address, and SIGHUP tries again");
         }
         Ok(Some(successor))
@@ -393,7 +404,7 @@ impl ControlCore {
                 let before = progress.clone();
                 progress.onions.clone_from(&onions);
                 progress.ready |= self.is_ready(&states, waiting_for.is_none());
-                progress.stands_by |= self.stands_by(&states) || progress.ready;
+                progress.stands_by |= self.is_up_or_standing_by(&states) || progress.ready;
                 let unready = states.iter().find(|status| status.state != ServiceState::Ready);
                 let default_state = match progress.ready || self.is_node {
                     true => ServiceState::Ready,
@@ -407,7 +418,8 @@ impl ControlCore {
                 *progress != before
             });
             let changed = publishers.iter_mut().map(|publisher| publisher.changed().boxed());
-            // There may be no service yet: its keys come from another node.
+            // `select_all` needs at least one future, but a node that still waits for its keys from
+            // another node may have no service.
             let never = futures::future::pending().boxed();
             tokio::select! {
                 _ = bootstrap.changed() => {}
@@ -417,8 +429,8 @@ impl ControlCore {
         }
     }
 
-    /// Whether every configured service is up. Without a service, a process outside a cluster is
-    /// ready once its bootstrap is done.
+    /// Whether every configured service is up. If there is no such service, a process outside a
+    /// cluster is ready once its bootstrap is done.
     fn is_ready(&self, publishers: &[PublisherStatus], is_bootstrapped: bool) -> bool {
         match publishers.is_empty() {
             true => !self.is_node && is_bootstrapped,
@@ -427,60 +439,60 @@ impl ControlCore {
     }
 
     /// Whether every configured service is up, or waits only for its cluster.
-    fn stands_by(&self, publishers: &[PublisherStatus]) -> bool {
+    fn is_up_or_standing_by(&self, publishers: &[PublisherStatus]) -> bool {
         match publishers.is_empty() {
-            // A process without a service must not replace one that may have services.
-            true => self.is_node && *self.owner.borrow(),
+            // In an upgrade, `true` lets this process replace the old one. A process without a
+            // service must not replace a process that may have services.
+            true => self.is_node && *self.owns_state_dir.borrow(),
             false => publishers.iter().all(|publisher| publisher.is_up || publisher.stands_by),
         }
     }
 }
 
 /// Publish one service, for as long as the future is polled. After a reload, the service's new form
-/// (its copy with the new settings) publishes once it has introduction points; the old form keeps
-/// serving until then.
+/// publishes once it has introduction points; the old form keeps serving until then.
 async fn publish_service(
     service: &ServiceShared,
-    publish_state: ControlPart,
+    control_part: ControlPart,
     fence: Option<Arc<dyn Fence>>,
     observer: UploadObserver,
     stack: Arc<TorStack>,
     pool: CircuitPool,
 ) {
-    let ControlPart { mut revisions, replaces } = publish_state;
-    // Weak references: a form that has left the registry must drop its keys, since `vault lock`
-    // would not find them there.
-    let mut replaces: Vec<_> = replaces.into_iter().map(|old| Arc::downgrade(&old)).collect();
-    if !replaces.is_empty() {
+    let ControlPart { mut revisions, replaces: old_forms } = control_part;
+    // Use weak references. A form that has left the registry must be dropped with its keys, because
+    // `vault lock` finds only the keys of the forms in the registry.
+    let mut old_forms: Vec<_> = old_forms.into_iter().map(|old| Arc::downgrade(&old)).collect();
+    if !old_forms.is_empty() {
         wait_for_points(service).await;
         wait_for_keys(service).await;
-        for old in replaces.iter().filter_map(Weak::upgrade) {
+        for old in old_forms.iter().filter_map(Weak::upgrade) {
             old.service.publish_right.withhold(Reason::Replaced);
         }
     }
-    // Another process or another form may have published since the counters were read.
+    // Another process or another form may have published since the revision counters were read.
     if let Err(error) = revisions.reload() {
         tracing::warn!("{error}");
     }
     let onion = Arc::clone(&service.service);
     let (publisher, mut status) = Publisher::new(onion, service.keys.subscribe(), revisions);
     let publisher = publisher.beside(fence).without_history(service.is_added).observed_by(observer);
-    let forward = async {
+    let forward_status = async {
         while status.changed().await.is_ok() {
             let latest = status.borrow_and_update().clone();
             if latest.is_up {
-                let older = replaces.drain(..).filter_map(|old| old.upgrade());
+                let older = old_forms.drain(..).filter_map(|old| old.upgrade());
                 older.for_each(|old| old.advance_to(RunCommand::HandedOver));
             }
             service.publisher.send_replace(latest);
         }
     };
-    futures::future::join(publisher.run(stack, pool), forward).await;
+    futures::future::join(publisher.run(stack, pool), forward_status).await;
 }
 
 /// Wait until the service has keys to publish with. A form that is created while the keys are
-/// locked has none. Meanwhile the older form keeps publishing with its own credentials, but for the
-/// authorized clients of the new form.
+/// locked has none. Meanwhile the old form keeps publishing with the keys that it has, but its
+/// descriptors admit the authorized clients of the new form.
 async fn wait_for_keys(service: &ServiceShared) {
     let has_keys = |keys: &Arc<ServiceKeys>| match &**keys {
         ServiceKeys::Locked(locked) => locked.stored.is_some(),
@@ -497,7 +509,8 @@ async fn wait_for_keys(service: &ServiceShared) {
     let _ = service.keys.subscribe().wait_for(has_keys).await;
 }
 
-/// Fetch the points of a service's remote instances, until the service is handed over or drains.
+/// Keep fetching the introduction points of a service's instances on other machines, until the
+/// service is handed over or drains.
 async fn fetch_remotes(service: Arc<ServiceShared>, pool: CircuitPool) {
     tokio::select! {
         // Returns at once if there are no remote instances.
@@ -506,8 +519,8 @@ async fn fetch_remotes(service: Arc<ServiceShared>, pool: CircuitPool) {
     }
 }
 
-/// Wait until every instance has an introduction point; after a timeout, until any instance has a
-/// point.
+/// Wait until every instance of the service has an introduction point. After a timeout, one point
+/// on any instance is enough.
 async fn wait_for_points(service: &ServiceShared) {
     let deadline = Instant::now() + Duration::from_secs(limits::HANDOVER_POINTS_SECONDS_MAX);
     let has_enough_points = || match Instant::now() < deadline {

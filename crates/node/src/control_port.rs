@@ -9,26 +9,27 @@ use rustbalance_torcontrol::{UploadEvent, UploadStage};
 use rustbalance_vault::OnionAddress;
 use tokio::sync::{broadcast, mpsc, oneshot, watch};
 
-/// A controller's `SIGNAL RELOAD`. The program reloads its configuration, and answers whether that
-/// has succeeded.
+/// A controller's `SIGNAL RELOAD`. The program that receives it reloads its configuration, and
+/// sends on this channel whether the reload has succeeded.
 pub type ReloadRequest = oneshot::Sender<bool>;
 
 /// The queue for the control port's reload requests; `None` in a program without a configuration
 /// file to reload.
 pub(crate) type ReloadQueue = Option<mpsc::Sender<ReloadRequest>>;
 
+/// The channels on which other components notify the control port.
 pub(crate) struct ControlPort {
     /// The events of descriptor uploads, which the publishers send.
     pub(crate) uploads: broadcast::Sender<UploadEvent>,
-    /// Whether this process has given the state directory, and so the control port, to the new
-    /// process of an upgrade.
-    pub(crate) is_yielded: watch::Sender<bool>,
+    /// Whether this process has released the control port to the new process of an upgrade. The
+    /// port is released together with the state directory.
+    pub(crate) is_released: watch::Sender<bool>,
 }
 
 impl Default for ControlPort {
     fn default() -> ControlPort {
         let uploads = broadcast::Sender::new(CONTROL_EVENTS_MAX);
-        ControlPort { uploads, is_yielded: watch::Sender::new(false) }
+        ControlPort { uploads, is_released: watch::Sender::new(false) }
     }
 }
 
@@ -39,7 +40,7 @@ impl ControlPort {
         Arc::new(move |UploadNotice { hsdir, blinded_key, step }| {
             let stage = match step {
                 UploadStep::Begun => UploadStage::Begun,
-                UploadStep::Taken => UploadStage::Taken,
+                UploadStep::Taken => UploadStage::Accepted,
                 UploadStep::Refused => UploadStage::Refused,
                 UploadStep::Failed => UploadStage::Failed,
             };

@@ -1,5 +1,6 @@
-//! Opens the control port's socket and writes its cookie file, at a normal start or in an upgrade.
-//! An upgrade never leaves the address unbound, so no other user can bind it and collect passwords.
+//! Opens the control port's socket and writes its authentication cookie file, at a normal start or
+//! in an upgrade. An upgrade never leaves the address unbound, so no other local user can bind it
+//! and collect controllers' passwords.
 
 use std::io::{self, Read as _};
 use std::net::SocketAddr;
@@ -24,6 +25,7 @@ pub(crate) trait ControllerStream: AsyncRead + AsyncWrite + Send + Unpin {}
 
 impl<T: AsyncRead + AsyncWrite + Send + Unpin> ControllerStream for T {}
 
+/// The control port's listening socket.
 pub(crate) enum ControlListener {
     Tcp(TcpListener),
     Unix { listener: UnixListener, _file: SocketFile },
@@ -39,8 +41,9 @@ pub(crate) enum ControlPortError {
 }
 
 impl ControlListener {
-    /// Open the port. With `is_upgrade`, the other process of an upgrade may still be bound to the
-    /// address, and its cookie stays valid.
+    /// Open the port as `keys`, the `[control]` table of the configuration, says. With
+    /// `is_upgrade`, the other process of an upgrade may still be bound to the address, and that
+    /// process's cookie stays valid.
     pub(crate) fn open(
         address: &ControlAddress,
         keys: &ControlKeys,
@@ -52,12 +55,12 @@ impl ControlListener {
         };
         let listener =
             listener.map_err(|error| ControlPortError::Listen(address.clone(), error))?;
-        // Write the cookie only after the bind: if the address is in use, the file may belong to
-        // the program that listens there.
+        // Write the cookie only after the bind: if the address is in use, the cookie file may
+        // belong to the program that listens there.
         let cookie = keys
             .cookie_file
             .as_deref()
-            .map(|file| cookie(file, is_upgrade).map_err(|error| cookie_error(file, error)));
+            .map(|file| ensure_cookie(file, is_upgrade).map_err(|error| cookie_error(file, error)));
         Ok((
             listener,
             ControlSecrets { cookie: cookie.transpose()?, password: keys.password.clone() },
@@ -77,8 +80,8 @@ impl ControlListener {
     }
 }
 
-/// Check that the port can be opened, as far as possible without writing or connecting. With
-/// `is_upgrade`, an address that is in use is no error.
+/// Check that the port can be opened, as far as that is possible without writing a file or
+/// connecting to a socket. With `is_upgrade`, an address that is in use is not an error.
 pub(crate) fn check(config: &FullConfig, is_upgrade: bool) -> Result<(), ControlPortError> {
     let keys = &config.extension.control;
     let Some(address) = &keys.listen else { return Ok(()) };
@@ -107,7 +110,9 @@ pub(crate) fn check(config: &FullConfig, is_upgrade: bool) -> Result<(), Control
 fn listen_tcp(address: SocketAddr, is_upgrade: bool) -> io::Result<ControlListener> {
     let socket = if address.is_ipv4() { TcpSocket::new_v4() } else { TcpSocket::new_v6() }?;
     socket.set_reuseaddr(true)?;
-    // Two sockets of one user share an address if both have `SO_REUSEPORT` at the second bind.
+    // Two sockets of the same user can share an address if both have `SO_REUSEPORT` at the second
+    // bind. A normal start sets the option only after its bind: so it fails if the address is in
+    // use, but a later upgrade can bind.
     socket.set_reuseport(is_upgrade)?;
     socket.bind(address)?;
     socket.set_reuseport(true)?;
@@ -145,9 +150,9 @@ fn has_socket(path: &Path) -> io::Result<bool> {
 }
 
 /// Write a new cookie, or in an upgrade keep the other process's cookie.
-fn cookie(file: &Path, is_upgrade: bool) -> io::Result<ControlCookie> {
+fn ensure_cookie(file: &Path, is_upgrade: bool) -> io::Result<ControlCookie> {
     check_cookie_file(file)?;
-    if is_upgrade && let Some(bytes) = private_cookie(file) {
+    if is_upgrade && let Some(bytes) = read_private_cookie(file) {
         return Ok(ControlCookie { file: file.to_owned(), bytes });
     }
     let cookie = ControlCookie::random(file.to_owned());
@@ -156,7 +161,7 @@ fn cookie(file: &Path, is_upgrade: bool) -> io::Result<ControlCookie> {
 }
 
 /// Read the cookie from a file; `None` if another user could have written or read the file.
-fn private_cookie(path: &Path) -> Option<SecretBytes<COOKIE_BYTES>> {
+fn read_private_cookie(path: &Path) -> Option<SecretBytes<COOKIE_BYTES>> {
     let mut file = no_follow::options().read(true).open(path).ok()?;
     let metadata = file.metadata().ok()?;
     let is_private =
@@ -166,7 +171,7 @@ fn private_cookie(path: &Path) -> Option<SecretBytes<COOKIE_BYTES>> {
 }
 
 /// Check that the file is missing, empty or of a cookie's size, so that a mistyped path cannot
-/// overwrite a key.
+/// overwrite a key file.
 fn check_cookie_file(file: &Path) -> io::Result<()> {
     match file.symlink_metadata() {
         Ok(found) if found.is_file() && [0, COOKIE_BYTES as u64].contains(&found.len()) => Ok(()),

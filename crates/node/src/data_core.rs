@@ -1,5 +1,12 @@
-//! One data core: a pinned thread that runs its instances of every service, and proxies their
-//! streams to the backends. A core that panics or fails is restarted with back-off.
+//! Runs one data core: a pinned thread that carries clients. A core that panics or fails is
+//! restarted with back-off.
+//!
+//! The core runs its instances of every service, and proxies their streams to the backends. An
+//! instance is a set of introduction points and circuits. The core also serves connections from
+//! listeners, which are sockets on which other programs forward clients.
+//!
+//! Circuits are built through a Tor stack, which is arti's link, guard and circuit managers. The
+//! core either runs a stack of its own, or uses the stack of another core.
 
 use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
@@ -33,16 +40,18 @@ pub(crate) struct DataCore {
     pub(crate) number: u16,
     /// The CPU that the thread is pinned to, if any.
     pub(crate) cpu: Option<usize>,
+    /// The state that all cores share, such as which of them run.
     pub(crate) cores: Arc<Cores>,
     pub(crate) stacks: Arc<Stacks>,
     pub(crate) registry: Arc<ServiceRegistry>,
     /// All local instances; this core runs some of them.
     pub(crate) instances: Arc<Instances>,
     /// Records which data cores have a thread.
-    pub(crate) slots: Arc<ThreadSlots>,
+    pub(crate) thread_slots: Arc<ThreadSlots>,
     /// Whether the core runs without an instance, to serve listeners only.
     pub(crate) serves_listeners_only: bool,
     pub(crate) listeners: Arc<Listeners>,
+    /// Each core's Tor client, for backends that are onion services.
     pub(crate) onion_clients: Arc<OnionClients>,
     /// arti's configuration, used if this core owns a Tor stack.
     pub(crate) arti: ArtiSettings,
@@ -72,9 +81,9 @@ enum CoreError {
 }
 
 /// Panics when a test has injected a fault; otherwise never returns.
-async fn fault(core: u16) {
+async fn injected_fault(core: u16) {
     #[cfg(feature = "fault-injection")]
-    rustbalance_components::fault::due(core).await;
+    rustbalance_components::fault::inject_into_data_core(core).await;
     #[cfg(not(feature = "fault-injection"))]
     {
         let _ = core;
@@ -82,11 +91,12 @@ async fn fault(core: u16) {
     }
 }
 
-/// Serves one service's streams on one core.
+/// Proxies one service's streams to its backends, on one core.
 #[derive(Clone)]
 struct StreamProxy {
+    /// The service's proxy, which chooses a backend for each stream.
     plane: Arc<Plane>,
-    /// The instance, which holds the stream counters.
+    /// The instance that the streams belong to; it holds their counters.
     local: Arc<LocalInstance>,
     /// Counts this core's streams, so that listeners can choose the least busy core.
     handoff: Arc<Handoff>,
@@ -101,11 +111,12 @@ impl ServeStream for StreamProxy {
     ) -> impl Future<Output = ()> + Send + 'static {
         let plane = Arc::clone(&self.plane);
         let local = Arc::clone(&self.local);
-        let counted = self.handoff.count(self.core);
+        let count_guard = self.handoff.count(self.core);
         let instance = u16::try_from(instance).unwrap_or(u16::MAX);
         async move {
-            let _counted = counted;
-            // The counters record the outcome.
+            // The stream counts towards this core's load until the guard is dropped.
+            let _count_guard = count_guard;
+            // The result is not needed: the instance's counters record it.
             let _ = plane.serve(stream, &local.counters, instance).await;
         }
     }
@@ -129,7 +140,7 @@ impl DataCore {
             loop {
                 let started = std::time::Instant::now();
                 let run = std::panic::catch_unwind(AssertUnwindSafe(|| self.run()));
-                self.note_down();
+                self.notify_core_down();
                 match run {
                     Ok(Ok(())) => return,
                     Ok(Err(error)) => {
@@ -155,10 +166,10 @@ impl DataCore {
     }
 
     /// Notify every component that this core is down.
-    fn note_down(&self) {
+    fn notify_core_down(&self) {
         self.cores.group.leave(CoreId::data(self.number));
         self.listeners.handoff.set_up(usize::from(self.number), false);
-        self.onion_clients.leave(CoreId::data(self.number));
+        self.onion_clients.unregister(CoreId::data(self.number));
         for service in self.registry.all() {
             service.service.note_core_down(self.number);
         }
@@ -173,15 +184,15 @@ impl DataCore {
         })
     }
 
-    /// Run this core's instances until the core has no work left; in a drain, serve only open
-    /// circuits.
+    /// Run this core's instances and listeners until the core has no work left, or until the
+    /// command to stop. While the process drains, the core stays up for its open circuits.
     async fn serve(&self) -> Result<(), CoreError> {
         let mut command = self.command.clone();
         self.listeners.handoff.set_up(usize::from(self.number), true);
         let is_unneeded = tokio::select! {
             ended = self.run_while_needed() => ended.map(|()| true),
             () = self.listeners.run(usize::from(self.number)) => Ok(false),
-            () = fault(self.number) => Ok(false),
+            () = injected_fault(self.number) => Ok(false),
             _ = command.wait_for(|command| *command == RunCommand::Stop) => Ok(false),
         };
         if *command.borrow() < RunCommand::Drain && is_unneeded? {
@@ -192,8 +203,8 @@ impl DataCore {
         Ok(())
     }
 
-    /// Run this core's instances whenever it has some. Returns once the core has no work left and
-    /// has released its thread slot.
+    /// Run this core's instances whenever it has some. Returns once the core has no work left, and
+    /// has recorded in `thread_slots` that its thread ends.
     async fn run_while_needed(&self) -> Result<(), CoreError> {
         loop {
             tokio::select! {
@@ -221,30 +232,32 @@ impl DataCore {
         let _ = self.instances.subscribe().wait_for(has_none).await;
     }
 
-    /// A resting core takes no new links and no connections from listeners.
+    /// Mark this core as resting, or as active again. A resting core has lost its instances; it
+    /// takes no new links to relays, and no new connections from listeners.
     fn set_resting(&self, is_resting: bool) {
         let id = CoreId::data(self.number);
         self.cores.group.set_resting(id, is_resting);
         self.listeners.handoff.set_up(usize::from(self.number), !is_resting);
     }
 
-    /// Wait until this core is empty: no link that other cores use, no stream, no listener. Returns
-    /// `false` if an instance arrives first.
+    /// Wait until this core carries no link and no stream, and the process has no listener. Then
+    /// release the core's thread slot, and return `true`. Returns `false` if the core gets an
+    /// instance first.
     async fn wait_until_empty(&self) -> bool {
-        let mut empty_before = false;
+        let mut was_empty = false;
         loop {
             let is_on_this_core = |link: &Arc<LinkRecord>| link.data_core() == Some(self.number);
             let is_empty = !self.cores.group.links().iter().any(is_on_this_core)
                 && self.listeners.handoff.live(usize::from(self.number)) == 0
                 && self.listeners.all().is_empty();
             // Require two checks in a row: a link may have been about to open at the first check.
-            if is_empty && empty_before && self.slots.give_up(self.number) {
+            if is_empty && was_empty && self.thread_slots.try_release(self.number) {
                 return true;
             }
-            if self.slots.is_needed(self.number) {
+            if self.thread_slots.has_instance(self.number) {
                 return false;
             }
-            empty_before = is_empty;
+            was_empty = is_empty;
             runtime::sleep(IDLE_POLL).await;
         }
     }
@@ -254,18 +267,21 @@ impl DataCore {
         let stack = self.stack().await?;
         let pool = stack.circuit_pool()?;
         let client = OnionClient::new(&pool, &self.arti)?;
-        self.onion_clients.enter(CoreId::data(self.number), client);
-        let instances = self.registry.for_each(|service| self.run_service(service, pool.clone()));
+        self.onion_clients.register(CoreId::data(self.number), client);
+        let services = self.registry.for_each(|service| self.run_service(service, pool.clone()));
         let maintain_stack = async {
             if self.owns_stack() {
+                // Check the stack's links periodically, and keep its guards within the part of the
+                // relays that is assigned to this stack.
                 let check_links = stack.keep_meeting_links();
                 futures::future::join(stack.keep_guards_apart(), check_links).await;
             }
         };
-        let replaced = self.stacks.replaced(self.stacks.of_core(self.number), &stack);
+        let stack_replaced =
+            self.stacks.wait_until_replaced(self.stacks.number_for_core(self.number), &stack);
         tokio::select! {
-            _ = futures::future::join(instances, maintain_stack) => Ok(()),
-            () = replaced => Err(CoreError::StackEnded),
+            _ = futures::future::join(services, maintain_stack) => Ok(()),
+            () = stack_replaced => Err(CoreError::StackEnded),
         }
     }
 
@@ -286,16 +302,16 @@ impl DataCore {
         }
     }
 
-    /// Run one instance of a service until it is gone.
+    /// Run one instance of a service until the instance is removed.
     async fn run_instance(
         &self,
         service: &ServiceShared,
         entry: &Arc<InstanceEntry>,
         pool: CircuitPool,
     ) {
-        // The instance has been removed meanwhile.
+        // `None` means that the instance has been removed meanwhile.
         let Some(local) = service.service.local_instance_of(entry) else { return };
-        let serve = StreamProxy {
+        let proxy = StreamProxy {
             plane: Arc::clone(&service.plane),
             local: Arc::clone(&local),
             handoff: Arc::clone(&self.listeners.handoff),
@@ -303,28 +319,29 @@ impl DataCore {
         };
         let mut command = self.command.clone();
         // The instance closes its introduction points when the service's command reaches
-        // `leave_at`. If the core restarts when the service is no longer published, that is at
-        // once, so no point is established.
-        let leave_at = match service.command() {
+        // `close_at_command`, normally `Drain`. But a restarted core may find that the service is
+        // no longer published. Then the condition holds at once, and no point is established.
+        let close_at_command = match service.command() {
             RunCommand::Serve => RunCommand::Drain,
             _ => RunCommand::Serve,
         };
-        // The points also close when the instance reaches the stage `close_at`: at once if it
-        // already drains, otherwise when no descriptor lists them any more.
-        let close_at = match entry.stage() {
+        // The points also close when the instance reaches `close_at_stage`. Normally that is
+        // `Leaves`: no descriptor lists the points any more. If the instance is draining already,
+        // the condition holds at once.
+        let close_at_stage = match entry.stage() {
             Stage::Serves => Stage::Leaves,
             _ => Stage::Drains,
         };
-        let leaving = async {
+        let close_points = async {
             tokio::select! {
                 _ = command.wait_for(|command| *command >= RunCommand::Drain) => {}
-                () = service.wait_until(leave_at) => {}
-                () = entry.reaches(close_at) => {}
+                () = service.wait_until(close_at_command) => {}
+                () = entry.reaches(close_at_stage) => {}
             }
         };
         let instance = Instance::new(Arc::clone(&service.service), local, pool);
         tokio::select! {
-            () = instance.run(serve, leaving) => {}
+            () = instance.run(proxy, close_points) => {}
             () = entry.reaches(Stage::Gone) => {}
         }
     }
@@ -335,23 +352,26 @@ impl DataCore {
         (1..self.stacks.count()).contains(&self.number)
     }
 
-    /// This core's Tor stack: made here if the core owns it, otherwise awaited.
+    /// Returns this core's Tor stack. Creates the stack if this core owns it; otherwise waits until
+    /// its owner has created it.
     async fn stack(&self) -> Result<Arc<TorStack>, StackError> {
         if !self.owns_stack() {
-            return Ok(self.stacks.wait_for(self.stacks.of_core(self.number)).await);
+            return Ok(self.stacks.wait_for(self.stacks.number_for_core(self.number)).await);
         }
-        // After a restart of the core, withdraw the old stack. Its users then drop it, which frees
-        // its state for the new stack.
-        self.stacks.leave(self.number);
-        let first = self.stacks.wait_for(0).await;
+        // After a restart of this core, its previous stack is still registered: remove it. The
+        // other cores then drop that stack, which frees its stored state for the new stack.
+        self.stacks.unregister(self.number);
+        let control_stack = self.stacks.wait_for(0).await;
         let leader = self.stacks.plan().leader(self.number);
         if leader != self.number {
-            // This stack uses the guards of the stack `leader`, which must store them first.
+            // The stack numbered `leader` chooses the guards for this stack. It must write them to
+            // disk before this stack starts.
             self.stacks.wait_for(leader).await.store_state();
         }
-        let share = self.stacks.share();
-        let stack = TorStack::beside(&first, &self.arti, self.number, share)?;
-        self.stacks.enter(self.number, &stack);
+        // In an upgrade, this process may build only a share of the circuits that guards allow.
+        let guard_share = self.stacks.share();
+        let stack = TorStack::beside(&control_stack, &self.arti, self.number, guard_share)?;
+        self.stacks.register(self.number, &stack);
         Ok(stack)
     }
 }

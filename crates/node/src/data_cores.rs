@@ -1,6 +1,9 @@
-//! The threads of the data cores: one thread for each core that has an instance, or still has links
-//! or streams after losing its instances. `start` starts the first threads; Turbo starts more as it
-//! adds instances.
+//! Starts and joins the threads of the data cores, which carry clients. A core has a thread while
+//! it runs an instance (a set of introduction points and circuits). After losing its last instance,
+//! it keeps the thread until its links and streams have ended.
+//!
+//! The module `start` starts the first threads. Turbo, which changes the number of instances at run
+//! time, starts more through [`InstanceThreads`].
 
 use std::collections::BTreeMap;
 use std::io;
@@ -16,31 +19,32 @@ use crate::thread_slots::ThreadSlots;
 
 /// Starts and joins the data cores' threads.
 pub(crate) struct DataCores {
-    /// Cloned for each thread.
+    /// Each thread gets a copy of this value, with its own core number and CPU.
     template: DataCore,
     /// Assigns a CPU to each data core.
     plan: Plan,
     /// How many CPUs the threads may run on.
-    cpus: usize,
-    slots: Arc<ThreadSlots>,
+    cpu_count: usize,
+    /// Records which cores have a thread.
+    thread_slots: Arc<ThreadSlots>,
     /// The threads by core number, including threads that have ended.
     threads: Mutex<BTreeMap<u16, JoinHandle<()>>>,
 }
 
 impl DataCores {
     pub(crate) fn new(template: DataCore, plan: Plan) -> DataCores {
-        let slots = Arc::clone(&template.slots);
-        let cpus =
+        let thread_slots = Arc::clone(&template.thread_slots);
+        let cpu_count =
             if plan.is_pinned() { plan.cpus.len() } else { pinning::available_cores().len() };
-        DataCores { template, plan, cpus, slots, threads: Mutex::default() }
+        DataCores { template, plan, cpu_count, thread_slots, threads: Mutex::default() }
     }
 
     /// Start one thread for each data core of the plan.
     pub(crate) fn start(&self) -> io::Result<()> {
-        let mut taken = self.slots.lock();
+        let mut cores_with_thread = self.thread_slots.lock();
         for (core, _) in (0..).zip(&self.plan.data) {
             self.start_core(core)?;
-            taken.insert(core);
+            cores_with_thread.insert(core);
         }
         Ok(())
     }
@@ -71,18 +75,18 @@ impl DataCores {
 
 impl InstanceThreads for DataCores {
     fn cpus(&self) -> usize {
-        self.cpus
+        self.cpu_count
     }
 
     fn add_instance(&self, core: u16) -> Result<u16, AddError> {
-        let mut taken = self.slots.lock();
+        let mut cores_with_thread = self.thread_slots.lock();
         let number = self.template.instances.add(core)?;
-        if !taken.contains(&core) {
+        if !cores_with_thread.contains(&core) {
             if let Err(error) = self.start_core(core) {
                 self.template.instances.remove(number)?;
                 return Err(error.into());
             }
-            taken.insert(core);
+            cores_with_thread.insert(core);
         }
         Ok(number)
     }

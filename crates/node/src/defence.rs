@@ -1,5 +1,9 @@
-//! Feeds the counts of links and circuits to the outage detector, on the control core, and logs
-//! the end of an outage.
+//! Watches for network outages, on the control core. An attacker can cause an outage to confirm
+//! where a service runs, so outages are reported as findings of the defence against guard
+//! discovery.
+//!
+//! This file collects the counts from which [`Outages`] detects an outage, and logs when an outage
+//! ends. It also reports path bias: most circuits through one guard fail at a later hop.
 
 use std::time::{Duration, Instant};
 
@@ -9,22 +13,23 @@ use rustbalance_tor::stack::native::path_bias_total;
 
 use crate::components::Components;
 
-/// Check once a second, for as long as the future is polled.
+/// Check for outages and path bias once a second, for as long as the future is polled.
 pub(crate) async fn watch_outages(components: &Components) {
     let mut outages = Outages::default();
     let mut recovery = Recovery::default();
-    let mut path_bias_noted = 0;
+    let mut path_bias_reported = 0;
     loop {
         tokio::time::sleep(Duration::from_secs(1)).await;
         let served = components.registry.served();
-        // Prefer the settings of a configured service: a reload does not update an added service.
-        let current = served.iter().find(|shared| !shared.is_added).or(served.last());
-        let Some(current) = current else { continue };
-        // A connection counts as a link only after its handshake, which excludes connectivity
-        // probes.
+        // The thresholds are taken from one service. Prefer a service from the configuration, since
+        // a reload does not update the settings of a service that was added at run time.
+        let reference = served.iter().find(|shared| !shared.is_added).or(served.last());
+        let Some(reference) = reference else { continue };
+        // Count only links whose handshake has identified the relay. That excludes connections that
+        // only probe whether the network is reachable.
         let links = components.cores.group.links();
         let has_link = links.into_iter().any(|link| link.first_hop().relay.is_some());
-        let established =
+        let points_established =
             served.iter().map(|shared| shared.service.points_established_total()).sum();
         let mut counts = ConnectivityCounts { has_link, ..ConnectivityCounts::default() };
         for locals in served.iter().map(|shared| shared.service.local_instances()) {
@@ -33,32 +38,37 @@ pub(crate) async fn watch_outages(components: &Components) {
                 counts.failed_total += local.counters.rendezvous_failed_total();
             }
         }
-        for finding in outages.look(Instant::now(), counts, &current.service.settings.defence) {
+        let thresholds = &reference.service.settings.defence;
+        for finding in outages.poll(Instant::now(), counts, thresholds) {
             components.instances.defence.note(finding);
         }
-        if let Some(outage) = recovery.check(has_link, established, Instant::now()) {
+        if let Some(outage) = recovery.check(has_link, points_established, Instant::now()) {
             tracing::info!("clients are served again, after an outage of {} s", outage.as_secs());
         }
         let stacks =
             (0..components.stacks.count()).filter_map(|stack| components.stacks.get(stack));
         let path_bias: u64 = stacks.map(|stack| path_bias_total(&stack)).sum();
-        for _ in std::mem::replace(&mut path_bias_noted, path_bias)..path_bias {
+        // Report one finding for each case of path bias since the previous check.
+        for _ in std::mem::replace(&mut path_bias_reported, path_bias)..path_bias {
             components.instances.defence.note(DefenceFinding::PathBias);
         }
     }
 }
 
-/// Detects the end of an outage. An introduction point that has lost its circuit stays listed while
-/// it is re-established, so only a rising count of establishments shows that a point works again.
+/// Detects the end of an outage. An introduction point that has lost its circuit stays in the list
+/// of points while it is re-established. So the list proves nothing: only a rise in the total of
+/// established points shows that a point works again.
 #[derive(Default)]
 struct Recovery {
-    /// When no open link was left, and the total of established points at that time.
+    /// During an outage: the time at which the last link was found closed, and the total of
+    /// established introduction points at that time.
     outage: Option<(Instant, u64)>,
 }
 
 impl Recovery {
-    /// Returns the length of an outage, once, when a link and an introduction point are back. The
-    /// time before the first point is no outage.
+    /// Returns the length of an outage in the first call after a link and an introduction point are
+    /// back. `established` is the total of points established so far. The time from the start until
+    /// the first point does not count as an outage.
     fn check(&mut self, has_link: bool, established: u64, now: Instant) -> Option<Duration> {
         if !has_link && established > 0 {
             self.outage.get_or_insert((now, established));

@@ -1,4 +1,5 @@
-//! Conveniences for an embedding program, which the binary does not use.
+//! Convenience functions for programs that embed RustBalance as a library. The binary does not use
+//! them.
 
 use crate::running::Running;
 
@@ -8,13 +9,13 @@ impl Running {
         self.progress.borrow().onions.clone()
     }
 
-    /// Wait until every service is published, and return `true`; or until the start has failed or
-    /// was stopped, and return `false`. There is no time limit: without a network this keeps
-    /// waiting, and [`crate::Progress::text`] says why.
+    /// Wait until every service is published, and return `true`. Returns `false` if the start has
+    /// failed or was stopped. There is no time limit: without a network this keeps waiting, and
+    /// [`crate::Progress::text`] says why.
     pub async fn ready(&self) -> bool {
         let mut progress = self.progress.clone();
-        let until = progress.wait_for(|now| now.ready || now.ended.is_some()).await;
-        until.is_ok_and(|now| now.ended.is_none())
+        let outcome = progress.wait_for(|state| state.ready || state.ended.is_some()).await;
+        outcome.is_ok_and(|state| state.ended.is_none())
     }
 
     /// Wait until all services have ended, for any reason; [`crate::Progress::ended`] has the
@@ -23,7 +24,7 @@ impl Running {
         let mut progress = self.progress.clone();
         async move {
             // A closed channel also means that the control core has ended.
-            let _ = progress.wait_for(|now| now.ended.is_some()).await;
+            let _ = progress.wait_for(|state| state.ended.is_some()).await;
         }
     }
 }

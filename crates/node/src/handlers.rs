@@ -1,4 +1,5 @@
-//! Checks that the embedding program has the handlers that a service names.
+//! Checks that every handler in a service's configuration exists. A handler is a backend inside a
+//! program that embeds RustBalance; the configuration refers to it as `handler:NAME`.
 
 use rustbalance_config::Service;
 use rustbalance_proxy::config::{BackendAddress, PortConfig, PortTarget};
@@ -12,7 +13,7 @@ pub(crate) fn missing_handlers(service: &Service, handlers: &Handlers) -> Vec<St
         }
         PortTarget::Hello => Vec::new(),
     };
-    let sentence = |backend| match backend {
+    let error_message = |backend| match backend {
         BackendAddress::Handler(name) if !handlers.has(&name) => Some(format!(
             "service {:?}: there is no handler {name:?}; only a program that embeds RustBalance \
              has handlers, so write an address",
@@ -20,5 +21,5 @@ pub(crate) fn missing_handlers(service: &Service, handlers: &Handlers) -> Vec<St
         )),
         _ => None,
     };
-    service.ports.iter().flat_map(backends).filter_map(sentence).collect()
+    service.ports.iter().flat_map(backends).filter_map(error_message).collect()
 }

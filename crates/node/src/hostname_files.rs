@@ -1,7 +1,7 @@
 //! Writes each service's onion address to its `hostname_file`, as tor writes `hostname`.
 //!
-//! A file is checked when services are added or removed, and at each reload. A file is never
-//! removed.
+//! The control core brings the files up to date when services are added or removed, and at each
+//! reload. A file is never removed.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -15,7 +15,8 @@ use rustbalance_types::{bounded_file, whole_file};
 
 use crate::limits::HOSTNAME_FILE_BYTES_MAX;
 
-/// The outcome of the last check. The control core writes it, and the status reads it.
+/// The errors from the last attempt to write the files. The control core sets them, and the status
+/// reports them.
 #[derive(Default)]
 pub(crate) struct HostnameFiles {
     /// The error message for each service whose file could not be written, by service name.
@@ -53,17 +54,17 @@ impl HostnameFiles {
 fn write(path: &Path, onion: &str) -> io::Result<()> {
     let line = format!("{onion}\n");
     let is_address = |text: &str| text.is_empty() || text.trim_end().ends_with(".onion");
-    let occupied = || io::Error::other("the file holds something else; name another file");
+    let wrong_content = || io::Error::other("the file holds something else; name another file");
     match std::fs::metadata(path) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => {}
         Err(error) => return Err(error),
         Ok(metadata) if !metadata.is_file() || metadata.len() > HOSTNAME_FILE_BYTES_MAX as u64 => {
-            return Err(occupied());
+            return Err(wrong_content());
         }
         Ok(_) => match bounded_file::read_text(path, HOSTNAME_FILE_BYTES_MAX)? {
             text if text == line => return Ok(()),
             text if is_address(&text) => {}
-            _ => return Err(occupied()),
+            _ => return Err(wrong_content()),
         },
     }
     whole_file::replace(path, line.as_bytes())

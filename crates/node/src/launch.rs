@@ -1,7 +1,9 @@
 //! Starts the services of a checked configuration. The binary and an embedding program share this
 //! code.
 //!
-//! [`crate::preflight`] makes its checks before anything is written and before a thread runs.
+//! [`Launch::start`] first runs the checks of [`crate::preflight`], before anything is written and
+//! before a thread runs. It then takes the state directory, loads or generates the keys, and starts
+//! the threads. In an upgrade it first finds the old process, called the predecessor.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -49,15 +51,15 @@ pub enum LaunchError {
     Failed(String),
 }
 
-/// A message from [`Launch::start`] or [`Running::apply`] that is no error. Show it to the
-/// operator: a notice is not logged.
+/// A message from [`Launch::start`] or [`Running::apply`] that is not an error. Notices are not
+/// logged, so the caller should show them to the operator.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Notice {
     /// A sentence about something that is probably a mistake, or that takes effect only after a
     /// restart.
     Warning(String),
-    /// A service had no key, so a new one was written to this file. The key is the onion address:
-    /// back the file up.
+    /// A service had no key, so a new one was written to this file. The key determines the onion
+    /// address, so back the file up.
     NewKey(PathBuf),
 }
 
@@ -107,8 +109,8 @@ impl Launch {
         Launch { io, ..self }
     }
 
-    /// Provide the backends inside the program, which the configuration calls `handler:NAME`. The
-    /// start fails if the configuration names a handler that is not among them.
+    /// Provide handlers: backends inside the program, which the configuration refers to as
+    /// `handler:NAME`. The start fails if the configuration names a handler that is not among them.
     #[must_use]
     pub fn handlers(self, handlers: Handlers) -> Launch {
         Launch { handlers, ..self }
@@ -125,9 +127,9 @@ impl Launch {
     /// Provide a function that returns the allocator's cached memory of the calling thread to the
     /// kernel, as mimalloc's `mi_collect` does.
     ///
-    /// While memory is short, each core calls `trim` in turn. It must be quick, since the core
-    /// serves no client meanwhile. Without it, memory that clients have freed counts against
-    /// `memory_max` until other clients reuse it.
+    /// While memory is short, the cores call `trim` one after another. `trim` must be quick, since
+    /// the core serves no client meanwhile. Without such a function, the memory of closed circuits
+    /// and streams counts against `memory_max` until other clients reuse it.
     #[must_use]
     pub fn trim(self, trim: fn()) -> Launch {
         Launch { trim: Some(trim), ..self }
@@ -140,8 +142,8 @@ impl Launch {
         Launch { log_book: Some(log_book), ..self }
     }
 
-    /// Open sealed keys with `unlocker`, which may prompt the operator. By default they are opened
-    /// as `[vault] unlock` says, without a prompt.
+    /// Open sealed (encrypted) key files with `unlocker`, which may prompt the operator. By default
+    /// they are opened as `[vault] unlock` says, without a prompt.
     #[doc(hidden)]
     #[must_use]
     pub fn unlocker(self, unlocker: Unlocker) -> Launch {
@@ -156,8 +158,9 @@ impl Launch {
         Launch { reloads: Some(reloads), ..self }
     }
 
-    /// Replace the process that serves this configuration's state directory, without a gap: this
-    /// process publishes first, and then the old one drains and ends.
+    /// Replace the process that runs with this configuration's state directory, without
+    /// interrupting the service: this process publishes first, and then the old one drains and
+    /// ends.
     ///
     /// If no such process runs, or without the feature `admin`, the start is an ordinary one.
     #[must_use]
@@ -183,24 +186,24 @@ impl Launch {
             preflight::check(&config, &handlers, &sockets, start_kind, &unlocker);
         problems.extend(preflight::control_problem(&config, start_kind));
         let inputs = inputs.filter(|_| problems.is_empty());
-        let CheckedInputs { arti, keys } = inputs.ok_or_else(|| refused(problems))?;
+        let CheckedInputs { arti, keys } = inputs.ok_or_else(|| launch_error(problems))?;
         let cpus = pinning::available_cores().len();
         let in_process = config.turbo.instance_count(cpus) > 0;
         let plan = plan(&config);
         let turbo = turbo_options(&config);
-        let unused = unused_sockets(&sockets, &config);
+        let socket_warnings = unused_socket_warnings(&sockets, &config);
         let machine_warnings = with_auto_counted(&config).machine_warnings(cpus);
-        for warning in machine_warnings.iter().chain(&plan.warnings).chain(&unused) {
+        for warning in machine_warnings.iter().chain(&plan.warnings).chain(&socket_warnings) {
             notify(Notice::Warning(warning.clone()));
         }
-        let daemons = daemons(&config, &plan, turbo).map_err(LaunchError::Config)?;
+        let daemons = daemon_options(&config, &plan, turbo).map_err(LaunchError::Config)?;
         let io_falls_back = io != IoChoice::Uring;
         let io = driver::choose(io, plan.data.len()).map_err(|error| {
             LaunchError::Config(vec![format!("--io uring: {error}; or write auto or epoll")])
         })?;
         let memory_max = config.memory_max.bytes(memory::available_bytes());
         let arti = with_bounded_queues(arti, memory_max);
-        let stacks = if in_process { stacks(&config, &plan) } else { 1 };
+        let stacks = if in_process { stack_count(&config, &plan) } else { 1 };
         let predecessor = find_predecessor(&config, &arti, stacks, take_over, &mut notify)?;
         let (state_dir, arti) = match &predecessor {
             Some(_) => (StateDir::beside(&config.state_dir), arti.sharing_state()),
@@ -208,13 +211,13 @@ impl Launch {
         };
         let state_dir = state_dir.map_err(|error| LaunchError::Config(vec![error.to_string()]))?;
         if predecessor.is_none() {
-            choice::settle(&config.state_dir, turbo.and_then(|turbo| turbo.chosen));
+            choice::log_or_remove(&config.state_dir, turbo.and_then(|turbo| turbo.chosen));
         }
         let predecessors = predecessor.as_ref().map(admin_handler::served_by);
-        let closed_keys =
+        let sealed_keys =
             SealedKeysContext { unlocker: &unlocker, served: Vec::new(), predecessors };
-        let services =
-            services(&config, keys, &closed_keys, &mut notify).map_err(LaunchError::Config)?;
+        let services = service_options(&config, keys, &sealed_keys, &mut notify)
+            .map_err(LaunchError::Config)?;
         let options = Options {
             admin_socket: Some(config.admin_socket()),
             onionbalance_socket: config.onionbalance_socket(),
@@ -239,7 +242,7 @@ impl Launch {
             turbo,
             hydra: config.hydra,
             daemons,
-            cluster: (config.cluster.clone(), from_cluster(&config)),
+            cluster: (config.cluster.clone(), cluster_keyed_services(&config)),
             arti,
             log_book,
             drain: config.drain,
@@ -249,7 +252,8 @@ impl Launch {
     }
 }
 
-/// Start the threads. The new process of an upgrade serves the old process's added services too.
+/// Make the components and start the threads. In an upgrade, this process also takes over the
+/// services that were added to the old process at run time.
 fn start_threads(
     predecessor: Option<Predecessor>,
     state_dir: StateDir,
@@ -272,8 +276,9 @@ fn start_threads(
     Ok(running)
 }
 
-/// The number of Tor stacks for one instance on each data core.
-fn stacks(config: &Config, plan: &Plan) -> u16 {
+/// Returns how many Tor stacks (sets of arti's link, guard and circuit managers) to run if each
+/// data core carries one instance.
+fn stack_count(config: &Config, plan: &Plan) -> u16 {
     u16::try_from(plan.data.len()).map_or(1, |instances| config.turbo.stack_count(instances))
 }
 
@@ -285,8 +290,9 @@ fn with_bounded_queues(arti: ArtiSettings, memory_max: Option<u64>) -> ArtiSetti
     }
 }
 
-/// The options of the C tor daemons. If they are the only instances, Turbo sets their number.
-fn daemons(
+/// Returns the options of the managed C tor daemons. If there is no in-process instance, the number
+/// of daemons comes from `turbo`, the setting that the operator can change at run time.
+fn daemon_options(
     config: &Config,
     plan: &Plan,
     turbo: Option<TurboOptions>,
@@ -298,24 +304,25 @@ fn daemons(
     Ok(daemons)
 }
 
-/// One sentence for each socket that was passed and that no listener uses.
-pub(crate) fn unused_sockets(sockets: &PassedSockets, config: &Config) -> Vec<String> {
-    let sentence = |socket: &PassedSocket| {
+/// Returns a warning for each already bound socket that was passed to the process, as by systemd,
+/// and that no listener uses.
+pub(crate) fn unused_socket_warnings(sockets: &PassedSockets, config: &Config) -> Vec<String> {
+    let warning = |socket: &PassedSocket| {
         format!(
             "no listener uses the socket that was passed for {socket}: write a [[listen]] \
              with this address, or stop the socket unit"
         )
     };
-    sockets.unused(&config.listens).map(sentence).collect()
+    sockets.unused(&config.listens).map(warning).collect()
 }
 
 /// Returns the error for a refused start: the permanent problems if there are any, otherwise the
 /// transient problems.
-fn refused(problems: Vec<StartProblem>) -> LaunchError {
-    let (lasting, transient): (Vec<_>, Vec<_>) =
+fn launch_error(problems: Vec<StartProblem>) -> LaunchError {
+    let (permanent, transient): (Vec<_>, Vec<_>) =
         problems.into_iter().partition(|problem| problem.lasts != Lasts::ForNow);
-    match lasting.is_empty() {
-        false => LaunchError::Config(lasting.into_iter().map(|problem| problem.text).collect()),
+    match permanent.is_empty() {
+        false => LaunchError::Config(permanent.into_iter().map(|problem| problem.text).collect()),
         true => {
             let texts: Vec<String> = transient.into_iter().map(|problem| problem.text).collect();
             LaunchError::Failed(texts.join("\n"))
@@ -345,12 +352,12 @@ fn find_predecessor(
     Ok(None)
 }
 
-/// The services whose keys come from another node.
-pub(crate) fn from_cluster(config: &Config) -> Vec<FromCluster> {
+/// Returns the services that get their keys from another node of the cluster.
+pub(crate) fn cluster_keyed_services(config: &Config) -> Vec<FromCluster> {
     let services = config.services.iter().filter(|service| service.has_clusters_key);
     services
         .map(|service| FromCluster {
-            settings: settings(service),
+            settings: service_settings(service),
             ports: service.ports.clone(),
             circuit_limits: service.circuit_limits.clone(),
             key_file: config.key_file(service),
@@ -360,17 +367,18 @@ pub(crate) fn from_cluster(config: &Config) -> Vec<FromCluster> {
         .collect()
 }
 
-/// Returns the options of each service, and generates missing keys. Omits services that still wait
-/// for keys from another node.
-pub(crate) fn services(
+/// Returns the options of each service, and generates missing keys. `loaded_keys` has one entry for
+/// each configured service, `None` if it has no key yet. Omits services that still wait for keys
+/// from another node.
+pub(crate) fn service_options(
     config: &Config,
-    found: Vec<Option<Found>>,
-    closed_keys: &SealedKeysContext<'_>,
+    loaded_keys: Vec<Option<Found>>,
+    sealed_keys: &SealedKeysContext<'_>,
     notify: &mut impl FnMut(Notice),
 ) -> Result<Vec<ServiceOptions>, Vec<String>> {
     let mut options_of = |(service, found): (&Service, Option<Found>)| {
         let keys = match found {
-            None if closed_keys.old_process_serves(config, service) => {
+            None if sealed_keys.old_process_serves(config, service) => {
                 return Err(vec![format!(
                     "service {:?} has no keys, and the running process may serve it: restore the \
                      key file, or rename the file if the service was renamed; for a new service, \
@@ -387,7 +395,7 @@ pub(crate) fn services(
             }
             Some(found) => {
                 log_protection(&service.settings.name, found.guard());
-                closed_keys.keys(config, service, found).map_err(|error| vec![error])?
+                sealed_keys.keys(config, service, found).map_err(|error| vec![error])?
             }
             None => {
                 let path = config.key_file(service);
@@ -403,13 +411,14 @@ pub(crate) fn services(
             return Err(vec![text]);
         }
         Ok(Some(ServiceOptions {
-            settings: settings(service),
+            settings: service_settings(service),
             ports: service.ports.clone(),
             circuit_limits: service.circuit_limits.clone(),
             keys,
         }))
     };
-    config.services.iter().zip(found).filter_map(|pair| options_of(pair).transpose()).collect()
+    let services = config.services.iter().zip(loaded_keys);
+    services.filter_map(|pair| options_of(pair).transpose()).collect()
 }
 
 /// Log how a key file is protected; at debug level if only its file permissions protect it.
@@ -423,11 +432,13 @@ fn log_protection(service: &str, protection: Option<FileProtection>) {
     }
 }
 
-fn settings(service: &Service) -> ServiceSettings {
+/// Returns the service's settings. A test with fault injection can override how many rendezvous
+/// circuits are built at a time.
+fn service_settings(service: &Service) -> ServiceSettings {
     #[cfg_attr(not(feature = "fault-injection"), expect(unused_mut, reason = "for tests alone"))]
     let mut settings = service.settings.clone();
     #[cfg(feature = "fault-injection")]
-    if let Some(slots) = rustbalance_components::fault::slots() {
+    if let Some(slots) = rustbalance_components::fault::rendezvous_slots() {
         settings.rendezvous_building_max = slots;
     }
     settings

@@ -1,13 +1,17 @@
-//! Wires the parts of the crate `components` into a process: start, cores, reload, upgrade.
+//! Assembles the parts of the crate `components` into a running process. This crate starts the
+//! threads, reloads the configuration, and carries out upgrades.
 //!
 //! | module | job |
 //! |---|---|
 //! | `launch` | runs the checks of `preflight`, then calls `start` |
 //! | `start` | makes the `components`, which all threads share, and starts the threads |
-//! | `control_core`, `admin_handler` | run on the thread `control` |
-//! | `data_core` | runs instances and their proxy on a thread `data-N` |
-//! | `running` | the handle to the running process; uses the next three modules |
-//! | `reload`, `added`, `status` | change configured services; add services; report the status |
+//! | `control_core` | the thread `control`: Tor directory, descriptors, health checks |
+//! | `admin_handler` | answers requests from the admin socket, on the same thread |
+//! | `data_core` | a thread `data-N`: carries clients' circuits, and proxies their streams |
+//! | `running` | the handle with which a program controls the running services |
+//! | `reload` | applies a changed configuration |
+//! | `added` | adds and removes services at run time |
+//! | `status` | builds the status document |
 //! | `admin_handler::upgrade` | hands over from an old process to a new one |
 //!
 //! [`Launch`] starts the services of a configuration, and returns a [`Running`]. The binary and an

@@ -1,5 +1,6 @@
-//! Replaces `admin_handler.rs` without the feature `admin`. There is no admin socket, and so no
-//! request and no upgrade.
+//! Stubs that replace `admin_handler.rs` in a build without the feature `admin`. Such a build has
+//! no admin socket, so it answers no admin requests and cannot take part in an upgrade.
+//! `admin_handler.rs` and its submodules document the real functions.
 
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -17,8 +18,9 @@ use crate::components::Components;
 use crate::options::Options;
 use crate::running::Progress;
 
-/// Uninhabited: there is no upgrade.
+/// The old process of an upgrade. No value of this type exists, since there is no upgrade.
 pub(crate) type Predecessor = Infallible;
+/// The state of the new process of an upgrade. No value of this type exists either.
 pub(crate) type Successor = Infallible;
 
 /// A handler without sockets, whose `serve` methods never return.
@@ -34,6 +36,7 @@ impl AdminHandler {
         Arc::new(AdminHandler)
     }
 
+    /// Close a client's circuit. The real handler also tries the old process of an upgrade.
     pub(crate) async fn close_in_either_process(
         &self,
         components: &Components,
@@ -106,6 +109,7 @@ pub(crate) fn dashboard_problem(config: &Config) -> Option<String> {
     config.admin.listen.map(|_| text.to_owned())
 }
 
+/// Returns `None`: there is no admin socket whose path could be unusable.
 pub(crate) fn socket_problem(_: &Config) -> Option<(String, bool)> {
     None
 }

@@ -1,4 +1,8 @@
-//! The input of [`crate::start`]: checked values, with nothing left to look up.
+//! Defines [`Options`], the input of [`crate::start`]. [`crate::Launch`] computes the options from
+//! a configuration, so all values are already checked and resolved for this machine.
+//!
+//! An *instance* is a set of introduction points and circuits that carries part of a service. A
+//! *data core* is a thread that runs instances.
 
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::PathBuf;
@@ -28,13 +32,14 @@ pub struct Options {
     pub services: Vec<ServiceOptions>,
     /// The file of each service's keys, by the service's name.
     pub key_files: Vec<(String, KeySource)>,
-    /// For how many time periods credentials are stored beside sealed keys.
+    /// For how many time periods credentials are stored on disk beside a sealed (encrypted) master
+    /// key. Credentials allow publishing descriptors without the master key.
     pub stored_periods: u32,
-    /// Whether every hand-over of keys in a cluster needs an approval.
+    /// Whether a key is sent to another node of the cluster only after an approval.
     pub requires_approval: bool,
-    /// Opens sealed keys.
+    /// Decrypts sealed key files.
     pub unlocker: Unlocker,
-    /// Backends inside this process.
+    /// The backends that an embedding program implements itself (`handler:NAME`).
     pub handlers: Handlers,
     /// The sockets on which other programs forward clients to this process.
     pub listens: Vec<ListenConfig>,
@@ -48,21 +53,23 @@ pub struct Options {
     pub spin: Duration,
     /// The assignment of the data cores and the control core to CPUs.
     pub plan: Plan,
-    /// Whether each data core carries an instance of every service at the start; if not, data cores
-    /// only serve listeners.
+    /// Whether each data core runs an instance of every service at the start. If not, data cores
+    /// only serve the clients that arrive at `listens`.
     pub in_process: bool,
-    /// The wanted number of instances; `None` if the number cannot change.
+    /// The number of instances, which the operator can change at run time; `None` if the number is
+    /// fixed.
     pub turbo: Option<TurboOptions>,
     /// The settings for detecting and replacing flooded instances.
     pub hydra: Hydra,
     /// C tor daemons that this process runs.
     pub daemons: DaemonOptions,
-    /// The number of Tor stacks, at most one per instance. With 1, all instances share a stack.
+    /// The number of Tor stacks (sets of arti's link, guard and circuit managers), at most one per
+    /// instance. With 1, all instances share a stack.
     pub stacks: u16,
-    /// The source addresses of links, assigned to the stacks round-robin; if empty, the kernel
-    /// chooses.
+    /// The source addresses of connections to relays, assigned to the stacks round-robin; if empty,
+    /// the kernel chooses.
     pub source_addresses: Vec<Ipv4Addr>,
-    /// Memory that the process may hold.
+    /// The limit on the process's memory.
     pub memory: MemoryBudget,
     /// arti's configuration.
     pub arti: ArtiSettings,
@@ -76,8 +83,8 @@ pub struct Options {
     pub dashboard: Option<SocketAddr>,
     /// Additional host names of the dashboard.
     pub dashboard_hosts: Vec<String>,
-    /// The `[cluster]` table, and the services with `key = "cluster"`, including those whose keys
-    /// have arrived.
+    /// The `[cluster]` table, and all services that get their keys from another node (`key =
+    /// "cluster"`). A service is listed here even if its keys have already arrived.
     pub cluster: (Cluster, Vec<FromCluster>),
     /// How long open streams are served after [`crate::Running::drain`].
     pub drain: Duration,

@@ -1,15 +1,18 @@
-//! The checks before a start: `run` makes them before it writes anything; `check` and `doctor` make
-//! them to report the same problems. The checks start nothing, write nothing and keep nothing open.
-//! They connect to no socket either, since a connection could activate a systemd socket unit.
+//! Checks whether a start with a given configuration can succeed. `rustbalance run` makes these
+//! checks before it writes anything. The subcommands `check` and `doctor` make them to report the
+//! same problems.
+//!
+//! The checks start nothing, write nothing and keep nothing open. They connect to no socket either,
+//! since a connection could activate a systemd socket unit.
 //!
 //! The checks run in stages, and each stage relies on the earlier stages:
 //!
-//! 1. the `[arti]` tables and the handlers
+//! 1. the `[arti]` tables, and the handlers (backends inside an embedding program)
 //! 2. the state directory, its permissions and its files
 //! 3. the services' keys
 //! 4. the files of the C tor daemons
 //! 5. whether another process already runs the service
-//! 6. the source addresses of links, and the addresses of listeners
+//! 6. the source addresses of links to relays, and the addresses of `[[listen]]` sockets
 
 use std::collections::HashMap;
 use std::path::Path;
@@ -39,11 +42,12 @@ use crate::{admin_handler, control_socket};
 /// How long a problem lasts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Lasts {
-    /// Until the operator changes something: `run` exits with status 78.
+    /// The problem lasts until the operator changes something. `run` exits with status 78.
     Always,
-    /// Transient: another start may succeed, and `run` exits with status 1.
+    /// The problem is transient, so another start may succeed. `run` exits with status 1.
     ForNow,
-    /// For as long as another process runs the service. A second `run` exits with status 78.
+    /// Another process already runs the service, and the problem lasts until that process ends. A
+    /// second `run` exits with status 78.
     Running,
 }
 
@@ -80,21 +84,22 @@ pub fn problems_without_control_port(config: &Config) -> Vec<StartProblem> {
     let (mut problems, _) =
         check(&config.clone().into(), &handlers, &sockets, StartKind::Normal, &Unlocker::closed());
     if problems.iter().any(|problem| problem.lasts == Lasts::Running) {
-        // The running service most likely holds the listeners' and the dashboard's addresses.
+        // An address in use is then no problem of its own: the running process most likely holds
+        // the listeners' and the dashboard's addresses.
         problems.retain(|problem| ![LISTENER, DASHBOARD].contains(&problem.what));
     }
     problems.extend(unlock_problem(config));
     problems
 }
 
-/// Returns every problem that would prevent the binary from starting with this configuration and
-/// without passed sockets.
+/// Returns every problem that would prevent the binary from starting with this configuration.
+/// Assumes that the binary is not passed any bound sockets, as by systemd.
 pub fn problems(config: &FullConfig) -> Vec<StartProblem> {
-    let mut found = problems_without_control_port(config);
-    let runs = found.iter().any(|problem| problem.lasts == Lasts::Running);
-    let start_kind = if runs { StartKind::Upgrade } else { StartKind::Normal };
-    found.extend(control_problem(config, start_kind));
-    found
+    let mut problems = problems_without_control_port(config);
+    let is_running = problems.iter().any(|problem| problem.lasts == Lasts::Running);
+    let start_kind = if is_running { StartKind::Upgrade } else { StartKind::Normal };
+    problems.extend(control_problem(config, start_kind));
+    problems
 }
 
 /// Returns the problem that prevents opening the control port, if any.
@@ -103,14 +108,15 @@ pub(crate) fn control_problem(config: &FullConfig, start_kind: StartKind) -> Opt
     Some(StartProblem { what: "control port", text: error.to_string(), lasts: Lasts::ForNow })
 }
 
-/// Returns a warning if other nodes could not reach this node now. `None` if `found` shows that the
-/// service runs.
-pub fn cluster_warning(config: &Config, found: &[StartProblem]) -> Option<String> {
-    let runs = found.iter().any(|problem| problem.lasts == Lasts::Running);
-    (!runs).then(|| cluster::address_problem(&config.cluster)).flatten()
+/// Returns a warning if the other nodes of the cluster could not reach this node now. Skips the
+/// check if `problems`, the result of the other checks, shows that the service already runs.
+pub fn cluster_warning(config: &Config, problems: &[StartProblem]) -> Option<String> {
+    let is_running = problems.iter().any(|problem| problem.lasts == Lasts::Running);
+    (!is_running).then(|| cluster::address_problem(&config.cluster)).flatten()
 }
 
-/// Returns the problem with the file that `[vault] unlock` names, if a sealed key needs that file.
+/// Check the file that `[vault] unlock` names for decrypting sealed keys. Returns a problem only if
+/// that file is unusable and a service's key needs it.
 fn unlock_problem(config: &Config) -> Option<StartProblem> {
     let is_sealed = |source: &KeySource| {
         matches!(Unlocker::closed().load(source), Ok(Found::Sealed(_)))
@@ -130,7 +136,8 @@ const SOCKET: &str = "admin socket";
 const LISTENER: &str = "listener";
 const DASHBOARD: &str = "dashboard";
 
-/// Make all checks. Returns the problems, and the settings and keys that were read.
+/// Make the checks that the module's documentation lists. Returns the problems, and the settings
+/// and keys that were read.
 pub(crate) fn check(
     config: &FullConfig,
     handlers: &Handlers,
@@ -138,58 +145,59 @@ pub(crate) fn check(
     start_kind: StartKind,
     unlocker: &Unlocker,
 ) -> (Vec<StartProblem>, Option<CheckedInputs>) {
-    let mut found = Problems::default();
-    let arti = found.add_all("arti", check_arti(config));
-    found.add_all("backend", check_handlers(config, handlers));
-    found.add_all("hydra", check_standby(config));
+    let mut problems = Problems::default();
+    let arti = problems.add_all("arti", check_arti(config));
+    problems.add_all("backend", check_handlers(config, handlers));
+    problems.add_all("hydra", check_standby(config));
     if config.vault.requires_memory && memory::protection() == Protection::Plain {
         let text = "[vault] memory = \"require\", but this process cannot lock memory: raise \
                     the limit (LimitMEMLOCK= of the unit, `ulimit -l`), or write \"auto\"";
-        found.add(KEY, text.to_owned(), Lasts::ForNow);
+        problems.add(KEY, text.to_owned(), Lasts::ForNow);
     }
     let checked = StateDir::check(&config.state_dir);
     let keys = match checked {
         Ok(()) => {
             if let Some(arti) = &arti {
-                let changed = arti.check_state_dir(&config.state_dir);
-                found.add_all("state_dir", changed.map_err(|error| vec![error.to_string()]));
+                let result = arti.check_state_dir(&config.state_dir);
+                problems.add_all("state_dir", result.map_err(|error| vec![error.to_string()]));
             }
-            found.add_all::<()>("state_dir", Err(FileProblems::find(config).refusals));
-            existing_keys(config, unlocker).map_err(|errors| found.0.extend(errors)).ok()
+            problems.add_all::<()>("state_dir", Err(FileProblems::find(config).refusals));
+            existing_keys(config, unlocker).map_err(|errors| problems.0.extend(errors)).ok()
         }
         Err(error) => {
-            let full = matches!(error, StateDirError::Full { .. });
-            let lasts = if full { Lasts::ForNow } else { Lasts::Always };
-            found.add("state_dir", error.to_string(), lasts);
+            let is_full = matches!(error, StateDirError::Full { .. });
+            let lasts = if is_full { Lasts::ForNow } else { Lasts::Always };
+            problems.add("state_dir", error.to_string(), lasts);
             None
         }
     };
     if let Some(text) = cluster::problem(&config.cluster) {
-        found.add("cluster", text, Lasts::Always);
+        problems.add("cluster", text, Lasts::Always);
     }
-    found.add_all::<()>("daemons", Err(daemons::check(config)));
+    problems.add_all::<()>("daemons", Err(daemons::check(config)));
     if start_kind == StartKind::Normal
-        && let Some((error, runs)) = admin_handler::socket_problem(config)
+        && let Some((error, is_running)) = admin_handler::socket_problem(config)
     {
-        let lasts = if runs { Lasts::Running } else { Lasts::Always };
-        found.add(SOCKET, error, lasts);
+        let lasts = if is_running { Lasts::Running } else { Lasts::Always };
+        problems.add(SOCKET, error, lasts);
     }
     if let Err(error) = check_sources(config) {
-        found.add("guards", error, Lasts::ForNow);
+        problems.add("guards", error, Lasts::ForNow);
     }
     let listens = config.listens.iter().filter(|_| start_kind == StartKind::Normal);
     for error in listens.filter_map(|listen| ClientListener::check(listen, sockets).err()) {
-        found.add(LISTENER, error.to_string(), Lasts::ForNow);
+        problems.add(LISTENER, error.to_string(), Lasts::ForNow);
     }
     if start_kind == StartKind::Normal
         && let Some(error) = admin_handler::dashboard_problem(config)
     {
-        found.add(DASHBOARD, error, Lasts::ForNow);
+        problems.add(DASHBOARD, error, Lasts::ForNow);
     }
     let inputs = arti.zip(keys).map(|(arti, keys)| CheckedInputs { arti, keys });
-    (found.0, inputs)
+    (problems.0, inputs)
 }
 
+/// Collects the problems that the checks find.
 #[derive(Default)]
 struct Problems(Vec<StartProblem>);
 
@@ -198,7 +206,8 @@ impl Problems {
         self.0.push(StartProblem { what, text, lasts });
     }
 
-    /// Add each error as a lasting problem; returns the value if there is no error.
+    /// Add each error of `checked` as a problem with [`Lasts::Always`]. Returns the value if
+    /// `checked` is `Ok`.
     fn add_all<T>(&mut self, what: &'static str, checked: Result<T, Vec<String>>) -> Option<T> {
         let errors = match checked {
             Ok(value) => return Some(value),
@@ -226,8 +235,10 @@ fn check_arti(config: &FullConfig) -> Result<ArtiSettings, Vec<String>> {
     })
 }
 
-/// Check that not every instance would be a standby. This is checked here because the number of
-/// instances may depend on the machine, the command line or `rustbalance turbo`.
+/// Check that at least one instance would serve. `[hydra] standby` keeps some instances
+/// unpublished, as replacements for flooded ones. The configuration alone cannot decide this,
+/// because the number of instances may depend on the machine, the command line or `rustbalance
+/// turbo`.
 pub(crate) fn check_standby(config: &Config) -> Result<(), Vec<String>> {
     let standby = config.hydra.standby;
     if standby == 0 {
@@ -247,8 +258,8 @@ pub(crate) fn check_standby(config: &Config) -> Result<(), Vec<String>> {
     )])
 }
 
-/// Check that the links' source addresses belong to this machine. At boot they may appear later,
-/// and another start then succeeds.
+/// Check that the source addresses for links to relays belong to this machine. During boot an
+/// address may be assigned only later, so a failure can be transient.
 ///
 /// # Errors
 /// A sentence that names the first address that cannot be used.
@@ -272,19 +283,21 @@ pub fn check_handlers(config: &Config, handlers: &Handlers) -> Result<(), Vec<St
     if missing.is_empty() { Ok(()) } else { Err(missing) }
 }
 
-/// Read the services' existing keys with `unlocker`. A key that the configuration names has to
-/// exist; any other key is generated at the first start. Nothing is written.
+/// Read the services' existing keys with `unlocker`; the result has `None` for a service without a
+/// key. A key file whose path is in the configuration has to exist. Any other key is generated at
+/// the first start. Nothing is written.
 ///
 /// # Errors
-/// A problem for each key that cannot be used, is shared by two services, or is missing although
-/// its service had a key before; and for each private service that would become public.
+/// One problem for each key that cannot be used, that two services share, or that is missing
+/// although its service had a key before. Also one problem for each service that had authorized
+/// clients and would now become public.
 pub fn existing_keys(
     config: &Config,
     unlocker: &Unlocker,
 ) -> Result<Vec<Option<Found>>, Vec<StartProblem>> {
     let mut errors = Vec::new();
     let mut keys = Vec::new();
-    let mut owners = HashMap::new();
+    let mut service_by_address = HashMap::new();
     for service in &config.services {
         let mut fail = |lasts: Lasts, text: String| {
             let text = format!("service {:?}: {text}", service.settings.name);
@@ -309,8 +322,9 @@ pub fn existing_keys(
                     Found::Keys(keys) => Some(keys.onion_address()),
                     Found::Sealed(_) => None,
                 };
+                let name = &service.settings.name;
                 if let Some(other) =
-                    address.and_then(|address| owners.insert(address, &service.settings.name))
+                    address.and_then(|address| service_by_address.insert(address, name))
                 {
                     let text = format!(
                         "its key is the one of service {other:?}; give each service a key of its \
@@ -339,8 +353,8 @@ pub fn existing_keys(
     if errors.is_empty() { Ok(keys) } else { Err(errors) }
 }
 
-/// Returns an error message if a private service would become public without the operator's
-/// consent.
+/// Returns an error message if a service that had authorized clients would become public, although
+/// its configuration does not say `public = true`.
 fn privacy_problem(config: &Config, service: &Service, key: &Path) -> Option<String> {
     if service.is_declared_public || service.settings.clients_directory.is_some() {
         return None;
@@ -350,7 +364,7 @@ fn privacy_problem(config: &Config, service: &Service, key: &Path) -> Option<Str
                     address: in [service.clients], write `directory` again, or `public = true`";
         return Some(text.to_owned());
     }
-    let clients = AuthorizedClients::beside(key)?;
+    let clients = AuthorizedClients::find_next_to(key)?;
     Some(format!(
         "{clients}, and RustBalance would serve everybody who knows the address: in \
          [service.clients], name authorized_clients as `directory`, or write `public = true`"
@@ -364,14 +378,15 @@ fn lost_key_problem(config: &Config, service: &Service) -> Option<String> {
     if service.has_clusters_key {
         return None;
     }
-    let granted = config.clusters_credentials_file(service);
-    if granted.exists() {
+    let credentials_file = config.clusters_credentials_file(service);
+    if credentials_file.exists() {
         return Some(format!(
             "it has no key, but credentials that came from a cluster, and a new key would be \
-             another address: write credentials = {granted:?}, or remove that file"
+             another address: write credentials = {credentials_file:?}, or remove that file"
         ));
     }
     let (state_dir, name) = (&config.state_dir, &service.settings.name);
+    // Either of these files shows that the service has had an address.
     let traces = [revisions_file(state_dir, name), address_file(state_dir, name)];
     let trace = traces.iter().find(|trace| trace.exists())?;
     Some(format!(

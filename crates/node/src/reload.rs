@@ -1,10 +1,11 @@
-//! Adds, changes and removes services while the others are served, for SIGHUP and
-//! [`Running::apply`].
+//! Applies a changed configuration: adds, changes and removes services while the other services
+//! keep running. SIGHUP and [`Running::apply`] lead here.
 //!
-//! A service is identified by its onion address. A changed name or setting starts a second *form*
-//! of the service beside the old one. The new form establishes points and publishes; only then does
-//! the old form close its points. The old form's open streams run to their end. The authorized
-//! clients of the newest form apply to all forms at once.
+//! A service is identified by its onion address. A *form* is a service with one particular name and
+//! set of settings. When either changes, a new form starts while the old form keeps running. The
+//! new form establishes introduction points and publishes; only then does the old form close its
+//! points. The old form's open streams run to their end. The newest form's list of authorized
+//! clients applies to all forms at once.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -23,7 +24,9 @@ use rustbalance_proxy::listener::Occupied;
 use rustbalance_vault::ServiceKeys;
 use rustbalance_vault::unlock::Found;
 
-use crate::launch::{LaunchError, Notice, from_cluster, services, unused_sockets};
+use crate::launch::{
+    LaunchError, Notice, cluster_keyed_services, service_options, unused_socket_warnings,
+};
 use crate::preflight::{check_handlers, check_standby, existing_keys};
 use crate::running::Running;
 
@@ -53,8 +56,7 @@ impl Running {
         set_services(&self.components.registry, &self.components.change_lock, wanted)
     }
 
-    /// As [`Running::apply_full`], for a process whose configuration keys all have a field in
-    /// [`Config`].
+    /// As [`Running::apply_full`], but takes a [`Config`], which lacks some configuration keys.
     ///
     /// # Errors
     /// As [`Running::apply_full`]. Also fails if the running configuration sets a key that only a
@@ -120,8 +122,8 @@ impl Running {
         })?;
         // Refuse if a running service has lost its key file: a new key would change its address.
         let served = self.services();
-        let lost = config.services.iter().zip(&keys);
-        let lost: Vec<String> = lost
+        let services_and_keys = config.services.iter().zip(&keys);
+        let lost_key_errors: Vec<String> = services_and_keys
             .filter(|(service, key)| key.is_none() && served.contains(&service.settings.name))
             .map(|(service, _)| {
                 let file = config.key_file(service);
@@ -132,21 +134,21 @@ impl Running {
                 )
             })
             .collect();
-        let problems = [lost, self.address_changes(config, &keys)].concat();
+        let problems = [lost_key_errors, self.address_change_errors(config, &keys)].concat();
         if !problems.is_empty() {
             return Err(LaunchError::Config(problems));
         }
         let mut notices = Vec::new();
-        let changed = self.change(config, keys, lock_count, |notice| notices.push(notice));
+        let result = self.apply_locked(config, keys, lock_count, |notice| notices.push(notice));
         // `notify` is called only after the change lock is released, since it may request another
         // change.
         notices.into_iter().for_each(&mut notify);
-        let changes = changed?;
-        for warning in unused_sockets(self.components.listeners.sockets(), config) {
+        let changes = result?;
+        for warning in unused_socket_warnings(self.components.listeners.sockets(), config) {
             notify(Notice::Warning(warning));
         }
-        if let Some(before) = &self.started_with {
-            for key in restart::differences(before, config) {
+        if let Some(start_config) = &self.started_with {
+            for key in restart::differences(start_config, config) {
                 let text = format!("{key}: the change takes effect after a restart");
                 notify(Notice::Warning(text));
             }
@@ -154,12 +156,12 @@ impl Running {
         Ok(changes)
     }
 
-    /// Returns an error message for each service whose new credentials belong to another address:
-    /// most likely the wrong file was copied, and the clients of the old address would lose the
-    /// service.
-    fn address_changes(&self, config: &Config, keys: &[Option<Found>]) -> Vec<String> {
+    /// Returns an error message for each service whose credentials file (which allows publishing
+    /// without the master key) now belongs to another onion address. Most likely the wrong file was
+    /// copied, and the clients of the old address would lose the service.
+    fn address_change_errors(&self, config: &Config, keys: &[Option<Found>]) -> Vec<String> {
         let served = self.components.registry.configured();
-        let sentence = |(service, keys): (&Service, &Option<Found>)| {
+        let error_message = |(service, keys): (&Service, &Option<Found>)| {
             let Some(Found::Keys(keys)) = keys else { return None };
             if matches!(**keys, ServiceKeys::Master(_)) {
                 return None;
@@ -173,13 +175,15 @@ impl Running {
                 )
             })
         };
-        config.services.iter().zip(keys).filter_map(sentence).collect()
+        config.services.iter().zip(keys).filter_map(error_message).collect()
     }
 
-    /// The part of [`Running::apply`] that holds the change lock. It changes nothing until its
-    /// checks have passed. `lock_count` is how often the vault had been locked before `keys` were
-    /// read.
-    fn change(
+    /// The part of [`Running::apply`] that runs under the [`ChangeLock`], which allows one change
+    /// at a time. It changes nothing until its checks have passed.
+    ///
+    /// `lock_count` is how often the operator had locked the vault (wiped the opened keys from
+    /// memory) before `keys` were read. If that has happened again since, the change is refused.
+    fn apply_locked(
         &self,
         config: &FullConfig,
         keys: Vec<Option<Found>>,
@@ -205,23 +209,23 @@ impl Running {
             return Err(failed(&VaultError::LockedMeanwhile));
         }
         let unlocker = self.components.vault.unlocker();
-        let closed_keys =
+        let sealed_keys =
             SealedKeysContext { unlocker, served: registry.configured(), predecessors: None };
-        let wanted =
-            services(config, keys, &closed_keys, &mut notify).map_err(LaunchError::Config)?;
-        let from_cluster = from_cluster(config);
+        let wanted = service_options(config, keys, &sealed_keys, &mut notify)
+            .map_err(LaunchError::Config)?;
+        let from_cluster = cluster_keyed_services(config);
         let added = &self.components.added;
-        let ends_all = wanted.is_empty() && from_cluster.is_empty() && added.list().is_empty();
-        if ends_all && (!served.is_empty() || config.cluster.enabled) {
+        let is_none_left = wanted.is_empty() && from_cluster.is_empty() && added.list().is_empty();
+        if is_none_left && (!served.is_empty() || config.cluster.enabled) {
             return Err(failed(&ChangeError::NoService));
         }
         let conflicts = added.conflicts(&wanted);
         if !conflicts.is_empty() {
             return Err(LaunchError::Config(conflicts));
         }
-        let before = self.components.extension.send_replace(config.extension.clone());
+        let old_extension = self.components.extension.send_replace(config.extension.clone());
         let mut changes = change_services(registry, wanted).map_err(|error| {
-            self.components.extension.send_replace(before);
+            self.components.extension.send_replace(old_extension);
             failed(&error)
         })?;
         self.components.cluster.reconfigure(from_cluster);
@@ -238,13 +242,13 @@ impl Running {
             turbo.configure(options);
         }
         let has_fixed_daemons = turbo.engine() != Some(Engine::Ctor);
-        if has_fixed_daemons && !self.components.daemons.want(config.ctor.instances) {
+        if has_fixed_daemons && !self.components.daemons.set_wanted_count(config.ctor.instances) {
             let text = "[ctor] instances: a change from 0 takes effect after a restart";
             notify(Notice::Warning(text.to_owned()));
         }
         // Listeners change after the services, since they forward clients to the services.
         changes.listeners = listeners.apply(listens).map_err(|error| failed(&error))?;
-        listeners.follow_services().map_err(|error| failed(&error))?;
+        listeners.update_daemon_listeners().map_err(|error| failed(&error))?;
         Ok(changes)
     }
 }
@@ -261,11 +265,14 @@ fn set_services(
     change_services(registry, wanted)
 }
 
-/// The new settings of a running service's proxy. They are applied once nothing can fail.
+/// New settings for a running service's proxy. They are collected first, and applied only when the
+/// reload can no longer fail.
 struct ProxyUpdate {
+    /// The proxy to update.
     plane: Arc<Plane>,
     name: String,
     ports: Vec<PortConfig>,
+    /// The ports that send C tor's variant of the PROXY header to their backends.
     tor_line_ports: BTreeSet<u16>,
     circuit_limits: CircuitLimits,
 }
@@ -279,9 +286,9 @@ fn change_services(
     let mut running = registry.all_configured();
     running.retain(|form| form.command() < RunCommand::Drain);
     let mut new_forms = Vec::new();
-    let mut updates = Vec::new();
+    let mut proxy_updates = Vec::new();
     let mut kept_onions = Vec::new();
-    let mut keys = Vec::new();
+    let mut key_updates = Vec::new();
     for options in wanted {
         let name = options.settings.name.clone();
         let onion = options.keys.onion_address().to_string();
@@ -292,7 +299,7 @@ fn change_services(
         // circuits go to the new backends.
         let ServiceExtension { tor_line_ports, intro_instances, .. } =
             registry.common().extension.borrow().service(&name);
-        updates.extend(forms.last().map(|form| ProxyUpdate {
+        proxy_updates.extend(forms.last().map(|form| ProxyUpdate {
             plane: Arc::clone(&form.plane),
             name: name.clone(),
             ports: options.ports.clone(),
@@ -303,7 +310,9 @@ fn change_services(
             form.service.settings == options.settings && form.intro_instances == intro_instances
         };
         match forms.last() {
-            Some(newest) if is_unchanged(&newest) => keys.push((Arc::clone(newest), options.keys)),
+            Some(newest) if is_unchanged(&newest) => {
+                key_updates.push((Arc::clone(newest), options.keys));
+            }
             Some(_) => {
                 changes.changed.push(name);
                 new_forms.push(registry.make(options, forms)?);
@@ -315,20 +324,20 @@ fn change_services(
         }
     }
     // From here on nothing fails.
-    for (service, keys) in keys {
+    for (service, keys) in key_updates {
         service.set_keys(keys);
         registry.configure_clients(&service);
     }
-    for ProxyUpdate { plane, name, ports, tor_line_ports, circuit_limits } in updates {
+    for ProxyUpdate { plane, name, ports, tor_line_ports, circuit_limits } in proxy_updates {
         plane.rename_service(&name);
         plane.set_ports_and_tor_lines(ports, &tor_line_ports);
         plane.set_circuit_limits(circuit_limits);
     }
-    for gone in running.iter().filter(|form| !kept_onions.contains(&form.onion)) {
-        if gone.command() == RunCommand::Serve {
-            changes.removed.push(gone.name().to_owned());
+    for removed in running.iter().filter(|form| !kept_onions.contains(&form.onion)) {
+        if removed.command() == RunCommand::Serve {
+            changes.removed.push(removed.name().to_owned());
         }
-        gone.advance_to(RunCommand::Drain);
+        removed.advance_to(RunCommand::Drain);
     }
     registry.add(new_forms);
     registry.erase_removed_points();

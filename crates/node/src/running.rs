@@ -37,17 +37,20 @@ pub struct Progress {
     pub text: String,
     /// The onion addresses of the services, in the order of [`Running::services`].
     pub onions: Vec<String>,
-    /// Whether all services have been published, so that clients can connect; without a service,
-    /// whether the Tor directory has been downloaded. Once set it stays set; `state` shows later
-    /// trouble.
+    /// Whether all services have been published, so that clients can connect. In a process without
+    /// services: whether the Tor directory has been downloaded. Once set, the flag stays set;
+    /// `state` shows later trouble.
     pub ready: bool,
-    /// Whether every service is published or waits only for its cluster. Once set it stays set.
+    /// Whether every service is either published, or ready to serve and only waiting for its
+    /// cluster before it publishes. Once set, the flag stays set.
     pub stands_by: bool,
-    /// Whether this process is replacing an old one, which continues if this one fails.
+    /// Whether this process is still taking over from an old process, in an upgrade. If this
+    /// process fails meanwhile, the old process continues.
     pub takes_over: bool,
     /// Whether a new process has replaced this one, which drains and ends soon.
     pub handed_over: bool,
-    /// `Some` once everything has ended: empty after an orderly end, otherwise the error.
+    /// `Some` once all services have ended. The text is empty after an orderly end; otherwise it is
+    /// the error message.
     pub ended: Option<String>,
 }
 
@@ -65,15 +68,17 @@ pub struct Running {
     pub(crate) progress: watch::Receiver<Progress>,
     pub(crate) command: watch::Sender<RunCommand>,
     pub(crate) components: Components,
+    /// The path of the state directory.
     pub(crate) state_path: PathBuf,
     /// The configuration at the start, if the process was started from a configuration.
     pub(crate) started_with: Option<Box<FullConfig>>,
-    /// The control thread; it waits for the data threads.
+    /// The thread of the control core. It ends only after the threads of the data cores.
     pub(crate) control: Option<JoinHandle<()>>,
 }
 
 impl Running {
-    /// Keep the configuration of the start, and show its file in the status.
+    /// Store the configuration with which the process was started, and record the path of its file
+    /// for the status.
     pub(crate) fn set_started_with(&mut self, config: FullConfig) {
         let file = config.file.as_ref().filter(|file| file.is_file());
         let file = file.and_then(|file| std::path::absolute(file).ok());
@@ -98,8 +103,9 @@ impl Running {
         self.full_status().process
     }
 
-    /// Replace a published instance with a standby, as `rustbalance hydra swap` does. Returns at
-    /// once; the status shows the progress.
+    /// Replace a published instance with a standby instance, whose introduction points are up but
+    /// not published, as `rustbalance hydra swap` does. Returns at once; the status shows the
+    /// progress.
     ///
     /// # Errors
     /// [`SwapRefused`]; nothing has changed then.
@@ -108,7 +114,8 @@ impl Running {
         self.components.hydra.swap(&self.components.registry, request)
     }
 
-    /// Change the number of instances, as `rustbalance turbo` does.
+    /// Change the number of instances (sets of introduction points and circuits), as `rustbalance
+    /// turbo` does.
     ///
     /// Returns the new target at once; [`Running::status`] shows the progress. The choice is stored
     /// in the state directory, and holds until [`TurboCommand::Reset`], or until a configuration
@@ -120,15 +127,15 @@ impl Running {
         self.components.turbo.command(command)
     }
 
-    /// Wipe the opened sealed keys from memory, as `rustbalance vault lock` does. Returns the names
-    /// of their services.
+    /// Erase from memory the keys that were decrypted from sealed key files, as `rustbalance vault
+    /// lock` does. Returns the names of the services whose keys were erased.
     ///
     /// Descriptors are still published for the time periods that have already begun. With `all`,
     /// nothing is published any more.
     ///
     /// # Errors
-    /// [`VaultError::NothingSealed`] or [`VaultError::HandingOver`]; after [`VaultError::Left`] the
-    /// keys are locked nevertheless.
+    /// [`VaultError::NothingSealed`] or [`VaultError::HandingOver`]. [`VaultError::Left`] means
+    /// that the keys are locked, but a file could not be removed.
     pub fn lock_keys(&self, all: bool) -> Result<Vec<String>, VaultError> {
         self.components.vault.lock(all)
     }
@@ -146,7 +153,8 @@ impl Running {
     /// deleted paths. Without a backup, the onion addresses are lost for good.
     ///
     /// # Errors
-    /// As [`Running::lock_keys`]; after [`VaultError::Left`] all other files are deleted.
+    /// As [`Running::lock_keys`]. [`VaultError::Left`] means that a file could not be removed; all
+    /// other files are deleted then.
     pub fn wipe_keys(&self) -> Result<Vec<PathBuf>, VaultError> {
         self.components.vault.wipe()
     }
@@ -160,9 +168,9 @@ impl Running {
         self.components.cluster.command(command)
     }
 
-    /// A file descriptor with which the new process of an upgrade opens the sealed keys that are
-    /// open here (`Unlocker::with_inherited`); `None` if none is open. Its holder can read the
-    /// keys.
+    /// Returns a file descriptor that passes the decrypted keys to the new process of an upgrade
+    /// (`Unlocker::with_inherited`); `None` if no sealed key is open. Any process that has the
+    /// descriptor can read the keys.
     ///
     /// # Errors
     /// The operating system's error.
@@ -172,12 +180,15 @@ impl Running {
     }
 
     /// Replace all virtual ports of the service with this name. Open streams keep their backends.
-    /// The next [`Running::apply`] sets the configuration's ports again; for an added service, the
-    /// next upgrade restores the ports with which it was added.
+    ///
+    /// The change is not permanent. The next [`Running::apply`] restores the ports in the
+    /// configuration. For a service from [`Running::add_service`], the next upgrade restores the
+    /// ports with which it was added.
     ///
     /// # Errors
     /// [`UnknownService`]; nothing has changed then.
     pub fn set_ports(&self, service: &str, ports: Vec<PortConfig>) -> Result<(), UnknownService> {
+        // After a reload, several versions of a service may share one proxy (`plane`).
         let services = self.components.registry.one_per_plane(|shared| shared.name() == service);
         if services.is_empty() {
             return Err(UnknownService(service.to_owned()));
@@ -186,8 +197,9 @@ impl Running {
         Ok(())
     }
 
-    /// Set a verdict on a client's circuit. It selects the backends for the circuit's new streams,
-    /// or refuses these streams. The verdict ends with the circuit, or after `lifetime`.
+    /// Classify a client's circuit as normal, preferred or banned. This verdict selects the
+    /// backends for the circuit's new streams, or refuses these streams. The verdict ends with the
+    /// circuit, or after `lifetime`.
     ///
     /// Returns `false` if the circuit is not open, or if the limit of banned circuits is reached.
     pub fn set_verdict(&self, circuit: CircuitId, verdict: Verdict, lifetime: Duration) -> bool {
@@ -197,9 +209,9 @@ impl Running {
 
     /// Close a client's circuit and its streams; `false` if it is not open.
     ///
-    /// A backend learns the id from `HandlerStream::circuit_id` or from a PROXY header. For a
-    /// circuit of a managed C tor daemon, the future waits up to 3 s for the daemon's answer, and
-    /// needs a Tokio runtime.
+    /// A backend learns the circuit's id from `HandlerStream::circuit_id` or from a PROXY header.
+    /// For a circuit of a managed C tor daemon, the future waits up to 3 s for the daemon's answer,
+    /// and needs a Tokio runtime.
     pub fn close_circuit(&self, circuit: CircuitId) -> impl Future<Output = bool> + Send + use<> {
         circuits::close(&self.components.registry, &self.components.listeners, circuit)
     }
@@ -210,11 +222,12 @@ impl Running {
         services.iter().map(|shared| shared.name().to_owned()).collect()
     }
 
-    /// Add a service, which has three introduction points by default and is served on all cores.
+    /// Add a service at run time. It has three introduction points by default, and is served on all
+    /// cores.
     ///
-    /// Returns before the service is published: await [`AddedService::reachable`]. Its key is
-    /// written to no disk. It survives [`Running::apply_full`] and an upgrade, and ends with the
-    /// process. [`Progress`] does not depend on it.
+    /// Returns before the service is published: await [`AddedService::reachable`]. The service's
+    /// key is never written to disk. The service survives [`Running::apply_full`] and an upgrade,
+    /// but not a restart. [`Progress`] ignores added services.
     ///
     /// # Errors
     /// [`ServiceError`]; nothing has changed then.
@@ -235,8 +248,8 @@ impl Running {
         self.components.added.list()
     }
 
-    /// The thread names of the cores that do not run a task within `timeout`. A core that has died
-    /// is not listed: it is restarted.
+    /// Send a small task to each core, and return the thread names of the cores that do not run it
+    /// within `timeout`. A core that has died is not listed, since it is restarted.
     #[doc(hidden)]
     pub async fn stuck_cores(&self, timeout: Duration) -> Vec<String> {
         let pings: Vec<_> = self
@@ -257,8 +270,8 @@ impl Running {
         let deadline = Instant::now() + timeout;
         let mut stuck = Vec::new();
         for (core, mut receiver) in pings {
-            let left = deadline.saturating_duration_since(Instant::now());
-            if runtime::timeout(left, &mut receiver).await.is_err()
+            let remaining = deadline.saturating_duration_since(Instant::now());
+            if runtime::timeout(remaining, &mut receiver).await.is_err()
                 && receiver.try_recv() == Ok(None)
             {
                 stuck.push(core.to_string());
@@ -267,13 +280,13 @@ impl Running {
         stuck
     }
 
-    /// Wait until a core has run no task for `bound`, and return the thread names of all such
+    /// Wait until a core has run no task for `threshold`, and return the thread names of all such
     /// cores. Never returns while the cores are healthy.
     ///
     /// A core has to miss several checks in a row, so a pause of the whole process does not count.
     /// A hung thread ends only with the process; the program decides whether to exit.
-    pub async fn hung_cores(&self, bound: Duration) -> Vec<String> {
-        let interval = bound / limits::CORE_HUNG_POLLS;
+    pub async fn hung_cores(&self, threshold: Duration) -> Vec<String> {
+        let interval = threshold / limits::CORE_HUNG_POLLS;
         let mut hung = Vec::new();
         let mut misses = 0;
         loop {
@@ -293,10 +306,10 @@ impl Running {
     }
 
     /// Begin an orderly end: serve open streams until they close or the configured drain time is
-    /// over. New clients are accepted meanwhile only with `drain_serves_new`. Returns at once;
-    /// await [`Running::ended`].
+    /// over. New clients are accepted meanwhile only if the configuration sets `drain_serves_new`.
+    /// Returns at once; await [`Running::ended`].
     pub fn drain(&self) {
-        // In an upgrade the other process takes the new clients.
+        // If this process is still taking over in an upgrade, the old process serves new clients.
         let serves_new = self.components.extension.borrow().drain_serves_new
             && !self.progress.borrow().takes_over;
         self.command.send_if_modified(|command| {

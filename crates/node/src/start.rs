@@ -1,4 +1,8 @@
-//! Makes the components from [`Options`], and starts the threads.
+//! Makes the components of a process from [`Options`], and starts its threads: the data cores,
+//! which carry clients, and the control core, which publishes descriptors.
+//!
+//! [`start()`] does both at once. The module `launch` calls [`prepare`] and
+//! [`PreparedProcess::start`] separately, so that it can add an old process's services in between.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -53,7 +57,7 @@ pub enum StartError {
     /// A listener cannot be opened.
     #[error(transparent)]
     Listen(#[from] ListenerError),
-    /// A daemon's directory cannot be made.
+    /// The directory of a managed C tor daemon cannot be created.
     #[error("{0}")]
     Daemons(String),
     /// This machine cannot be a node of a cluster.
@@ -69,6 +73,7 @@ pub enum StartError {
 /// # Errors
 /// [`StartError`]; nothing runs then.
 pub fn start(state_dir: StateDir, options: Options) -> Result<Running, StartError> {
+    // `cluster.1` lists the services that get their keys from another node.
     if options.services.is_empty() && options.cluster.1.is_empty() {
         return Err(StartError::NoService);
     }
@@ -76,32 +81,33 @@ pub fn start(state_dir: StateDir, options: Options) -> Result<Running, StartErro
 }
 
 /// Make the components. No thread runs yet.
-fn components(
+fn make_components(
     state_dir: &StateDir,
     options: &mut Options,
     extension: ConfigExtension,
     command: watch::Receiver<RunCommand>,
 ) -> Result<Components, StartError> {
     let core_count = options.plan.data.len();
-    let at_start = u16::try_from(core_count).unwrap_or(u16::MAX);
-    let stacks = options.stacks.clamp(1, at_start);
-    let sources = u16::try_from(options.source_addresses.len()).unwrap_or(u16::MAX);
-    let cores = Arc::new(cores(options, core_count, stacks));
-    let at_start = if options.in_process { at_start } else { 0 };
-    // Turbo may add a data core for each further instance.
+    let core_count_u16 = u16::try_from(core_count).unwrap_or(u16::MAX);
+    let stack_count = options.stacks.clamp(1, core_count_u16);
+    let source_count = u16::try_from(options.source_addresses.len()).unwrap_or(u16::MAX);
+    let cores = Arc::new(make_cores(options, core_count, stack_count));
+    let instance_count = if options.in_process { core_count_u16 } else { 0 };
+    // Leave room for the data cores that `Turbo` starts when it adds instances at run time.
     let cores_max = core_count.max(usize::from(limits::INSTANCES_MAX));
     let instances =
-        Arc::new(Instances::new(at_start, u16::try_from(cores_max).unwrap_or(u16::MAX)));
+        Arc::new(Instances::new(instance_count, u16::try_from(cores_max).unwrap_or(u16::MAX)));
     let change_lock = Arc::new(ChangeLock::new(command.clone()));
-    // Hydra is created before the services, so that their standby instances are never published.
+    // `Hydra` (flood detection) keeps some instances unpublished, as replacements. It is created
+    // before the services, so that they never publish those instances.
     let hydra = Arc::new(Hydra::new(options.hydra, &instances, &cores, &change_lock));
-    let registry = registry(state_dir, options, extension, &instances)?;
+    let registry = make_registry(state_dir, options, extension, &instances)?;
     let Common { overload, onion_clients, extension, .. } = registry.common().clone();
     let daemons = Arc::new(Daemons::new(options.daemons.clone(), state_dir.path(), &registry));
     let listeners =
         Listeners::new(cores_max, options.sockets.clone(), &registry, &daemons, &overload);
     let listeners = Arc::new(listeners);
-    let stacks = Arc::new(Stacks::new(GuardPlan::new(stacks, sources), &options.arti));
+    let stacks = Arc::new(Stacks::new(GuardPlan::new(stack_count, source_count), &options.arti));
     let template = DataCore {
         number: 0,
         cpu: None,
@@ -109,7 +115,7 @@ fn components(
         stacks: Arc::clone(&stacks),
         registry: Arc::clone(&registry),
         instances: Arc::clone(&instances),
-        slots: Arc::new(ThreadSlots::new(Arc::clone(&instances))),
+        thread_slots: Arc::new(ThreadSlots::new(Arc::clone(&instances))),
         serves_listeners_only: !options.in_process,
         listeners: Arc::clone(&listeners),
         onion_clients: Arc::clone(&onion_clients),
@@ -125,6 +131,7 @@ fn components(
     let vault = Vault::new(unlocker, files, options.stored_periods, &registry, &change_lock);
     vault.requires_approval.store(options.requires_approval, Ordering::Relaxed);
     let vault = Arc::new(vault);
+    // `waiting` lists the services that get their keys from another node.
     let (config, waiting) = &options.cluster;
     let cluster = Cluster::new(config, waiting, path, &registry, &change_lock, &listeners, &vault);
     Ok(Components {
@@ -152,15 +159,15 @@ fn components(
     })
 }
 
-fn cores(options: &Options, core_count: usize, stacks: u16) -> Cores {
+fn make_cores(options: &Options, core_count: usize, stack_count: u16) -> Cores {
     let group = CoreGroup::new();
-    group.set_stacks(stacks);
+    group.set_stacks(stack_count);
     group.set_sources(options.source_addresses.clone());
     Cores::new(group, core_count, options.io, options.io_falls_back, options.spin)
 }
 
 /// Make the registry with the services of `options`.
-fn registry(
+fn make_registry(
     state_dir: &StateDir,
     options: &mut Options,
     extension: ConfigExtension,
@@ -194,7 +201,7 @@ pub(crate) struct PreparedProcess {
     options: Options,
 }
 
-/// Create the daemons' directories and the components, without starting a thread.
+/// Create the directories of the managed C tor daemons, and the components. Starts no thread.
 pub(crate) fn prepare(
     state_dir: StateDir,
     mut options: Options,
@@ -207,12 +214,12 @@ pub(crate) fn prepare(
     let daemons = 1..=options.daemons.instances;
     daemons::make_directories(state_dir.path(), daemons).map_err(StartError::Daemons)?;
     let (command, command_reader) = watch::channel(RunCommand::Serve);
-    let components = components(&state_dir, &mut options, extension, command_reader)?;
+    let components = make_components(&state_dir, &mut options, extension, command_reader)?;
     Ok(PreparedProcess { components, command, state_dir, options })
 }
 
 impl PreparedProcess {
-    /// Start the threads; with a `predecessor`, as the new process of an upgrade.
+    /// Start the threads. In an upgrade, `predecessor` is the old process, which this one replaces.
     pub(crate) fn start(
         self,
         predecessor: Option<Predecessor>,
@@ -240,11 +247,12 @@ impl PreparedProcess {
             arti: options.arti,
             is_node: options.cluster.0.enabled,
             listens: options.listens,
-            drain: options.drain,
+            drain_timeout: options.drain,
             progress: progress_writer,
             command: command.clone(),
             state_dir,
-            owner: watch::channel(predecessor.is_none()).0,
+            // Whether this process holds the state directory; in an upgrade it gets it later.
+            owns_state_dir: watch::channel(predecessor.is_none()).0,
             predecessor,
             control_keys,
             reloads,

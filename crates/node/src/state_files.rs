@@ -1,8 +1,8 @@
 //! Reads the files of the state directory as a start would, for [`crate::preflight`] and for
 //! `rustbalance check`. Writes nothing.
 //!
-//! A file from a later version prevents the start. A damaged file prevents the start if the process
-//! cannot run without it, and causes a warning otherwise.
+//! A file that a later version of RustBalance wrote in a newer format prevents the start. A damaged
+//! file prevents the start if the process cannot run without it, and causes a warning otherwise.
 
 use std::io;
 use std::path::Path;
@@ -32,7 +32,8 @@ impl FileProblems {
     pub fn find(config: &Config) -> FileProblems {
         let mut problems = FileProblems::default();
         let state_dir = &config.state_dir;
-        problems.note(&choice::path(state_dir), choice::check(state_dir));
+        // This file stores the number of instances that was chosen with `rustbalance turbo`.
+        problems.record_optional(&choice::path(state_dir), choice::check(state_dir));
         for name in ["guards.json", "vanguards.json"] {
             problems.check_guards(&state_dir.join("arti/state/state").join(name));
         }
@@ -62,30 +63,33 @@ impl FileProblems {
         }
     }
 
+    /// Check a service's files: its revision counters, its onion address and its stored
+    /// credentials.
     fn check_service(&mut self, config: &Config, name: &str) {
         let path = revisions_file(&config.state_dir, name);
         match Revisions::load(&path) {
             Ok(revisions) => {
                 let (path, read) = revisions.check_published();
-                self.note(&path, read);
+                self.record_optional(&path, read);
             }
             Err(RevisionError::Read { source, .. }) if file_version::is_later(&source) => {
-                self.note(&path, Err(source));
+                self.record_optional(&path, Err(source));
             }
             Err(error) => self.refusals.push(error.to_string()),
         }
         let path = address_file(&config.state_dir, name);
         let parse = |text: String| text.trim().parse::<OnionAddress>().map_err(io::Error::other);
-        self.note(
+        self.record_optional(
             &path,
             bounded_file::read_text(&path, STATE_FILE_BYTES_MAX).and_then(parse).map(drop),
         );
         if config.vault.stored_periods > 0 {
             let path = stored_credentials::path(&config.state_dir, name);
-            self.note(&path, stored_credentials::check(&path));
+            self.record_optional(&path, stored_credentials::check(&path));
         }
     }
 
+    /// Check the files that a cluster node keeps, such as its identity and its membership.
     #[cfg(feature = "cluster")]
     fn check_node(&mut self, state_dir: &Path) {
         use rustbalance_cluster::files::{FileError, StoredMembership, check_identity};
@@ -96,13 +100,14 @@ impl FileProblems {
         self.refusals.extend(VaultRecord::load(state_dir).err().map(|error| error.to_string()));
         match StoredMembership::load(state_dir) {
             Ok(_) => {}
-            Err(FileError::Io { path, source, .. }) => self.note(&path, Err(source)),
+            Err(FileError::Io { path, source, .. }) => self.record_optional(&path, Err(source)),
             Err(error) => self.warnings.push(error.to_string()),
         }
         let (path, read) = check_rounds(state_dir);
-        self.note(&path, read);
+        self.record_optional(&path, read);
     }
 
+    /// Check the files with the access tokens for the dashboard and the metrics.
     #[cfg(feature = "admin")]
     fn check_tokens(&mut self, state_dir: &Path) {
         use rustbalance_admin::http::token::{ADMIN_TOKEN, METRICS_TOKEN, Token, TokenError};
@@ -115,8 +120,9 @@ impl FileProblems {
         }
     }
 
-    /// Record the result of reading a file that the process can run without.
-    fn note(&mut self, path: &Path, read: io::Result<()>) {
+    /// Record the result of reading a file that the process can run without. A missing file is no
+    /// problem, a damaged file is a warning, and a file in a newer format prevents the start.
+    fn record_optional(&mut self, path: &Path, read: io::Result<()>) {
         let path = path.display();
         match read {
             Err(error) if file_version::is_later(&error) => self.refusals.push(format!(

@@ -1,4 +1,9 @@
-//! Builds the status document from the status of each component.
+//! Builds the status document, which `rustbalance status` shows, from the status of each component.
+//!
+//! An *instance* is a set of introduction points and circuits that carries part of a service. A
+//! *local* instance runs in this process. An *external* instance is a managed C tor daemon, a
+//! remote onion service, or another node of the cluster. The *publisher* builds and uploads a
+//! service's descriptors. In names, *named* means selected for the descriptors.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -17,8 +22,8 @@ use rustbalance_components::stacks::Stacks;
 use rustbalance_onion::service::LocalInstance;
 use rustbalance_onion::service::clients::auth_lines;
 use rustbalance_onion::status::{
-    DescriptorStatus as Published, Engine, ExternalState, HeldState, KeysState, KeysStatus,
-    PublisherStatus, ServiceState,
+    DescriptorStatus as PublishedDescriptor, Engine, ExternalState, HeldState, KeysState,
+    KeysStatus, PublisherStatus, ServiceState,
 };
 use rustbalance_onion::{ExternalInstance, Service};
 use rustbalance_proxy::status::ListenStatus;
@@ -40,7 +45,7 @@ use crate::components::Components;
 /// Returns the status of the process and of all its services.
 pub(crate) fn full_status(components: &Components) -> FullStatus {
     let served = components.registry.served();
-    let mut status = FullStatus::from(process(components, &served));
+    let mut status = FullStatus::from(process_status(components, &served));
     status.extension.config_file = components.config_file.get().cloned();
     for (service, shared) in status.extension.services.iter_mut().zip(&served) {
         service.added = shared.is_added;
@@ -51,9 +56,10 @@ pub(crate) fn full_status(components: &Components) -> FullStatus {
     status
 }
 
-/// See [`FullStatus::is_ready`].
+/// Whether clients can connect to every configured service; services that were added at run time do
+/// not count. Computes the value of [`FullStatus::is_ready`].
 fn is_ready(status: &FullStatus, components: &Components) -> bool {
-    // A cluster node has no added service.
+    // Services cannot be added to a cluster node at run time, so there is none to leave out.
     if status.cluster.is_some() {
         return status.process.is_ready();
     }
@@ -63,18 +69,19 @@ fn is_ready(status: &FullStatus, components: &Components) -> bool {
         && !components.command.borrow().is_draining()
 }
 
-fn process(components: &Components, served: &[Arc<ServiceShared>]) -> ProcessStatus {
+fn process_status(components: &Components, served: &[Arc<ServiceShared>]) -> ProcessStatus {
     let skew = served.iter().find_map(|shared| shared.publisher.borrow().clock_skew_ms);
     let turbo_status = components.turbo.status();
     let cluster = components.cluster.status();
     let missing_nodes = cluster.as_ref().and_then(ClusterStatus::missing_nodes);
-    let network = network(&components.cores, &components.bootstrap, &components.stacks);
+    let network = network_status(&components.cores, &components.bootstrap, &components.stacks);
+    // A direct link carries the one-hop circuits of single onion mode.
     let (direct, indirect): (Vec<_>, _) =
         components.cores.group.links().into_iter().partition(|link| link.is_direct());
     ProcessStatus {
         pid: std::process::id(),
         version: env!("CARGO_PKG_VERSION").to_owned(),
-        started_at: Some(rfc3339(components.cores.begun)),
+        started_at: Some(rfc3339(components.cores.started_at)),
         log_lines_lost_total: lost_lines::total(),
         turbo: turbo_status.enabled && !components.instances.all().is_empty(),
         turbo_status,
@@ -85,15 +92,15 @@ fn process(components: &Components, served: &[Arc<ServiceShared>]) -> ProcessSta
         defence_total: components.instances.defence.totals(&network.circuits_closed_total),
         network,
         tasks: components.cores.group.cores().iter().map(|core| core.tasks() as u64).sum(),
-        cores: cores(&components.cores),
+        cores: core_statuses(&components.cores),
         memory: components.memory.status(),
-        look_ups: look_ups(),
-        links: links(&indirect, &components.stacks),
+        look_ups: dns_look_up_status(),
+        links: link_statuses(&indirect, &components.stacks),
         direct_links: direct.len() as u64,
         daemons: components.daemons.status(),
         services: served
             .iter()
-            .map(|shared| service(components, shared, missing_nodes.as_ref()))
+            .map(|shared| service_status(components, shared, missing_nodes.as_ref()))
             .collect(),
         listens: components.listeners.all().iter().map(|listener| listener.status()).collect(),
         cluster,
@@ -101,7 +108,7 @@ fn process(components: &Components, served: &[Arc<ServiceShared>]) -> ProcessSta
 }
 
 /// The state of the connection to the Tor network.
-fn network(cores: &Cores, bootstrap: &Bootstrap, stacks: &Stacks) -> NetworkStatus {
+fn network_status(cores: &Cores, bootstrap: &Bootstrap, stacks: &Stacks) -> NetworkStatus {
     let attempts = cores.group.attempts();
     let (bytes_in_total, bytes_out_total) = cores.group.link_bytes();
     let running_stacks = (0..stacks.count()).filter_map(|number| stacks.get(number));
@@ -128,9 +135,9 @@ fn network(cores: &Cores, bootstrap: &Bootstrap, stacks: &Stacks) -> NetworkStat
     }
 }
 
-fn cores(cores: &Cores) -> Vec<CoreStatus> {
+fn core_statuses(cores: &Cores) -> Vec<CoreStatus> {
     let counts = cores.group.spawn_counts();
-    let started = |id| {
+    let circuits_started = |id| {
         let mut circuit_counts = counts.iter().filter(|count| count.kind == SpawnKind::Circuit);
         circuit_counts.find(|count| count.core == id).map_or(0, |count| count.total)
     };
@@ -144,7 +151,7 @@ fn cores(cores: &Cores) -> Vec<CoreStatus> {
         cpu_ms: core.cpu_time().map(in_ms),
         waiting_ms: in_ms(core.waiting()),
         lag: core.waits(),
-        circuits_started_total: started(core.id()),
+        circuits_started_total: circuits_started(core.id()),
     };
     cores.group.cores().iter().map(core).collect()
 }
@@ -153,34 +160,35 @@ fn in_ms(duration: Duration) -> u64 {
     u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
 }
 
-/// The wall-clock time of a future instant.
-fn time_of_day(at: Instant) -> String {
+/// Returns the wall-clock time of a future instant, in RFC 3339 format.
+fn wall_clock_time(at: Instant) -> String {
     rfc3339(SystemTime::now() + at.saturating_duration_since(Instant::now()))
 }
 
-/// The links to relays. A relay (`guard`) is identified by the number of its first link in
-/// `records`.
-fn links(records: &[Arc<LinkRecord>], stacks: &Stacks) -> Vec<LinkStatus> {
-    let guard = |record: &LinkRecord| {
+/// Returns the status of each link to a relay. The field `guard` does not reveal the relay: it is
+/// the number of the first link in `records` that leads to the same relay.
+fn link_statuses(records: &[Arc<LinkRecord>], stacks: &Stacks) -> Vec<LinkStatus> {
+    let relay_number = |record: &LinkRecord| {
         let first = records.iter().find(|other| other.has_relay_of(record));
         first.map_or(record.number, |other| other.number)
     };
-    let counted = |record: &LinkRecord| stacks.get(record.stack)?.circuits_on(record.number);
+    let circuit_counts = |record: &LinkRecord| stacks.get(record.stack)?.circuits_on(record.number);
     let link = |record: &Arc<LinkRecord>| LinkStatus {
         stack: record.stack,
         core: record.data_core(),
-        guard: guard(record),
-        circuits: counted(record).map(|(open, _)| open),
+        guard: relay_number(record),
+        circuits: circuit_counts(record).map(|(open, _)| open),
         bytes_in_total: record.bytes_in.load(Relaxed),
         bytes_out_total: record.bytes_out.load(Relaxed),
-        creates_refused_total: counted(record).map(|(_, refused)| refused),
+        creates_refused_total: circuit_counts(record).map(|(_, refused)| refused),
     };
     records.iter().map(link).collect()
 }
 
-/// Returns a service's state and the reason: the publisher's state, unless the process, the keys,
-/// the backends or the other nodes have a problem.
-fn state(
+/// Returns a service's state, and the reason for that state. This is the state that the publisher
+/// reports, unless the process, the keys, the backends or the other nodes have a problem.
+/// `missing_nodes` is the cluster's message about absent nodes, if any.
+fn service_state(
     components: &Components,
     shared: &ServiceShared,
     missing_nodes: Option<&String>,
@@ -192,6 +200,7 @@ fn state(
         return (ServiceState::Starting, Some(text));
     }
     let PublisherStatus { state, reason, keys, .. } = shared.publisher.borrow().clone();
+    // If missing keys are the publisher's reason, prefer the cluster's message about them.
     let advice = components
         .cluster
         .key_advice(shared)
@@ -199,9 +208,10 @@ fn state(
     if !matches!(state, ServiceState::Ready | ServiceState::Degraded) {
         return (state, reason);
     }
-    let difference = components.cluster.protection_difference(shared);
+    // Nodes may differ in anonymity, client authorization or proof of work.
+    let mismatch = components.cluster.protection_difference(shared);
     let reasons =
-        [advice.or(reason), health::closed_ports(shared), missing_nodes.cloned(), difference];
+        [advice.or(reason), health::closed_ports(shared), missing_nodes.cloned(), mismatch];
     let reasons: Vec<String> = reasons.into_iter().flatten().collect();
     match reasons.is_empty() {
         true => (state, None),
@@ -209,14 +219,15 @@ fn state(
     }
 }
 
-fn service(
+/// Returns the status of one service, with its instances, descriptors and backends.
+fn service_status(
     components: &Components,
     shared: &Arc<ServiceShared>,
     missing_nodes: Option<&String>,
 ) -> ServiceStatus {
     let publisher = shared.publisher.borrow().clone();
     let draining = components.command.borrow().is_draining();
-    let (state, reason) = state(components, shared, missing_nodes);
+    let (state, reason) = service_state(components, shared, missing_nodes);
     let reasons = reason.into_iter().chain(shared.warning.map(str::to_owned));
     let reason = reasons.reduce(|reason, warning| format!("{reason}; {warning}"));
     let locals = shared.service.local_instances();
@@ -234,7 +245,7 @@ fn service(
         unreachable: hsdirs_with(HeldState::Unreachable),
         foreign_total: publisher.foreign_total,
         alarm: publisher.alarm.is_some(),
-        // A "look" is a check of only some of the HSDirs.
+        // A "look" asks only some HSDirs which descriptor they hold; a check asks all.
         looks_total: publisher.looks_total,
         looked_at: publisher.looked_at.clone(),
     };
@@ -243,13 +254,13 @@ fn service(
     let keys = Arc::clone(&shared.keys.borrow());
     let local_statuses = locals.iter().map(|local| InstanceStatus {
         baseline_per_second: components.hydra.baseline(shared, local),
-        ..instance(&components.cores, &shared.service, local, draining)
+        ..local_status(&components.cores, &shared.service, local, draining)
     });
     // Other nodes report their own instances.
     let external_statuses = externals
         .iter()
         .filter(|instance| instance.config.engine != Engine::Node)
-        .map(|instance| external(instance, draining, daemon_listen(components, shared, instance)));
+        .map(|other| external_status(other, draining, daemon_listener(components, shared, other)));
     let mut instances: Vec<InstanceStatus> = local_statuses.chain(external_statuses).collect();
     // Instances that were added at run time have higher numbers than the external ones.
     instances.sort_by_key(|instance| instance.id);
@@ -268,8 +279,8 @@ fn service(
         circuits: shared.plane.circuits(),
         verification,
         uploads: publisher.uploads,
-        next_publication_at: publisher.republish_at.map(time_of_day),
-        vault: vault(&keys, &publisher.keys, components.cluster.key_advice(shared)),
+        next_publication_at: publisher.republish_at.map(wall_clock_time),
+        vault: vault_status(&keys, &publisher.keys, components.cluster.key_advice(shared)),
         hydra: components.hydra.status(shared),
         pow: shared.service.pow.as_ref().map(|pow| pow.status()),
         roulette: RouletteStatus {
@@ -284,8 +295,9 @@ fn service(
     }
 }
 
-/// The state of a service's keys, with the publisher's reason or the cluster's advice.
-fn vault(keys: &ServiceKeys, reported: &KeysStatus, advice: Option<String>) -> VaultStatus {
+/// Returns the status of a service's keys. `reported` is the publisher's view of them. `advice` is
+/// the cluster's message about missing keys, which replaces the publisher's reason.
+fn vault_status(keys: &ServiceKeys, reported: &KeysStatus, advice: Option<String>) -> VaultStatus {
     VaultStatus {
         kind: keys.kind(),
         // Check the keys themselves, since the publisher reports nothing until there is a Tor
@@ -301,16 +313,16 @@ fn vault(keys: &ServiceKeys, reported: &KeysStatus, advice: Option<String>) -> V
     }
 }
 
-/// Returns how many instances have points in every published descriptor, and how many should have.
-/// A draining instance counts until clients get descriptors without it. Standby and replaced
-/// instances do not count.
+/// Returns two counts: the instances that have introduction points in every published descriptor,
+/// and the instances that should have. A draining instance counts until clients get descriptors
+/// without it. Instances that are kept in reserve (standby) or have been replaced do not count.
 fn instance_counts(publisher: &PublisherStatus, service: &Service) -> (usize, usize) {
     let locals = service.local_instances();
-    // "Named" means selected for the descriptors.
+    // Whether this machine's own instances are selected for the descriptors.
     let is_selected_here = service.is_named_here() && !service.cluster_terms().is_left_out;
     let externals = service.external_instances();
     let is_selected = |external: &Arc<ExternalInstance>| service.names_external(external);
-    let externals = || externals.iter().filter(|external| is_selected(external));
+    let selected_externals = || externals.iter().filter(|external| is_selected(external));
     let is_published =
         |local: &&Arc<LocalInstance>| local.role() == Role::Named && is_selected_here;
     let at_stage = |stage: Stage| {
@@ -330,30 +342,34 @@ fn instance_counts(publisher: &PublisherStatus, service: &Service) -> (usize, us
         Engine::Node => usize::from(external.config.weight),
         _ => 1,
     };
-    let count = |instance: usize| {
-        externals().find(|external| external.number == instance).map_or(1, weight)
+    let weight_of = |instance: usize| {
+        selected_externals().find(|external| external.number == instance).map_or(1, weight)
     };
-    let instances_in = |descriptor: &Published| {
+    let instances_in = |descriptor: &PublishedDescriptor| {
         let instances: BTreeSet<usize> = descriptor.named().collect();
-        instances.into_iter().filter(|instance| !is_leaving(*instance)).map(count).sum::<usize>()
+        let staying = instances.into_iter().filter(|instance| !is_leaving(*instance));
+        staying.map(weight_of).sum::<usize>()
     };
     let draining = at_stage(Stage::Drains).count();
     let published = match publisher.by_another {
-        // The publishing node uses the points that this node reports.
+        // Another node publishes. It uses the points that this node reports, so count the instances
+        // that have points.
         true => {
             let local_count =
                 at_stage(Stage::Serves).filter(|local| !local.points().is_empty()).count();
-            let with_points = externals().filter(|external| !external.points().is_empty());
+            let with_points = selected_externals().filter(|external| !external.points().is_empty());
             Some(local_count + with_points.map(weight).sum::<usize>())
         }
         false => publisher.descriptors.iter().map(instances_in).min(),
     };
     let published = published.map_or(0, |published| published + draining);
-    let externals = externals().filter(|external| !external.leaves()).map(weight).sum::<usize>();
-    (published, at_stage(Stage::Serves).count() + draining + externals)
+    let external_count =
+        selected_externals().filter(|external| !external.leaves()).map(weight).sum::<usize>();
+    (published, at_stage(Stage::Serves).count() + draining + external_count)
 }
 
-fn instance(
+/// Returns the status of a local instance. `draining` says whether the whole process drains.
+fn local_status(
     cores: &Cores,
     service: &Service,
     local: &LocalInstance,
@@ -365,11 +381,12 @@ fn instance(
     let state = match (draining || local.is_draining(), local.is_alive(), points) {
         (true, _, _) => InstanceState::Draining,
         (false, true, 1..) => InstanceState::Serving,
+        // This instance is not meant to keep introduction points, so it needs none to serve.
         (false, true, 0) if !local.is_point_holder() => InstanceState::Serving,
         (false, false, _) if counters.introductions_total() > 0 => InstanceState::Failed,
         (false, _, _) => InstanceState::Starting,
     };
-    let started =
+    let circuits_started =
         cores.group.spawn_counts().into_iter().find(|count| {
             count.kind == SpawnKind::Circuit && count.core == CoreId::data(entry.core)
         });
@@ -380,6 +397,7 @@ fn instance(
         state,
         intro_points: points,
         role: local.is_point_holder().then(|| match local.role() {
+            // This machine is no longer selected, but its points still answer for a while.
             Role::Named if service.is_in_grace(Instant::now()) => InstanceRole::Grace,
             Role::Named => InstanceRole::Named,
             Role::Standby => InstanceRole::Standby,
@@ -405,13 +423,14 @@ fn instance(
         replays_refused_total: Some(counters.replays_refused_total()),
         queue_full_total: Some(counters.queue_full_total()),
         rendezvous_failed_total: Some(counters.rendezvous_failed_total()),
+        // "Braked": never begun, because circuit creation was throttled.
         rendezvous_braked_total: Some(counters.rendezvous_braked_total()),
         rendezvous_given_up_total: Some(counters.rendezvous_given_up_total()),
         rendezvous_building: Some(counters.rendezvous_building()),
         introductions_no_directory_total: Some(counters.introductions_no_directory_total()),
         introductions_panicked_total: Some(counters.introductions_panicked_total()),
         streams_refused_total: Some(counters.streams_refused_total()),
-        circuits_started_total: Some(started.map_or(0, |count| count.total)),
+        circuits_started_total: Some(circuits_started.map_or(0, |count| count.total)),
         io: cores.io_of(entry.core).map(|io| io.to_string()),
         introductions_waiting: Some(counters.introductions_waiting()),
         rendezvous_waiting: Some(local.rendezvous_waiting() as u64),
@@ -419,13 +438,14 @@ fn instance(
     }
 }
 
-fn look_ups() -> LookUpsStatus {
+fn dns_look_up_status() -> LookUpsStatus {
     let LookUpCounts { hanging, silent_total, refused_total } = net::look_ups();
     LookUpsStatus { hanging, silent_total, refused_total }
 }
 
-/// The counters of a managed daemon's listener, if `external` is such a daemon.
-fn daemon_listen(
+/// If `external` is a managed C tor daemon, returns the status of the listener to which the daemon
+/// forwards its clients' streams.
+fn daemon_listener(
     components: &Components,
     service: &ServiceShared,
     external: &ExternalInstance,
@@ -440,13 +460,13 @@ fn daemon_listen(
 
 /// Returns the status of an external instance. Its counters are unknown here, except for the
 /// streams of a managed daemon, which arrive at its listener.
-fn external(
+fn external_status(
     external: &ExternalInstance,
     draining: bool,
     listen: Option<ListenStatus>,
 ) -> InstanceStatus {
     let report = external.now();
-    let counted = |field: fn(&ListenStatus) -> u64| listen.as_ref().map(field);
+    let from_listener = |field: fn(&ListenStatus) -> u64| listen.as_ref().map(field);
     let state = match report.state {
         _ if draining || external.leaves() => InstanceState::Draining,
         ExternalState::Starting => InstanceState::Starting,
@@ -471,11 +491,11 @@ fn external(
         unnamed_introductions_total: None,
         rendezvous_open: None,
         rendezvous_total: None,
-        streams_open: counted(|listen| listen.streams_open),
-        streams_total: counted(|listen| listen.streams_total),
-        bytes_in_total: counted(|listen| listen.bytes_in_total),
-        bytes_out_total: counted(|listen| listen.bytes_out_total),
-        handed_off_total: counted(|listen| listen.handed_off_total),
+        streams_open: from_listener(|listen| listen.streams_open),
+        streams_total: from_listener(|listen| listen.streams_total),
+        bytes_in_total: from_listener(|listen| listen.bytes_in_total),
+        bytes_out_total: from_listener(|listen| listen.bytes_out_total),
+        handed_off_total: from_listener(|listen| listen.handed_off_total),
         handed_to_nodes_total: None,
         introductions_invalid_total: None,
         replays_refused_total: None,
@@ -486,7 +506,7 @@ fn external(
         rendezvous_building: None,
         introductions_no_directory_total: None,
         introductions_panicked_total: None,
-        streams_refused_total: counted(|listen| listen.streams_refused_total),
+        streams_refused_total: from_listener(|listen| listen.streams_refused_total),
         circuits_started_total: None,
         io: None,
         introductions_waiting: None,
@@ -495,7 +515,7 @@ fn external(
     }
 }
 
-pub(crate) fn descriptor(published: &Published) -> DescriptorStatus {
+pub(crate) fn descriptor(published: &PublishedDescriptor) -> DescriptorStatus {
     DescriptorStatus {
         period: published.period,
         revision: published.revision,

@@ -1,6 +1,6 @@
-//! Which data cores have a thread. A thread ends when its core is empty, and a new one starts when
-//! the core gets an instance again. The lock serialises the two, so that no instance is assigned to
-//! a thread that is ending.
+//! Records which data cores have a thread. A core's thread ends when the core has no work left. A
+//! new thread starts when the core gets an instance (a set of introduction points and circuits)
+//! again. Both happen under one lock, so that no instance is assigned to a thread that is ending.
 
 use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -10,28 +10,29 @@ use rustbalance_onion::Instances;
 /// One slot for each data core, taken while the core has a thread.
 pub(crate) struct ThreadSlots {
     instances: Arc<Instances>,
-    taken: Mutex<BTreeSet<u16>>,
+    cores_with_thread: Mutex<BTreeSet<u16>>,
 }
 
 impl ThreadSlots {
     pub(crate) fn new(instances: Arc<Instances>) -> ThreadSlots {
-        ThreadSlots { instances, taken: Mutex::default() }
+        ThreadSlots { instances, cores_with_thread: Mutex::default() }
     }
 
-    /// Locked while an instance or a thread comes or goes.
+    /// Lock the set of cores that have a thread. Hold the lock while adding an instance, and while
+    /// starting or ending a thread.
     pub(crate) fn lock(&self) -> MutexGuard<'_, BTreeSet<u16>> {
-        self.taken.lock().unwrap_or_else(PoisonError::into_inner)
+        self.cores_with_thread.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Whether an instance is on this core.
-    pub(crate) fn is_needed(&self, core: u16) -> bool {
+    /// Whether an instance is assigned to this core.
+    pub(crate) fn has_instance(&self, core: u16) -> bool {
         self.instances.all().iter().any(|entry| entry.core == core)
     }
 
-    /// Release the slot of a thread that wants to end; `false` if an instance has arrived
-    /// meanwhile.
-    pub(crate) fn give_up(&self, core: u16) -> bool {
-        let mut taken = self.lock();
-        !self.is_needed(core) && taken.remove(&core)
+    /// Release a core's slot, so that its thread can end. Returns `false`, and keeps the slot, if
+    /// the core has got an instance meanwhile.
+    pub(crate) fn try_release(&self, core: u16) -> bool {
+        let mut cores_with_thread = self.lock();
+        !self.has_instance(core) && cores_with_thread.remove(&core)
     }
 }

@@ -1,5 +1,10 @@
-//! Keeps the released names and signatures of functions and methods that have since changed. They
-//! are in this crate because Rust allows inherent methods only in the crate of their type.
+//! Keeps the names and signatures of earlier releases working, by forwarding them to the current
+//! functions. The forwards are in this crate because Rust allows inherent methods only in the crate
+//! of their type.
+//!
+//! In the old names, a *seat* is an instance in this process, and a *guest* is an external
+//! instance: a C tor daemon, a remote service or another node. *Named* means selected for the
+//! descriptors. The forwarded methods are documented at their targets.
 
 use std::num::NonZeroU8;
 use std::sync::Arc;
@@ -19,7 +24,7 @@ use crate::status::ExternalState;
 use crate::table::{LocalInstance, OwnPoints};
 use crate::{ExternalConfig, ExternalInstance, InstanceEntry, Instances, Service, ServiceSettings};
 
-/// [`descriptor::build`] for a public, anonymous service.
+/// Builds the descriptor of a public, anonymous service. Forwards to [`descriptor::build`].
 pub fn build_descriptor(
     period: &PeriodKeys,
     points: &[(usize, IntroPointDesc)],
@@ -34,7 +39,7 @@ pub fn build_descriptor(
 
 #[doc(hidden)]
 impl Instances {
-    /// A service with introduction points on every instance.
+    /// Create a service that has introduction points on every instance.
     pub fn add_service(
         &self,
         settings: ServiceSettings,
@@ -47,7 +52,8 @@ impl Instances {
 
 #[doc(hidden)]
 impl Service {
-    /// Create a service with its own list of `instances` instances. Tests call it too.
+    /// Create a service that shares its instances with no other service. `instances` is the number
+    /// of in-process instances. This crate's tests use this constructor too.
     pub fn new(
         settings: ServiceSettings,
         instances: usize,
@@ -81,8 +87,9 @@ impl Service {
     }
 }
 
-/// Forwards released methods of `Service` to its instance table. `Deref` is not enough, since it
-/// does not apply to calls of the form `Service::name(..)`.
+/// Defines methods of `Service` that forward to the methods of the same name on its field `table`.
+/// `Service` dereferences to that table, but `Deref` does not apply to calls of the form
+/// `Service::name(..)`.
 macro_rules! forward_to_table {
     ($($method:ident($($name:ident: $argument:ty),*) $(-> $result:ty)?;)*) => {
         #[doc(hidden)]

@@ -1,4 +1,8 @@
-//! Settings of an onion service; `config` checks them before they arrive here.
+//! The settings of an onion service. The crate `config` reads them from the configuration, and
+//! validates them.
+//!
+//! An *instance* is a set of introduction points and circuits that carries part of a service. The
+//! *publisher* builds the service's descriptors, and uploads them to the HSDirs.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -12,40 +16,46 @@ use crate::limits;
 pub struct ServiceSettings {
     /// The service's name in configuration, log and status.
     pub name: String,
-    /// Where the `*.auth` files of its authorized clients are; `None` for a public service.
+    /// The directory with the `*.auth` files of the authorized clients; `None` for a public
+    /// service.
     pub clients_directory: Option<PathBuf>,
-    /// Introduction points that each instance keeps.
+    /// The number of introduction points that each instance keeps.
     pub intro_points_per_instance: u8,
-    /// Introduction points in the published descriptor at most.
+    /// The maximum number of introduction points in a published descriptor.
     pub intro_points_max: u8,
-    /// Whether HSDirs get different descriptors where there are more points than one holds.
+    /// Whether different HSDirs get different descriptors if the service has more introduction
+    /// points than fit in one descriptor.
     pub distinct_descriptors: bool,
-    /// INTRODUCE2 a second and burst that an introduction point lets through, where it
-    /// supports the DoS extension (rend-spec-v3, EST_INTRO_DOS_EXT). `None`: the relay's default.
+    /// The rate limit for INTRODUCE2 cells that each introduction point is asked to enforce, if the
+    /// relay supports the DoS extension (rend-spec-v3, EST_INTRO_DOS_EXT). With `None` the relay
+    /// uses its default.
     pub intro_dos: Option<IntroDos>,
-    /// Streams that one client circuit may have open.
+    /// The maximum number of open streams on one client's circuit.
     pub streams_per_circuit_max: u32,
-    /// Rendezvous circuits that each core builds at the same time:
-    /// [`limits::RENDEZVOUS_BUILDING_MAX`]; only tests set less.
+    /// The maximum number of rendezvous circuits that each core builds at the same time. It is
+    /// [`limits::RENDEZVOUS_BUILDING_MAX`], except in tests.
     pub rendezvous_building_max: usize,
-    /// Remote instances, whose descriptors are fetched.
+    /// The remote instances: other onion services whose introduction points this service publishes.
     pub remotes: Vec<RemoteConfig>,
-    /// How often the publisher asks all HSDirs what they hold; `None`: only when the operator asks.
+    /// How often the publisher asks all HSDirs which descriptor they hold. With `None` it does so
+    /// only at the operator's request.
     pub verify_interval: Option<Duration>,
-    /// How often the publisher asks one HSDir, for the theft alarm; `None`: never.
+    /// How often the publisher fetches the descriptor from a single HSDir, to detect that someone
+    /// else publishes with a stolen key. With `None` it never does.
     pub theft_check_interval: Option<Duration>,
-    /// How often remote instances are fetched and probed.
+    /// How often the remote instances' descriptors are fetched, and their introduction points
+    /// probed.
     pub remote_interval: RemoteInterval,
     /// The checks against guard discovery.
     pub defence: DefenceSettings,
-    /// `None` for a service that hides where it runs.
+    /// The settings of single onion mode; `None` for an ordinary service, which hides its location.
     pub single_onion: Option<SingleOnion>,
-    /// Proof of work.
+    /// The settings of the proof-of-work defence.
     pub pow: PowSettings,
 }
 
 impl ServiceSettings {
-    /// What holds for a service of this name where nothing else is configured.
+    /// Returns the default settings for a service with this name.
     pub fn new(name: &str) -> ServiceSettings {
         ServiceSettings {
             name: name.to_owned(),
@@ -66,7 +76,7 @@ impl ServiceSettings {
         }
     }
 
-    /// As most tests want them: a test says what it changes.
+    /// Returns the settings that suit most tests. A test overrides the fields that matter to it.
     #[cfg(test)]
     pub fn for_tests(name: &str) -> ServiceSettings {
         ServiceSettings {
@@ -79,29 +89,33 @@ impl ServiceSettings {
     }
 }
 
-/// Single onion mode: `[single_onion]`.
+/// The settings of single onion mode, in which a service does not hide its location: the table
+/// `[single_onion]`.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct SingleOnion {
-    /// Addresses that may be served so although they were served anonymously.
+    /// Onion addresses that were once served anonymously, and for which the operator has confirmed
+    /// that their location may become public.
     pub confirmed: Vec<OnionAddress>,
 }
 
-/// The checks against guard discovery: `[defence]`. A zero switches its check off.
+/// The thresholds of the checks against guard discovery: the table `[defence]`. A threshold of zero
+/// switches its check off.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct DefenceSettings {
-    /// A rendezvous point is overused above so many times its share of the consensus weight.
+    /// A rendezvous point counts as overused if clients choose it more than this many times as
+    /// often as its consensus weight predicts.
     pub rendezvous_use_ratio: u32,
-    /// Whether an overused point gets no circuit.
+    /// Whether the service refuses to build circuits to an overused rendezvous point.
     pub closes_overused: bool,
-    /// Bytes of an HSDir's answer that is not the signed descriptor.
+    /// The maximum size of an HSDir's answer, unless the answer is the signed descriptor.
     pub hsdir_bytes_max: u64,
-    /// Bytes that the streams of a client's circuit may carry.
+    /// A client's circuit is closed when its streams have carried this many bytes.
     pub circuit_bytes_max: u64,
     /// The age at which a client's circuit closes.
     pub circuit_age_max: Duration,
-    /// So long without a link is an outage.
+    /// Having no link to any relay for this long counts as an outage.
     pub no_link: Duration,
-    /// So long with only failing circuits is an outage.
+    /// If all circuits to clients fail for this long, that counts as an outage.
     pub circuits_failing: Duration,
 }
 
@@ -119,14 +133,16 @@ impl Default for DefenceSettings {
     }
 }
 
-/// What `[service.pow]` says. Off by default; only a checked configuration turns it on.
+/// The settings of the proof-of-work defence: the table `[service.pow]`. The defence is off by
+/// default; only a validated configuration turns it on.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct PowSettings {
-    /// Whether descriptors have a puzzle, and introductions wait by effort.
+    /// Whether descriptors announce a puzzle, and introductions wait in a queue that is ordered by
+    /// the effort of their solutions.
     pub enabled: bool,
-    /// Introductions that leave the queue in a second.
+    /// How many introductions are taken from the queue per second.
     pub queue_rate: u32,
-    /// Introductions that leave it at once.
+    /// How many introductions may be taken from the queue in one burst.
     pub queue_burst: u32,
 }
 
@@ -141,18 +157,19 @@ impl Default for PowSettings {
 /// Parameters of the introduction points' DoS defence.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct IntroDos {
-    /// INTRODUCE2 cells a second.
+    /// How many INTRODUCE2 cells an introduction point lets through per second.
     pub rate_per_second: u32,
-    /// INTRODUCE2 cells in a burst.
+    /// How many INTRODUCE2 cells an introduction point lets through in one burst.
     pub burst: u32,
 }
 
-/// How often remote instances are fetched and probed.
+/// How often the descriptors of remote instances are fetched, and their introduction points probed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct RemoteInterval {
-    /// Between two probes of their points, and between two fetches after something has changed.
+    /// The time between two probes of an instance's introduction points. It is also the time
+    /// between two fetches of its descriptor after something has changed.
     pub min: Duration,
-    /// Between two fetches while nothing changes.
+    /// The time between two fetches of the descriptor while nothing changes.
     pub max: Duration,
 }
 
@@ -165,24 +182,28 @@ impl Default for RemoteInterval {
     }
 }
 
-/// A remote instance: an onion service in OnionBalance's instance mode, whose descriptor is
-/// fetched.
+/// A remote instance: another onion service that runs in OnionBalance's instance mode. This service
+/// fetches that service's descriptor, and publishes the introduction points in it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RemoteConfig {
-    /// Its own address.
+    /// The instance's own onion address.
     pub address: OnionAddress,
-    /// Its name in log and status.
+    /// The instance's name in log and status.
     pub name: String,
-    /// Its share of the points beside those of the others, 1 to `REMOTE_WEIGHT_MAX`.
+    /// The instance's share of the published introduction points, relative to the other instances:
+    /// 1 to `REMOTE_WEIGHT_MAX`.
     pub weight: u16,
-    /// Whether the relays of its points are asked if they still have them.
+    /// Whether to probe the instance's introduction points: to ask each relay whether the point
+    /// still exists.
     pub probe: bool,
-    /// The file `.auth_private` with which its descriptor is read, if it has authorized clients.
+    /// The `.auth_private` file with the key that decrypts the instance's descriptor, if the
+    /// instance requires client authorization.
     pub client_key: Option<PathBuf>,
 }
 
 impl RemoteConfig {
-    /// The remote instance number `number` of a service, at the address that the operator typed.
+    /// Returns the default settings for a remote instance at `address`, which is parsed as an onion
+    /// address. The instance is named `remote-{number}`.
     ///
     /// # Errors
     /// [`OnionAddressError`].

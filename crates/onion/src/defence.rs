@@ -1,7 +1,9 @@
-//! The checks of the vanguards add-on against guard discovery, and the counts of their findings.
+//! Detects signs of guard discovery attacks, with the checks of C tor's `vanguards` add-on. Each
+//! finding is counted for the status, and logged as a warning.
 //!
-//! One [`Defence`] serves all services of a process, since they have the same guards. The circuit
-//! engine itself checks for dropped cells.
+//! One [`Defence`] serves all services of a process, since they have the same guards. The add-on's
+//! check for dropped (invalid or unexpected) cells is not here: the circuit engine makes it, and
+//! this file only sums the engine's counts.
 
 pub mod outages;
 mod rendezvous_uses;
@@ -21,7 +23,8 @@ use crate::open_circuits::now_ms;
 /// A suspicious event that a check has detected.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum DefenceFinding {
-    /// A client has named an overused rendezvous point.
+    /// A client has chosen a rendezvous point that is chosen far more often than its consensus
+    /// weight predicts.
     RendezvousPoint,
     /// An HSDir's answer was too large.
     HsdirBytes,
@@ -29,7 +32,7 @@ pub enum DefenceFinding {
     CircuitBytes,
     /// A client's circuit was too old.
     CircuitAge,
-    /// The process has had no open link for too long.
+    /// The process has had no open link to a relay for too long.
     NoLink,
     /// All clients' circuits have failed for too long.
     CircuitsFailing,
@@ -37,8 +40,8 @@ pub enum DefenceFinding {
     PathBias,
 }
 
-/// The name in the status and the warning text, indexed by [`DefenceFinding`]. No warning names a
-/// relay.
+/// For each finding, its name in the status and the text of its warning, indexed by
+/// [`DefenceFinding`]. No warning identifies a relay.
 const FINDINGS: [(&str, &str); 7] = [
     (
         "rendezvous_point",
@@ -69,42 +72,47 @@ const FINDINGS: [(&str, &str); 7] = [
 const DROPPED_CELL_CAUSES: [&str; 6] =
     ["digest", "unexpected", "no_stream", "sendme", "xon_xoff", "window"];
 
-/// The state of the checks.
+/// The state of the checks, and the counts of their findings.
 #[derive(Debug, Default)]
 pub struct Defence {
-    /// How often clients have named each rendezvous point. Locked once for each client.
-    uses: Mutex<RendezvousUses>,
+    /// How often clients have chosen each rendezvous point. The mutex is locked once for each
+    /// client.
+    rendezvous_uses: Mutex<RendezvousUses>,
     /// The number of findings, indexed by [`DefenceFinding`].
     totals: [AtomicU64; FINDINGS.len()],
-    /// The uptime before which a warning is not repeated, indexed by [`DefenceFinding`].
+    /// For each [`DefenceFinding`], the time before which its warning is not logged again, on the
+    /// clock of `now_ms`.
     quiet_until_ms: [AtomicU64; FINDINGS.len()],
 }
 
 impl Defence {
-    /// Count a finding, and warn of it unless that was done a short while ago.
+    /// Count a finding, and log its warning unless the same warning was logged a short while ago.
     pub fn note(&self, finding: DefenceFinding) {
         let index = finding as usize;
         let now = now_ms();
         let total = self.totals[index].fetch_add(1, Relaxed) + 1;
-        let next = |until| (until <= now).then_some(now + limits::DEFENCE_WARNING_SECONDS * 1000);
-        if self.quiet_until_ms[index].fetch_update(Relaxed, Relaxed, next).is_ok() {
+        let extend_if_over =
+            |until| (until <= now).then_some(now + limits::DEFENCE_WARNING_SECONDS * 1000);
+        if self.quiet_until_ms[index].fetch_update(Relaxed, Relaxed, extend_if_over).is_ok() {
             tracing::warn!(total, "{}", FINDINGS[index].1);
         }
     }
 
-    /// Returns the number of findings of each check. `closed` has the engine's counts of closed
-    /// circuits by cause, from which `dropped_cell` is summed.
-    pub fn totals(&self, closed: &BTreeMap<String, u64>) -> BTreeMap<String, u64> {
-        let dropped = DROPPED_CELL_CAUSES.iter().filter_map(|cause| closed.get(*cause)).sum();
+    /// Returns the number of findings of each check, by the check's name. `closed_by_cause` has the
+    /// circuit engine's counts of closed circuits; the entry `dropped_cell` is summed from them.
+    pub fn totals(&self, closed_by_cause: &BTreeMap<String, u64>) -> BTreeMap<String, u64> {
+        let dropped =
+            DROPPED_CELL_CAUSES.iter().filter_map(|cause| closed_by_cause.get(*cause)).sum();
         let findings = FINDINGS.iter().zip(&self.totals);
         let findings = findings.map(|((name, _), total)| ((*name).to_owned(), total.load(Relaxed)));
         findings.chain([("dropped_cell".to_owned(), dropped)]).collect()
     }
 
-    /// Count a client's rendezvous point. Returns whether the point is used over `ratio` times as
-    /// often as its consensus weight explains; a `ratio` of 0 turns the check off.
+    /// Count one use of a rendezvous point by a client. Returns whether the point is overused:
+    /// chosen more than `ratio` times as often as its consensus weight predicts. A `ratio` of 0
+    /// turns the check off.
     pub(crate) fn note_point(&self, netdir: &NetDir, point: &impl HasRelayIds, ratio: u32) -> bool {
-        let uses = || self.uses.lock().unwrap_or_else(PoisonError::into_inner);
+        let uses = || self.rendezvous_uses.lock().unwrap_or_else(PoisonError::into_inner);
         let is_overused = ratio > 0 && uses().note(netdir, point, ratio);
         if is_overused {
             self.note(DefenceFinding::RendezvousPoint);
@@ -113,24 +121,25 @@ impl Defence {
     }
 }
 
-/// The bytes that the streams of one circuit may still carry.
+/// Counts down the bytes that the streams of one client's circuit may still carry. Using up the
+/// budget is recorded as [`DefenceFinding::CircuitBytes`].
 #[derive(Debug)]
 pub(crate) struct CircuitBudget {
-    left: AtomicU64,
+    bytes_left: AtomicU64,
     defence: Arc<Defence>,
 }
 
 impl CircuitBudget {
     /// Returns a budget of `bytes` bytes, or `None` for 0, which means unlimited.
     pub(crate) fn new(bytes: u64, defence: &Arc<Defence>) -> Option<Arc<CircuitBudget>> {
-        let budget = || CircuitBudget { left: bytes.into(), defence: Arc::clone(defence) };
+        let budget = || CircuitBudget { bytes_left: bytes.into(), defence: Arc::clone(defence) };
         (bytes > 0).then(|| Arc::new(budget()))
     }
 
     /// Subtract `bytes` from the budget. Returns `true` only for the call that exhausts it.
     pub(crate) fn spend(&self, bytes: usize) -> bool {
         let subtract = |left: u64| (left > 0).then(|| left.saturating_sub(bytes as u64));
-        let before = self.left.fetch_update(Relaxed, Relaxed, subtract);
+        let before = self.bytes_left.fetch_update(Relaxed, Relaxed, subtract);
         let is_used_up = before.is_ok_and(|left| left <= bytes as u64);
         if is_used_up {
             self.defence.note(DefenceFinding::CircuitBytes);

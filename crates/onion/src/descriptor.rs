@@ -1,8 +1,9 @@
-//! Builds and signs the descriptor.
+//! Builds and signs a service's descriptor for one time period. The publisher calls [`build`].
 //!
-//! The vault provides the period's credentials: the signing key, and its certificate, which the
-//! blinded key has signed. As in C tor, all descriptors of a period have the same signing key.
-//! arti's builder makes the points' certificates from their public keys. A descriptor names at most
+//! The vault (the component that holds the master key) provides the period's *credentials*: the
+//! descriptor signing key and its certificate, which the blinded key has signed. As in C tor, all
+//! descriptors of a period have the same signing key. arti's builder makes the certificates of the
+//! introduction points from their public keys. A descriptor lists at most
 //! [`limits::INTRO_POINTS_MAX`] points: C tor clients reject the whole descriptor above that, and
 //! arti's builder does not check it. See rend-spec-v3, section 2.4.
 
@@ -70,16 +71,17 @@ pub enum DescriptorError {
 }
 
 /// The features that a descriptor offers its clients. A feature is offered only if every instance
-/// with points in the descriptor supports it. The instance table computes the offer once for all
-/// descriptors of a round.
+/// with points in the descriptor supports it. The offer is computed once for each *round*: one
+/// build and upload of a period's descriptors.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Offer {
-    /// The `cc_sendme_inc` of congestion control; `None` if an instance lacks congestion control or
-    /// uses another value.
+    /// The SENDME increment (`cc_sendme_inc`) to offer with congestion control. `None` if an
+    /// instance lacks congestion control, or if the instances use different increments.
     pub congestion_control: Option<u8>,
 }
 
-/// The contents that all descriptors of a round have in common; only their points differ.
+/// The contents that all descriptors of one round have in common. These descriptors differ only in
+/// their introduction points.
 #[derive(Clone, Copy)]
 pub struct DescriptorTerms<'a> {
     /// The features that the instances support.
@@ -101,7 +103,8 @@ pub struct Descriptor {
     pub(crate) text: Arc<str>,
 }
 
-/// Whether two points are at the same relay. One descriptor must not list both; `spread` says why.
+/// Whether two points are at the same relay. One descriptor must not list both, because C tor's
+/// client would use only the first.
 pub(crate) fn at_same_relay(point: &IntroPointDesc, other: &IntroPointDesc) -> bool {
     point.link_specifiers().iter().any(|specifier| other.link_specifiers().contains(specifier))
 }
@@ -118,7 +121,8 @@ pub(crate) fn sendme_increment(params: &NetParameters) -> u8 {
     params.cc_sendme_inc.into()
 }
 
-/// The `cc_sendme_inc` of the congestion control that another publisher's descriptor offers.
+/// Returns the SENDME increment (`cc_sendme_inc`) in another publisher's descriptor, or `None` if
+/// that descriptor does not offer congestion control.
 pub(crate) fn offered_congestion_control(document: &HsDesc) -> Option<NonZeroU8> {
     let offered = document.flow_control();
     offered
@@ -140,13 +144,14 @@ impl Descriptor {
     }
 }
 
-/// Returns the maximum size in bytes of a descriptor with `points` points: the HSDirs' limit and,
-/// up to the default number of points, also the limit of clients with the vanguards add-on.
+/// Returns the maximum size in bytes of a descriptor with `points` points. The HSDirs' size limit
+/// always applies. A descriptor with no more than the default number of points must also fit the
+/// size limit of clients that run the vanguards add-on.
 fn size_max(points: usize, params: &NetParameters) -> usize {
-    let accepted = usize::try_from(params.hsdir_max_desc_size.get()).unwrap_or(usize::MAX);
+    let hsdir_limit = usize::try_from(params.hsdir_max_desc_size.get()).unwrap_or(usize::MAX);
     match points <= usize::from(limits::INTRO_POINTS_DEFAULT) {
-        true => accepted.min(limits::DESCRIPTOR_BYTES_GOOD_MAX),
-        false => accepted,
+        true => hsdir_limit.min(limits::DESCRIPTOR_BYTES_GOOD_MAX),
+        false => hsdir_limit,
     }
 }
 
@@ -166,7 +171,7 @@ fn sorted_by_key(points: &[(usize, IntroPointDesc)]) -> Vec<IntroPointDesc> {
 
 /// Returns the keys for the `auth-client` lines in random order: those of the clients, the
 /// service's own key, and random keys as padding.
-fn line_keys(
+fn auth_client_keys(
     clients: &[ClientKey],
     credentials: &PeriodCredentials,
     rng: &mut dyn CryptoRng,
@@ -179,8 +184,9 @@ fn line_keys(
 }
 
 /// Build and sign the descriptor of one period, with the period's credentials. `points` has at most
-/// [`limits::INTRO_POINTS_MAX`] points, each with the number of its instance. `rng` makes the keys
-/// of the encrypted layers. For a public, anonymous service, `terms` may be just an [`Offer`].
+/// [`limits::INTRO_POINTS_MAX`] points, each with the number of its instance. `rng` supplies the
+/// randomness for the encrypted layers. For a public, anonymous service, `terms` may be just an
+/// [`Offer`].
 ///
 /// # Errors
 /// [`DescriptorError`].
@@ -201,7 +207,7 @@ pub fn build<'a>(
     let credentials = period.credentials.as_ref().map_err(NoCredentials::clone)?;
     let points = sorted_by_key(points);
     let expiry = now + Duration::from_secs(limits::DESCRIPTOR_CERT_LIFETIME_SECONDS);
-    let line_keys = clients.map(|clients| line_keys(clients, credentials, rng));
+    let auth_keys = clients.map(|clients| auth_client_keys(clients, credentials, rng));
     let builder = HsDescBuilder::default()
         .blinded_id(&period.public.blinded)
         .hs_desc_sign(credentials.signing_key())
@@ -216,14 +222,14 @@ pub fn build<'a>(
         .lifetime(IntegerMinutes::new(limits::DESCRIPTOR_LIFETIME_MINUTES))
         .revision_counter(RevisionCounter::from(revision))
         .subcredential(period.public.subcredential)
-        .auth_clients(line_keys.as_deref())
+        .auth_clients(auth_keys.as_deref())
         // No limit here: the size is checked below, with an error that says what to do.
         .max_generated_len(usize::MAX);
     let text = sign_with(builder, period.puzzle.as_ref(), |builder| builder.build_sign(&mut rng))
         .map_err(|error| DescriptorError::Encode(error.to_string()))?;
     let (text, max) = match clients {
-        // Only the HSDirs' limit applies: fewer points would not make up for the size of the
-        // `auth-client` lines.
+        // With client authorization only the HSDirs' limit applies. The `auth-client` lines can be
+        // so large that listing fewer points would not help.
         Some(_) => (Some(text), size_max(usize::MAX, params)),
         None => {
             let signing = credentials.signing_key();
@@ -240,8 +246,9 @@ pub fn build<'a>(
     Ok(Descriptor { text: text.into() })
 }
 
-/// Returns the first four bytes of a point's key. A collision is harmless: it only keeps a point
-/// open for longer.
+/// Returns a short identifier of a point: the first four bytes of its authentication key. It is
+/// used to check whether a descriptor still lists the point, so a collision only keeps a point open
+/// for longer.
 pub(crate) fn short_point_id(key: &HsIntroPtSessionIdKey) -> u32 {
     let [a, b, c, d, ..] = *key.as_bytes();
     u32::from_be_bytes([a, b, c, d])

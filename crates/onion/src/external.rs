@@ -1,17 +1,18 @@
-//! Instances that are not in this process: a C tor daemon that this process runs, a remote instance
-//! whose descriptor this process fetches, or the instances of another node of the cluster. Their
-//! introduction points go into the same descriptor.
+//! External instances, which serve a service from outside this process. There are three kinds: a C
+//! tor daemon that this process manages, a remote instance whose descriptor this process fetches,
+//! and another node of the cluster. Their introduction points go into the same descriptor as those
+//! of the in-process instances.
 //!
 //! | state | meaning |
 //! |---|---|
 //! | starting | the instance has had no points yet |
 //! | serving | it has points |
-//! | draining | it was commanded to leave |
+//! | draining | it was told to stop taking new clients |
 //! | failed | it has no points left, or only stale ones; with new points it serves again |
 //!
-//! `components` (daemons, cluster) and [`self::remote`] report the points, on the control core, to
-//! the service's [table](crate::table), which wakes the publisher. The status also reads that
-//! table.
+//! The crate `components` reports the points of daemons and nodes, and [`self::remote`] those of
+//! remote instances. Both run on the control core and write to the service's [instance
+//! table](crate::table), which then wakes the publisher. The status report also reads that table.
 
 pub mod foreign;
 pub mod managed;

@@ -1,7 +1,8 @@
 //! Entry points of the fuzz targets for input from clients, other publishers and other nodes.
 //!
-//! Called by `fuzz/` and by the tests that replay its corpora. Each entry panics when an invariant
-//! is broken, and returns whether the input was accepted. No entry opens a socket or a file.
+//! Called by `fuzz/` and by the tests that replay its corpora. Each entry point panics when an
+//! invariant is broken, and returns whether the input was accepted. None of them opens a socket or
+//! a file.
 
 mod author;
 
@@ -34,10 +35,11 @@ use crate::publish::hsdir::{self, Held};
 use crate::rendezvous::referral;
 use crate::rendezvous_request::handshake::ClientHandshake;
 
-/// The bytes by which a proof of work names the service's seed.
+/// The first four bytes of the service's proof-of-work seed, by which a solution identifies it.
 const SEED_HEAD: [u8; 4] = *b"seed";
 
-/// The position of a request's age, in milliseconds, in an encoded referral.
+/// The bytes of an encoded referral (a client's request that another node passes on) that hold the
+/// request's age in milliseconds.
 const AGE_BYTES: std::ops::Range<usize> = 21..25;
 
 /// A service with a fixed key at a fixed time, and a directory of forty relays.
@@ -47,8 +49,7 @@ struct FuzzedService {
     keys: PeriodKeys,
     pow: PowDefence,
     netdir: NetDir,
-    /// The same directory behind the provider interface, which the check of a rendezvous point
-    /// needs.
+    /// `netdir` as a `NetDirProvider`, which `accept::check_point` needs.
     provider: TestNetDirProvider,
     /// A time in the period.
     now: SystemTime,
@@ -70,8 +71,8 @@ static SERVICE: LazyLock<FuzzedService> = LazyLock::new(|| {
     FuzzedService { address, keys, pow, netdir, provider, now }
 });
 
-/// Fuzz the plaintext of an INTRODUCE2: its proof of work, and its rendezvous point both with local
-/// addresses refused (strict) and allowed (lenient).
+/// Fuzzes the plaintext of an INTRODUCE2, including its proof of work and its rendezvous point. The
+/// rendezvous point is checked twice: with local addresses refused (strict) and allowed (lenient).
 pub fn introduction(data: &[u8]) -> bool {
     let FuzzedService { pow, netdir, provider, .. } = &*SERVICE;
     let read = |plaintext: &[u8]| {
@@ -103,8 +104,9 @@ pub fn introduction(data: &[u8]) -> bool {
     true
 }
 
-/// Fuzz the descriptor readers: first with the input as an HSDir's forgery, then with the input
-/// signed by the descriptor's author.
+/// Fuzzes the descriptor parsers in two ways. First the input is the whole document, as a hostile
+/// HSDir could forge it. Then the input is the text of a descriptor's layers, and is correctly
+/// encrypted and signed, as a hostile instance could do.
 pub fn descriptor(data: &[u8]) -> bool {
     let FuzzedService { keys, now, .. } = &*SERVICE;
     let forged = String::from_utf8_lossy(data);
@@ -129,7 +131,8 @@ pub fn descriptor(data: &[u8]) -> bool {
     assert_eq!(ids.len(), points.len(), "a point is taken twice");
     assert!((1..=usize::from(INTRO_POINTS_MAX)).contains(&points.len()));
     assert!(points.iter().all(|point| point.link_specifiers().len() <= LINK_SPECIFIERS_MAX));
-    publish(&points).expect("a remote instance cannot keep our descriptor from being built");
+    build_own_descriptor(&points)
+        .expect("a remote instance cannot keep our descriptor from being built");
     true
 }
 
@@ -138,11 +141,11 @@ pub fn descriptor(data: &[u8]) -> bool {
 pub fn referral(data: &[u8]) -> bool {
     accepts_either_form(data, |text| {
         let now = Instant::now();
-        let Some(mut request) = referral::read(text, now) else { return false };
+        let Some(mut request) = referral::decode(text, now) else { return false };
         let age_ms = u32::try_from((now - request.received).as_millis())
             .expect("a referral encodes the age in 32 bits");
         request.received = now;
-        let rewritten = referral::write(request).expect("what was read can be written");
+        let rewritten = referral::encode(request).expect("what was read can be written");
         let mut rewritten = STANDARD_NO_PAD.decode(rewritten).expect("a referral is base64");
         rewritten[AGE_BYTES].copy_from_slice(&age_ms.to_be_bytes());
         assert_eq!(STANDARD_NO_PAD.encode(rewritten), text);
@@ -155,7 +158,7 @@ pub fn point_text(data: &[u8]) -> bool {
     accepts_either_form(data, |text| {
         let Some(point) = point_text::read(text) else { return false };
         assert_eq!(point_text::write(&point).as_deref(), Some(text));
-        publish(&[point]).expect("a point that was read can be published");
+        build_own_descriptor(&[point]).expect("a point that was read can be published");
         true
     })
 }
@@ -166,13 +169,14 @@ fn accepts_either_form(data: &[u8], check: impl Fn(&str) -> bool) -> bool {
     check(&String::from_utf8_lossy(data)) | check(&STANDARD_NO_PAD.encode(data))
 }
 
-/// Parse a document with all three readers (for verification, remote instances and managed
-/// daemons), and assert that they agree.
+/// Parses a document with all three descriptor parsers, and asserts that they agree. One parser
+/// checks what an HSDir holds for our own address (`Held`), one reads remote instances (`Foreign`),
+/// and one reads managed C tor daemons. Returns the results of the first two.
 fn read_descriptor(text: &str) -> (Held, Option<Foreign>) {
     let FuzzedService { address, keys, netdir, now, .. } = &*SERVICE;
     let period = keys.public.time_period;
     let held = hsdir::read(text, keys.read_keys(), *now);
-    let managed = ManagedReader::default().find(*address, text, &[period], *now);
+    let managed = ManagedReader::default().read_in_periods(*address, text, &[period], *now);
     let foreign_keys = ForeignKeys::derive(*address, period).expect("the address is a key");
     let foreign = foreign_keys.read(text, netdir, *now);
     let is_printable = |message: &str| !message.contains(char::is_control);
@@ -195,7 +199,7 @@ fn read_descriptor(text: &str) -> (Held, Option<Foreign>) {
 }
 
 /// Build our own descriptor with these points.
-fn publish(points: &[IntroPointDesc]) -> Result<Descriptor, DescriptorError> {
+fn build_own_descriptor(points: &[IntroPointDesc]) -> Result<Descriptor, DescriptorError> {
     let points = Vec::from_iter(points.iter().cloned().enumerate());
     let offer = Offer { congestion_control: Some(31) };
     let params = NetParameters::default();
@@ -307,8 +311,8 @@ mod tests {
                 congestion_control,
                 received: Instant::now(),
             };
-            let text = referral::write(request).expect("its specifiers fit");
-            let read = referral::read(&text, Instant::now()).expect("it was just written");
+            let text = referral::encode(request).expect("its specifiers fit");
+            let read = referral::decode(&text, Instant::now()).expect("it was just written");
             assert_eq!(<[u8; 20]>::from(read.cookie), cookie);
             assert_eq!(read.congestion_control, congestion_control);
             assert_eq!(read.point.specifiers, specifiers);

@@ -1,8 +1,13 @@
-//! One instance of a service on one data core: its introduction points, the decryption of
-//! INTRODUCE2, and the rendezvous that it serves.
+//! Runs one instance of a service on one data core (a thread that carries clients). An instance has
+//! three jobs: it keeps its introduction points established, decrypts their INTRODUCE2 messages,
+//! and serves rendezvous.
 //!
-//! `node::data_core` makes and runs it on the core's own thread; all its tasks stay there. Each of
-//! the three jobs gets only the components of the [`Service`] that it uses.
+//! `node::data_core` creates and runs the instance on the core's own thread, and all the instance's
+//! tasks stay there. Each of the three jobs gets only the components of the [`Service`] that it
+//! uses.
+//!
+//! A *slot* keeps one introduction point established. A *lingering* point has left its slot, but
+//! stays open for clients with an older descriptor.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -23,25 +28,29 @@ use crate::rendezvous::{self, RendezvousContext};
 use crate::service::Service;
 use crate::table::{LocalInstance, Stage};
 
+/// The shortest time between the closing of two points.
 const POINT_CLOSE_GAP: Duration = Duration::from_millis(limits::POINT_CLOSE_GAP_MS);
 
 /// One instance of a service.
 pub struct Instance {
     service: Arc<Service>,
+    /// The instance's entry in the service's instance table, which other cores see too.
     local: Arc<LocalInstance>,
-    /// Circuits of this core.
+    /// Builds circuits on this core.
     pool: CircuitPool,
 }
 
 impl Instance {
-    /// The instance `local` of `service`, with the calling core's circuits.
+    /// Creates the instance for the table entry `local` of `service`. `pool` must belong to the
+    /// calling core.
     pub fn new(service: Arc<Service>, local: Arc<LocalInstance>, pool: CircuitPool) -> Instance {
         Instance { service, local, pool }
     }
 
-    /// Run for as long as the future is polled. Once `leaving` is done the points close, one after
-    /// another; clients whose introduction arrived before that are still served. Dropping the
-    /// future closes the points as well; client circuits go on in tasks of their own.
+    /// Runs the instance for as long as the future is polled. `serve` handles the clients' streams.
+    /// When the future `leaving` completes, the points close one after another. Clients whose
+    /// introduction arrived before that are still served. Dropping the returned future closes the
+    /// points as well, but client circuits continue in tasks of their own.
     pub async fn run(self, serve: impl ServeStream, leaving: impl Future<Output = ()>) {
         let introductions = match self.service.pow {
             Some(_) => Backlog::with_limit(limits::POW_BACKLOG_MAX, &self.local.counters),
@@ -63,7 +72,8 @@ impl Instance {
         );
     }
 
-    /// Keep points up until the instance is `leaving`, except while its role is `Closed`.
+    /// Keeps points established until `leaving` completes. While the instance's role is `Closed`,
+    /// it has no points.
     async fn keep_points_while_wanted(
         &self,
         introductions: &Arc<Backlog>,
@@ -90,21 +100,23 @@ impl Instance {
         }
     }
 
-    /// Keep the instance's points up until it is `leaving`, then close them.
+    /// Keeps the instance's points established until `leaving` completes, then closes them.
     ///
-    /// The points close one at a time, interleaved with the points of other closing instances. If a
-    /// C tor relay gets two DESTROYs at once for circuits with the same next relay, it passes the
-    /// second on only when it next sends something to that relay. Until then the point acknowledges
-    /// introductions that never reach us, and each such client waits for several seconds. An
-    /// instance whose points are no longer published closes them more slowly.
+    /// The points close one at a time, interleaved with the points of other closing instances. The
+    /// reason is a behaviour of C tor: if a relay gets two DESTROYs at once for circuits with the
+    /// same next relay, it forwards the second only when it next sends something to that next
+    /// relay. Until then the point acknowledges introductions that never reach us, and each such
+    /// client waits for several seconds. An instance whose points are no longer published closes
+    /// them more slowly.
     async fn keep_points(&self, introductions: &Arc<Backlog>, leaving: impl Future<Output = ()>) {
         let Service { settings, table, reservations, .. } = &*self.service;
         let points =
             Points::new(settings, table, reservations, &self.local, &self.pool, introductions);
         let slots = usize::from(settings.intro_points_per_instance);
         let leaving = leaving.inspect(|()| {
-            // The points of a removed instance end for good. If the process ends or a reload
-            // replaces the service, the points stay stored for the successor.
+            // If the instance is being removed, mark its stored points as ended, so that they are
+            // never established again. If instead the process ends or a reload replaces the
+            // service, the points stay stored, and the next process or configuration reuses them.
             if self.local.entry.stage() >= Stage::Leaves {
                 table.form_points().follow_role(self.local.entry.number, Role::Closed);
             }
@@ -118,11 +130,14 @@ impl Instance {
                 let time_to_close = async {
                     leaving.await;
                     let locals = self.service.local_instances();
-                    let closing = locals.iter().filter(|local| {
+                    // The instances that close at the same speed as this one. They close the points
+                    // of their first slots one after another, then those of the second, and so on.
+                    let closing_instances = locals.iter().filter(|local| {
                         local.keeps_points() && closes_slowly(local) == closes_slowly(&self.local)
                     });
-                    let rank = closing.clone().position(|local| Arc::ptr_eq(local, &self.local));
-                    let count = closing.count().max(1);
+                    let rank =
+                        closing_instances.clone().position(|local| Arc::ptr_eq(local, &self.local));
+                    let count = closing_instances.count().max(1);
                     let rank = rank.unwrap_or(0);
                     let position = usize::from(slot) * count + rank;
                     runtime::sleep(self.close_delay(position, slots * count)).await;
@@ -133,36 +148,37 @@ impl Instance {
                 }
             }
         });
+        // When a guard is reachable again, let the points that wait after a failure retry at once.
         let end_back_offs = async {
             loop {
                 self.pool.guard_is_back().await;
                 table.end_back_offs();
             }
         };
-        let lingering = async {
+        let lingering_loop = async {
             tokio::select! {
                 () = end_back_offs => {}
-                () = points.keep_inherited() => {}
+                () = points.establish_inherited() => {}
                 () = points.expire_lingering() => {}
                 () = leaving.clone() => {}
             }
-            while points.close_lingering() {
+            while points.close_oldest_lingering() {
                 runtime::sleep(self.close_delay(1, slots)).await;
             }
         };
-        tokio::join!(join_all(slot_loops), lingering);
+        tokio::join!(join_all(slot_loops), lingering_loop);
     }
 
-    /// Returns the delay before a point closes. `points` is the number of points that close, and
-    /// `position` is this point's place in their order.
-    fn close_delay(&self, position: usize, points: usize) -> Duration {
+    /// Returns the delay before a point closes. `point_count` is the number of points that close,
+    /// and `position` is this point's place in their order.
+    fn close_delay(&self, position: usize, point_count: usize) -> Duration {
         let position = u32::try_from(position).unwrap_or(u32::MAX);
-        let points = points.max(1);
+        let point_count = point_count.max(1);
         if !closes_slowly(&self.local) {
             return POINT_CLOSE_GAP.saturating_mul(position);
         }
-        let points = u32::try_from(points).unwrap_or(u32::MAX);
-        let gap = Duration::from_millis(limits::POINTS_LEAVE_MS_MAX) / points;
+        let point_count = u32::try_from(point_count).unwrap_or(u32::MAX);
+        let gap = Duration::from_millis(limits::POINTS_LEAVE_MS_MAX) / point_count;
         let gap = gap.clamp(POINT_CLOSE_GAP, Duration::from_millis(limits::POINT_LEAVE_GAP_MS_MAX));
         // Add jitter, since several services close their points at the same time.
         gap.saturating_mul(position) + gap.mul_f64(rand::rng().random_range(0.0..0.5))

@@ -1,5 +1,6 @@
-//! The in-process instances: their list, the data core of each, and how instances are added and
-//! removed while the process runs.
+//! Keeps the list of in-process instances, and adds and removes instances while the process runs.
+//! An instance serves a part of every service's clients, on one data core (a thread that carries
+//! clients). It passes through these stages; the arrows are methods of [`Instances`]:
 //!
 //! ```text
 //!   add --> serves --drain--> drains --leave--> leaves --remove--> gone
@@ -8,20 +9,21 @@
 //!
 //! | stage | share of the published points | introductions at its points | client circuits |
 //! |---|---|---|---|
-//! | serves | kept | served | stay open |
-//! | drains | moves to other instances, if any | served, by others if possible | stay open |
+//! | serves | the instance has its share | are served | stay open |
+//! | drains | moves to other instances, if any | are served, by others if possible | stay open |
 //! | leaves | none | none: its points close | stay open until they end |
 //! | gone | none | none | close |
 //!
-//! [`Instances`] is the only owner of the list. An instance enters the table of every service
-//! before any other component learns of it; data cores run the instances in the list. There may be
-//! more instances than data cores.
+//! [`Instances`] is the only owner of the list. Each service has its own table of instances, and a
+//! new instance is added to all these tables before any other component learns of it. The data
+//! cores run the instances in the list. There may be more instances than data cores.
 //!
-//! **Numbers.** A new instance gets the smallest free number, from 0. A service's
-//! [external instances](crate::external) are numbered after the largest possible local number, so
-//! no number ever shifts. If the process starts without local instances, the external instances
-//! come first, from 0. The number of an instance that is gone is reused. Circuit ids stay unique
-//! nevertheless, since a process never reuses the serial number in their second half.
+//! **Numbers.** A new instance gets the smallest free number, from 0. A service's [external
+//! instances](crate::external) are numbered after the largest possible local number, so no number
+//! ever shifts. If the process starts without local instances, the external instances come first,
+//! from 0. The number of a removed instance is reused. A client circuit's id still stays unique: it
+//! consists of the instance's number and a serial number, and a process never reuses a serial
+//! number.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
@@ -54,15 +56,15 @@ pub enum InstancesError {
 /// The process's list of in-process instances, which is the same for all its services.
 #[derive(Debug, Default)]
 pub struct Instances {
-    /// All instances, by number.
+    /// All instances, sorted by number.
     list: watch::Sender<Vec<Arc<InstanceEntry>>>,
     /// The number of the first external instance.
     first_external: u16,
     /// The number of data cores.
     cores: u16,
-    /// Whether each service has standby instances. If so, a new instance stands by until it is
-    /// selected for publishing.
-    stand_by: AtomicBool,
+    /// Whether new instances begin as standbys: their points are established, but no descriptor
+    /// lists them until the instance is selected for publishing.
+    starts_as_standby: AtomicBool,
     /// The table of each service. Locked while instances change.
     tables: Mutex<Vec<Weak<InstanceTable>>>,
     /// The checks against guard discovery, which the services share.
@@ -70,27 +72,29 @@ pub struct Instances {
 }
 
 impl Instances {
-    /// Create `at_start` instances, each on its own data core. `cores` is the number of data cores.
-    pub fn new(at_start: u16, cores: u16) -> Instances {
+    /// Create `initial_count` instances, each on its own data core. `cores` is the number of data
+    /// cores.
+    pub fn new(initial_count: u16, cores: u16) -> Instances {
         let entry = |number| Arc::new(InstanceEntry::new(number, number));
-        let entries = (0..at_start).map(entry).collect();
-        let first_external = if at_start == 0 { 0 } else { limits::INSTANCES_MAX };
+        let entries = (0..initial_count).map(entry).collect();
+        let first_external = if initial_count == 0 { 0 } else { limits::INSTANCES_MAX };
         let list = watch::channel(entries).0;
-        let stand_by = AtomicBool::new(false);
-        Instances { list, first_external, cores, stand_by, ..Instances::default() }
+        let starts_as_standby = AtomicBool::new(false);
+        Instances { list, first_external, cores, starts_as_standby, ..Instances::default() }
     }
 
-    /// Set whether new instances, and the instances of new services, stand by until they are
-    /// selected for publishing.
+    /// Sets whether new instances, and the instances of new services, begin as standbys. No
+    /// descriptor lists a standby's points until it is selected for publishing.
     pub fn set_stand_by(&self, stand_by: bool) {
-        self.stand_by.store(stand_by, Ordering::Relaxed);
+        self.starts_as_standby.store(stand_by, Ordering::Relaxed);
     }
 
-    fn new_role(&self) -> Role {
-        if self.stand_by.load(Ordering::Relaxed) { Role::Standby } else { Role::Named }
+    /// Returns the role of a new instance. `Role::Named` means that descriptors list its points.
+    fn initial_role(&self) -> Role {
+        if self.starts_as_standby.load(Ordering::Relaxed) { Role::Standby } else { Role::Named }
     }
 
-    /// All instances, by number.
+    /// Returns all instances, sorted by number.
     pub fn all(&self) -> Vec<Arc<InstanceEntry>> {
         self.list.borrow().clone()
     }
@@ -101,7 +105,8 @@ impl Instances {
     }
 
     /// Create a service that runs on every instance, including instances that are added later. At
-    /// most `holders_max` instances keep introduction points.
+    /// most `holders_max` instances keep introduction points for it; `None` means all of them.
+    /// `externals` are the service's instances outside this process.
     #[doc(hidden)]
     pub fn create_service(
         &self,
@@ -114,7 +119,7 @@ impl Instances {
         tables.retain(|table| table.strong_count() > 0);
         let first_external = usize::from(self.first_external);
         let table = Arc::new(InstanceTable::new(&settings, first_external, externals, holders_max));
-        table.follow(&self.all(), self.new_role());
+        table.set_local_instances(&self.all(), self.initial_role());
         tables.push(Arc::downgrade(&table));
         Arc::new(Service::with_table(settings, table, overload, Arc::clone(&self.defence)))
     }
@@ -130,35 +135,35 @@ impl Instances {
         }
         let mut entries = self.all();
         let is_free = |number: &u16| entries.iter().all(|entry| entry.number != *number);
-        let number = self.numbers().find(is_free).ok_or(InstancesError::Full)?;
+        let number = self.possible_numbers().find(is_free).ok_or(InstancesError::Full)?;
         entries.push(Arc::new(InstanceEntry::new(number, core)));
         entries.sort_by_key(|entry| entry.number);
-        self.change(&tables, entries);
+        self.replace_list(&tables, entries);
         Ok(number)
     }
 
-    /// Drain an instance: the others take over its share of the points. Its own points stay, for
-    /// descriptors that still list them.
+    /// Drains an instance: the other instances take over its share of the published points. Its own
+    /// points stay open, for clients whose descriptors still list them.
     ///
     /// # Errors
     /// When no instance has this number.
     pub fn drain(&self, number: u16) -> Result<(), InstancesError> {
         let tables = self.lock();
         let entry = self.find(number)?;
-        entry.go_on(Stage::Drains);
+        entry.advance_to(Stage::Drains);
         let is_published = |table: &Arc<InstanceTable>| {
             table.local_instance_of(&entry).is_some_and(|local| local.role() == Role::Named)
         };
-        live(&tables).filter(is_published).for_each(|table| table.wake_publisher());
+        live_tables(&tables).filter(is_published).for_each(|table| table.wake_publisher());
         Ok(())
     }
 
-    /// For services that have introduction points on only some instances (the holders), choose new
-    /// holders in place of the draining ones. Call it after the last [drain](Self::drain) of a
-    /// change, so that it chooses no instance that is about to drain.
+    /// A service may keep introduction points on only some instances, its *holders*. This chooses
+    /// new holders in place of the draining ones. When several instances are to drain, call it
+    /// after the last [drain](Self::drain), so that it chooses no instance that is about to drain.
     #[doc(hidden)]
     pub fn replace_holders(&self) {
-        live(&self.lock()).for_each(|table| table.choose_holders(self.new_role()));
+        live_tables(&self.lock()).for_each(|table| table.choose_holders(self.initial_role()));
     }
 
     /// Make a draining instance close its points. Call it once no descriptor lists them.
@@ -168,23 +173,24 @@ impl Instances {
     pub fn leave(&self, number: u16) -> Result<(), InstancesError> {
         let tables = self.lock();
         let entry = self.find(number)?;
-        entry.go_on(Stage::Leaves);
-        let locals = live(&tables).filter_map(|table| table.local_instance_of(&entry));
+        entry.advance_to(Stage::Leaves);
+        let locals = live_tables(&tables).filter_map(|table| table.local_instance_of(&entry));
         locals.for_each(|local| local.forget_points());
         Ok(())
     }
 
-    /// Remove an instance: its circuits close. To let them end, [drain](Self::drain) it before.
+    /// Removes an instance, which closes its client circuits. To let the clients finish,
+    /// [drain](Self::drain) the instance first.
     ///
     /// # Errors
     /// When no instance has this number.
     pub fn remove(&self, number: u16) -> Result<(), InstancesError> {
         let tables = self.lock();
         let gone = self.find(number)?;
-        gone.go_on(Stage::Gone);
+        gone.advance_to(Stage::Gone);
         let mut entries = self.all();
         entries.retain(|entry| !Arc::ptr_eq(entry, &gone));
-        self.change(&tables, entries);
+        self.replace_list(&tables, entries);
         Ok(())
     }
 
@@ -199,22 +205,23 @@ impl Instances {
     }
 
     /// The numbers that instances may have, in the order in which they are assigned.
-    fn numbers(&self) -> impl Iterator<Item = u16> + use<> {
-        let externals = u16::try_from(limits::EXTERNAL_INSTANCES_MAX).unwrap_or(u16::MAX);
-        let first = if self.first_external == 0 { externals } else { 0 };
+    fn possible_numbers(&self) -> impl Iterator<Item = u16> + use<> {
+        let externals_max = u16::try_from(limits::EXTERNAL_INSTANCES_MAX).unwrap_or(u16::MAX);
+        let first = if self.first_external == 0 { externals_max } else { 0 };
         first..first.saturating_add(limits::INSTANCES_MAX)
     }
 
     /// Replace the list. The services' tables are updated first, before the data cores see the
     /// change.
-    fn change(&self, tables: &[Weak<InstanceTable>], entries: Vec<Arc<InstanceEntry>>) {
-        live(tables).for_each(|table| table.follow(&entries, self.new_role()));
+    fn replace_list(&self, tables: &[Weak<InstanceTable>], entries: Vec<Arc<InstanceEntry>>) {
+        live_tables(tables)
+            .for_each(|table| table.set_local_instances(&entries, self.initial_role()));
         self.list.send_replace(entries);
     }
 }
 
 /// The tables of the services that still exist.
-fn live(tables: &[Weak<InstanceTable>]) -> impl Iterator<Item = Arc<InstanceTable>> {
+fn live_tables(tables: &[Weak<InstanceTable>]) -> impl Iterator<Item = Arc<InstanceTable>> {
     tables.iter().filter_map(Weak::upgrade)
 }
 

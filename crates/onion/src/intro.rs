@@ -1,17 +1,18 @@
-//! Introduction: keeps introduction points up, and turns an INTRODUCE2 into a rendezvous request.
+//! The introduction protocol: keeps introduction points established, and turns an INTRODUCE2 into a
+//! rendezvous request.
 //!
 //! [`points`] keeps the points established. Each point (`intro_point`) queues its INTRODUCE2
-//! messages in a backlog. [`accept`] takes them from there, and passes each valid request to
-//! `rendezvous::dispatch`.
+//! messages in a backlog. [`accept`] takes the messages from there, and passes each valid request
+//! to `rendezvous::dispatch`, which chooses a core to serve the client.
 //!
 //! **An introduction is verified in the function `accept` of [`accept`]**, in this order:
 //!
 //! | check | module or data that it uses |
 //! |---|---|
-//! | the message is no replay | `intro_point::replay` |
+//! | the message is not a replay | `intro_point::replay` |
 //! | the MAC is valid and the message decrypts (hs-ntor) | `subcredentials`, the point's keys |
-//! | a proof of work is valid and not replayed | `pow`; the client is then queued |
-//! | the rendezvous point is usable | the directory |
+//! | a proof of work is valid and not replayed | `pow`, where the client then waits in a queue |
+//! | the rendezvous point is usable | the Tor directory |
 //! | the rendezvous cookie and the message are new; both are recorded | `intro_point::replay` |
 
 pub mod accept;

@@ -1,7 +1,8 @@
 //! One introduction point: its keys, and how it is established at a relay.
 //!
-//! The circuit's handler only counts each message that arrives, and adds it to the instance's
-//! backlog. See rend-spec-v3, sections 3.1 and 3.2.
+//! The point's circuit receives INTRODUCE2 messages. They are not decrypted here: each is counted,
+//! and added to the *backlog*, the queue of the instance that runs the point. See rend-spec-v3,
+//! sections 3.1 and 3.2.
 
 pub(crate) mod backlog;
 pub mod replay;
@@ -49,14 +50,14 @@ impl IntroError {
 /// The keys of one introduction point, with its replay cache and usage count. No two points share
 /// keys.
 pub(crate) struct PointKeys {
-    /// All other keys are derived from this seed. It leaves the process only in the point's
-    /// encrypted record.
+    /// All other keys are derived from this seed. The seed leaves the process only in encrypted
+    /// form, in the file that stores the point.
     pub(crate) seed: SecretBytes<32>,
     /// Identifies the point to its relay, and signs ESTABLISH_INTRO.
     session_id: ed25519::Keypair,
     /// Decrypts INTRODUCE2.
     pub(crate) ntor: HsSvcNtorKeypair,
-    pub(crate) seen: SeenMessages,
+    pub(crate) replay_cache: SeenMessages,
     introductions: AtomicU32,
     /// The number of introductions after which the point is *worn out*, and is replaced.
     pub(crate) introductions_max: u32,
@@ -66,8 +67,9 @@ pub(crate) struct PointKeys {
     pub(crate) worn_out: Notify,
     /// Whether a descriptor has ever listed the point.
     is_published: AtomicBool,
-    /// For a retired point, the time from which INTRODUCE2 are dropped. Its circuit closes later.
-    ends: Mutex<Option<Instant>>,
+    /// Set when the point is *retired*: the time from which the point drops every INTRODUCE2. The
+    /// circuit closes later.
+    ends_at: Mutex<Option<Instant>>,
 }
 
 impl std::fmt::Debug for PointKeys {
@@ -94,26 +96,28 @@ impl PointKeys {
         Arc::new(PointKeys {
             session_id: ed25519::Keypair::from_bytes(&derive(&seed, "session")),
             ntor: HsSvcNtorKeypair::from_secret_key(ntor.into()),
-            seen: SeenMessages::new(derive(&seed, "replay")),
+            replay_cache: SeenMessages::new(derive(&seed, "replay")),
             seed,
             introductions: AtomicU32::new(0),
             introductions_max,
             nearly_worn_out: Notify::new(),
             worn_out: Notify::new(),
             is_published: AtomicBool::new(false),
-            ends: Mutex::new(None),
+            ends_at: Mutex::new(None),
         })
     }
 
-    /// Continues the replay log of another process, and takes the introduction count from the log.
+    /// Takes over the replay log that another process has written for this point, and counts the
+    /// log's entries as introductions.
     pub(crate) fn resume(&self, log: ReplayLog) -> std::io::Result<()> {
-        self.seen.attach(log)?;
-        let count = u32::try_from(self.seen.count()).unwrap_or(u32::MAX);
+        self.replay_cache.attach(log)?;
+        let count = u32::try_from(self.replay_cache.count()).unwrap_or(u32::MAX);
         self.introductions.fetch_max(count, Ordering::Relaxed);
         Ok(())
     }
 
-    /// Returns the name of the point's file, which cannot be derived from a descriptor.
+    /// Returns the name of the file that stores the point. The name cannot be derived from a
+    /// descriptor.
     pub(crate) fn file_name(&self) -> String {
         derive(&self.seed, "file")[..8].iter().map(|byte| format!("{byte:02x}")).collect()
     }
@@ -132,17 +136,17 @@ impl PointKeys {
 
     /// Retires the point: it drops INTRODUCE2 from `end` on, unless an earlier end is set.
     pub(crate) fn end_by(&self, end: Instant) {
-        let mut ends = self.ends.lock().unwrap_or_else(PoisonError::into_inner);
-        *ends = Some(ends.map_or(end, |ends| ends.min(end)));
+        let mut ends_at = self.ends_at.lock().unwrap_or_else(PoisonError::into_inner);
+        *ends_at = Some(ends_at.map_or(end, |previous| previous.min(end)));
     }
 
     pub(crate) fn is_retired(&self) -> bool {
-        self.ends.lock().unwrap_or_else(PoisonError::into_inner).is_some()
+        self.ends_at.lock().unwrap_or_else(PoisonError::into_inner).is_some()
     }
 
-    /// Whether the point was retired, and its grace period is over.
+    /// Whether the point was retired, and the time given to [`Self::end_by`] has come.
     pub(crate) fn has_ended(&self, now: Instant) -> bool {
-        self.ends.lock().unwrap_or_else(PoisonError::into_inner).is_some_and(|ends| ends <= now)
+        self.ends_at.lock().unwrap_or_else(PoisonError::into_inner).is_some_and(|end| end <= now)
     }
 
     /// Counts an INTRODUCE2, and notifies `nearly_worn_out` or `worn_out` at their thresholds.
@@ -191,12 +195,13 @@ pub(crate) struct EstablishedPoint {
     pub(crate) description: IntroPointDesc,
     /// The rate limits that were sent to the relay.
     pub(crate) dos: Option<IntroDos>,
-    /// The backlog that receives the INTRODUCE2. A reload replaces it, and keeps the circuit.
+    /// The backlog that receives the INTRODUCE2 messages. A reload of the configuration replaces
+    /// the backlog, while the circuit stays open.
     backlog: watch::Sender<Arc<Backlog>>,
 }
 
 impl EstablishedPoint {
-    /// Sends later INTRODUCE2 to `backlog`.
+    /// Sends all further INTRODUCE2 messages to `backlog`.
     pub(crate) fn deliver_to(&self, backlog: &Arc<Backlog>) {
         self.backlog.send_replace(Arc::clone(backlog));
     }
@@ -206,7 +211,8 @@ impl EstablishedPoint {
     }
 }
 
-/// Establish a point with `keys` on a circuit to `relay`.
+/// Establishes a point with `keys` on a circuit to `relay`. The relay is asked to apply the rate
+/// limits `dos`, and the point's INTRODUCE2 messages go to `backlog`.
 ///
 /// # Errors
 /// [`IntroError`]; the circuit is closed then.
@@ -215,33 +221,34 @@ pub(crate) async fn establish(
     relay: &OwnedCircTarget,
     keys: &Arc<PointKeys>,
     dos: Option<IntroDos>,
-    introductions: &Arc<Backlog>,
+    backlog: &Arc<Backlog>,
 ) -> Result<EstablishedPoint, IntroError> {
     let description = describe(relay, keys)?;
-    let (backlog, current) = watch::channel(Arc::clone(introductions));
-    let introduced = {
+    let (backlog, current_backlog) = watch::channel(Arc::clone(backlog));
+    let on_introduce2 = {
         let keys = Arc::clone(keys);
         move |message| {
-            let introductions = current.borrow();
-            let counters = introductions.counters();
+            let backlog = current_backlog.borrow();
+            let counters = backlog.counters();
             counters.note_introduction();
             if !keys.is_published() {
-                // No descriptor has listed the point.
+                // "Unnamed": the message came to a point that no descriptor has listed.
                 counters.note_introduction_unnamed();
             }
             let keys = Arc::clone(&keys);
             let arrived = Instant::now();
             if !keys.has_ended(arrived) {
-                introductions.add(Introduction { keys, message, arrived });
+                backlog.add(Introduction { keys, message, arrived });
             }
         }
     };
     let params = dos.and_then(dos_params);
-    let circuit = circuit.establish(relay, &keys.session_id, params, introduced).await?;
+    let circuit = circuit.establish(relay, &keys.session_id, params, on_introduce2).await?;
     Ok(EstablishedPoint { circuit, description, dos, backlog })
 }
 
-/// The DoS extension, if its values can be sent.
+/// Returns the DoS extension of ESTABLISH_INTRO; `None` if the extension cannot be built from
+/// `dos`.
 fn dos_params(dos: IntroDos) -> Option<DosParams> {
     let in_range = |value: u32| i32::try_from(value).ok();
     DosParams::new(in_range(dos.rate_per_second), in_range(dos.burst)).ok()

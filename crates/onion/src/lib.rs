@@ -6,25 +6,29 @@
 //! 2. On the control core, [`publish`] builds descriptors from the table and uploads them to the
 //!    HSDirs. It also gives the data cores the subcredentials that decrypt INTRODUCE2.
 //! 3. [`intro::accept`] verifies an INTRODUCE2, and makes a `RendezvousRequest` of it.
-//! 4. `rendezvous::dispatch` hands the request to a core, preferably the one that owns a guard's
-//!    link. There [`rendezvous`] builds the circuit, and passes its streams to the crate `proxy`.
+//! 4. `rendezvous::dispatch` hands the request to a core, preferably the one that owns the TLS
+//!    connection to the chosen guard. There [`rendezvous`] builds the circuit, and passes its
+//!    streams to the crate `proxy`.
 //!
 //! | question | module |
 //! |---|---|
 //! | Where is an introduction verified (replay, MAC, proof of work)? | [`intro::accept`] |
-//! | How do points outlive a core, a reload and the process? | `intro_point::store` |
+//! | How do points survive a core's restart, a reload and an upgrade? | `intro_point::store` |
 //! | Which core serves a client, and over which circuit? | [`rendezvous`] |
 //! | What does a descriptor contain, and when is it uploaded? | [`descriptor`], [`publish`] |
 //! | Which instances does a service have, and whose points are published? | [`table`] |
 //! | What do the cores of a service share? | [`service`] |
 //! | How are instances added and removed, and how does one run? | [`instances`], [`instance`] |
 //!
-//! Each of these modules imports only modules later in the list: `publish`, `external`, `service`,
-//! `intro`, `rendezvous`, `table`, `rendezvous_request`, `intro_point`, `descriptor`, `puzzle`.
+//! The modules are layered. In this list, each imports only modules that come after it: `publish`,
+//! `external`, `service`, `intro`, `rendezvous`, `table`, `rendezvous_request`, `intro_point`,
+//! `descriptor`, `puzzle`.
 //!
-//! In-process instances have no onion address: each makes its introduction points' keys itself, and
-//! the master key signs the only descriptor. [External instances](external) report points with keys
-//! of their own; the publisher merges those points like all others.
+//! An *instance* is a set of introduction points and circuits that carries part of a service. An
+//! in-process instance has no onion address of its own: it generates only the keys of its points,
+//! and the service's master key signs the one descriptor for all instances. [External
+//! instances](external) report points with keys of their own; the publisher merges those points
+//! like all others.
 
 pub mod compat;
 pub mod config;

@@ -1,4 +1,4 @@
-//! The bounds of this crate, and the relations between them.
+//! The limits and defaults of this crate. Const assertions check the relations between them.
 
 mod cluster;
 mod eviction;
@@ -21,44 +21,50 @@ pub(crate) use rustbalance_vault::limits::*;
 /// Introduction points that each instance keeps, unless configured (C tor: 3).
 pub const INTRO_POINTS_PER_INSTANCE_DEFAULT: u8 = 3;
 
-/// A rendezvous point is overused above so many times its share of the consensus weight.
+/// A relay counts as *overused* when its share of all rendezvous is more than this many times its
+/// share of the consensus weight. Overuse is a sign of a guard discovery attack.
 pub const RENDEZVOUS_USE_RATIO_DEFAULT: u32 = 5;
 
-/// Uses of all rendezvous points before any is overused: shares of fewer uses are noise.
+/// No relay counts as overused before this many rendezvous in total: a smaller sample is noise.
 pub(crate) const RENDEZVOUS_USES_MIN: u32 = 1000;
 
-/// Uses of one rendezvous point before it is overused.
+/// A relay does not count as overused before it was the rendezvous point this many times.
 pub(crate) const RENDEZVOUS_POINT_USES_MIN: u32 = 100;
 
-/// At so many uses all counts are halved, so that old ones fade. This also bounds the table.
+/// After this many rendezvous in total, every relay's count is halved, so that old uses fade. This
+/// also bounds the table of counts.
 pub(crate) const RENDEZVOUS_USES_HALVED_AT: u32 = 20_000;
 
-/// The share of all relays together that the consensus does not list: a client's may be newer.
+/// The share of the consensus weight that is assumed for all unlisted relays together. A client
+/// with a newer consensus may choose a rendezvous point that ours does not list.
 pub(crate) const RENDEZVOUS_UNLISTED_SHARE: f64 = 0.01;
 
-/// Bytes of an HSDir's answer, unless the answer is a descriptor that its service has signed.
+/// The default size limit of an HSDir's response. It does not apply to a correctly signed
+/// descriptor.
 pub const HSDIR_ANSWER_BYTES_DEFAULT: u64 = 30 << 10;
 
-/// The age at which a client's circuit closes.
+/// The default age at which a client's circuit is closed, even if it has open streams.
 pub const CIRCUIT_AGE_SECONDS_DEFAULT: u64 = 24 * 3600;
 
-/// So long without a link is an outage.
+/// By default, an outage is reported after this long without a connection to any relay.
 pub const NO_LINK_SECONDS_DEFAULT: u64 = 15;
 
-/// So long with only failing circuits is an outage.
+/// By default, an outage is reported when all clients' circuits have failed for this long.
 pub const CIRCUITS_FAILING_SECONDS_DEFAULT: u64 = 30;
 
-/// Between two warnings of one check: an attacker causes the findings, and shall not fill the log.
+/// The shortest time between two warnings about the same sign of an attack, so that an attacker
+/// cannot fill the log.
 pub(crate) const DEFENCE_WARNING_SECONDS: u64 = 600;
 
-/// The time in which an instance that leaves closes its points.
-/// No client is sent to them any more, so there is no hurry; and a relay may hold a DESTROY
-/// back that follows another one closely (`onion::instance`).
+/// An instance that is being removed closes its introduction points one by one, within this time. A
+/// relay may delay a DESTROY cell that closely follows another. There is no hurry, because no
+/// client is sent to these points any more.
 pub const POINTS_LEAVE_MS_MAX: u64 = 60_000;
-/// The longest gap between two closings within [`POINTS_LEAVE_MS_MAX`].
+/// The longest pause between closing two of the points, within [`POINTS_LEAVE_MS_MAX`].
 pub const POINT_LEAVE_GAP_MS_MAX: u64 = 1_000;
 
-/// The log tells of the end of credentials so often.
+/// How often the same warning about a service's keys is repeated, such as that its credentials for
+/// publishing expire.
 pub const CREDENTIALS_WARN_SECONDS: u64 = 24 * 3600;
 
 const _: () = assert!(INTRO_POINTS_PER_INSTANCE_DEFAULT <= INTRO_POINTS_DEFAULT);

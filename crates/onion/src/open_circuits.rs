@@ -1,13 +1,16 @@
-//! The client circuits that are open on one core, with the activity of their streams, so that
-//! `eviction` finds the least useful circuits when memory is short.
+//! The client circuits that are open on one data core, with the activity of their streams. When
+//! memory is short, `service::eviction` uses this list to find the least useful circuits, and
+//! closes them.
 //!
-//! | shared | written by | read by |
+//! | shared data | written by | read by |
 //! |---|---|---|
 //! | a circuit's times and streams | its core, when a stream opens or ends | control core |
 //! | a stream's byte count and blocked flags | its core, at a read or write | control core |
 //! | when a stream last transferred a byte | control core, at each poll | control core |
 //!
-//! Streams are polled only during a *shortage*: when memory or a core's room for circuits is short.
+//! The control core polls the streams only during a [`Shortage`]: when memory is short, or a core
+//! nears its limit of circuits. A shortage has three levels, from mild to severe: `Short`, `Scarce`
+//! and `Full`.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -23,7 +26,7 @@ use tokio::sync::{Notify, Semaphore};
 
 use crate::limits;
 
-/// Milliseconds since the first call of `time::uptime`, plus one: never 0.
+/// Milliseconds since the first call of `time::uptime`, plus one, so that 0 can stand for "never".
 pub(crate) fn now_ms() -> u64 {
     u64::try_from(time::uptime().as_millis()).unwrap_or(u64::MAX - 1) + 1
 }
@@ -34,15 +37,15 @@ pub(crate) fn now_ms() -> u64 {
 #[derive(Debug, Default)]
 pub(crate) struct Flow {
     /// Bytes transferred, in both directions.
-    moved: AtomicU64,
+    bytes_total: AtomicU64,
     /// Whether writing to the client is blocked.
     is_outward_blocked: AtomicBool,
-    /// Whether the client's bytes are not being read.
+    /// Whether bytes from the client wait, because they are not being read.
     is_inward_blocked: AtomicBool,
-    /// [`Self::moved`] at the last poll.
-    seen: AtomicU64,
-    /// When a poll first saw the current value of [`Self::seen`]; 0 before the first poll.
-    seen_at_ms: AtomicU64,
+    /// [`Self::bytes_total`] at the last poll.
+    polled_bytes: AtomicU64,
+    /// When a poll first saw the current value of [`Self::polled_bytes`]; 0 before the first poll.
+    quiet_since_ms: AtomicU64,
 }
 
 /// The result of polling a stream, or all streams of a circuit.
@@ -57,14 +60,15 @@ struct StreamActivity {
 }
 
 impl Flow {
-    /// Records a write to the client: `taken` is the number of bytes written, or `None` if pending.
-    pub(crate) fn note_outward(&self, taken: Option<usize>) {
-        self.note(taken, &self.is_outward_blocked, taken.is_none());
+    /// Records a write to the client: `written` is the number of bytes, or `None` if pending.
+    pub(crate) fn note_outward(&self, written: Option<usize>) {
+        self.note(written, &self.is_outward_blocked, written.is_none());
     }
 
-    /// Records a read from the client: `received` is the number of bytes, or `None` if pending. An
-    /// active reader reads until a read is pending, so after a read of some bytes the direction
-    /// counts as blocked until the next read.
+    /// Records a read from the client: `received` is the number of bytes, or `None` if pending.
+    ///
+    /// A reader that keeps up reads again until a read is pending. So if the last read returned
+    /// bytes, the reader has stopped, and this direction counts as blocked.
     pub(crate) fn note_inward(&self, received: Option<usize>) {
         self.note(received, &self.is_inward_blocked, received.is_some_and(|bytes| bytes > 0));
     }
@@ -72,19 +76,20 @@ impl Flow {
     /// Adds `bytes` to the count, and stores whether this direction is blocked.
     fn note(&self, bytes: Option<usize>, flag: &AtomicBool, is_blocked: bool) {
         if let Some(bytes) = bytes {
-            self.moved.fetch_add(bytes as u64, Ordering::Relaxed);
+            self.bytes_total.fetch_add(bytes as u64, Ordering::Relaxed);
         }
         flag.store(is_blocked, Ordering::Relaxed);
     }
 
     fn poll(&self, now_ms: u64) -> StreamActivity {
-        let moved = self.moved.load(Ordering::Relaxed);
-        let since = self.seen_at_ms.load(Ordering::Relaxed);
-        let quiet_ms = match since != 0 && self.seen.load(Ordering::Relaxed) == moved {
+        let bytes_total = self.bytes_total.load(Ordering::Relaxed);
+        let since = self.quiet_since_ms.load(Ordering::Relaxed);
+        let is_unchanged = since != 0 && self.polled_bytes.load(Ordering::Relaxed) == bytes_total;
+        let quiet_ms = match is_unchanged {
             true => now_ms.saturating_sub(since),
             false => {
-                self.seen.store(moved, Ordering::Relaxed);
-                self.seen_at_ms.store(now_ms, Ordering::Relaxed);
+                self.polled_bytes.store(bytes_total, Ordering::Relaxed);
+                self.quiet_since_ms.store(now_ms, Ordering::Relaxed);
                 0
             }
         };
@@ -96,6 +101,7 @@ impl Flow {
     }
 }
 
+/// The state of one client circuit that decides when it is evicted.
 #[derive(Debug)]
 pub(crate) struct OpenCircuit {
     /// Has a permit for each further stream that the circuit may open.
@@ -103,11 +109,13 @@ pub(crate) struct OpenCircuit {
     streams_max: usize,
     opened_ms: u64,
     /// When a stream last began or ended; 0 while there was none.
-    used_ms: AtomicU64,
-    /// Whether a stream has ended, and [`Self::deliver`] does not wait for its last cells yet.
+    last_used_ms: AtomicU64,
+    /// Whether a stream has ended whose last cells [`Self::wait_for_delivery`] has not begun to
+    /// wait for.
     has_stream_ended: AtomicBool,
-    /// While cells of ended streams are unacknowledged, a time no later than the end of those
-    /// streams; otherwise 0.
+    /// Since when the circuit is *delivering*: it waits for the client to acknowledge the last
+    /// cells of ended streams. The time may be earlier than the end of those streams. 0 while not
+    /// delivering.
     delivering_since_ms: AtomicU64,
     /// How long the circuit may be without a stream during a shortage.
     idle_ms_max: u64,
@@ -132,7 +140,7 @@ pub(crate) enum EvictionRank {
     Stuck,
     /// A circuit whose streams have transferred nothing for a while: the longest quiet first.
     Quiet,
-    /// A circuit whose streams transfer bytes: the most queued bytes first.
+    /// A circuit whose streams are transferring bytes: the one with the most queued bytes first.
     Moving,
 }
 
@@ -151,7 +159,7 @@ impl EvictionRank {
 #[derive(Debug)]
 pub(crate) struct Candidate {
     pub(crate) rank: EvictionRank,
-    /// The order within the rank: the largest inner value closes first.
+    /// The sort key within the rank: an idle time or a number of bytes. The largest closes first.
     pub(crate) order: Reverse<u64>,
     /// Whether the circuit has been without a stream for longer than its `idle_ms_max`.
     pub(crate) overdue: bool,
@@ -167,7 +175,7 @@ impl OpenCircuit {
 
     /// Records that a stream has begun, or is about to release its permit.
     pub(crate) fn note_used(&self, now_ms: u64) {
-        self.used_ms.store(now_ms, Ordering::Relaxed);
+        self.last_used_ms.store(now_ms, Ordering::Relaxed);
     }
 
     /// Registers a stream, which counts as open until the returned value is dropped.
@@ -182,10 +190,11 @@ impl OpenCircuit {
         flow
     }
 
-    /// Waits, after a stream has ended, until `delivery` shows that the client has acknowledged the
-    /// cells sent up to then; later cells of other streams do not count. Meanwhile the circuit
-    /// counts as having a stream, because relays drop queued cells when a circuit closes.
-    pub(crate) async fn deliver(&self, delivery: impl Fn() -> Delivery) {
+    /// Call this when a stream has ended. Waits until the client has acknowledged all cells that
+    /// the circuit has sent so far; `delivery` returns the circuit's current counts of cells.
+    /// Meanwhile the circuit counts as having a stream, because relays drop queued cells when a
+    /// circuit closes.
+    pub(crate) async fn wait_for_delivery(&self, delivery: impl Fn() -> Delivery) {
         /// Clears `delivering_since_ms`, also if the task is dropped with its core.
         struct Delivering<'a>(&'a AtomicU64);
         impl Drop for Delivering<'_> {
@@ -201,14 +210,14 @@ impl OpenCircuit {
         }
         let _delivering = Delivering(&self.delivering_since_ms);
         let flow = self.open_flow();
-        let mut round_ms = now_ms();
+        let mut wait_began_ms = now_ms();
         while self.has_stream_ended.swap(false, Ordering::Relaxed) {
-            self.delivering_since_ms.store(round_ms, Ordering::Relaxed);
-            round_ms = now_ms();
+            self.delivering_since_ms.store(wait_began_ms, Ordering::Relaxed);
+            wait_began_ms = now_ms();
             let at_end = delivery();
             let mut current = at_end;
             while !current.has_caught_up_with(at_end)
-                && now_ms() < round_ms + limits::DELIVERY_MS_MAX
+                && now_ms() < wait_began_ms + limits::DELIVERY_MS_MAX
             {
                 flow.note_outward(None);
                 time::sleep(Duration::from_millis(limits::DELIVERY_POLL_MS)).await;
@@ -228,10 +237,10 @@ impl OpenCircuit {
         let mut flows = self.flows.lock().unwrap_or_else(PoisonError::into_inner);
         flows.retain(|flow| {
             let Some(flow) = flow.upgrade() else { return false };
-            let found = flow.poll(now_ms);
-            total.queued_bytes += found.queued_bytes;
-            total.stuck_bytes += found.stuck_bytes;
-            total.quiet_ms = total.quiet_ms.min(found.quiet_ms);
+            let activity = flow.poll(now_ms);
+            total.queued_bytes += activity.queued_bytes;
+            total.stuck_bytes += activity.stuck_bytes;
+            total.quiet_ms = total.quiet_ms.min(activity.quiet_ms);
             true
         });
         total
@@ -240,18 +249,19 @@ impl OpenCircuit {
     /// Returns the circuit's rank, its order within that rank, and the queued bytes of its streams;
     /// `None` if the circuit may not close now.
     fn eviction_rank(&self, now_ms: u64, shortage: Shortage) -> Option<(EvictionRank, u64, u64)> {
-        let scarce = shortage >= Shortage::Scarce;
-        let used_ms = self.used_ms.load(Ordering::Relaxed);
+        let is_scarce = shortage >= Shortage::Scarce;
+        let last_used_ms = self.last_used_ms.load(Ordering::Relaxed);
         if self.streams() > 0 || self.delivering_since_ms().is_some() {
             let StreamActivity { queued_bytes, stuck_bytes, quiet_ms } = self.poll(now_ms);
-            // A stream that waits for a backend has no `Flow`: count from when the last one began.
+            // A stream that still waits for a backend has no `Flow`. So a circuit counts as quiet
+            // for no longer than since a stream last began or ended.
             let quiet_ms = quiet_ms.min(self.idle_ms(now_ms));
             return match () {
-                () if scarce && stuck_bytes > 0 => {
+                () if is_scarce && stuck_bytes > 0 => {
                     Some((EvictionRank::Stuck, stuck_bytes, queued_bytes))
                 }
-                // A stream that moves nothing must not keep a circuit open for ever.
-                () if scarce && quiet_ms >= self.idle_ms_max => {
+                // A stream that transfers nothing must not keep a circuit open for ever.
+                () if is_scarce && quiet_ms >= self.idle_ms_max => {
                     Some((EvictionRank::Quiet, quiet_ms, queued_bytes))
                 }
                 () if shortage < Shortage::Full => None,
@@ -262,27 +272,27 @@ impl OpenCircuit {
             };
         }
         let idle_ms = self.idle_ms(now_ms);
-        let bytes = 0;
+        let queued_bytes = 0;
         let idle_ms_max = match shortage {
             Shortage::Short => self.idle_ms_max,
             Shortage::Scarce => limits::CIRCUIT_ENDED_MS,
             Shortage::Full => 0,
         };
-        match used_ms {
+        match last_used_ms {
             0 if idle_ms >= limits::CIRCUIT_UNUSED_MS => {
-                Some((EvictionRank::Unused, idle_ms, bytes))
+                Some((EvictionRank::Unused, idle_ms, queued_bytes))
             }
-            0 if scarce && idle_ms >= limits::CIRCUIT_UNUSED_MS_MIN => {
-                Some((EvictionRank::Young, idle_ms, bytes))
+            0 if is_scarce && idle_ms >= limits::CIRCUIT_UNUSED_MS_MIN => {
+                Some((EvictionRank::Young, idle_ms, queued_bytes))
             }
             0 => None,
-            _ if idle_ms >= idle_ms_max => Some((EvictionRank::Idle, idle_ms, bytes)),
+            _ if idle_ms >= idle_ms_max => Some((EvictionRank::Idle, idle_ms, queued_bytes)),
             _ => None,
         }
     }
 
     fn idle_ms(&self, now_ms: u64) -> u64 {
-        now_ms.saturating_sub(self.used_ms.load(Ordering::Relaxed).max(self.opened_ms))
+        now_ms.saturating_sub(self.last_used_ms.load(Ordering::Relaxed).max(self.opened_ms))
     }
 
     /// Asks the circuit to close. Returns `false` if it was already asked.
@@ -296,16 +306,19 @@ impl OpenCircuit {
     }
 }
 
+/// The list of the client circuits of one core.
 #[derive(Debug, Default)]
 pub(crate) struct OpenCircuits {
-    /// By serial, so the oldest first.
+    /// The circuits by serial number, so the oldest is first.
     by_serial: Mutex<BTreeMap<u32, Arc<OpenCircuit>>>,
-    /// Whether circuits that open from now on close at once.
-    ended: AtomicBool,
+    /// Whether [`Self::end`] was called. A circuit that opens afterwards is closed at once.
+    has_ended: AtomicBool,
+    /// Whether the circuits run on RustBalance's own (*native*) circuit engine, and not on arti's.
     are_native: AtomicBool,
     /// The core's share of the memory budget, in bytes.
     memory_share: AtomicU64,
-    /// Each stream of these circuits holds a clone.
+    /// Each stream of these circuits holds a clone, so the reference count gives the number of
+    /// streams.
     streams: StreamCount,
 }
 
@@ -313,7 +326,7 @@ pub(crate) struct OpenCircuits {
 #[derive(Clone, Debug, Default)]
 pub(crate) struct StreamCount(Arc<()>);
 
-/// An open circuit in the list; dropping this takes the circuit out.
+/// A circuit's entry in the list. Dropping the entry removes the circuit from the list.
 pub(crate) struct ListedCircuit<'a> {
     list: &'a OpenCircuits,
     serial: u32,
@@ -342,9 +355,9 @@ impl OpenCircuits {
     /// Returns how many circuits the core may have: as many as fit into its share of the memory,
     /// and no fewer than [`limits::RENDEZVOUS_OPEN_MAX`].
     pub(crate) fn circuits_max(&self) -> u64 {
-        let fitting = self.memory_share.load(Ordering::Relaxed) / limits::USED_CIRCUIT_BYTES;
-        let fitting = if self.are_native() { fitting } else { 0 };
-        fitting.clamp(limits::RENDEZVOUS_OPEN_MAX, limits::NATIVE_CIRCUITS_MAX)
+        let in_budget = self.memory_share.load(Ordering::Relaxed) / limits::USED_CIRCUIT_BYTES;
+        let in_budget = if self.are_native() { in_budget } else { 0 };
+        in_budget.clamp(limits::RENDEZVOUS_OPEN_MAX, limits::NATIVE_CIRCUITS_MAX)
     }
 
     /// Whether the circuits run on the native engine.
@@ -374,7 +387,7 @@ impl OpenCircuits {
             stream_permits,
             streams_max,
             opened_ms,
-            used_ms: AtomicU64::new(0),
+            last_used_ms: AtomicU64::new(0),
             has_stream_ended: AtomicBool::new(false),
             delivering_since_ms: AtomicU64::new(0),
             idle_ms_max: rand::rng().random_range(bounds),
@@ -383,8 +396,9 @@ impl OpenCircuits {
             close: Notify::new(),
         });
         self.lock().insert(serial, Arc::clone(&circuit));
-        // Read after the insertion: `end` sets the flag before it goes through the list.
-        if self.ended.load(Ordering::SeqCst) {
+        // Check the flag after the insertion: `end` sets it before it closes the listed circuits,
+        // so either `end` or this check closes the new circuit.
+        if self.has_ended.load(Ordering::SeqCst) {
             circuit.request_close();
         }
         ListedCircuit { list: self, serial, circuit }
@@ -404,7 +418,8 @@ impl OpenCircuits {
         Arc::strong_count(&self.streams.0) - 1
     }
 
-    /// Whether a stream that ended at least `ago` still has cells that are not acknowledged.
+    /// Whether a circuit has waited for at least `ago` for the client to acknowledge the last cells
+    /// of an ended stream.
     pub(crate) fn is_delivering(&self, ago: Duration) -> bool {
         let ended_ms = now_ms().saturating_sub(ago.as_millis() as u64);
         let circuits = self.lock();
@@ -432,11 +447,11 @@ impl OpenCircuits {
 
     /// Closes all circuits; circuits that are still being built close as soon as they open.
     pub(crate) fn end(&self) {
-        self.ended.store(true, Ordering::SeqCst);
+        self.has_ended.store(true, Ordering::SeqCst);
         self.close_all();
     }
 
-    /// The circuits that may close at this shortage, unordered.
+    /// Returns the circuits that may be closed at this level of `shortage`, unsorted.
     pub(crate) fn candidates(&self, now_ms: u64, shortage: Shortage) -> Vec<Candidate> {
         let circuits: Vec<_> = self.lock().values().cloned().collect();
         let candidate = |circuit: Arc<OpenCircuit>| {

@@ -1,8 +1,9 @@
 //! Publishing: merges the points of all instances into descriptors, and keeps them on the HSDirs.
 //!
-//! The [`publisher`] spreads the points over the descriptors of each time period, and gives these a
-//! [`revision`] counter. It uploads them ([`hsdir`]) while it has the [`permit`], and in a cluster
-//! only after the [`fence`] has accepted their announcement.
+//! The [`publisher`] distributes the introduction points over the descriptors of each time period,
+//! and gives the descriptors a [`revision`] counter. It uploads them ([`hsdir`]) while this process
+//! has the [`permit`] to publish. In a cluster, it first announces them to the other nodes, through
+//! the [`fence`].
 
 pub mod fence;
 pub mod hsdir;

@@ -1,5 +1,5 @@
-//! The puzzle of proof of work (hspow-spec), which a descriptor states and an introduction solves.
-//! `intro::pow` chooses its seed and its effort.
+//! The proof-of-work puzzle (hspow-spec). A descriptor states the puzzle, and a client sends a
+//! solution with its introduction. `intro::pow` chooses the puzzle's seed and effort.
 
 #[cfg_attr(not(feature = "pow"), path = "puzzle/no_v1.rs")]
 pub(crate) mod v1;

@@ -1,12 +1,14 @@
-//! The rendezvous: a circuit to the point that the client chose, and a session over it.
+//! Serves a client after its introduction: builds a circuit to the rendezvous point that the client
+//! chose, and carries the client's streams over it. See rend-spec-v3, sections 3.3 and 4.
 //!
-//! `dispatch` puts a request into the queue of an instance, or refers it to another node
-//! ([`referral`]). The request waits for a build slot (`slots`), `attempts` builds its circuit, and
-//! a [`session`] serves the streams until the circuit closes or is evicted ([`eviction`]).
-//!
-//! Each core takes requests from its own queue, builds at most [`limits::RENDEZVOUS_BUILDING_MAX`]
-//! circuits at a time (`slots` decides which are given up for newer requests), and keeps as many
-//! open as its share of the memory holds. See rend-spec-v3, sections 3.3 and 4.
+//! 1. `dispatch` puts the client's request into the queue of an instance, which runs on one core.
+//!    Or it passes the request to another node of the cluster ([`referral`]).
+//! 2. The request waits for a *build slot*: a core builds at most
+//!    [`limits::RENDEZVOUS_BUILDING_MAX`] circuits at a time. `slots` decides which builds are
+//!    abandoned for newer requests.
+//! 3. `attempts` builds the circuit.
+//! 4. A [`session`] serves the streams until the circuit closes. A core keeps as many circuits open
+//!    as fit into its share of the memory; [`eviction`] closes circuits to make room.
 
 mod attempts;
 mod core_choice;
@@ -43,13 +45,15 @@ pub(crate) struct RendezvousContext {
     pub(crate) settings: ServiceSettings,
     pub(crate) dispatcher: Arc<Dispatcher>,
     pub(crate) defence: Arc<Defence>,
+    /// The instance, with its queue of requests and its counters.
     pub(crate) local: Arc<LocalInstance>,
 }
 
 /// Why a rendezvous failed. Counted; logged at debug, since clients can cause all of these.
 #[derive(Debug, thiserror::Error)]
 enum RendezvousError {
-    /// No circuit can end at the point. Only a client from another node gets this far with one.
+    /// No circuit can end at this rendezvous point. Only a request from another node fails here;
+    /// our own are refused earlier.
     #[error("unusable rendezvous point")]
     BadPoint,
     /// Clients choose this rendezvous point too often, and `[defence]` refuses such points.
@@ -71,7 +75,7 @@ enum RendezvousError {
     Timeout,
 }
 
-/// Serve one core's queue, for as long as the future is polled.
+/// Serves the requests in one instance's queue, for as long as the future is polled.
 pub(crate) async fn run(
     context: Arc<RendezvousContext>,
     pool: &CircuitPool,
@@ -79,34 +83,35 @@ pub(crate) async fn run(
 ) {
     let local = &context.local;
     let slots = Slots::new(context.settings.rendezvous_building_max, &local.counters);
-    let times = Arc::new(BuildTimes::new());
-    if rustbalance_tor::stack::native::of_pool(pool).is_some() {
+    let build_times = Arc::new(BuildTimes::new());
+    if rustbalance_tor::stack::native::pool_engine(pool).is_some() {
         local.circuits.set_native();
     }
     loop {
         let mut request = local.rendezvous.recv().await;
-        let open = local.counters.open_rendezvous();
-        // Counts the client as new; see `Session::run`.
-        let young = local.counters.young_rendezvous();
+        let open_guard = local.counters.open_rendezvous();
+        // Counts the client as new ("young") until its first stream has ended; see `Session::run`.
+        let new_client_guard = local.counters.young_rendezvous();
         let were_slots_full = slots.are_all_taken();
         let slot = slots.take().await;
         if were_slots_full {
-            request = skip_late(request, &local.rendezvous, |late| {
-                note_failed(&context, late.cookie, &RendezvousError::GivenUp);
+            request = skip_stale_requests(request, &local.rendezvous, |stale| {
+                note_failed(&context, stale.cookie, &RendezvousError::GivenUp);
             });
         }
         let context = Arc::clone(&context);
         let serve = serve.clone();
+        let build_times = Arc::clone(&build_times);
         let connecting =
-            connect_in_time(Arc::clone(&context), pool.clone(), request, slot, Arc::clone(&times));
+            connect_in_time(Arc::clone(&context), pool.clone(), request, slot, build_times);
         // Boxed: the task lives as long as the session, and would otherwise keep the memory of this
         // large future.
         let connecting = Box::pin(connecting);
         runtime::spawn(async move {
             let Some(session) = connecting.await else { return };
             let RendezvousContext { settings, defence, local, .. } = &*context;
-            session.run(local, &settings.defence, defence, young, &serve).await;
-            drop(open);
+            session.run(local, &settings.defence, defence, new_client_guard, &serve).await;
+            drop(open_guard);
         });
     }
 }
@@ -117,12 +122,13 @@ async fn connect_in_time(
     pool: CircuitPool,
     request: RendezvousRequest,
     slot: Slot,
-    times: Arc<BuildTimes>,
+    build_times: Arc<BuildTimes>,
 ) -> Option<Session> {
     let cookie = request.cookie;
     let received = request.received;
     let deadline = Duration::from_millis(limits::RENDEZVOUS_BUILD_MS_MAX);
-    let built = runtime::timeout(deadline, connect(&context, &pool, request, &slot, &times)).await;
+    let built =
+        runtime::timeout(deadline, connect(&context, &pool, request, &slot, &build_times)).await;
     drop(slot);
     let built = built.unwrap_or(Err(RendezvousError::Timeout));
     let built = built.and_then(|session| match context.dispatcher.is_disconnected(received) {
@@ -135,13 +141,14 @@ async fn connect_in_time(
     Some(session)
 }
 
-/// Takes requests from `queue` until one is recent enough for its client to be still waiting, or
-/// none is left. Returns the newest of them and `request`, and passes the others to `skipped`. In
-/// strict queue order, each slot would go to a client that has left.
-fn skip_late(
+/// Returns `request` if it is recent enough for its client to be still waiting. Otherwise takes
+/// requests from `queue` until one is recent enough or none is left, and returns the newest. The
+/// other requests are passed to `on_skipped`. Without this, an overloaded core would give each slot
+/// to a client that has already left.
+fn skip_stale_requests(
     mut request: RendezvousRequest,
     queue: &Mailbox<RendezvousRequest>,
-    mut skipped: impl FnMut(RendezvousRequest),
+    mut on_skipped: impl FnMut(RendezvousRequest),
 ) -> RendezvousRequest {
     while request.received.elapsed() > Duration::from_millis(limits::INTRODUCTIONS_IN_ORDER_MS)
         && let Some(mut queued) = queue.try_recv()
@@ -150,7 +157,7 @@ fn skip_late(
         if queued.received > request.received {
             std::mem::swap(&mut request, &mut queued);
         }
-        skipped(queued);
+        on_skipped(queued);
     }
     request
 }
@@ -161,6 +168,7 @@ fn note_failed(context: &RendezvousContext, cookie: RendCookie, error: &Rendezvo
     local.counters.note_rendezvous_failed();
     match error {
         RendezvousError::Circuit(error) if error.is_throttled() => {
+            // "Braked" is the counter's word for throttled.
             local.counters.note_rendezvous_braked();
         }
         RendezvousError::GivenUp => local.counters.note_rendezvous_given_up(),
@@ -176,22 +184,23 @@ async fn connect(
     pool: &CircuitPool,
     request: RendezvousRequest,
     slot: &Slot,
-    times: &BuildTimes,
+    build_times: &BuildTimes,
 ) -> Result<Session, RendezvousError> {
     if request.received.elapsed() > Duration::from_millis(limits::RENDEZVOUS_WAIT_MS_MAX) {
         return Err(RendezvousError::TooLate);
     }
-    let netdir = pool.directory().netdir(Timeliness::Timely).map_err(before_engine)?;
+    let netdir = pool.directory().netdir(Timeliness::Timely).map_err(setup_error)?;
     let target = request.point.target(&netdir).ok_or(RendezvousError::BadPoint)?;
-    let checks = &context.settings.defence;
-    let is_overused = context.defence.note_point(&netdir, &target, checks.rendezvous_use_ratio);
-    if is_overused && checks.closes_overused {
+    let defence_settings = &context.settings.defence;
+    let is_overused =
+        context.defence.note_point(&netdir, &target, defence_settings.rendezvous_use_ratio);
+    if is_overused && defence_settings.closes_overused {
         return Err(RendezvousError::Overused);
     }
     let is_direct = context.settings.single_onion.is_some() && netdir.by_ids(&target).is_some();
     let arrived = request.received;
     let circuit = tokio::select! {
-        circuit = build(pool, &netdir, &target, is_direct, arrived, slot, times) => circuit?,
+        circuit = build(pool, &netdir, &target, is_direct, arrived, slot, build_times) => circuit?,
         () = slot.given_up() => return Err(RendezvousError::GivenUp),
     };
     drop(netdir);
@@ -200,8 +209,8 @@ async fn connect(
     Ok(circuit.join_client(client, congestion_control, cookie, streams_max).await?)
 }
 
-/// Wraps an error that occurred before either circuit engine was called.
-fn before_engine(error: impl Into<CircuitError>) -> ClientCircuitError {
+/// Wraps an error that occurred before a circuit engine (ours or arti's) was asked to build.
+fn setup_error(error: impl Into<CircuitError>) -> ClientCircuitError {
     ClientCircuitError::Circuit(error.into())
 }
 
@@ -215,12 +224,12 @@ async fn build(
     is_direct: bool,
     arrived: Instant,
     slot: &Slot,
-    times: &BuildTimes,
+    build_times: &BuildTimes,
 ) -> Result<RendezvousCircuit, RendezvousError> {
-    let is_exempt = &AtomicBool::new(is_direct);
-    let turn = || async move {
-        if !is_exempt.swap(false, Ordering::Relaxed) {
-            pool.client_turn(arrived).await.map_err(before_engine)?;
+    let skips_rate_limit = &AtomicBool::new(is_direct);
+    let wait_for_rate_limit = || async move {
+        if !skips_rate_limit.swap(false, Ordering::Relaxed) {
+            pool.client_turn(arrived).await.map_err(setup_error)?;
         }
         Ok(())
     };
@@ -241,23 +250,25 @@ async fn build(
             RendezvousCircuit::build(pool, netdir, target).await
         });
         let circuit = built.await.map_err(|_| RendezvousError::Timeout)??;
-        times.note(begun.elapsed());
+        build_times.note(begun.elapsed());
         Ok(circuit)
     };
     let retries = netdir.params().hs_service_rendezvous_failures_max.into();
-    let is_refusal = |error: &RendezvousError| match error {
+    let is_before_point = |error: &RendezvousError| match error {
         RendezvousError::Circuit(error) => error.is_before_point(),
         _ => false,
     };
-    let late_after = times.late_after();
-    CircuitAttempts { retries, late_after, turn, build, is_refusal }.first_built().await
+    let late_after = build_times.late_after();
+    CircuitAttempts { retries, late_after, wait_for_rate_limit, build, is_before_point }
+        .first_built()
+        .await
 }
 
 #[cfg(test)]
 mod tests {
     use std::time::{Duration, Instant};
 
-    use super::{Mailbox, skip_late};
+    use super::{Mailbox, skip_stale_requests};
     use crate::rendezvous_request::RendezvousRequest;
     use crate::service::tests::Clients;
 
@@ -273,7 +284,7 @@ mod tests {
                 queue.push(RendezvousRequest { received, ..clients.next() }).expect("at most 8");
             }
             let first = queue.try_recv().expect("a request was pushed");
-            (skip_late(first, &queue, |_| skipped += 1).received, skipped, queue.len())
+            (skip_stale_requests(first, &queue, |_| skipped += 1).received, skipped, queue.len())
         };
         assert_eq!(choose(&[fresh, ago(5)]), (fresh, 0, 1));
         assert_eq!(choose(&[ago(9), ago(5), fresh, fresh]), (fresh, 2, 1));

@@ -1,4 +1,5 @@
-//! The request that an accepted introduction hands to the core that builds the rendezvous circuit.
+//! A client's request for a rendezvous. It is made when the client's introduction is accepted, and
+//! is passed to the core that builds the rendezvous circuit.
 
 pub(crate) mod handshake;
 pub(crate) mod point;
@@ -10,13 +11,13 @@ use tor_hscrypto::RendCookie;
 use self::handshake::ClientHandshake;
 use self::point::RendezvousPoint;
 
-/// A client that waits at a rendezvous point. The core that decrypted the INTRODUCE2 makes it; the
-/// core it is handed to serves it.
+/// A client that waits at a rendezvous point, with everything that is needed to connect to it.
 pub struct RendezvousRequest {
     pub(crate) point: Box<RendezvousPoint>,
     /// The service's half of the client's handshake.
     pub(crate) client: ClientHandshake,
     pub(crate) cookie: RendCookie,
+    /// Whether the client has asked for congestion control.
     pub(crate) congestion_control: bool,
     /// When the INTRODUCE2 arrived.
     pub(crate) received: Instant,

@@ -2,18 +2,22 @@
 //!
 //! | component | holds | used by |
 //! |---|---|---|
-//! | [`InstanceTable`] | the instances and their points | all parts |
-//! | `RelayReservations` | the relays of introduction points | introduction |
+//! | [`InstanceTable`] | the instances and their introduction points | all parts |
+//! | `RelayReservations` | the relays that introduction points occupy | introduction |
 //! | `Subcredentials` | the subcredentials that decrypt INTRODUCE2 | introduction, publishing |
 //! | `PowDefence` | the state of proof of work | introduction, publishing |
-//! | `Dispatcher` | seen cookies, the choice of a core or node | introduction, rendezvous |
+//! | `Dispatcher` | recent rendezvous cookies; picks a client's core | introduction, rendezvous |
 //! | `ServiceClients` | the authorized clients of the address | publishing |
-//! | [`PublishPermit`] | why this process may not publish | publishing |
-//! | `CheckRequests` | requests to verify the HSDirs | publishing |
+//! | [`PublishPermit`] | whether this process may upload descriptors | publishing |
+//! | `CheckRequests` | the operator's requests to check the HSDirs | publishing |
 //!
 //! [`Service`] only holds the components, and no component refers back to it. It dereferences to
-//! its table. No lock in the components is held across an await, and none is taken for each byte or
-//! cell. A reload can create a new [`Service`] for the same address; each is called a *form*.
+//! its [`InstanceTable`]. No lock in the components is held across an await, and none is taken for
+//! each byte or cell.
+//!
+//! A reload can create a second [`Service`] for the same onion address, which runs beside the
+//! first. Each is called a *form* of the service. In a cluster, a node can pass a client's
+//! rendezvous request to another node; this is called a *referral*.
 
 pub(crate) mod check_requests;
 pub mod clients;
@@ -48,9 +52,9 @@ pub use crate::table::{LocalInstance, OwnPoints};
 pub struct Service {
     /// The service's configuration.
     pub settings: ServiceSettings,
-    /// Whether this process may publish.
+    /// Whether this process may upload the service's descriptors, and if not, why.
     pub publish_right: PublishPermit,
-    /// The dispatcher's queue of clients that another node shall serve.
+    /// The queue of clients that wait to be referred to another node. Shared with the dispatcher.
     pub referrals: Referrals,
     /// Proof of work, if it is enabled.
     pub pow: Option<PowDefence>,
@@ -60,7 +64,7 @@ pub struct Service {
     pub(crate) dispatcher: Arc<Dispatcher>,
     pub(crate) clients: ServiceClients,
     pub(crate) check_requests: CheckRequests,
-    /// The checks against guard discovery, for every service of the process.
+    /// The defences against guard discovery. All services of the process share them.
     pub(crate) defence: Arc<Defence>,
 }
 
@@ -73,8 +77,8 @@ impl Deref for Service {
 }
 
 impl Service {
-    /// Creates the service for the instances in `table`. It accepts no new client while `overload`
-    /// reports a shortage of memory.
+    /// Creates the service for the instances in `table`. The service accepts no new client while
+    /// `overload` reports a shortage of memory.
     pub(crate) fn with_table(
         settings: ServiceSettings,
         table: Arc<InstanceTable>,
@@ -97,21 +101,21 @@ impl Service {
         }
     }
 
-    /// The components that verify an introduction.
+    /// Returns the components that verify an introduction.
     pub(crate) fn acceptor(&self) -> IntroAcceptor<'_> {
         let Service { subcredentials, pow, dispatcher, .. } = self;
         IntroAcceptor { subcredentials, pow: pow.as_ref(), dispatcher }
     }
 
-    /// Whether a client is being served on any core, or waits to be: a stream is open, or an
-    /// introduction was accepted whose client has not begun a stream yet.
+    /// Whether any core still has work for a client: a stream is open, or an introduction was
+    /// accepted whose client has not begun a stream yet.
     pub fn is_busy(&self) -> bool {
         let queued = self.pow.as_ref().map_or(0, PowDefence::waiting);
         self.table.local_instances().iter().any(|local| local.is_busy())
             || self.referrals.waiting() + queued > 0
     }
 
-    /// Take no further client, but leave the points open.
+    /// Drops all further introductions unread, but leaves the introduction points open.
     #[doc(hidden)]
     pub fn drop_introductions(&self) {
         for local in self.table.local_instances().iter() {
@@ -119,14 +123,16 @@ impl Service {
         }
     }
 
-    /// Whether a stream that ended at least `ago` still has cells that are not acknowledged.
+    /// Whether a client has yet to acknowledge cells of a stream that has been closed for at least
+    /// the duration `ago`.
     #[doc(hidden)]
     pub fn is_delivering(&self, ago: std::time::Duration) -> bool {
         self.table.local_instances().iter().any(|local| local.circuits.is_delivering(ago))
     }
 
-    /// Request a check of all HSDirs. The result is the first [`crate::status::Verification`] whose
-    /// `answers` is no less than the returned number.
+    /// Asks the publisher to check which descriptor each HSDir stores. Returns the number of this
+    /// request. The result is the first [`crate::status::Verification`] whose field `answers` is at
+    /// least that number.
     pub fn want_check(&self) -> u64 {
         self.check_requests.add()
     }
@@ -142,18 +148,20 @@ impl Service {
         self.dispatcher.end_referrals();
     }
 
-    /// Serve a referred client here, because no other node has taken it.
+    /// Serves a client on this node after all, because no other node has accepted the referral.
+    /// `text` is an encoded request from [`Self::next_referrals`].
     pub fn take_back(&self, text: &str) {
         self.dispatcher.take_back(text);
     }
 
-    /// Serve a client that another node has referred, if there is room.
+    /// Serves a client that another node has referred, if there is room. `text` is the encoded
+    /// request.
     pub fn take_referral(&self, text: &str) -> Taken {
         self.dispatcher.take_referral(text)
     }
 
-    /// Whether the address has client authorization on this node. After a reload that can differ
-    /// from the settings of this form.
+    /// Whether this node requires client authorization for the onion address. The newest
+    /// configuration decides, so after a reload the answer can differ from this form's `settings`.
     pub fn is_private(&self) -> bool {
         self.clients.with(|address| address.is_private())
     }
@@ -163,9 +171,9 @@ impl Service {
         self.clients.with(|address| address.list())
     }
 
-    /// Makes this service use the client list of `form`, which serves the same address and may be
-    /// this service itself. Then applies this service's name and client directory to all forms, and
-    /// reads the clients. Blocks.
+    /// Makes this service share the list of authorized clients of `form`, which has the same onion
+    /// address and may be this service itself. The name and the client directory in this service's
+    /// settings then apply to all forms, and the clients are read from disk. Blocks.
     pub fn configure_clients(&self, form: &Service, state_dir: &Path) -> Result<(), ClientsError> {
         self.clients.join(&form.clients, &self.settings, state_dir)
     }
@@ -180,12 +188,14 @@ impl Service {
         self.clients.with(|address| address.add(name, key))
     }
 
-    /// Revokes a client. With `disconnects`, all circuits close as well. Blocks.
+    /// Revokes a client. With `disconnects`, the circuits of all clients are closed as well, after
+    /// a grace period. Blocks.
     pub fn remove_client(&self, name: &str, disconnects: bool) -> Result<(), ClientsError> {
         self.clients.with(|address| address.remove(name, disconnects))
     }
 
-    /// The entries of the client list, for other nodes; `None` for a public service.
+    /// Returns the entries of the client list, to be sent to other nodes; `None` for a public
+    /// service.
     pub fn client_entries(&self) -> Option<ClientEntries> {
         self.clients.with(|address| address.entries())
     }
@@ -201,23 +211,26 @@ impl Service {
         self.clients.with(|address| address.revocations())
     }
 
-    /// The clients for the old process of an upgrade; `None` for a public service.
+    /// Returns the client list that the new process of an upgrade sends to the old process; `None`
+    /// for a public service.
     pub fn clients_update(&self) -> Option<ClientsUpdate> {
-        self.clients.with(|address| address.update())
+        self.clients.with(|address| address.update_for_old_process())
     }
 
-    /// Revokes the clients that the new process of an upgrade has revoked. Writes no file.
+    /// In the old process of an upgrade, revokes the clients that the new process has revoked.
+    /// Writes no file.
     pub fn follow_clients(&self, update: &ClientsUpdate) {
-        self.clients.with(|address| address.follow_update(update));
+        self.clients.with(|address| address.merge_from_new_process(update));
     }
 
     /// As [`Self::follow_clients`], but reads the new process's client list from its file. Blocks.
     pub fn follow_client_book(&self) -> Result<(), ClientsError> {
-        self.clients.with(|address| address.follow_file())
+        self.clients.with(|address| address.merge_stored_list())
     }
 
-    /// Closes all circuits, if a revocation has requested that and its retired points no longer
-    /// answer. Returns whether the circuits were closed.
+    /// Closes all client circuits, if a revocation has requested that and its grace period is over.
+    /// During the grace period, the introduction points that the revoked client knows still answer.
+    /// Returns whether the circuits were closed.
     pub fn disconnect_if_due(&self, now: Instant) -> bool {
         self.clients.disconnect_if_due(now)
     }

@@ -1,7 +1,9 @@
-//! Measures how fast the cores together refuse and accept introductions, for `rustbalance speed`.
-//! Runs in memory, through one service's real queue, replay caches, cookies and dispatcher.
+//! The benchmark of introductions for `rustbalance speed`: measures how many introductions all
+//! cores together can refuse, and how many they can accept. It uses no network, but runs a
+//! service's real code: the proof-of-work queue, the replay checks, and the dispatcher that picks a
+//! core for each client.
 //!
-//! Only the service's time counts, not the time of the simulated clients in the same threads.
+//! The simulated clients run in the same threads as the service. Their time is not counted.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -17,12 +19,12 @@ use crate::intro::client::IntroductionError;
 use crate::intro_point::backlog::Backlog;
 use crate::intro_point::{Introduction, PointKeys};
 use crate::limits::POW_QUEUE_MIN;
-use crate::rendezvous::session::{introduce2, parsed};
+use crate::rendezvous::session::{introduce2, parse_introduce2};
 use crate::rendezvous_request::point::RendezvousPoint;
 use crate::{Instances, Service, ServiceSettings};
 
-/// The subcredentials of two live periods. No key here is secret.
-const PERIODS: [[u8; 32]; 2] = [[1; 32], [2; 32]];
+/// Dummy subcredentials, one for each of two time periods. No key here is secret.
+const SUBCREDENTIALS: [[u8; 32]; 2] = [[1; 32], [2; 32]];
 
 /// The introductions that one thread has handled.
 #[derive(Clone, Copy, Debug, Default)]
@@ -33,7 +35,7 @@ pub struct IntroductionCount {
     pub time: Duration,
 }
 
-/// The service does not work on this machine.
+/// The benchmark has failed: an introduction was not accepted or refused as expected.
 #[derive(Clone, Copy, Debug, thiserror::Error)]
 #[error("an introduction had another outcome than expected")]
 pub struct IntroductionFailed;
@@ -48,7 +50,7 @@ impl From<IntroductionError> for IntroductionFailed {
 pub struct MeasuredService(Arc<Service>);
 
 impl MeasuredService {
-    /// Returns a service whose queue is full of unpaid clients.
+    /// Returns a service whose proof-of-work queue is full of clients that have sent no solution.
     ///
     /// # Errors
     /// [`IntroductionFailed`].
@@ -56,17 +58,18 @@ impl MeasuredService {
         let service = MeasuredService::new(threads, 1);
         let keys = PointKeys::generate();
         let backlog = Backlog::new(&Arc::default());
-        let message = new_client(&keys)?;
+        let message = new_introduce2(&keys)?;
         (0..POW_QUEUE_MIN).try_for_each(|_| service.receive(0, &backlog, &keys, &message))?;
         Ok(service)
     }
 
-    /// Returns a service whose queue rate is too high to delay any client.
+    /// Returns a service whose proof-of-work queue lets clients through so fast that none waits.
     pub fn unlimited(threads: u16) -> MeasuredService {
         MeasuredService::new(threads, 1_000_000)
     }
 
-    /// Makes an instance of a [flooded](Self::flooded) service refuse introductions until `until`.
+    /// Sends introductions to an instance of a [flooded](Self::flooded) service, which refuses
+    /// them. Stops at the time `until`.
     ///
     /// # Errors
     /// [`IntroductionFailed`].
@@ -78,21 +81,23 @@ impl MeasuredService {
         let keys = PointKeys::generate();
         let backlog = Backlog::new(&self.0.local_instances()[instance].counters);
         // The service does not record refused messages, so one message can be reused.
-        let message = new_client(&keys)?;
-        let begun = Instant::now();
+        let message = new_introduce2(&keys)?;
+        let start = Instant::now();
         let mut count = 0;
         while count == 0 || Instant::now() < until {
             self.receive(instance, &backlog, &keys, &message)?;
             count += 1;
         }
-        let time = begun.elapsed();
+        let time = start.elapsed();
         let refused = self.0.pow.as_ref().map_or(0, |pow| pow.status().trimmed_total);
         (refused >= count).then_some(IntroductionCount { count, time }).ok_or(IntroductionFailed)
     }
 
-    /// Makes an instance accept new clients, and answer the clients that are handed to it, until
-    /// `until`. `build_circuit` does a circuit's handshakes, and returns the service's time for
-    /// them.
+    /// Sends introductions of new clients to an instance, which accepts them. The instance also
+    /// answers the clients that the dispatcher assigns to it. Stops at the time `until`.
+    ///
+    /// `build_circuit` performs the handshakes of one rendezvous circuit, and returns the time that
+    /// the service's side took.
     ///
     /// # Errors
     /// [`IntroductionFailed`].
@@ -108,16 +113,16 @@ impl MeasuredService {
         let backlog = Backlog::new(&local.counters);
         let mut total = IntroductionCount::default();
         while total.count == 0 || Instant::now() < until {
-            let message = new_client(&keys)?;
-            let begun = Instant::now();
+            let message = new_introduce2(&keys)?;
+            let start = Instant::now();
             self.receive(instance, &backlog, &keys, &message)?;
-            pow.hand_out(&self.0.dispatcher, &accept_any_point, usize::MAX, begun);
-            total.time += begun.elapsed();
+            pow.dispatch_queued(&self.0.dispatcher, &accept_any_point, usize::MAX, start);
+            total.time += start.elapsed();
             while let Some(request) = local.rendezvous.try_recv() {
                 total.time += build_circuit().ok_or(IntroductionFailed)?;
-                let begun = Instant::now();
+                let start = Instant::now();
                 request.client.into_parts().ok_or(IntroductionFailed)?;
-                total.time += begun.elapsed();
+                total.time += start.elapsed();
                 total.count += 1;
             }
         }
@@ -134,13 +139,13 @@ impl MeasuredService {
             Arc::default(),
             None,
         );
-        service.subcredentials.set(PERIODS.map(Subcredential::from).to_vec());
+        service.subcredentials.set(SUBCREDENTIALS.map(Subcredential::from).to_vec());
         service.local_instances().iter().for_each(|local| local.set_alive(true));
         MeasuredService(service)
     }
 
-    /// Passes a message through the backlog and `accept`, as if it had arrived on a point's
-    /// circuit.
+    /// Handles an INTRODUCE2 `message` as if it had arrived at an introduction point: queues it in
+    /// `backlog`, takes it out again, and verifies it with `accept`.
     fn receive(
         &self,
         instance: usize,
@@ -149,7 +154,7 @@ impl MeasuredService {
         message: &[u8],
     ) -> Result<(), IntroductionFailed> {
         let now = Instant::now();
-        let message = parsed(message).ok_or(IntroductionFailed)?;
+        let message = parse_introduce2(message).ok_or(IntroductionFailed)?;
         backlog.add(Introduction { keys: Arc::clone(keys), message, arrived: now });
         let introduction = backlog.take(now).ok_or(IntroductionFailed)?;
         Ok(accept(self.0.acceptor(), instance, &accept_any_point, &introduction, now)?)
@@ -161,8 +166,8 @@ fn accept_any_point(_: &RendezvousPoint) -> Result<(), IntroductionError> {
     Ok(())
 }
 
-/// Returns the INTRODUCE2 of a new client without a solution.
-fn new_client(point: &PointKeys) -> Result<Vec<u8>, IntroductionFailed> {
+/// Returns the INTRODUCE2 message of a new client that sends no proof-of-work solution.
+fn new_introduce2(point: &PointKeys) -> Result<Vec<u8>, IntroductionFailed> {
     let specifiers =
         [(LinkSpecType::ORPORT_V4, 6), (LinkSpecType::RSAID, 20), (LinkSpecType::ED25519ID, 32)]
             .map(|(kind, bytes)| EncodedLinkSpec::new(kind, vec![1; bytes]));
@@ -170,5 +175,5 @@ fn new_client(point: &PointKeys) -> Result<Vec<u8>, IntroductionFailed> {
     let payload = IntroduceHandshakePayload::new(rand::random(), key, specifiers.to_vec(), None);
     let mut plaintext = Vec::new();
     payload.write_onto(&mut plaintext).map_err(|_| IntroductionFailed)?;
-    Ok(introduce2(point, PERIODS[0].into(), &plaintext))
+    Ok(introduce2(point, SUBCREDENTIALS[0].into(), &plaintext))
 }

@@ -1,4 +1,9 @@
-//! What a service reports about itself: plain values, no types of arti.
+//! The types in which a service reports its status: its state, descriptors, uploads, keys and proof
+//! of work. They are plain values, and contain no type of arti.
+//!
+//! A *live* time period is one for which descriptors are published now. An *instance* is a set of
+//! introduction points that carries part of the service. The *publisher* is the task that builds
+//! and uploads descriptors.
 
 use std::time::{Instant, SystemTime};
 
@@ -10,20 +15,20 @@ use serde::{Deserialize, Serialize};
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum ServiceState {
-    /// It was not ready yet; the reason says what is in the way.
+    /// The service has never been ready; [`PublisherStatus::reason`] says why.
     #[default]
     Starting,
-    /// The first uploads are on their way.
+    /// The first descriptors are being uploaded.
     Publishing,
     /// At least half of each live period's HSDirs have a descriptor.
     Ready,
-    /// It was ready, and something is wrong; the reason says what.
+    /// The service was ready, and now has a problem; [`PublisherStatus::reason`] says which.
     Degraded,
-    /// It takes no new client and waits for the open streams.
+    /// The service accepts no new client, and waits for the open streams to end.
     Draining,
 }
 
-/// What carries an instance.
+/// The program that runs an instance.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Engine {
@@ -41,18 +46,20 @@ pub enum Engine {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum ExternalState {
-    /// None of its points was reported yet.
+    /// The instance has not reported an introduction point yet.
     #[default]
     Starting,
     /// Its points are in the descriptor, or will be soon.
     Serving,
-    /// It takes no new client.
+    /// The instance accepts no new client.
     Draining,
-    /// It has no points that could be published.
+    /// The instance has no points that could be published.
     Failed,
 }
 
-/// One published descriptor.
+/// The published descriptor of one time period. It may consist of several *variants*: documents
+/// with the same revision counter, but with different introduction points. Each HSDir gets one
+/// variant.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct DescriptorStatus {
     /// Number of the time period.
@@ -63,56 +70,59 @@ pub struct DescriptorStatus {
     pub intro_points: usize,
     /// Size in bytes.
     pub size_bytes: usize,
-    /// HSDirs that have it.
+    /// The number of HSDirs that have accepted the descriptor.
     pub hsdirs_ok: usize,
-    /// HSDirs that are to have it.
+    /// The number of HSDirs that should store the descriptor.
     pub hsdirs_total: usize,
     /// When its uploads began.
     pub published_at: SystemTime,
-    /// When the next one is built, unless points change before.
+    /// When the next descriptor will be built, unless the points change earlier.
     pub replaced_at: Option<SystemTime>,
-    /// Instances with a point in it.
+    /// The number of instances that have a point in the descriptor.
     pub instances: usize,
-    /// The different documents under this counter.
+    /// The variants of the descriptor.
     pub variants: Vec<VariantStatus>,
-    /// Each HSDir that is to have one of them.
+    /// The upload to each HSDir.
     pub uploads: Vec<UploadStatus>,
 }
 
 impl DescriptorStatus {
-    /// The instances with points in a document under this counter, once for each document.
+    /// Returns the numbers of the instances whose points the descriptor lists. An instance is
+    /// repeated for each variant that lists it.
     pub fn named(&self) -> impl Iterator<Item = usize> {
         self.variants.iter().flat_map(|variant| &variant.points).map(|share| share.instance)
     }
 
-    /// Whether a document under this counter has points of an instance.
+    /// Whether any variant lists a point of this instance.
     pub fn names(&self, instance: usize) -> bool {
-        self.named().any(|one| one == instance)
+        self.named().any(|listed| listed == instance)
     }
 
-    /// Whether each document has as many points as there may be in one.
+    /// Whether every variant has the maximum number of introduction points.
     pub fn is_full(&self, intro_points_max: usize) -> bool {
-        let points = |one: &VariantStatus| one.points.iter().map(|share| share.points).sum();
-        let is_full = |one| intro_points_max <= points(one);
+        let points =
+            |variant: &VariantStatus| variant.points.iter().map(|share| share.points).sum();
+        let is_full = |variant| intro_points_max <= points(variant);
         self.variants.iter().all(is_full)
     }
 
-    /// Of the HSDirs that clients ask: how many have it, and how many there are.
+    /// Counts the HSDirs from which clients fetch the descriptor. Returns how many of them have
+    /// accepted it, and how many there are in all.
     pub fn reach(&self) -> (usize, usize) {
-        let asked = self.uploads.iter().filter(|one| one.hsdir.asked);
-        (asked.clone().filter(|one| one.state == UploadState::Ok).count(), asked.count())
+        let asked = self.uploads.iter().filter(|upload| upload.hsdir.asked);
+        (asked.clone().filter(|upload| upload.state == UploadState::Ok).count(), asked.count())
     }
 
-    /// Whether half of the HSDirs that clients ask have it, or more.
+    /// Whether at least half of the HSDirs from which clients fetch have accepted the descriptor.
     pub fn is_accepted(&self) -> bool {
-        let (have, asked) = self.reach();
-        have > 0 && have * 2 >= asked
+        let (accepted, asked) = self.reach();
+        accepted > 0 && accepted * 2 >= asked
     }
 
-    /// Whether every HSDir that clients ask has it.
+    /// Whether all HSDirs from which clients fetch have accepted the descriptor.
     pub fn is_with_clients(&self) -> bool {
-        let (have, asked) = self.reach();
-        have > 0 && have == asked
+        let (accepted, asked) = self.reach();
+        accepted > 0 && accepted == asked
     }
 }
 
@@ -121,12 +131,13 @@ impl DescriptorStatus {
 pub struct Share {
     /// The instance's number.
     pub instance: usize,
-    /// Its points.
+    /// The number of its points.
     pub points: usize,
 }
 
 impl Share {
-    /// The shares of these instances, each of which is listed once for each of its points.
+    /// Counts the points of each instance. `instances` yields, for each point, the number of the
+    /// point's instance.
     pub fn count(instances: impl Iterator<Item = usize>) -> Vec<Share> {
         let mut counts = std::collections::BTreeMap::<usize, usize>::new();
         instances.for_each(|instance| *counts.entry(instance).or_default() += 1);
@@ -134,7 +145,7 @@ impl Share {
     }
 }
 
-/// One document.
+/// One variant of a descriptor.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct VariantStatus {
     /// Its number, from 0.
@@ -145,62 +156,64 @@ pub struct VariantStatus {
     pub points: Vec<Share>,
 }
 
-/// Where an HSDir stands on the ring of a period.
+/// An HSDir's position on the hash ring of a time period.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Position {
     /// The replica, from 1.
     pub replica: u8,
-    /// Which HSDir after the replica's place on the ring, from 1.
+    /// The HSDir's rank among those that follow the replica's index on the ring, from 1.
     pub position: u8,
-    /// Whether clients ask it: on the public network they ask the first three of each replica.
+    /// Whether clients fetch descriptors from this HSDir. On the public network they use the first
+    /// three HSDirs of each replica.
     pub asked: bool,
-    /// The relay's identity, which every holder of the onion address can compute.
+    /// The relay's identity. It is no secret: anyone who knows the onion address can compute it.
     pub relay: String,
 }
 
-/// What became of the upload to one HSDir.
+/// The progress of the upload to one HSDir.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct UploadStatus {
     /// The HSDir.
     #[serde(flatten)]
     pub hsdir: Position,
-    /// Number of the document that it gets.
+    /// The number of the variant that this HSDir gets.
     pub variant: usize,
-    /// How it stands.
+    /// The state of the upload.
     pub state: UploadState,
     /// Attempts so far.
     pub attempts: u32,
-    /// When it took the descriptor (RFC 3339, UTC).
+    /// When the HSDir accepted the descriptor (RFC 3339, UTC).
     pub uploaded_at: Option<String>,
     /// The last error.
     pub error: Option<String>,
 }
 
-/// How an upload stands.
+/// The state of an upload.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum UploadState {
-    /// Its first attempt comes soon.
+    /// The first attempt has not begun yet.
     Waiting,
     /// An attempt is under way.
     Running,
-    /// The HSDir has said that it has the descriptor.
+    /// The HSDir has confirmed that it stores the descriptor.
     Ok,
     /// The last attempt failed; it is tried again.
     Failed,
 }
 
-/// What the HSDirs held when all of them were last asked.
+/// The result of a full check, which fetches the descriptor from every HSDir.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Verification {
-    /// Its number among the checks of all since the process began, from 1.
+    /// The number of this full check since the process started, from 1.
     pub number: u64,
-    /// The number of the operator's latest request that it answers.
+    /// The operator's requests for a check are numbered. This check answers all requests up to this
+    /// number.
     #[serde(skip)]
     pub answers: u64,
-    /// When it ended (RFC 3339, UTC).
+    /// When the check ended (RFC 3339, UTC).
     pub checked_at: String,
-    /// Each HSDir of each live period.
+    /// The result for each HSDir of each live period.
     pub hsdirs: Vec<HeldStatus>,
 }
 
@@ -211,18 +224,18 @@ impl Verification {
         [Newest, Older, Nothing, Unclaimed, Foreign, Unreadable, Unreachable]
     }
 
-    /// HSDirs that held this.
+    /// Returns the number of HSDirs that were found in `state`.
     pub fn count(&self, state: HeldState) -> u64 {
-        self.hsdirs.iter().filter(|one| one.state == state).count() as u64
+        self.hsdirs.iter().filter(|held| held.state == state).count() as u64
     }
 
     /// Whether every HSDir holds the newest descriptor.
     pub fn is_good(&self) -> bool {
-        !self.hsdirs.is_empty() && self.hsdirs.iter().all(|one| one.state == HeldState::Newest)
+        !self.hsdirs.is_empty() && self.hsdirs.iter().all(|held| held.state == HeldState::Newest)
     }
 }
 
-/// What one HSDir held.
+/// The result of checking one HSDir.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct HeldStatus {
     /// Number of the time period.
@@ -230,119 +243,124 @@ pub struct HeldStatus {
     /// The HSDir.
     #[serde(flatten)]
     pub hsdir: Position,
-    /// What it held.
+    /// Which descriptor the HSDir returned, if any.
     pub state: HeldState,
-    /// The revision counter that it should hold.
+    /// The revision counter that the HSDir should have returned.
     pub expected_revision: u64,
-    /// The revision counter of the descriptor that it held.
+    /// The revision counter of the returned descriptor.
     pub revision: Option<u64>,
-    /// Introduction points in what it held.
+    /// The number of introduction points in the returned descriptor.
     pub intro_points: usize,
-    /// Their instances, as far as they are in our current descriptors.
+    /// How many of these points belong to each instance. Counts only points that our current
+    /// descriptors list too.
     pub points: Vec<Share>,
     /// Why the state is not known, or not as it should be.
     pub error: Option<String>,
 }
 
-/// What an HSDir held.
+/// Which descriptor an HSDir returned in a check.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum HeldState {
     /// Our newest descriptor.
     Newest,
-    /// An older one of ours.
+    /// An older descriptor of ours.
     Older,
     /// A descriptor that is signed with our key, and that we did not publish.
     Foreign,
-    /// As [`HeldState::Foreign`], but another node of the cluster may have published it, which does
-    /// not answer now.
+    /// Like [`HeldState::Foreign`], but a node of the cluster that does not answer now may have
+    /// published the descriptor.
     Unclaimed,
     /// No descriptor.
     Nothing,
-    /// It could not be asked.
+    /// The HSDir could not be reached.
     Unreachable,
     /// A document that our key did not sign, or whose signature has expired.
     Unreadable,
 }
 
-/// How uploads of descriptors ended so far, each attempt counted.
+/// Counts the attempts to upload a descriptor, by their outcome.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct UploadCounts {
-    /// The HSDir said that it has the descriptor.
+    /// The HSDir accepted the descriptor.
     pub taken_total: u64,
-    /// The HSDir refused it.
+    /// The HSDir refused the descriptor.
     pub refused_total: u64,
-    /// It was sent, and no receipt came back.
+    /// The descriptor was sent, but the HSDir did not confirm it.
     pub no_receipt_total: u64,
-    /// It could not be sent.
+    /// The descriptor could not be sent.
     pub failed_total: u64,
 }
 
 /// Proof of work of one service, on this machine.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PowStatus {
-    /// Whether it is on.
+    /// Whether proof of work is enabled.
     pub enabled: bool,
     /// The effort that descriptors suggest, or are about to.
     pub suggested_effort: u32,
-    /// Introductions that wait by effort.
+    /// The number of introductions in the queue, which is ordered by effort.
     pub queue: u64,
-    /// Solutions that were right.
+    /// Solutions that were valid.
     pub verified_total: u64,
     /// Solutions that were wrong, or for an unknown seed.
     pub invalid_total: u64,
-    /// Solutions that came before.
+    /// Solutions that were refused because they had been used before.
     pub replayed_total: u64,
     /// Introductions that a full queue has dropped.
     pub trimmed_total: u64,
     /// Introductions that waited too long.
     pub expired_total: u64,
-    /// Introductions that left the queue, and that no core or node took.
+    /// Introductions that reached the front of the queue, but that no core or node could serve.
     pub dropped_total: u64,
     /// When the first of the current seeds expires (RFC 3339, UTC).
     pub seed_until: Option<String>,
 }
 
-/// Whether descriptors can be signed: the worst state last.
+/// Whether descriptors can be signed. The variants are ordered from best to worst.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum KeysState {
     /// Descriptors can be signed.
     #[default]
     Open,
-    /// What is sealed is locked: periods that began before are published, and no other.
+    /// The encrypted (sealed) keys are locked. Only the time periods that began before the locking
+    /// are still published.
     Locked,
-    /// The credentials have ended.
+    /// The credentials have expired. Credentials allow publishing for some time periods without the
+    /// master key.
     Expired,
-    /// There are none for this time, or for this network's periods.
+    /// There are no credentials for the current time, or none that match this network's time
+    /// periods.
     Missing,
 }
 
-/// What the publisher says of a service's keys.
+/// The state of a service's keys, as the publisher reports it.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct KeysStatus {
     /// Whether descriptors can be signed.
     pub state: KeysState,
-    /// What the operator has to do, if something.
+    /// What the operator has to do, if anything.
     pub reason: Option<String>,
 }
 
-/// What the publisher knows.
+/// The status that a service's publisher reports.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct PublisherStatus {
-    /// The state of the service, draining aside.
+    /// The state of the service; never [`ServiceState::Draining`].
     pub state: ServiceState,
-    /// Why it is not ready.
+    /// Why the service is not ready.
     pub reason: Option<String>,
-    /// Whether clients have found it since the start, however well they are served now.
+    /// Whether the service has been ready at any time since the start, even if it is degraded now.
     pub is_up: bool,
-    /// Whether another machine, which has the key as well, publishes in its place.
+    /// Whether another machine that has the same key publishes the descriptors instead of this one.
     pub by_another: bool,
-    /// Whether it serves, and waits for its cluster before anything is published.
+    /// Whether this machine has introduction points, but cannot publish until it joins or reaches
+    /// its cluster.
     pub stands_by: bool,
     /// The service's keys.
     pub keys: KeysStatus,
-    /// Whether they cannot sign for one of the live time periods, or for none.
+    /// Whether there is a live time period for which the keys cannot sign.
     pub lacks_a_period: bool,
     /// The time periods that are published now.
     pub live: Option<Window>,
@@ -350,23 +368,24 @@ pub struct PublisherStatus {
     pub live_keys: Vec<[u8; 32]>,
     /// Descriptors, one for each live period.
     pub descriptors: Vec<DescriptorStatus>,
-    /// How far our clock is off; positive when it is behind. `None` while no relay has told.
+    /// How far our clock is off; positive when it is behind. `None` until a relay has reported its
+    /// time.
     pub clock_skew_ms: Option<i64>,
-    /// What the HSDirs held when all of them were last asked.
+    /// The result of the last check of all HSDirs.
     pub verification: Option<Verification>,
-    /// Why another publisher seems to have our key, during an alarm.
+    /// The text of the current alarm: why it seems that someone else publishes with our key.
     pub alarm: Option<String>,
     /// Foreign descriptors found so far: signed with our key, and not published by us.
     pub foreign_total: u64,
-    /// Checks of some HSDirs only, so far.
+    /// The number of partial checks so far. A partial check (a *look*) asks only some HSDirs.
     pub looks_total: u64,
-    /// When the last of them ended (RFC 3339, UTC).
+    /// When the last partial check ended (RFC 3339, UTC).
     pub looked_at: Option<String>,
-    /// How uploads ended.
+    /// The upload attempts so far, by outcome.
     pub uploads: UploadCounts,
     /// When the next descriptor is replaced, unless something changes before.
     pub republish_at: Option<Instant>,
-    /// When a revision counter could last not be written, as on a full disk, if no descriptor was
-    /// built since.
+    /// When writing a revision counter to disk last failed, as on a full disk. Cleared as soon as a
+    /// descriptor is built.
     pub unwritten_at: Option<Instant>,
 }

@@ -1,16 +1,19 @@
 //! The instances of one service, and which of their introduction points are published.
 //!
+//! An *instance* is a set of introduction points that carries part of a service. A *local* instance
+//! runs on a data core of this process. An *external* instance is a managed C tor daemon, a remote
+//! instance or another node. An instance's *share* is its part of the points in the descriptors. In
+//! identifiers, *named* means selected for the descriptors.
+//!
 //! | shared state | written by | read by |
 //! |---|---|---|
 //! | the list of local instances | [`crate::Instances`], which owns the instances | every core |
-//! | points of a local instance | its core; cleared by control core or owner | control core |
+//! | points of a local instance | its core; cleared by control core or `Instances` | control core |
 //! | role and share of a local instance | control core | control core, status |
 //! | points and state of an external instance | control core | control core, status |
 //!
-//! A *local* instance runs in this process. An *external* instance is a managed C tor daemon, a
-//! remote instance or another node. In names, *named* means selected for the descriptors.
-//!
-//! Each change that clients could notice wakes the publisher.
+//! Each change that clients could notice wakes the *publisher*, the task on the control core that
+//! builds and uploads the descriptors.
 
 mod accepted_points;
 mod cluster_terms;
@@ -47,7 +50,7 @@ use crate::config::ServiceSettings;
 use crate::descriptor::spread::InstancePoints;
 use crate::descriptor::{Offer, relay_of, sendme_increment};
 use crate::intro_point::store::FormPoints;
-use crate::intro_point::wear::WearTurns;
+use crate::intro_point::wear::ReplacementSchedule;
 use crate::status::{Engine, ExternalState};
 
 /// The local and external instances of one service, with their points and shares.
@@ -57,17 +60,19 @@ pub struct InstanceTable {
     locals: RwLock<Arc<[Arc<LocalInstance>]>>,
     /// Sorted by number, from `first_external` on.
     externals: RwLock<Arc<[Arc<ExternalInstance>]>>,
+    /// The lowest number that an external instance may have.
     first_external: usize,
     points_per_instance: usize,
-    /// `None` if every local instance keeps points.
+    /// Limits how many local instances have introduction points; `None` if all have them.
     holder_limit: Option<HolderLimit>,
-    /// Points in one descriptor at most.
+    /// The maximum number of points in one descriptor.
     points_max: usize,
     /// How much of their share the instances on this machine get, in percent.
     local_percent: AtomicU8,
     /// Whether the instances on this machine are selected for the descriptors.
     is_selected_here: AtomicBool,
-    /// When the most recently retired points close. Written by the control core.
+    /// Retired points are being replaced, and still answer for a grace period. This is when the
+    /// latest grace period ends. Written by the control core.
     grace_ends: watch::Sender<Instant>,
     /// Wakes the publisher when the points or the share of an instance change.
     points_changed: Notify,
@@ -79,23 +84,27 @@ pub struct InstanceTable {
     point_up: Notify,
     /// How often this process has established a point, including again at the same relay.
     established_total: AtomicU64,
-    /// The handle on the stored points of the onion address. In a reload, an older form (version)
-    /// of the service may have the same address; the handle is then replaced once, before any core
-    /// runs the service.
+    /// The handle on the stored points of the onion address. After a reload, the old and the new
+    /// version (*form*) of the service share those points. The new form's handle is then replaced
+    /// once, before any core runs it.
     pub(crate) form_points: Mutex<FormPoints>,
+    /// The keys of points that are established, but were never published.
     unpublished: UnpublishedKeys,
+    /// The points in the latest descriptors that HSDirs have accepted.
     accepted: AcceptedPoints,
+    /// The relays at which the service has had points today.
     relays: DailyRelays,
     /// Spaces out the early replacement of points that near their limit of introductions.
-    pub(crate) wear: WearTurns,
+    pub(crate) wear: ReplacementSchedule,
     /// When an instance was last replaced by a standby.
     swapped_at: Mutex<Option<Instant>>,
-    /// Written and read by the control core.
+    /// What the cluster requires of the descriptors. Written and read by the control core.
     cluster_terms: Mutex<ClusterTerms>,
 }
 
 impl InstanceTable {
-    /// A table without local instances. The numbers of `externals` begin at `first_external`.
+    /// Creates a table without local instances. `externals` are numbered from `first_external` on.
+    /// At most `holders_max` local instances get introduction points; `None` means all.
     pub(crate) fn new(
         settings: &ServiceSettings,
         first_external: usize,
@@ -121,7 +130,7 @@ impl InstanceTable {
             unpublished: UnpublishedKeys::default(),
             accepted: AcceptedPoints::default(),
             relays: DailyRelays::default(),
-            wear: WearTurns::default(),
+            wear: ReplacementSchedule::default(),
             swapped_at: Mutex::default(),
             cluster_terms: Mutex::default(),
         }
@@ -146,7 +155,7 @@ impl InstanceTable {
 
     /// Make `entries` the local instances; new instances get `role`. The caller holds the lock of
     /// [`crate::Instances`].
-    pub(crate) fn follow(&self, entries: &[Arc<InstanceEntry>], role: Role) {
+    pub(crate) fn set_local_instances(&self, entries: &[Arc<InstanceEntry>], role: Role) {
         let before = self.local_instances();
         let local = |entry: &Arc<InstanceEntry>| {
             let kept = before.iter().find(|local| Arc::ptr_eq(&local.entry, entry));
@@ -175,9 +184,10 @@ impl InstanceTable {
         self.points_changed.notify_one();
     }
 
-    /// Returns the publisher's input: every instance with its points, sorted by number. The
-    /// publisher uses a draining instance only if no other exists. If this node lacks a protection
-    /// that the cluster requires, only other nodes are listed.
+    /// Returns every instance with its points and its share, sorted by number. The publisher builds
+    /// the descriptors from this list, and uses a draining instance only if no other exists. If
+    /// this node lacks a protection that the cluster requires, such as proof of work, only other
+    /// nodes are listed.
     pub(crate) fn instance_points(&self) -> Vec<InstancePoints<IntroPointDesc>> {
         let local_percent = if self.is_named_here() { self.local_percent() } else { 0 };
         let entry = |instance, points, weight: u16, percent: u8| {
@@ -195,19 +205,21 @@ impl InstanceTable {
             let percent = if has_share { external.percent().min(percent_max) } else { 0 };
             entry(external.number, external.points(), external.config.weight, percent)
         };
-        let is_listed = !self.cluster_terms().is_left_out;
+        let lists_this_node = !self.cluster_terms().is_left_out;
         let mut instance_points: Vec<InstancePoints<IntroPointDesc>> =
-            self.local_instances().iter().filter(|_| is_listed).map(local).collect();
+            self.local_instances().iter().filter(|_| lists_this_node).map(local).collect();
         let externals = self.external_instances();
-        let listed =
-            externals.iter().filter(|external| is_listed || external.config.engine == Engine::Node);
+        let listed = externals
+            .iter()
+            .filter(|external| lists_this_node || external.config.engine == Engine::Node);
         instance_points.extend(listed.map(external));
         instance_points.sort_by_key(|entry| entry.instance);
         instance_points
     }
 
-    /// Replace the points of an instance, and wake the publisher if the instance is published. The
-    /// list stays empty from the stage `Leaves` on, and in the role `Closed`.
+    /// Replaces the points of an instance, and wakes the publisher if the instance is published.
+    /// The new points are discarded if the instance is being removed (`Stage::Leaves` or later), or
+    /// has the role `Closed`.
     pub(crate) fn set_points(&self, local: &LocalInstance, mut points: Vec<IntroPointDesc>) {
         // Lock before reading the role: the control core sets the role, and then clears the points.
         let mut current = local.points.lock().unwrap_or_else(PoisonError::into_inner);
@@ -227,8 +239,8 @@ impl InstanceTable {
         }
     }
 
-    /// Set how much of their share of the points the instances on this machine get, in percent:
-    /// in-process instances and C tor daemons, which use the same backends.
+    /// Sets the percentage of their share that the instances on this machine get. It applies to
+    /// in-process instances and to C tor daemons, because both use the same backends.
     pub fn set_local_percent(&self, percent: u8) {
         let percent = percent.min(100);
         if self.local_percent.swap(percent, Ordering::Relaxed) != percent {
@@ -241,8 +253,8 @@ impl InstanceTable {
         self.local_percent.load(Ordering::Relaxed)
     }
 
-    /// With a reason in `why`, give an in-process instance's share of the points to the other
-    /// instances; with `None`, give the share back. Returns whether the share has moved. Only the
+    /// If `why` has a reason, gives the share of `local` to the other instances. If `why` is
+    /// `None`, gives the share back to `local`. Returns whether the share has moved. Only the
     /// control core calls this.
     pub fn set_given_up(&self, local: &LocalInstance, why: Option<&'static str>) -> bool {
         let mut given_up = local.given_up.lock().unwrap_or_else(PoisonError::into_inner);
@@ -255,16 +267,19 @@ impl InstanceTable {
         changed
     }
 
-    /// Returns the features that the descriptor may offer, which every instance with points must
-    /// support. In-process instances do congestion control with the consensus's `cc_sendme_inc`.
+    /// Returns the features that the descriptor may offer to clients. A feature is offered only if
+    /// every instance with points supports it. In-process instances always support congestion
+    /// control, with the consensus parameter `cc_sendme_inc`.
     pub(crate) fn offer(&self, params: &NetParameters) -> Offer {
         let increment = sendme_increment(params);
         let supports = |external: &Arc<ExternalInstance>| {
             let report = external.now();
             let offered = report.congestion_control.map(NonZeroU8::get);
-            // Another node offers the same increment as this one, or none.
-            let is_alike = offered == Some(increment) || external.config.engine == Engine::Node;
-            report.points.is_empty() || (offered.is_some() && is_alike)
+            // For another node, only check that it offers congestion control: if it does, it uses
+            // the same increment as this node.
+            let is_compatible =
+                offered == Some(increment) || external.config.engine == Engine::Node;
+            report.points.is_empty() || (offered.is_some() && is_compatible)
         };
         Offer {
             congestion_control: self.external_instances().iter().all(supports).then_some(increment),
@@ -277,6 +292,7 @@ impl InstanceTable {
         self.points_changed.notified().await;
     }
 
+    /// Counts an established introduction point, and lets failed points retry at once.
     pub(crate) fn note_point_up(&self) {
         self.established_total.fetch_add(1, Ordering::Relaxed);
         self.end_back_offs();
@@ -337,8 +353,8 @@ impl InstanceTable {
         self.local_instances().iter().for_each(|local| local.circuits.close_all());
     }
 
-    /// Whether every instance has an introduction point, except those that drain and external ones
-    /// that have failed.
+    /// Whether every instance has an introduction point. Ignores local instances that drain or have
+    /// the role `Closed`, and external instances that have failed.
     pub fn has_points_everywhere(&self) -> bool {
         self.has_points_at(&self.local_instances())
     }
@@ -357,7 +373,7 @@ impl InstanceTable {
             && self.has_points()
     }
 
-    /// Whether there is an introduction point.
+    /// Whether any instance has an introduction point.
     pub fn has_points(&self) -> bool {
         self.local_instances().iter().any(|local| !local.points().is_empty())
             || self.external_instances().iter().any(|external| !external.points().is_empty())
@@ -368,8 +384,8 @@ impl InstanceTable {
         *self.cluster_terms.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Set the cluster's requirements. Only the control core calls this, before it sets the points
-    /// of the nodes concerned.
+    /// Sets the cluster's requirements for the descriptors. Only the control core calls this. It
+    /// does so before it sets the points of the nodes that the requirements come from.
     pub fn set_cluster_terms(&self, terms: ClusterTerms) {
         let mut current = self.cluster_terms.lock().unwrap_or_else(PoisonError::into_inner);
         if std::mem::replace(&mut *current, terms) != terms {
@@ -390,7 +406,8 @@ impl InstanceTable {
         self.relays.note(points.filter_map(relay_of).collect(), now)
     }
 
-    /// Returns the instances that keep introduction points, published or on standby.
+    /// Returns the local instances that are chosen to have introduction points, whether these are
+    /// published or on standby.
     #[doc(hidden)]
     pub fn point_holders(&self) -> Vec<Arc<LocalInstance>> {
         let mut locals = self.local_instances().to_vec();
@@ -398,8 +415,9 @@ impl InstanceTable {
         locals
     }
 
-    /// If fewer instances keep introduction points than `intro_instances` asks for, choose more and
-    /// give them `role`. The caller holds the lock of [`crate::Instances`].
+    /// Chooses more instances to have introduction points, if fewer have them than the setting
+    /// `intro_instances` asks for. The chosen instances get `role`. The caller holds the lock of
+    /// [`crate::Instances`].
     pub(crate) fn choose_holders(&self, role: Role) {
         if let Some(limit) = self.holder_limit {
             limit.choose(&self.local_instances(), role);

@@ -1,17 +1,17 @@
-//! Hydra: an instance whose introduction points are flooded leaves the descriptors, and a standby
-//! takes its place.
+//! Hydra, the defence against floods of introductions. An *instance* is a set of introduction
+//! points that carries part of a service. A *standby* is an instance whose points are established,
+//! but not published. In a *swap*, a standby replaces a flooded instance in the descriptors:
 //!
-//! ```text
-//!   counters of each instance --> detector: is it flooded? --.
-//!                                                            v
-//!   `hydra swap` ---------------------------------------> swaps --> roles --> publisher, points
-//!                                                            ^
-//!   HSDirs that have a descriptor without it ----------------'
-//! ```
+//! | step | what happens |
+//! |---|---|
+//! | 1 | [`detector`] finds from an instance's counters that it is flooded |
+//! | 2 | [`swaps`] picks a standby, automatically or on the command `hydra swap` |
+//! | 3 | new descriptors list the standby's points instead of the flooded points |
+//! | 4 | once HSDirs have these descriptors, the flooded points close; client circuits stay open |
+//! | 5 | the replaced instance gets fresh points, and becomes a standby |
 //!
-//! The standby's points are up before they are published. The flooded instance's points close when
-//! clients get descriptors without them; its streams and circuits go on. Later it gets fresh points
-//! and stands by. [`crate::roulette`] replaces whole nodes.
+//! The crate `components` runs these steps. Hydra's swaps of whole nodes are decided in
+//! [`crate::roulette`].
 
 pub mod detector;
 pub mod peers;
@@ -28,23 +28,25 @@ use crate::limits;
 pub struct Hydra {
     /// Whether swaps are off, manual or automatic.
     pub mode: HydraMode,
-    /// In-process instances that stand by.
+    /// The number of in-process instances that are kept as standbys.
     pub standby: u16,
-    /// The multiple of the baseline rate of introductions above which a flood is suspected.
+    /// A flood is suspected when the rate of introductions exceeds this multiple of the *baseline*,
+    /// the usual rate.
     pub rate_factor: u32,
-    /// The lowest baseline, in introductions per second.
+    /// The minimum for the baseline, in introductions per second.
     pub rate_floor: u32,
     /// The half-life of the baseline's moving average.
     pub half_life: Duration,
-    /// The share of introductions, or of rendezvous, that must fail to count as harm.
+    /// A high rate is a flood only if it does harm. It counts as harm if this percentage of
+    /// introductions, or of rendezvous, fails.
     pub harm_percent: u8,
-    /// Rendezvous that have to be tried before their failures are harm.
+    /// The minimum number of rendezvous attempts before their failures count as harm.
     pub rendezvous_floor: u32,
     /// The CPU load from which a core counts as overloaded.
     pub busy_percent: u8,
-    /// How long a flood has to last.
+    /// How long the rate must stay high before it counts as a flood.
     pub hold: Duration,
-    /// Swaps in an hour at most.
+    /// The maximum number of swaps in an hour.
     pub swaps_per_hour: u32,
 }
 
@@ -53,9 +55,9 @@ pub struct Hydra {
 pub enum HydraMode {
     /// Floods are not detected, and no instance is replaced.
     Off,
-    /// On the operator's command. The log reports the flood.
+    /// Floods are detected and logged, but an instance is replaced only on the operator's command.
     Manual,
-    /// Automatically.
+    /// A flooded instance is replaced automatically.
     Auto,
 }
 
@@ -77,7 +79,7 @@ impl Default for Hydra {
 }
 
 impl HydraMode {
-    /// All of them, with their names.
+    /// All modes, each with its name in the configuration.
     pub const ALL: [(&'static str, HydraMode); 3] =
         [("off", HydraMode::Off), ("manual", HydraMode::Manual), ("auto", HydraMode::Auto)];
 }
@@ -89,13 +91,13 @@ pub enum HydraState {
     /// No published instance is flooded.
     #[default]
     Calm,
-    /// An instance is flooded, and the operator decides.
+    /// An instance is flooded. The mode is not automatic, so the operator has to order a swap.
     Attack,
     /// An instance is being replaced.
     Swapping,
     /// An instance is flooded, and no standby is ready.
     NoStandby,
-    /// All published instances are flooded.
+    /// All published instances are flooded, so none is replaced.
     All,
     /// An instance is flooded, and the limit of swaps is reached.
     Exhausted,

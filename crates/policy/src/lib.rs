@@ -1,14 +1,16 @@
-//! The decisions of Hydra, Roulette and Turbo, as state machines without I/O.
+//! The decisions of three features, as state machines without I/O: Hydra (defence against floods),
+//! Roulette (rotation of the published nodes) and Turbo (scaling over cores). An *instance* is a
+//! set of introduction points that carries part of a service.
 //!
 //! | module | decides |
 //! |---|---|
-//! | [`hydra`] | whether an instance is flooded, and which standby replaces it |
-//! | [`roulette`] | which nodes are published: [`roulette::Scheduler::decide`] makes the draw |
+//! | [`hydra`] | whether an instance is flooded, and which unpublished instance replaces it |
+//! | [`roulette`] | which nodes' points the descriptors list ([`roulette::Scheduler::decide`]) |
 //! | [`turbo`] | which instance is added, drained or removed next |
 //!
 //! Each state machine takes time and randomness as arguments, so a test drives it with a list of
 //! events. The crate `components` runs Hydra and Turbo, and a cluster's leader runs Roulette.
-//! `cluster::draw` is unrelated: it chooses the one member that uploads descriptors.
+//! Roulette does not choose the node that uploads the descriptors; `cluster::draw` does that.
 
 pub mod hydra;
 pub mod limits;

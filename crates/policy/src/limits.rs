@@ -1,4 +1,10 @@
-//! The bounds of this crate, and the relations between them.
+//! The limits and defaults of this crate, and the relations between them.
+//!
+//! * *Hydra* detects a flood of introductions. In a *swap*, it replaces the flooded instance or
+//!   node with an unpublished one, a *standby*. The *baseline* is an instance's usual rate of
+//!   introductions.
+//! * *Roulette* rotates the nodes whose introduction points are published. An *epoch* is the time
+//!   between two rotations.
 
 pub(crate) use rustbalance_types::limits::*;
 
@@ -8,81 +14,89 @@ pub(crate) use rustbalance_types::limits::*;
 pub const HYDRA_RATE_FACTOR_DEFAULT: u32 = 8;
 /// The highest multiple that can be configured.
 pub const HYDRA_RATE_FACTOR_MAX: u32 = 1000;
-/// The lowest baseline, in introductions per second.
+/// The minimum for the baseline, in introductions per second.
 pub const HYDRA_RATE_FLOOR_DEFAULT: u32 = 5;
-/// The highest floor of the baseline that can be configured.
+/// The highest value that can be configured as the baseline's minimum.
 pub const HYDRA_RATE_FLOOR_MAX: u32 = 100_000;
 /// The half-life of the baseline's moving average.
 pub const HYDRA_HALF_LIFE_SECONDS_DEFAULT: u64 = 1800;
-/// The shortest half-life. The baseline follows a flood until the flood is detected, which may take
-/// twice `HYDRA_HOLD_SECONDS_MAX`. With this half-life the baseline rises by a fortieth of the
-/// flood's rate in that time.
+/// The shortest half-life. Until a flood is detected, it raises the baseline. Detection may take
+/// twice `HYDRA_HOLD_SECONDS_MAX`, and with this half-life the baseline rises by only a fortieth of
+/// the flood's rate in that time.
 pub const HYDRA_HALF_LIFE_SECONDS_MIN: u64 = 300;
 /// The longest half-life.
 pub const HYDRA_HALF_LIFE_SECONDS_MAX: u64 = 86_400;
 /// How long a node remembers the baseline of a peer, which may have died.
 pub const HYDRA_PEER_BASELINE_SECONDS: u64 = HYDRA_HALF_LIFE_SECONDS_DEFAULT;
-/// How long a high rate has to last to count as a flood.
+/// The *hold time*: how long a high rate has to last to count as a flood.
 pub const HYDRA_HOLD_SECONDS_DEFAULT: u64 = 5;
 /// The longest hold time. A steady flood is detected within twice this time. `components::health`
-/// waits equally long, so that Hydra, which has a standby, reacts to a flood first.
+/// waits that long before it reacts to an unhealthy instance. So Hydra, which can bring in a
+/// standby, reacts to a flood first.
 pub const HYDRA_HOLD_SECONDS_MAX: u64 = 5;
-/// The length of a pause in a flood is divided by this, and subtracted from the flood's duration.
-/// So bursts are not detected if the pauses are this many times as long as the bursts.
+/// The divisor for pauses in a flood: a pause's length is divided by this number, and then
+/// subtracted from the flood's measured duration. So bursts are not detected if the pauses are this
+/// many times as long as the bursts.
 pub const HYDRA_PAUSES_PART: u32 = 4;
-/// The share of introductions, or of rendezvous, that must fail to count as harm.
+/// A high rate is a flood only if it does *harm*. It counts as harm if this percentage of
+/// introductions, or of rendezvous, fails.
 pub const HYDRA_HARM_PERCENT_DEFAULT: u8 = 50;
 /// The window in which harm is measured. In a longer window, a peak of honest clients would hide a
 /// flood that follows the peak.
 pub const HYDRA_HARM_SECONDS_MAX: u64 = 30;
-/// Rendezvous that must be tried before their failures count: a few may fail by accident.
+/// The minimum number of rendezvous attempts before their failures count as harm. A few may fail by
+/// accident.
 pub const HYDRA_RENDEZVOUS_FLOOR_DEFAULT: u32 = 50;
-/// The highest floor of rendezvous that can be configured.
+/// The highest value that can be configured as that minimum of rendezvous attempts.
 pub const HYDRA_RENDEZVOUS_FLOOR_MAX: u32 = 100_000;
 /// The CPU load, in percent, at which a core with growing queues counts as harmed.
 pub const HYDRA_BUSY_PERCENT_DEFAULT: u8 = 90;
-/// Time without harm that ends a flood. A high rate alone does not prolong a flood: the baseline is
-/// frozen meanwhile, and honest clients may have grown in number.
+/// A flood counts as over after this time without harm, even if the rate is still high. The
+/// baseline is frozen during a flood, so a high rate may only mean that there are more honest
+/// clients now.
 pub const HYDRA_HEALED_SECONDS: u64 = 300;
 
 // Hydra's swaps.
 
 /// The minimum average time between two swaps of one service.
 pub const HYDRA_SWAP_SECONDS: u64 = 60;
-/// Swaps that may follow each other at once.
+/// The number of swaps that may follow each other without a pause.
 pub const HYDRA_SWAPS_BURST: u32 = 2;
 /// Swaps of one service in an hour, unless configured.
 pub const HYDRA_SWAPS_PER_HOUR_DEFAULT: u32 = 12;
 /// The most swaps in an hour that can be configured.
 pub const HYDRA_SWAPS_PER_HOUR_MAX: u32 = 48;
-/// How long a flooded instance keeps its points while it waits for half of the HSDirs that clients
-/// ask to accept descriptors without the instance. Afterwards one HSDir of each time period is
-/// enough.
+/// After a swap, a flooded instance keeps its points open until half of the HSDirs that clients ask
+/// have descriptors without these points. This is the longest wait for that half. Afterwards one
+/// HSDir of each time period is enough.
 pub const HYDRA_UPLOADS_SECONDS_MAX: u64 = 10;
-/// How long an instance that is replaced without a flood keeps its points while it waits for all
-/// HSDirs that clients ask to accept descriptors without the instance. Afterwards half of these
-/// HSDirs are enough, and after another `HYDRA_UPLOADS_SECONDS_MAX`, one of each time period.
+/// An instance that is replaced without a flood keeps its points open until all HSDirs that clients
+/// ask have descriptors without these points. This is the longest wait for all of them. Afterwards
+/// half are enough. After another `HYDRA_UPLOADS_SECONDS_MAX`, one HSDir of each time period is
+/// enough.
 pub const HYDRA_ALL_UPLOADS_SECONDS_MAX: u64 = 40;
-/// How long after a swap of nodes the next swap command waits for the replaced node's fresh points,
-/// if no other node is on standby. Afterwards the command is refused.
+/// A replaced node sets up fresh points, and then is a standby. If no other node is on standby, a
+/// swap command waits for those points, for at most this long after the previous swap. Afterwards
+/// the command is refused.
 pub const HYDRA_FRESH_POINTS_SECONDS_MAX: u64 = 30;
 
 // Roulette.
 
-/// The shortest epoch. C tor's client asks an HSDir once in 15 minutes for one descriptor, unless a
-/// request succeeds in between (`REND_HID_SERV_ACCESS_PERIOD`, `hs_common.h`). The client can ask
-/// six HSDirs, and changes of epoch may use up three.
+/// The shortest epoch. A new epoch can make a client fetch the descriptor again. C tor's client
+/// asks each HSDir only once in 15 minutes for one descriptor, unless a request succeeds in between
+/// (`REND_HID_SERV_ACCESS_PERIOD`, `hs_common.h`). The client can ask six HSDirs, and epochs of
+/// this length use up at most three of them.
 pub const ROULETTE_EPOCH_SECONDS_MIN: u64 = 300;
 /// The longest epoch.
 pub const ROULETTE_EPOCH_SECONDS_MAX: u64 = 86_400;
-/// The next epoch's nodes should have their introduction points when this percentage of an epoch
-/// has passed. The next epoch begins only after these points have been up for as long as the rest
-/// of an epoch takes.
+/// The next epoch's nodes should have their introduction points when this percentage of the current
+/// epoch has passed. If they are late, the next epoch is postponed until their points have been up
+/// for the remaining percentage of an epoch's length.
 pub const ROULETTE_READY_PERCENT: u32 = 80;
 /// The longest delay of an epoch, in percent of its length. Afterwards newly drawn nodes replace
 /// the nodes that are not ready.
 pub const ROULETTE_PUT_OFF_PERCENT_MAX: u32 = 50;
-/// How long an epoch lasts at the level `panic`.
+/// How long an epoch lasts at Roulette's fastest level, `panic`.
 pub const ROULETTE_PANIC_SECONDS: u64 = ROULETTE_EPOCH_SECONDS_MIN;
 /// How long a node's old introduction points answer at the level `panic`, if they are not reused.
 pub const ROULETTE_PANIC_GRACE_SECONDS: u64 = 60;
@@ -94,21 +108,23 @@ pub const CLUSTER_RETURN_SECONDS: u64 = 30;
 
 /// The most members of a cluster; each machine has one.
 pub const CLUSTER_MEMBERS_MAX: usize = 64;
-/// How long one member is the publisher before the next takes over, unless configured.
+/// How long one member uploads the descriptors before the next takes over, unless configured.
 pub const CLUSTER_ROTATION_SECONDS_DEFAULT: u64 = 600;
-/// How long a member stays in a minority partition before it starts rediscovery, unless configured.
+/// How long a member may be cut off from the majority before it starts *rediscovery*, the search
+/// for the other machines. Applies unless configured.
 pub const CLUSTER_ISLAND_SECONDS_DEFAULT: u64 = 10;
 /// A member that was silent for this long is removed, unless configured. It rejoins automatically.
 pub const CLUSTER_EVICT_SECONDS_DEFAULT: u64 = 3600;
 /// How long rediscovery may find no majority before the machines create the cluster anew, unless
 /// configured.
 pub const CLUSTER_REFOUND_SECONDS_DEFAULT: u64 = 600;
-/// The longest validity of a ticket.
+/// The longest validity of a ticket, the one-time text that admits a machine to a cluster.
 pub const CLUSTER_TICKET_SECONDS_MAX: u64 = 3600;
 /// The maximum size of a ticket.
 pub const CLUSTER_TICKET_BYTES_MAX: usize = 16 << 10;
 
-// A node whose points come up as the epoch ends keeps its turn.
+// An epoch can be postponed long enough for a node whose points come up just as the previous epoch
+// ends.
 const _: () = assert!(100 - ROULETTE_READY_PERCENT < ROULETTE_PUT_OFF_PERCENT_MAX);
 // Even if an HSDir is down, one swap a minute is possible.
 const _: () =

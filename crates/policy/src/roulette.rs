@@ -1,14 +1,16 @@
-//! Roulette: selects the machines of a cluster whose introduction points are published. The rest
-//! stand by, or wait for a later draw. [`Scheduler::decide`] makes each draw, with `deal`.
+//! Roulette rotates the machines of a cluster whose introduction points are published. For each
+//! *epoch* (a span of time) it *draws* some machines at random. The other machines are *standbys*:
+//! they have points, but no descriptor lists them. This module also decides *swaps*, in which a
+//! standby replaces a flooded machine.
 //!
-//! ```text
-//!   leader: Scheduler --Name{..}--> log --> every member: publishes the selected points
-//!             ^ who lives, an epoch is over, the operator's level
-//! ```
+//! The cluster's leader polls [`Scheduler::decide`], and commits each new [`Selection`] to the Raft
+//! log. From there every member learns which machines are published. In identifiers, *named* and
+//! *names* mean published.
 //!
-//! Machines are drawn like cards, without replacement: each is published once before any is
-//! published again, and none in two epochs in a row. Only members know the next epoch's machines.
-//! Their points must have been up since 80 % of the epoch, or the next epoch is postponed.
+//! Machines are drawn like cards from a *deck*, without replacement. So each machine is published
+//! once before any is published again, and none is published in two epochs in a row. The next
+//! epoch's machines are drawn one epoch ahead, and only members know them. They must have their
+//! points up when 80 % of the current epoch has passed, or the next epoch is postponed.
 
 pub mod grace;
 
@@ -26,30 +28,31 @@ use crate::limits::{
     ROULETTE_PANIC_SECONDS, ROULETTE_PUT_OFF_PERCENT_MAX, ROULETTE_READY_PERCENT,
 };
 
-/// How often other machines are drawn.
+/// How often new machines are drawn.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Level {
     /// Never: all machines but the standbys are published.
     #[default]
     Off,
-    /// After each configured epoch.
+    /// After each epoch of the configured length.
     Calm,
-    /// As often as clients can follow.
+    /// After the shortest epoch that clients can keep up with.
     Panic,
 }
 
 /// The published machines and the state of the draw, as the cluster replicates them.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Selection {
-    /// The log index of the last change.
+    /// The Raft log index of the last change to any field.
     pub changed: u64,
     /// The log index of the last change of [`Self::named`]. Other changes cause no new descriptors.
     #[serde(default)]
     pub named_since: u64,
-    /// The level that the operator has set; `None`: the leader's configuration applies.
+    /// The level that the operator has set by command. If `None`, the leader's configured level
+    /// applies.
     pub level: Option<Level>,
-    /// How often machines were drawn.
+    /// The number of the current epoch: how many draws there have been.
     pub epoch: u64,
     /// The published machines; empty means all.
     pub named: Vec<Name32>,
@@ -58,7 +61,7 @@ pub struct Selection {
     pub last: Vec<Name32>,
     /// The machines of the next epoch.
     pub next: Vec<Name32>,
-    /// The machines drawn since the deck was last full.
+    /// The machines that are out of the deck: those drawn since it was last refilled.
     pub played: Vec<Name32>,
     /// How often a standby has replaced a machine.
     #[serde(default)]
@@ -74,10 +77,11 @@ impl Selection {
         self.named.is_empty() || self.named.contains(&machine)
     }
 
-    /// This selection, with [`Self::replaced`] reduced to unpublished `members`.
+    /// Returns this selection, keeping in [`Self::replaced`] only the machines that are in
+    /// `members` and are not published.
     pub fn among(mut self, members: &BTreeSet<Name32>) -> Selection {
-        let is_out = |one: &&Name32| self.replaced.contains(one) && !self.names(**one);
-        self.replaced = members.iter().filter(is_out).copied().collect();
+        let is_still_replaced = |id: &&Name32| self.replaced.contains(id) && !self.names(**id);
+        self.replaced = members.iter().filter(is_still_replaced).copied().collect();
         self
     }
 
@@ -87,8 +91,11 @@ impl Selection {
         all.into_iter().all(|list| list.len() <= CLUSTER_MEMBERS_MAX)
     }
 
-    /// This selection at another level. The same machines stay published until the leader draws,
-    /// which it does at once. The current level, even if only `configured`, causes no draw.
+    /// Returns this selection with its level set to `level`. `configured` is the level that applies
+    /// if the operator has set none.
+    ///
+    /// If the effective level changes, the next epoch and the deck are reset, which makes the
+    /// leader draw at once. The same machines stay published until it has drawn.
     pub fn at(&self, level: Level, configured: Level) -> Selection {
         if self.level.unwrap_or(configured) == level {
             return Selection { level: Some(level), ..self.clone() };
@@ -96,62 +103,68 @@ impl Selection {
         Selection { level: Some(level), next: Vec::new(), played: Vec::new(), ..self.clone() }
     }
 
-    /// Replace `machine` with an `able` standby that has at least as many points. Prefers standbys
-    /// in the deck, and of these the smallest, to keep large ones for large machines. If only
-    /// machines of the next epoch qualify, the two exchange their epochs.
+    /// Returns this selection with `machine` replaced by a standby; `None` if `machine` is not
+    /// published or no standby qualifies. The standby must be in `able`, and have at least as many
+    /// points as `machine`.
+    ///
+    /// Standbys that are still in the deck are preferred. Of these, the one with the fewest points
+    /// is taken, which saves larger standbys for larger machines. If only a machine of the next
+    /// epoch qualifies, it exchanges epochs with `machine`.
     pub fn without(
         &self,
         machine: Name32,
         (able, points): (&BTreeSet<Name32>, &PointCounts),
         rng: &mut dyn CryptoRng,
     ) -> Option<Selection> {
-        let at = self.named.iter().position(|one| *one == machine)?;
-        let has_as_many = |one: &Name32| points.get(one) >= points.get(&machine);
-        let standby = able.iter().filter(|one| !self.names(**one) && has_as_many(one));
+        let at = self.named.iter().position(|id| *id == machine)?;
+        let has_enough_points = |id: &Name32| points.get(id) >= points.get(&machine);
+        let standby = able.iter().filter(|id| !self.names(**id) && has_enough_points(id));
         let mut standby = shuffled(standby.copied(), rng);
-        // A machine without points may have had many: the largest standby replaces it.
-        let fits = |one: &Name32| {
-            let count = points.get(one).copied().unwrap_or_default();
+        // The standby with the highest rank is taken. If `machine` has no points now, it may have
+        // had many, so the largest standby replaces it.
+        let size_rank = |id: &Name32| {
+            let count = points.get(id).copied().unwrap_or_default();
             if points.contains_key(&machine) { usize::MAX - count } else { count }
         };
         standby
-            .sort_by_key(|one| (!self.next.contains(one), !self.played.contains(one), fits(one)));
+            .sort_by_key(|id| (!self.next.contains(id), !self.played.contains(id), size_rank(id)));
         let successor = standby.pop()?;
-        let mut now = Selection { swaps: self.swaps.saturating_add(1), ..self.clone() };
-        now.named[at] = successor;
-        now.replaced.push(machine);
-        if let Some(later) = now.next.iter_mut().find(|one| **one == successor) {
+        let mut swapped = Selection { swaps: self.swaps.saturating_add(1), ..self.clone() };
+        swapped.named[at] = successor;
+        swapped.replaced.push(machine);
+        if let Some(later) = swapped.next.iter_mut().find(|id| **id == successor) {
             *later = machine;
         }
-        if !now.played.is_empty() && !now.played.contains(&successor) {
-            now.played.push(successor);
+        if !swapped.played.is_empty() && !swapped.played.contains(&successor) {
+            swapped.played.push(successor);
         }
-        Some(now)
+        Some(swapped)
     }
 }
 
-/// With fewer members, all are published: if one of two dies, no majority can select the other.
+/// The smallest cluster that can have standbys. A smaller cluster publishes all its machines: if
+/// one of two machines dies, no majority is left that could select the other.
 pub const MEMBERS_MIN: usize = 3;
 
-/// What is configured.
+/// The configured settings of Roulette and of swaps between machines.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Rules {
-    /// The level, until the operator says another one.
+    /// The level that applies until the operator sets another by command.
     pub level: Level,
-    /// Machines that are published at a time.
+    /// The number of machines that are published in each epoch.
     pub draw: usize,
     /// The length of an epoch at the level `Calm`.
     pub epoch: Duration,
-    /// Machines that stand by at the level `Off`.
+    /// The number of standbys at the level `Off`.
     pub standby: usize,
-    /// Whether a flooded machine is replaced automatically, or only on command.
+    /// Whether a flooded machine is replaced automatically. If not, it is replaced only on command.
     pub replaces: bool,
     /// The most swaps in an hour, automatic and commanded together.
     pub swaps_per_hour: u32,
 }
 
 impl Rules {
-    /// The current level, and the length of its epochs.
+    /// Returns the current level, and the length of its epochs; the level `Off` has no epochs.
     pub fn level(&self, selection: &Selection) -> (Level, Option<Duration>) {
         let level = selection.level.unwrap_or(self.level);
         let length = match level {
@@ -163,21 +176,21 @@ impl Rules {
     }
 }
 
-/// How many introduction points machines have.
+/// The number of introduction points of each machine.
 pub type PointCounts = BTreeMap<Name32, usize>;
 
-/// The machines of a cluster.
+/// The current state of the cluster's machines, from which the leader draws.
 #[derive(Clone, Copy, Debug)]
 pub struct Pool<'a> {
-    /// All.
+    /// All machines of the cluster.
     pub members: &'a BTreeSet<Name32>,
-    /// Those that live and have introduction points.
+    /// The machines that are able to serve: they are alive, and have introduction points.
     pub able: &'a BTreeSet<Name32>,
-    /// Those of them that are not still setting up their points.
+    /// The machines in `able` that have finished setting up their points.
     pub ready: &'a BTreeSet<Name32>,
-    /// Those whose introduction points are flooded.
+    /// The machines whose introduction points are flooded.
     pub flooded: &'a BTreeSet<Name32>,
-    /// How many introduction points each has.
+    /// The number of introduction points of each machine.
     pub points: &'a PointCounts,
 }
 
@@ -189,9 +202,9 @@ pub enum Kept {
     All,
     /// No healthy standby has as many introduction points.
     NoStandby,
-    /// There were too many swaps.
+    /// The limit of swaps is reached.
     Exhausted,
-    /// A reason of a later version.
+    /// A reason that only a later release knows.
     #[serde(other)]
     Other,
 }
@@ -200,32 +213,45 @@ pub enum Kept {
 #[derive(Debug)]
 pub struct Scheduler {
     rules: Rules,
-    /// The current epoch, when it was first seen, and the random factor of its length.
-    seen: Option<(u64, Duration, f64)>,
-    /// When each machine was a member last.
-    there: BTreeMap<Name32, Duration>,
-    /// When each of them was last seen not [ready](Pool::ready), while this member led.
-    unready: BTreeMap<Name32, Duration>,
+    /// The current epoch's number, when this scheduler first saw that epoch, and the random factor
+    /// by which the epoch is lengthened.
+    epoch_timing: Option<(u64, Duration, f64)>,
+    /// When each machine was last seen as a member. A machine that has left stays here for a short
+    /// time.
+    member_at: BTreeMap<Name32, Duration>,
+    /// When each member was last seen not to be [ready](Pool::ready). Recorded only while this node
+    /// is the leader.
+    unready_at: BTreeMap<Name32, Duration>,
+    /// Limits the rate of swaps.
     allowance: Allowance,
     /// [`Selection::swaps`] at the last poll.
     swaps: Option<u64>,
+    /// Why a flooded machine was not replaced at the last poll.
     kept: Option<Kept>,
-    /// Whether an epoch is over, and the next one's machines are not ready, or too few.
+    /// Whether the next epoch is overdue, because its machines are not ready or too few machines
+    /// can be drawn.
     is_put_off: bool,
 }
 
 impl Scheduler {
-    /// Followers have a scheduler too, which only [observes](Self::look), so that an epoch
-    /// continues under another leader.
+    /// Creates a scheduler. Raft followers have one too, but only call [`Self::look`]. That way a
+    /// follower that becomes the leader continues the current epoch.
     pub fn new(rules: Rules) -> Scheduler {
-        let apart = Duration::from_secs(HYDRA_SWAP_SECONDS);
-        let allowance = Allowance::new(HYDRA_SWAPS_BURST, apart);
-        let (there, unready) = (BTreeMap::new(), BTreeMap::new());
-        let (seen, swaps, kept) = (None, None, None);
-        Scheduler { rules, seen, there, unready, allowance, swaps, kept, is_put_off: false }
+        let swap_interval = Duration::from_secs(HYDRA_SWAP_SECONDS);
+        let allowance = Allowance::new(HYDRA_SWAPS_BURST, swap_interval);
+        Scheduler {
+            rules,
+            epoch_timing: None,
+            member_at: BTreeMap::new(),
+            unready_at: BTreeMap::new(),
+            allowance,
+            swaps: None,
+            kept: None,
+            is_put_off: false,
+        }
     }
 
-    /// Whether the next epoch waits for machines that can be drawn.
+    /// Whether the next epoch is postponed until enough machines are ready.
     pub fn is_put_off(&self) -> bool {
         self.is_put_off
     }
@@ -235,38 +261,40 @@ impl Scheduler {
         self.kept
     }
 
-    /// Whether one more machine may be replaced at `now`.
+    /// Whether the rate limit allows another swap at `now`.
     pub fn may_replace(&mut self, now: Duration) -> bool {
         self.allowance.may(self.rules.swaps_per_hour, now)
     }
 
-    /// Observe the selection at `now`; returns when its epoch was first seen.
+    /// Records the current members, any new swaps, and the start of a new epoch. Decides nothing.
+    /// Returns the time at which this scheduler first saw the current epoch.
     pub fn look(
         &mut self,
         now: Duration,
         (selection, members): (&Selection, &BTreeSet<Name32>),
         rng: &mut dyn CryptoRng,
     ) -> Duration {
-        self.there.extend(members.iter().map(|one| (*one, now)));
-        // An upgrade takes a machine out of the cluster for a second.
-        let back = Duration::from_secs(CLUSTER_RETURN_SECONDS);
-        self.there.retain(|_, at| now.saturating_sub(*at) < back);
+        self.member_at.extend(members.iter().map(|id| (*id, now)));
+        // An upgrade takes a machine out of the cluster for a second, so do not forget it at once.
+        let return_time = Duration::from_secs(CLUSTER_RETURN_SECONDS);
+        self.member_at.retain(|_, at| now.saturating_sub(*at) < return_time);
         let before = self.swaps.replace(selection.swaps).unwrap_or(selection.swaps);
-        let most = u64::from(self.rules.swaps_per_hour);
-        (0..selection.swaps.saturating_sub(before).min(most))
+        let swaps_max = u64::from(self.rules.swaps_per_hour);
+        (0..selection.swaps.saturating_sub(before).min(swaps_max))
             .for_each(|_| self.allowance.note(now));
-        match self.seen {
-            Some((epoch, since, _)) if epoch == selection.epoch => since,
+        match self.epoch_timing {
+            Some((epoch, start, _)) if epoch == selection.epoch => start,
             _ => {
-                // Random, so that an observer cannot predict the epoch's end. Never shorter than
-                // configured: clients could not follow.
-                self.seen = Some((selection.epoch, now, rng.random_range(1.0..1.1)));
+                // Lengthen the epoch at random, so that an observer cannot predict its end. Never
+                // shorten it, because clients could not keep up.
+                self.epoch_timing = Some((selection.epoch, now, rng.random_range(1.0..1.1)));
                 now
             }
         }
     }
 
-    /// The selection that the leader should commit at `now`, if any: a swap, or the next draw.
+    /// Returns the selection that the leader should commit at `now`, if a change is due: a swap, or
+    /// the next draw.
     pub fn decide(
         &mut self,
         now: Duration,
@@ -275,67 +303,74 @@ impl Scheduler {
         rng: &mut dyn CryptoRng,
     ) -> Option<Selection> {
         let Pool { members, able, ready, flooded, points } = pool;
-        let since = self.look(now, (selection, members), rng);
+        let start = self.look(now, (selection, members), rng);
         self.is_put_off = false;
         let members = &self.note_ready(now, ready);
-        let calm: BTreeSet<Name32> = able.difference(flooded).copied().collect();
-        if let Some(replaced) = self.replace(now, selection, &calm, flooded, points, rng) {
-            return Some(replaced);
+        let healthy: BTreeSet<Name32> = able.difference(flooded).copied().collect();
+        if let Some(swapped) = self.swap_flooded(now, selection, &healthy, flooded, points, rng) {
+            return Some(swapped);
         }
         let (_, Some(length)) = self.rules.level(selection) else {
-            return self.balance(selection, members, able, rng);
+            return self.balance_standbys(selection, members, able, rng);
         };
+        // The cluster is too small to rotate, so publish all machines.
         if members.len() < MEMBERS_MIN.max(2 * self.rules.draw) {
             let all = Selection { named: Vec::new(), next: Vec::new(), ..selection.clone() };
             return (all != *selection).then_some(all);
         }
-        let ahead = length * (100 - ROULETTE_READY_PERCENT) / 100;
-        let is_late = |one: &Name32| self.unready.get(one).is_some_and(|at| now < *at + ahead);
-        let settled = calm.iter().filter(|one| !is_late(one)).copied().collect();
-        // Draw no late or flooded machine, unless too few others remain: consecutive draws have no
-        // machine in common.
-        let from = [&settled, &calm].into_iter().find(|some| some.len() >= 2 * self.rules.draw);
-        let from = from.unwrap_or(able);
-        let draw = self.rules.draw.min(from.len() / 2);
-        let end = since + length.mul_f64(self.seen.map_or(1.0, |(_, _, part)| part));
-        let waits = now < end + length * ROULETTE_PUT_OFF_PERCENT_MAX / 100
-            && selection.named.iter().all(|one| calm.contains(one))
-            && selection.next.iter().any(|one| is_late(one) && !flooded.contains(one));
+        // A machine is *late* if its points have been up for less than `lead_time`.
+        let lead_time = length * (100 - ROULETTE_READY_PERCENT) / 100;
+        let is_late = |id: &Name32| self.unready_at.get(id).is_some_and(|at| now < *at + lead_time);
+        let on_time = healthy.iter().filter(|id| !is_late(id)).copied().collect();
+        // Avoid late and flooded machines, unless too few others remain. Two consecutive draws have
+        // no machine in common, so twice `rules.draw` machines are needed.
+        let drawable =
+            [&on_time, &healthy].into_iter().find(|set| set.len() >= 2 * self.rules.draw);
+        let drawable = drawable.unwrap_or(able);
+        let draw = self.rules.draw.min(drawable.len() / 2);
+        let end = start + length.mul_f64(self.epoch_timing.map_or(1.0, |(_, _, factor)| factor));
+        // Wait a limited time for late machines of the next epoch, if the current ones are healthy.
+        let is_postponed = now < end + length * ROULETTE_PUT_OFF_PERCENT_MAX / 100
+            && selection.named.iter().all(|id| healthy.contains(id))
+            && selection.next.iter().any(|id| is_late(id) && !flooded.contains(id));
+        // `next` is empty before the first draw, and after a change of level.
         let is_first = selection.next.is_empty();
-        let lives = selection.named.iter().any(|one| able.contains(one));
-        let is_over = is_first || !lives || now >= end && !waits;
+        let is_any_able = selection.named.iter().any(|id| able.contains(id));
+        let is_over = is_first || !is_any_able || now >= end && !is_postponed;
         self.is_put_off = !is_first && (is_over || now >= end);
         if draw == 0 {
             return None;
         }
         let mut played = selection.played.clone();
-        played.retain(|one| members.contains(one));
+        played.retain(|id| members.contains(id));
         if !is_over {
-            // There were too few when the epoch began.
+            // The epoch goes on. If it began with too few machines, add ones that are ready now.
             let mut named = selection.named.clone();
-            let taken = [&selection.last[..], &selection.next].concat();
-            fill(&mut named, draw, &(&calm & ready), &mut played, &taken, rng);
+            let excluded = [&selection.last[..], &selection.next].concat();
+            draw_missing(&mut named, draw, &(&healthy & ready), &mut played, &excluded, rng);
             return (named != selection.named).then(|| Selection {
                 named,
                 played,
                 ..selection.clone()
             });
         }
-        // After a change of level, so many may be published that too few others remain.
-        let others = calm.iter().filter(|one| !selection.named.contains(one)).count();
+        // The new epoch excludes the machines of the last one. The exception is the first draw
+        // after a change of level, when so many may be published that too few others remain.
+        let others = healthy.iter().filter(|id| !selection.named.contains(id)).count();
         let last = if is_first && others < draw { Vec::new() } else { selection.named.clone() };
-        // Flooded ones only where all are.
+        // Take the machines that are on time first, then late ones. Take flooded machines only if
+        // all are flooded.
         let mut named = Vec::new();
-        for best in [&settled, if calm.is_empty() { able } else { &calm }] {
-            let due =
-                selection.next.iter().filter(|one| best.contains(one) && !named.contains(*one));
-            named.extend(due.take(draw - named.len()).copied().collect::<Vec<_>>());
-            fill(&mut named, draw, best, &mut played, &last, rng);
+        for candidates in [&on_time, if healthy.is_empty() { able } else { &healthy }] {
+            let drawn_earlier =
+                selection.next.iter().filter(|id| candidates.contains(id) && !named.contains(*id));
+            named.extend(drawn_earlier.take(draw - named.len()).copied().collect::<Vec<_>>());
+            draw_missing(&mut named, draw, candidates, &mut played, &last, rng);
         }
         if named.is_empty() {
             return None;
         }
-        let next = deal(from, &mut played, &named, draw, rng)?;
+        let next = deal(drawable, &mut played, &named, draw, rng)?;
         self.is_put_off = false;
         Some(Selection {
             epoch: selection.epoch + 1,
@@ -347,20 +382,22 @@ impl Scheduler {
         })
     }
 
-    /// Note which members are not `ready`. Returns all members, with those that have just left.
+    /// Records which members are not `ready`. Returns all members, including those that have left
+    /// only a moment ago.
     fn note_ready(&mut self, now: Duration, ready: &BTreeSet<Name32>) -> BTreeSet<Name32> {
-        let members: BTreeSet<Name32> = self.there.keys().copied().collect();
-        self.unready.retain(|one, _| members.contains(one));
-        self.unready.extend(members.difference(ready).map(|one| (*one, now)));
+        let members: BTreeSet<Name32> = self.member_at.keys().copied().collect();
+        self.unready_at.retain(|id, _| members.contains(id));
+        self.unready_at.extend(members.difference(ready).map(|id| (*id, now)));
         members
     }
 
-    /// Replace a flooded machine with a `calm` one, unless all published machines are flooded.
-    fn replace(
+    /// Returns a selection in which a `healthy` standby replaces a flooded machine. If a flooded
+    /// machine has to stay published, returns `None` and records the reason in `self.kept`.
+    fn swap_flooded(
         &mut self,
         now: Duration,
         selection: &Selection,
-        calm: &BTreeSet<Name32>,
+        healthy: &BTreeSet<Name32>,
         flooded: &BTreeSet<Name32>,
         points: &PointCounts,
         rng: &mut dyn CryptoRng,
@@ -370,14 +407,14 @@ impl Scheduler {
             return None;
         }
         if selection.named.is_empty() && !flooded.is_empty() {
-            self.kept = Some(if calm.is_empty() { Kept::All } else { Kept::NoStandby });
+            self.kept = Some(if healthy.is_empty() { Kept::All } else { Kept::NoStandby });
         }
-        let mut targets = selection.named.iter().filter(|one| flooded.contains(one)).peekable();
+        let mut targets = selection.named.iter().filter(|id| flooded.contains(id)).peekable();
         targets.peek()?;
-        let is_everywhere = selection.named.iter().all(|one| flooded.contains(one));
-        let replaced = targets.find_map(|one| selection.without(*one, (calm, points), rng));
+        let are_all_flooded = selection.named.iter().all(|id| flooded.contains(id));
+        let replaced = targets.find_map(|id| selection.without(*id, (healthy, points), rng));
         self.kept = match replaced {
-            _ if is_everywhere && selection.named.len() > 1 => Some(Kept::All),
+            _ if are_all_flooded && selection.named.len() > 1 => Some(Kept::All),
             None => Some(Kept::NoStandby),
             Some(_) if !self.may_replace(now) => Some(Kept::Exhausted),
             Some(_) => return replaced,
@@ -385,8 +422,10 @@ impl Scheduler {
         None
     }
 
-    /// Without Roulette: keep the configured number of standbys, and publish those that are needed.
-    fn balance(
+    /// For the level `Off`: returns a selection that publishes all machines but the configured
+    /// number of standbys, or `None` if nothing changes. Standbys take the place of machines that
+    /// are not `able` to serve.
+    fn balance_standbys(
         &self,
         selection: &Selection,
         members: &BTreeSet<Name32>,
@@ -397,30 +436,30 @@ impl Scheduler {
             true => 0,
             false => self.rules.standby.min(members.len() - 1),
         };
-        let of =
+        let publishing =
             |named| Selection { named, next: Vec::new(), played: Vec::new(), ..selection.clone() };
         if standby == 0 {
-            return Some(of(Vec::new())).filter(|all| all != selection);
+            return Some(publishing(Vec::new())).filter(|all| all != selection);
         }
         let wanted = members.len() - standby;
-        let (mut here, mut away): (Vec<Name32>, Vec<Name32>) =
-            members.iter().filter(|one| selection.names(**one)).partition(|one| able.contains(one));
-        here = shuffled(here.into_iter(), rng);
-        let others = able.iter().filter(|one| !selection.names(**one)).copied();
+        let (mut chosen, mut unable): (Vec<Name32>, Vec<Name32>) =
+            members.iter().filter(|id| selection.names(**id)).partition(|id| able.contains(id));
+        chosen = shuffled(chosen.into_iter(), rng);
+        let others = able.iter().filter(|id| !selection.names(**id)).copied();
         let mut others = shuffled(others, rng);
-        while here.len() < wanted
+        while chosen.len() < wanted
             && let Some(successor) = others.pop()
         {
-            here.push(successor);
+            chosen.push(successor);
         }
-        // One that is away keeps its place where no other takes it.
-        away.truncate(wanted.saturating_sub(here.len()));
-        here.truncate(wanted);
-        here.extend(away);
-        here.sort_unstable();
-        let now = of(here);
+        // A machine that is unable to serve stays published if no standby can take its place.
+        unable.truncate(wanted.saturating_sub(chosen.len()));
+        chosen.truncate(wanted);
+        chosen.extend(unable);
+        chosen.sort_unstable();
+        let balanced = publishing(chosen);
         let before = BTreeSet::from_iter(&selection.named);
-        (BTreeSet::from_iter(&now.named) != before).then_some(now)
+        (BTreeSet::from_iter(&balanced.named) != before).then_some(balanced)
     }
 }
 
@@ -430,47 +469,49 @@ fn shuffled(all: impl Iterator<Item = Name32>, mut rng: &mut dyn CryptoRng) -> V
     all
 }
 
-/// Draw `able` machines that are not `taken`, until `named` has `draw` or none is left.
-fn fill(
+/// Adds machines to `named` until it has `draw` of them, or none is left. Draws from the machines
+/// in `able` that are not `excluded`.
+fn draw_missing(
     named: &mut Vec<Name32>,
     draw: usize,
     able: &BTreeSet<Name32>,
     played: &mut Vec<Name32>,
-    taken: &[Name32],
+    excluded: &[Name32],
     rng: &mut dyn CryptoRng,
 ) {
     if named.len() >= draw {
         return;
     }
-    let taken = [taken, named].concat();
-    let count = able.iter().filter(|one| !taken.contains(one)).count().min(draw - named.len());
-    named.extend(deal(able, played, &taken, count, rng).unwrap_or_default());
+    let excluded = [excluded, named].concat();
+    let count = able.iter().filter(|id| !excluded.contains(id)).count().min(draw - named.len());
+    named.extend(deal(able, played, &excluded, count, rng).unwrap_or_default());
 }
 
-/// Draw `count` machines that are `able` and not `taken`. An empty deck is refilled with all
-/// machines; `None` if even these are too few.
+/// Draws `count` machines that are in `able` and not `excluded`, and records them in `played`. The
+/// deck consists of the machines that are not in `played`. When it runs out, it is refilled with
+/// all machines. Returns `None` if there are too few even then.
 fn deal(
     able: &BTreeSet<Name32>,
     played: &mut Vec<Name32>,
-    taken: &[Name32],
+    excluded: &[Name32],
     count: usize,
     rng: &mut dyn CryptoRng,
 ) -> Option<Vec<Name32>> {
-    let free = |one: &&Name32| !taken.contains(one);
-    let left = able.iter().filter(free).filter(|one| !played.contains(one));
-    let mut drawn = shuffled(left.copied(), rng);
+    let is_free = |id: &&Name32| !excluded.contains(id);
+    let in_deck = able.iter().filter(is_free).filter(|id| !played.contains(id));
+    let mut drawn = shuffled(in_deck.copied(), rng);
     drawn.truncate(count);
     let missing = count - drawn.len();
     if missing == 0 {
         played.extend(&drawn);
         return Some(drawn);
     }
-    let again = able.iter().filter(free).filter(|one| !drawn.contains(one));
-    let mut again = shuffled(again.copied(), rng);
-    again.truncate(missing);
-    let is_enough = again.len() == missing;
-    played.clone_from(&again);
-    drawn.extend(again);
+    let from_new_deck = able.iter().filter(is_free).filter(|id| !drawn.contains(id));
+    let mut from_new_deck = shuffled(from_new_deck.copied(), rng);
+    from_new_deck.truncate(missing);
+    let is_enough = from_new_deck.len() == missing;
+    played.clone_from(&from_new_deck);
+    drawn.extend(from_new_deck);
     is_enough.then_some(drawn)
 }
 

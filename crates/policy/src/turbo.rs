@@ -1,4 +1,9 @@
-//! Turbo: the next steps that bring the number of serving instances to the wanted number.
+//! Turbo changes the number of in-process instances at run time. An *instance* is a set of
+//! introduction points and client circuits on one data core (a pinned thread). `components::turbo`
+//! calls [`steps`] repeatedly, and carries out the steps that it returns.
+//!
+//! An instance is removed in three steps: [`TurboStep::Drain`], [`TurboStep::Leave`] and
+//! [`TurboStep::Remove`].
 
 use std::cmp::Reverse;
 
@@ -6,31 +11,32 @@ use rustbalance_types::stage::Stage;
 
 use crate::limits;
 
-/// An in-process instance, as all services together see it.
+/// A snapshot of one in-process instance, combined over all services.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct SeenInstance {
-    /// Its number.
+pub struct InstanceSnapshot {
+    /// The instance's number.
     pub number: u16,
-    /// Its data core.
+    /// The data core on which the instance runs.
     pub core: u16,
-    /// Its stage.
+    /// Whether the instance still serves, or how far its removal has got.
     pub stage: Stage,
-    /// Whether every service has introduction points on it.
+    /// Whether the instance has introduction points for every service that should have some on it.
     pub has_points: bool,
-    /// Whether its core drives a link to a relay, so that the core's thread has to stay.
+    /// Whether the instance's core runs a link (TLS connection) to a relay. The core's thread then
+    /// has to stay even if the instance is removed.
     pub drives_a_link: bool,
-    /// Whether it is in no descriptor that clients get.
-    pub is_unnamed: bool,
-    /// Whether no client of its own is left, and its points are closed.
+    /// Whether the descriptors that clients get no longer list the instance.
+    pub is_unpublished: bool,
+    /// Whether the instance has no client left, and its points are closed.
     pub is_empty: bool,
 }
 
-/// One change.
+/// One change to the instances. `Add` holds a core's number; the others hold an instance's number.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum TurboStep {
     /// Add an instance on this core.
     Add(u16),
-    /// Move this instance's share to the others.
+    /// Publish other instances' introduction points instead of this instance's.
     Drain(u16),
     /// Close this instance's introduction points.
     Leave(u16),
@@ -38,58 +44,63 @@ pub enum TurboStep {
     Remove(u16),
 }
 
-/// The changes that can be made now, where data cores share `cpus` CPUs.
-pub fn steps(wanted: u16, cpus: usize, seen: &[SeenInstance]) -> Vec<TurboStep> {
-    let mut serving: Vec<&SeenInstance> =
-        seen.iter().filter(|one| one.stage == Stage::Serves).collect();
-    let mut steps: Vec<TurboStep> = seen
+/// Returns the steps that can be taken now towards `wanted_count` serving instances. `cpus` is the
+/// number of CPUs on which the data cores run.
+pub fn steps(wanted_count: u16, cpus: usize, instances: &[InstanceSnapshot]) -> Vec<TurboStep> {
+    let mut serving: Vec<&InstanceSnapshot> =
+        instances.iter().filter(|instance| instance.stage == Stage::Serves).collect();
+    let mut steps: Vec<TurboStep> = instances
         .iter()
-        .filter_map(|one| match one.stage {
-            Stage::Drains if one.is_unnamed => Some(TurboStep::Leave(one.number)),
-            Stage::Leaves if one.is_empty => Some(TurboStep::Remove(one.number)),
+        .filter_map(|instance| match instance.stage {
+            Stage::Drains if instance.is_unpublished => Some(TurboStep::Leave(instance.number)),
+            Stage::Leaves if instance.is_empty => Some(TurboStep::Remove(instance.number)),
             _ => None,
         })
         .collect();
-    let mut taken: Vec<u16> = serving.iter().map(|one| one.core).collect();
-    // Drain the instances that cost clients and threads the least: without points, without a link,
-    // and then the newest.
-    serving.sort_by_key(|one| (one.has_points, one.drives_a_link, Reverse(one.number)));
-    let surplus = serving.len().saturating_sub(usize::from(wanted));
-    steps.extend(serving.iter().take(surplus).map(|one| TurboStep::Drain(one.number)));
-    // Additions come last: they need numbers and memory that removals free.
-    while taken.len() < usize::from(wanted) {
-        let Some(core) = next_core(&taken, cpus) else { break };
-        taken.push(core);
+    let mut used_cores: Vec<u16> = serving.iter().map(|instance| instance.core).collect();
+    // Drain first the instances without points, which no client misses. Next prefer those whose
+    // core has no link, so that its thread can end. Among equals, drain the highest number.
+    serving.sort_by_key(|instance| {
+        (instance.has_points, instance.drives_a_link, Reverse(instance.number))
+    });
+    let surplus = serving.len().saturating_sub(usize::from(wanted_count));
+    steps.extend(serving.iter().take(surplus).map(|instance| TurboStep::Drain(instance.number)));
+    // Additions come last, because they may need the instance numbers and the memory that removals
+    // free.
+    while used_cores.len() < usize::from(wanted_count) {
+        let Some(core) = next_core(&used_cores, cpus) else { break };
+        used_cores.push(core);
         steps.push(TurboStep::Add(core));
     }
     steps
 }
 
-/// The core for one more instance, beside those on the cores `taken`: one of its own, on the CPU
-/// that has the fewest.
-fn next_core(taken: &[u16], cpus: usize) -> Option<u16> {
+/// Chooses the data core for a new instance: a core that is not in `used_cores`, on the CPU that
+/// has the fewest instances. Returns `None` if all cores are used.
+fn next_core(used_cores: &[u16], cpus: usize) -> Option<u16> {
     let cpu = |core: u16| usize::from(core) % cpus.max(1);
-    let sharing = |core: u16| taken.iter().filter(|other| cpu(**other) == cpu(core)).count();
-    let free = (0..limits::INSTANCES_MAX).filter(|core| !taken.contains(core));
-    free.min_by_key(|core| (sharing(*core), *core))
+    let instances_on_cpu =
+        |core: u16| used_cores.iter().filter(|other| cpu(**other) == cpu(core)).count();
+    let free = (0..limits::INSTANCES_MAX).filter(|core| !used_cores.contains(core));
+    free.min_by_key(|core| (instances_on_cpu(*core), *core))
 }
 
 #[cfg(test)]
 mod tests {
     use rustbalance_types::stage::Stage;
 
-    use super::{SeenInstance, TurboStep, steps};
+    use super::{InstanceSnapshot, TurboStep, steps};
     use crate::limits;
 
     /// An instance that serves, on the core of its own number.
-    fn serving(number: u16) -> SeenInstance {
-        SeenInstance {
+    fn serving(number: u16) -> InstanceSnapshot {
+        InstanceSnapshot {
             number,
             core: number,
             stage: Stage::Serves,
             has_points: true,
             drives_a_link: false,
-            is_unnamed: false,
+            is_unpublished: false,
             is_empty: false,
         }
     }
@@ -108,8 +119,8 @@ mod tests {
 
     #[test]
     fn those_leave_first_that_cost_the_least() {
-        let without_points = SeenInstance { has_points: false, ..serving(0) };
-        let with_a_link = SeenInstance { drives_a_link: true, ..serving(3) };
+        let without_points = InstanceSnapshot { has_points: false, ..serving(0) };
+        let with_a_link = InstanceSnapshot { drives_a_link: true, ..serving(3) };
         let all = [without_points, serving(1), serving(2), with_a_link];
         let drain =
             |numbers: &[u16]| numbers.iter().map(|one| TurboStep::Drain(*one)).collect::<Vec<_>>();
@@ -119,13 +130,13 @@ mod tests {
 
     #[test]
     fn one_that_leaves_goes_step_by_step_and_another_may_come_in_its_place() {
-        let drains = SeenInstance { stage: Stage::Drains, ..serving(1) };
+        let drains = InstanceSnapshot { stage: Stage::Drains, ..serving(1) };
         assert_eq!(steps(1, 2, &[serving(0), drains]), []);
-        let unnamed = SeenInstance { is_unnamed: true, ..drains };
+        let unnamed = InstanceSnapshot { is_unpublished: true, ..drains };
         assert_eq!(steps(1, 2, &[serving(0), unnamed]), [TurboStep::Leave(1)]);
-        let leaves = SeenInstance { stage: Stage::Leaves, ..unnamed };
+        let leaves = InstanceSnapshot { stage: Stage::Leaves, ..unnamed };
         assert_eq!(steps(1, 2, &[serving(0), leaves]), [], "its clients go on");
-        let empty = SeenInstance { is_empty: true, ..leaves };
+        let empty = InstanceSnapshot { is_empty: true, ..leaves };
         assert_eq!(steps(1, 2, &[serving(0), empty]), [TurboStep::Remove(1)]);
         assert_eq!(steps(2, 2, &[serving(0), leaves]), [TurboStep::Add(1)], "on the same core");
     }

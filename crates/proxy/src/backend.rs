@@ -1,9 +1,10 @@
-//! One backend: how to connect to it, whether it can take streams, and its counters.
+//! One backend (a server behind a port of the service): how to connect to it, whether it can take
+//! streams, and its counters. A stream takes a [`BackendSlot`], and connects through it.
 //!
 //! | event | effect |
 //! |---|---|
-//! | `fall` health checks fail | the backend is marked down |
-//! | `rise` health checks pass | the backend is marked up again |
+//! | `fall` health checks in a row fail | the backend is marked down |
+//! | `rise` health checks in a row pass | the backend is marked up again |
 //! | a stream fails to connect | a back-off of 1 s begins |
 //! | the back-off ends | one stream, the *trial*, may try the backend |
 //! | the trial fails | the back-off doubles, up to 30 s |
@@ -27,7 +28,7 @@ use rustbalance_types::stream::{Apart, CircuitId};
 use crate::config::BackendAddress;
 use crate::limits;
 use crate::queue::Queue;
-use crate::reach::{Path, Reach, Way};
+use crate::reach::{Path, Reach, SocketKind};
 use crate::status::{BackendCommand, BackendState, BackendStatus};
 
 /// Milliseconds since the first call; never 0.
@@ -35,12 +36,12 @@ fn now_ms() -> u64 {
     time::uptime().as_millis() as u64 + 1
 }
 
-/// Why there is no connection.
+/// Why connecting to a backend failed.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum ConnectError {
     #[error("no answer in time")]
     Timeout,
-    /// This process has no file descriptor left.
+    /// This process or machine has run out of file descriptors, local ports or memory.
     #[error("no descriptor left: {0}")]
     Exhausted(#[source] io::Error),
     /// The backend or the kernel refused the connection.
@@ -69,7 +70,7 @@ pub(crate) struct Backend {
     /// The operator's last [`BackendCommand`].
     command: AtomicU8,
     /// The last health check's result, "ok" or the error; `None` without a check.
-    check: Mutex<Option<String>>,
+    last_check: Mutex<Option<String>>,
 }
 
 /// A connection slot at a backend; dropping it frees the slot.
@@ -77,15 +78,15 @@ pub(crate) struct BackendSlot {
     pub(crate) backend: Arc<Backend>,
     /// The streams that wait for a slot.
     queue: Arc<Queue>,
-    /// Set if this stream is the trial, the first after a back-off: the time until which other
-    /// streams skip the backend.
-    trial: Option<u64>,
+    /// Set only if this stream is the trial, the first stream after a back-off. Other streams skip
+    /// the backend until this time, in [`now_ms`].
+    trial_until_ms: Option<u64>,
 }
 
 impl Drop for BackendSlot {
     fn drop(&mut self) {
-        if let Some(until) = self.trial {
-            // The stream ended before the backend had answered: the next stream may try.
+        if let Some(until) = self.trial_until_ms {
+            // The trial ended before the backend had answered, so the next stream may try.
             self.backend.end_back_off(until);
         }
         self.backend.open.fetch_sub(1, Ordering::AcqRel);
@@ -95,15 +96,15 @@ impl Drop for BackendSlot {
 
 impl BackendSlot {
     /// Connect to the backend within `timeout`, for a stream of `circuit` to the virtual `port`.
-    /// `way` is the kind of socket that the stream needs.
+    /// `kind` is the kind of socket that the stream needs.
     pub(crate) async fn connect(
         &mut self,
-        way: Way,
+        kind: SocketKind,
         timeout: Duration,
         circuit: CircuitId,
         port: u16,
     ) -> Result<net::Stream, ConnectError> {
-        let connecting = self.backend.path.connect(way, circuit, port);
+        let connecting = self.backend.path.connect(kind, circuit, port);
         let connected = match runtime::timeout(timeout, connecting).await {
             Ok(Ok(connection)) => Ok(connection),
             Ok(Err(error)) if is_exhaustion(&error) => Err(ConnectError::Exhausted(error)),
@@ -112,14 +113,15 @@ impl BackendSlot {
         };
         match &connected {
             Ok(_) => self.backend.note_healthy(),
-            // A local lack of descriptors is not the backend's fault.
+            // A local lack of file descriptors is not the backend's fault.
             Err(ConnectError::Exhausted(_)) => {}
-            // Nor is an unresolved host name: the backend is up as soon as the name resolves.
+            // A host name that is not resolved yet starts no back-off either. The backend is up as
+            // soon as the name resolves.
             Err(_) if self.backend.path.is_unknown() => {}
-            Err(_) => self.backend.note_refused(self.trial.take().is_some()),
+            Err(_) => self.backend.note_refused(self.trial_until_ms.take().is_some()),
         }
         if connected.is_ok() {
-            self.trial = None;
+            self.trial_until_ms = None;
         } else {
             self.backend.failed_total.fetch_add(1, Ordering::Relaxed);
         }
@@ -128,7 +130,9 @@ impl BackendSlot {
 }
 
 impl Backend {
-    /// Creates a backend that counts as up.
+    /// Creates a backend that counts as up. `reach` gives access to backends that are not sockets:
+    /// in-process handlers and other onion services. `isolation` is the stream isolation token for
+    /// circuits to another onion service.
     pub(crate) fn new(address: BackendAddress, reach: &Reach, isolation: Apart) -> Backend {
         let path = Path::new(&address, reach, isolation);
         Backend {
@@ -141,7 +145,7 @@ impl Backend {
             checked_down: AtomicBool::new(false),
             up_since_ms: AtomicU64::new(0),
             command: AtomicU8::new(BackendCommand::Ready as u8),
-            check: Mutex::new(None),
+            last_check: Mutex::new(None),
         }
     }
 
@@ -199,26 +203,27 @@ impl Backend {
         last_resort: bool,
     ) -> Option<BackendSlot> {
         let open_max = connections_max.map_or(u64::MAX, u64::from);
-        let room = |open: u64| (open < open_max).then_some(open + 1);
-        self.open.fetch_update(Ordering::AcqRel, Ordering::Relaxed, room).ok()?;
+        let add_if_room = |open: u64| (open < open_max).then_some(open + 1);
+        self.open.fetch_update(Ordering::AcqRel, Ordering::Relaxed, add_if_room).ok()?;
         let (backend, queue) = (Arc::clone(self), Arc::clone(queue));
-        let mut slot = BackendSlot { backend, queue, trial: None };
+        let mut slot = BackendSlot { backend, queue, trial_until_ms: None };
         let until = self.back_off_until_ms.load(Ordering::Relaxed);
         if until != 0 && !last_resort {
-            slot.trial = Some(self.claim_trial(until)?);
+            slot.trial_until_ms = Some(self.claim_trial(until)?);
         }
         Some(slot)
     }
 
-    /// Make this stream the trial, if it is the first after the back-off. Returns the time until
-    /// which other streams skip the backend.
+    /// Makes the calling stream the trial, if the back-off that ends at `until` is over and no
+    /// other stream was faster. Returns the time until which other streams skip the backend.
     fn claim_trial(&self, until: u64) -> Option<u64> {
         let now = now_ms();
         let new_until = now + self.back_off_ms();
         (until <= now && self.replace_back_off(until, new_until)).then_some(new_until)
     }
 
-    /// Set a new end of the back-off, if the end is still `until`.
+    /// Moves the end of the back-off to `new_until`, if it is still `until`. Returns whether it was
+    /// moved.
     fn replace_back_off(&self, until: u64, new_until: u64) -> bool {
         let until_ms = &self.back_off_until_ms;
         until_ms.compare_exchange(until, new_until, Ordering::Relaxed, Ordering::Relaxed).is_ok()
@@ -229,8 +234,9 @@ impl Backend {
         self.replace_back_off(until, now_ms());
     }
 
-    /// Shorten the back-off to its initial length. Called when no backend of the port is up:
-    /// otherwise the first backend to recover would carry all streams for a long time.
+    /// Shortens the back-off to its initial length. Called when no backend of the port is up.
+    /// Without this, the first backend to recover would carry all streams while the others are
+    /// still in a long back-off.
     pub(crate) fn shorten_back_off(&self) {
         self.failed_in_a_row.fetch_min(1, Ordering::Relaxed);
         let soon = now_ms() + limits::BACKEND_ALL_OUT_MS_MAX;
@@ -243,8 +249,9 @@ impl Backend {
         (limits::BACKEND_ASIDE_MS_MIN << doublings).min(limits::BACKEND_ASIDE_MS_MAX)
     }
 
-    /// Record a refused stream. Only a trial lengthens the back-off: the failure of a concurrent
-    /// stream or of a last resort adds no information.
+    /// Records that a stream failed to connect. The first failure starts a back-off, and only a
+    /// failed trial lengthens it. Other failures add no information: such a stream began before the
+    /// back-off, or used the backend as a last resort.
     fn note_refused(&self, in_trial: bool) {
         if in_trial {
             self.failed_in_a_row.fetch_add(1, Ordering::Relaxed);
@@ -261,7 +268,7 @@ impl Backend {
 
     /// Record an accepted connection or a passed check: clears the refusals and the back-off.
     pub(crate) fn note_healthy(&self) {
-        // Both are reset: another core may have set only one of them.
+        // Reset both the count and the back-off: another core may have set only one of them so far.
         let failed = self.failed_in_a_row.swap(0, Ordering::Relaxed);
         if self.back_off_until_ms.swap(0, Ordering::Relaxed) != 0 || failed != 0 {
             self.up_since_ms.store(now_ms(), Ordering::Relaxed);
@@ -273,7 +280,7 @@ impl Backend {
         if result.is_ok() && !self.is_checked_down() {
             self.note_healthy();
         }
-        *self.check.lock().unwrap_or_else(PoisonError::into_inner) = Some(match result {
+        *self.last_check.lock().unwrap_or_else(PoisonError::into_inner) = Some(match result {
             Ok(()) => "ok".to_owned(),
             Err(error) => error.to_string(),
         });
@@ -281,7 +288,7 @@ impl Backend {
 
     /// Clear the results of health checks, because checks are no longer configured.
     pub(crate) fn forget_checks(&self) {
-        *self.check.lock().unwrap_or_else(PoisonError::into_inner) = None;
+        *self.last_check.lock().unwrap_or_else(PoisonError::into_inner) = None;
         self.checked_down.store(false, Ordering::Relaxed);
     }
 
@@ -291,7 +298,7 @@ impl Backend {
     }
 
     /// Record that health checks have marked the backend up or down.
-    pub(crate) fn set_checked(&self, up: bool) {
+    pub(crate) fn set_checked_up(&self, up: bool) {
         self.checked_down.store(!up, Ordering::Relaxed);
         if up {
             // Clear the refusals and the back-off.
@@ -314,14 +321,15 @@ impl Backend {
             },
             open: self.open_now(),
             failed_total: self.failed_total.load(Ordering::Relaxed),
-            check: self.check.lock().unwrap_or_else(PoisonError::into_inner).clone(),
+            check: self.last_check.lock().unwrap_or_else(PoisonError::into_inner).clone(),
             queued: 0,
             queue_refused_total: 0,
         }
     }
 }
 
-/// Whether the error is about this process or machine: no descriptor, no port, no memory.
+/// Whether the error means that this process or machine has run out of file descriptors, local
+/// ports or memory.
 pub(crate) fn is_exhaustion(error: &io::Error) -> bool {
     matches!(
         error.raw_os_error(),
@@ -341,7 +349,7 @@ mod tests {
     use crate::config::BackendAddress;
     use crate::limits::BACKEND_ASIDE_MS_MIN;
     use crate::queue::Queue;
-    use crate::reach::{Reach, Way};
+    use crate::reach::{Reach, SocketKind};
 
     /// A backend where nothing listens.
     fn dead() -> Arc<Backend> {
@@ -357,7 +365,10 @@ mod tests {
     /// Tries to connect, and expects a failure.
     async fn fail(place: &mut BackendSlot) {
         let circuit = CircuitId { instance: 0, serial: 1 };
-        place.connect(Way::Ring, Duration::from_secs(60), circuit, 80).await.expect_err("nothing");
+        place
+            .connect(SocketKind::Ring, Duration::from_secs(60), circuit, 80)
+            .await
+            .expect_err("nothing");
     }
 
     #[tokio::test]

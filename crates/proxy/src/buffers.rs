@@ -1,8 +1,8 @@
-//! Buffers that streams borrow while they hold bytes.
+//! Buffers that the proxy's streams borrow to copy bytes between a client and a backend.
 //!
-//! A direction of a stream takes a buffer to read into and gives it back once everything is
-//! written. An idle stream holds none: ten thousand idle connections cost no buffers. Each core
-//! keeps a few spare buffers: while streams come and go there is no lock and no allocation.
+//! Each direction of a stream takes a buffer to read into, and returns it once all its bytes are
+//! written. So an idle stream holds no buffer. Each core keeps a few returned buffers for reuse
+//! (the *spare* buffers), so taking a buffer needs no lock, and usually no allocation.
 
 use rustbalance_runtime::spare::Spare;
 
@@ -12,53 +12,53 @@ thread_local! {
     static SPARE: Spare<Box<[u8]>> = const { Spare::new(limits::RELAY_BUFFERS_SPARE_MAX) };
 }
 
-/// Drop those of the calling thread.
+/// Frees the spare buffers of the calling thread.
 pub fn drop_spare() {
     Spare::drop_all(&SPARE);
 }
 
-/// A borrowed buffer; goes back to the spare ones of the core that drops it.
+/// A borrowed buffer. The core that drops it keeps its memory as a spare buffer.
 pub(crate) struct Buffer {
-    /// [`limits::RELAY_BUFFER_BYTES`] of room.
+    /// The memory; [`limits::RELAY_BUFFER_BYTES`] long.
     bytes: Box<[u8]>,
-    /// Start of what is to be written.
+    /// The start of the bytes that are not written yet.
     start: usize,
-    /// End of what is to be written; never before `start`.
+    /// The end of the bytes that are not written yet; never before `start`.
     end: usize,
 }
 
 impl Buffer {
-    /// An empty buffer.
+    /// Returns an empty buffer: a spare one if this core has any, otherwise a new one.
     pub(crate) fn take() -> Buffer {
         let new = || vec![0; limits::RELAY_BUFFER_BYTES].into_boxed_slice();
         Buffer { bytes: Spare::take(&SPARE).unwrap_or_else(new), start: 0, end: 0 }
     }
 
-    /// One that holds these bytes, which fit.
-    pub(crate) fn holding(bytes: &[u8]) -> Buffer {
+    /// Returns a buffer with a copy of `bytes`, which must fit into it.
+    pub(crate) fn from_bytes(bytes: &[u8]) -> Buffer {
         let mut buffer = Buffer::take();
         buffer.room()[..bytes.len()].copy_from_slice(bytes);
         buffer.filled(bytes.len())
     }
 
-    /// Room to read into. It may hold bytes of other streams: read only what was filled.
+    /// Returns the whole memory, to read into. It may still contain the bytes of other streams.
     pub(crate) fn room(&mut self) -> &mut [u8] {
         &mut self.bytes
     }
 
-    /// Take note that `length` bytes were read into the room.
+    /// Records that `length` bytes were read into [`Buffer::room`].
     pub(crate) fn filled(mut self, length: usize) -> Buffer {
         (self.start, self.end) = (0, length.min(self.bytes.len()));
         self
     }
 
-    /// What is to be written.
-    pub(crate) fn waiting(&self) -> &[u8] {
+    /// Returns the bytes that are not written yet.
+    pub(crate) fn unwritten(&self) -> &[u8] {
         &self.bytes[self.start..self.end]
     }
 
-    /// Take note that `length` bytes were written; true while there are more.
-    pub(crate) fn wrote(&mut self, length: usize) -> bool {
+    /// Records that `length` bytes were written. Returns whether unwritten bytes remain.
+    pub(crate) fn advance(&mut self, length: usize) -> bool {
         self.start = self.end.min(self.start + length);
         self.start < self.end
     }
@@ -93,9 +93,9 @@ mod tests {
         let mut buffer = Buffer::take();
         buffer.room()[..4].copy_from_slice(b"tor!");
         let mut buffer = buffer.filled(4);
-        assert!(buffer.wrote(3));
-        assert_eq!(buffer.waiting(), b"!");
-        assert!(!buffer.wrote(1));
-        assert!(buffer.waiting().is_empty());
+        assert!(buffer.advance(3));
+        assert_eq!(buffer.unwritten(), b"!");
+        assert!(!buffer.advance(1));
+        assert!(buffer.unwritten().is_empty());
     }
 }

@@ -1,4 +1,5 @@
-//! The proxy's settings. `rustbalance-config` checks them.
+//! The proxy's settings: ports, backends, health checks, listeners and circuit limits. The crate
+//! `rustbalance-config` validates the values.
 
 use std::net::SocketAddr;
 use std::path::PathBuf;
@@ -21,12 +22,12 @@ pub enum BackendAddress {
     Unix(PathBuf),
     /// A unix stream socket in the abstract namespace (unix(7)), by its name without the zero byte.
     UnixAbstract(String),
-    /// A port of this machine's loopback addresses, of both families, without a look-up.
+    /// A port on `127.0.0.1` or `::1`. The name `localhost` is not looked up.
     Localhost {
         /// The port.
         port: u16,
     },
-    /// A handler of the program that embeds the library, by its name in
+    /// A backend inside the program that embeds the library, by its name in
     /// [`Handlers`](crate::handler::Handlers).
     Handler(String),
     /// A port of another onion service, reached through this process's own Tor stack.
@@ -46,7 +47,7 @@ pub enum BackendAddress {
 }
 
 impl BackendAddress {
-    /// Its text for a log line above debug level: without an onion address.
+    /// Returns the address as text for log lines above debug level: an onion address is redacted.
     #[doc(hidden)]
     pub fn in_log(&self) -> String {
         match self {
@@ -74,16 +75,16 @@ impl std::fmt::Display for BackendAddress {
 /// One backend of a port.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct BackendConfig {
-    /// Where it listens.
+    /// The address at which the backend listens.
     pub address: BackendAddress,
-    /// Its share of the streams, beside the weights of the others; from 1 to
+    /// The backend's share of the streams, relative to the other backends' weights; from 1 to
     /// [`limits::BACKEND_WEIGHT_MAX`].
     pub weight: u16,
-    /// Used only while no other backend is up.
+    /// Whether the backend is used only while no other backend is up.
     pub backup: bool,
-    /// Connections at a time, those that are being made included; `None`: no limit.
+    /// The maximum of simultaneous connections, including those being opened; `None`: no limit.
     pub connections_max: Option<u32>,
-    /// The verdict of the circuits whose streams it gets.
+    /// The class of circuits that the backend serves: normal, preferred or banned.
     pub lane: Verdict,
 }
 
@@ -99,23 +100,23 @@ impl From<BackendAddress> for BackendConfig {
     }
 }
 
-/// Which backend a new stream goes to.
+/// The method of choosing a backend for a new stream.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Balance {
-    /// Each in turn, as often as its weight says.
+    /// The backends take turns, in proportion to their weights.
     #[default]
     RoundRobin,
-    /// The one with the fewest connections for its weight.
+    /// The backend with the fewest connections relative to its weight.
     LeastConnections,
-    /// The better of two that are drawn by weight: nearly as even as the fewest connections, and
-    /// cheaper with many backends.
+    /// The less loaded of two backends that are drawn at random, by weight. This is nearly as even
+    /// as `LeastConnections`, and cheaper with many backends.
     RandomTwo,
-    /// The same one for all streams of a client's circuit, for as long as it is up.
+    /// All streams of a client's circuit go to the same backend, as long as that backend is up.
     Circuit,
 }
 
 impl Balance {
-    /// Every way, by its name in the configuration.
+    /// Every method, with its name in the configuration.
     pub const NAMES: [(&'static str, Balance); 4] = [
         ("round_robin", Balance::RoundRobin),
         ("least_connections", Balance::LeastConnections),
@@ -123,14 +124,15 @@ impl Balance {
         ("circuit", Balance::Circuit),
     ];
 
-    /// Its name in the configuration.
+    /// Returns the method's name in the configuration.
     pub fn name(self) -> &'static str {
-        let named = Balance::NAMES.iter().find(|(_, balance)| *balance == self);
-        named.map_or("round_robin", |(name, _)| name)
+        let entry = Balance::NAMES.iter().find(|(_, balance)| *balance == self);
+        entry.map_or("round_robin", |(name, _)| name)
     }
 }
 
-/// The header that goes before a client's first byte (HAProxy's proxy-protocol.txt).
+/// The version of the PROXY header that a backend gets before a client's first byte (HAProxy's
+/// proxy-protocol.txt).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ProxyProtocol {
     /// A line of text, as C tor's `HiddenServiceExportCircuitID haproxy` writes it.
@@ -139,14 +141,14 @@ pub enum ProxyProtocol {
     V2,
 }
 
-/// What a health check asks.
+/// The kind of a health check.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum CheckRequest {
-    /// Whether a connection is accepted.
+    /// The check passes if the backend accepts a connection.
     Tcp,
-    /// Whether `GET` is answered with a status from 200 to 399.
+    /// The check passes if the backend answers a `GET` with a status from 200 to 399.
     Http {
-        /// What is asked for; begins with `/`.
+        /// The path of the request; begins with `/`.
         path: String,
         /// The `Host` header.
         host: String,
@@ -158,17 +160,18 @@ pub enum CheckRequest {
 pub struct CheckConfig {
     /// The request that a backend gets.
     pub request: CheckRequest,
-    /// From the end of one check to the next, give or take a tenth.
+    /// The time from the end of one check to the start of the next. It varies by up to 10% at
+    /// random.
     pub interval: Duration,
     /// How long a backend may take to answer.
     pub timeout: Duration,
-    /// Good checks in a row after which a backend that was down is up.
+    /// The number of consecutive passed checks that mark a backend up again.
     pub rise: u32,
-    /// Bad checks in a row after which a backend that was up is down.
+    /// The number of consecutive failed checks that mark a backend down.
     pub fall: u32,
 }
 
-/// What serves the streams to a virtual port.
+/// The destination of the streams to a virtual port.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum PortTarget {
     /// Each stream goes to one of these backends, chosen by [`PortConfig::balance`].
@@ -183,15 +186,17 @@ impl PortTarget {
         PortTarget::Backends(addresses.into_iter().map(BackendConfig::from).collect())
     }
 
-    /// Whether `holds` is true for the address of one of its backends.
-    pub fn any(&self, holds: impl Fn(&BackendAddress) -> bool) -> bool {
+    /// Whether `predicate` is true for the address of any of the backends.
+    pub fn any(&self, predicate: impl Fn(&BackendAddress) -> bool) -> bool {
         match self {
-            PortTarget::Backends(backends) => backends.iter().any(|one| holds(&one.address)),
+            PortTarget::Backends(backends) => {
+                backends.iter().any(|backend| predicate(&backend.address))
+            }
             PortTarget::Hello => false,
         }
     }
 
-    /// Whether one of its backends is another onion service, and so a circuit away.
+    /// Whether any of the backends is another onion service, which is reached through Tor.
     #[doc(hidden)]
     pub fn is_far(&self) -> bool {
         self.any(|address| matches!(address, BackendAddress::Onion { .. }))
@@ -207,7 +212,8 @@ impl PortTarget {
     }
 }
 
-/// A virtual port, or a range of them, with its backends: a `[[service.port]]` of the file.
+/// A virtual port, or a range of them, with its backends: a `[[service.port]]` of the configuration
+/// file.
 ///
 /// Start from [`PortConfig::new`], then change fields.
 ///
@@ -223,15 +229,15 @@ pub struct PortConfig {
     pub virtual_first: u16,
     /// The last port; the same as the first for a single one.
     pub virtual_last: u16,
-    /// What serves its streams.
+    /// The destination of the port's streams.
     pub target: PortTarget,
     /// How long a backend may take to accept a connection.
     pub connect_timeout: Duration,
-    /// Which backend a new stream goes to.
+    /// The method of choosing a backend for a new stream.
     pub balance: Balance,
     /// Health checks; `None`: a backend is down only after it refuses a stream.
     pub check: Option<CheckConfig>,
-    /// Streams that may wait while every backend is at its connection limit.
+    /// The number of streams that may queue while every backend is at its connection limit.
     pub queue_max: u32,
     /// How long a stream may wait in that queue before it is refused.
     pub queue_timeout: Duration,
@@ -268,31 +274,32 @@ impl PortConfig {
     }
 }
 
-/// A listener.
+/// A listener: a socket on which other programs, such as C tor, bring clients to a service's
+/// backends.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ListenConfig {
-    /// Where: TCP or a unix socket.
+    /// The address to listen on: TCP or a unix socket.
     pub address: BackendAddress,
     /// The name of the service whose backends serve its clients.
     pub service: String,
-    /// The virtual port that its clients get; `None`: the one that the PROXY header names.
+    /// The virtual port whose backends serve the clients; `None`: the port in each PROXY header.
     pub virtual_port: Option<u16>,
     /// Whether each connection begins with a PROXY header, of either version.
     pub proxy_protocol: bool,
-    /// Connections that the kernel accepts ahead, for each core.
+    /// The `listen(2)` backlog of each core's socket.
     pub backlog: u32,
 }
 
-/// A rate and a burst.
+/// A rate limit, as a token bucket.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Rate {
-    /// In the long run, at least 1.
+    /// The sustained amount per second; at least 1.
     pub per_second: u64,
-    /// At once, after a while without any; at least 1.
+    /// The amount that may pass at once after a pause (the bucket's size); at least 1.
     pub burst: u64,
 }
 
-/// What follows when a circuit goes over a limit, or is banned.
+/// The action when a circuit exceeds a limit, or is banned.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum OverLimit {
     /// The stream ends.
@@ -302,23 +309,24 @@ pub enum OverLimit {
     Close,
 }
 
-/// What one client circuit may do.
+/// The limits of each client circuit. A limit of `None` does not apply.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct CircuitLimits {
-    /// Streams at a time.
+    /// The maximum of simultaneous streams.
     pub streams_max: Option<u32>,
-    /// New streams.
+    /// The rate limit for new streams.
     pub streams: Option<Rate>,
-    /// Bytes, both ways together.
+    /// The rate limit for bytes, of both directions together.
     pub bytes: Option<Rate>,
-    /// What follows when it goes over a limit.
+    /// The action when the circuit exceeds a limit.
     pub over: OverLimit,
-    /// Whether a stream to a port that is not served ends alone, without its circuit.
+    /// If `true`, a stream to a port that is not served is refused, and its circuit stays open. If
+    /// `false`, the circuit is closed.
     pub allow_unknown_ports: bool,
 }
 
 impl CircuitLimits {
-    /// Whether there is no limit.
+    /// Whether none of the limits is set.
     pub fn is_none(&self) -> bool {
         self.streams_max.is_none() && self.streams.is_none() && self.bytes.is_none()
     }

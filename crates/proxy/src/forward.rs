@@ -1,20 +1,22 @@
-//! Carries bytes between two kernel sockets: a client that came through a listener, and a backend.
+//! Carries bytes between two kernel sockets: that of a client which another program brought to one
+//! of our listeners, and that of a backend.
 //!
 //! ```text
 //!   low volume:   recv(2)   -> buffer -> send(2)
 //!   high volume:  splice(2) -> pipe   -> splice(2)    (no copy to user space)
 //! ```
 //!
-//! A direction begins with copies and switches to splice(2) when it fills several buffers in a row
-//! ([`limits::SPLICE_AFTER_FULL_BUFFERS`]); it returns to copies when fewer bytes arrive. The core
-//! lends buffers and pipes, and a stream holds them only while they contain bytes: an idle stream
-//! holds neither.
+//! Each direction of a stream reads from one socket (its *source*) and writes to the other (its
+//! *sink*). A direction begins by copying, and switches to splice(2) when it fills several buffers
+//! in a row ([`limits::SPLICE_AFTER_FULL_BUFFERS`]). It returns to copying when fewer bytes arrive.
+//! A stream borrows buffers and pipes only while they contain bytes, so an idle stream holds
+//! neither.
 //!
 //! **Closing.** Each direction ends independently (`shutdown(SHUT_WR)` is passed on). After one
-//! direction has ended, the other may be idle for at most `half_close`. A socket error, a timeout
-//! or an exceeded limit ends both directions. Undelivered bytes are then lost, and a socket whose
-//! incoming direction is still open is reset, so that a truncated answer or upload does not look
-//! complete.
+//! direction has ended, the other may be idle for at most the half-close timeout. A socket error, a
+//! timeout or an exceeded limit ends both directions, and undelivered bytes are lost. The sink of
+//! each direction that was still open is then reset, so that a truncated answer or upload does not
+//! look complete.
 //!
 //! **Idle timeout.** A stream is idle while neither socket accepts or delivers bytes. A whole
 //! answer may be in the kernel's send buffer while the client reads slowly, and a reset would
@@ -31,13 +33,13 @@ use socket2::SockRef;
 use crate::buffers::Buffer;
 use crate::circuit::Circuit;
 use crate::gate::GateRefusal;
-use crate::idle::{Idle, IdleTimeouts};
+use crate::idle::{IdleTimeouts, IdleTimer};
 use crate::limits;
 use crate::meter::Meter;
 use crate::pipes::LentPipe;
 use crate::stream::StreamOutcome;
 
-/// Which side failed.
+/// The socket of a direction on which an error occurred.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Side {
     Source,
@@ -52,7 +54,7 @@ enum ForwardPhase {
     Closed,
 }
 
-/// One direction.
+/// One direction of a stream.
 struct ForwardDirection {
     phase: ForwardPhase,
     /// Bytes that were received and not sent yet; never empty.
@@ -63,12 +65,12 @@ struct ForwardDirection {
     full_in_a_row: u8,
     /// Set once splice(2) has failed with `EINVAL`.
     never_splice: bool,
-    /// Whether the sink has taken bytes since the timer was last updated.
-    wrote: bool,
+    /// Whether bytes were sent to the sink since the idle timer was last updated.
+    has_sent: bool,
 }
 
 impl ForwardDirection {
-    /// A direction that begins with these bytes.
+    /// Creates a direction that sends the bytes in `held` first.
     fn new(held: Option<Buffer>) -> ForwardDirection {
         ForwardDirection {
             phase: ForwardPhase::Open,
@@ -76,18 +78,19 @@ impl ForwardDirection {
             pipe: None,
             full_in_a_row: 0,
             never_splice: false,
-            wrote: false,
+            has_sent: false,
         }
     }
 
-    /// Forward bytes; ready when the source has ended and the sink was shut down. If the other
-    /// direction has ended already, the shutdown is skipped: the connection closes right after.
+    /// Forward bytes, and add the number read from `source` to `received_bytes`. Ready when the
+    /// source has ended and the sink was shut down. If the other direction has ended already, the
+    /// shutdown is skipped, because the connection closes right after.
     fn poll(
         &mut self,
         cx: &mut Context<'_>,
         source: &KernelSocket,
         sink: &KernelSocket,
-        moved: &mut usize,
+        received_bytes: &mut usize,
         has_other_ended: bool,
     ) -> Poll<Result<(), Side>> {
         for _ in 0..limits::RELAY_TURNS_MAX {
@@ -95,39 +98,39 @@ impl ForwardDirection {
                 return Poll::Ready(Ok(()));
             }
             if let Some(held) = &mut self.held {
-                match ready!(sink.poll_send(cx, held.waiting())) {
-                    // `wrote` returns whether bytes remain.
-                    Ok(sent) if held.wrote(sent) => {}
+                match ready!(sink.poll_send(cx, held.unwritten())) {
+                    // `advance` returns whether bytes remain.
+                    Ok(sent) if held.advance(sent) => {}
                     Ok(_) => self.held = None,
                     Err(_) => return Poll::Ready(Err(Side::Sink)),
                 }
-                self.wrote = true;
+                self.has_sent = true;
                 continue;
             }
             if let Some(lent) = &mut self.pipe
                 && let Some(pipe) = lent.pipe()
-                && lent.holds > 0
+                && lent.filled_bytes > 0
             {
-                match ready!(sink.poll_splice_out(cx, pipe, lent.holds)) {
+                match ready!(sink.poll_splice_out(cx, pipe, lent.filled_bytes)) {
                     Ok(sent) => {
-                        lent.holds = lent.holds.saturating_sub(sent);
+                        lent.filled_bytes = lent.filled_bytes.saturating_sub(sent);
                         let is_low_volume = self.full_in_a_row < limits::SPLICE_AFTER_FULL_BUFFERS;
-                        if lent.holds == 0 && is_low_volume {
+                        if lent.filled_bytes == 0 && is_low_volume {
                             // The volume has dropped: release the pipe for other streams.
                             self.pipe = None;
                         }
                     }
                     Err(_) => return Poll::Ready(Err(Side::Sink)),
                 }
-                self.wrote = true;
+                self.has_sent = true;
                 continue;
             }
             let is_high_volume = self.full_in_a_row >= limits::SPLICE_AFTER_FULL_BUFFERS;
-            let taken = match is_high_volume && !self.never_splice {
+            let received = match is_high_volume && !self.never_splice {
                 true => ready!(self.poll_splice_in(cx, source))?,
                 false => Some(ready!(self.poll_receive(cx, source))?),
             };
-            match taken {
+            match received {
                 Some(0) => {
                     if !has_other_ended {
                         // An error is ignored here, and noticed when the sink is read.
@@ -135,7 +138,7 @@ impl ForwardDirection {
                     }
                     self.phase = ForwardPhase::Closed;
                 }
-                Some(length) => *moved += length,
+                Some(length) => *received_bytes += length,
                 None => {}
             }
         }
@@ -144,24 +147,26 @@ impl ForwardDirection {
         Poll::Pending
     }
 
+    /// Receive bytes into a buffer, and keep it in `held`. Returns their number; 0 at end of file.
     fn poll_receive(
         &mut self,
         cx: &mut Context<'_>,
         source: &KernelSocket,
     ) -> Poll<Result<usize, Side>> {
         let mut buffer = Buffer::take();
-        let room = buffer.room().len();
+        let capacity = buffer.room().len();
         let received = ready!(source.poll_receive(cx, buffer.room()));
         let length = received.map_err(|_| Side::Source)?;
-        self.full_in_a_row = if length == room { self.full_in_a_row.saturating_add(1) } else { 0 };
+        self.full_in_a_row =
+            if length == capacity { self.full_in_a_row.saturating_add(1) } else { 0 };
         if length > 0 {
             self.held = Some(buffer.filled(length));
         }
         Poll::Ready(Ok(length))
     }
 
-    /// Splice received bytes into a pipe. `None` if splicing is not possible: the caller then
-    /// copies.
+    /// Splice received bytes into a pipe, and return their number. Returns `None` if splicing is
+    /// not possible: the caller then copies.
     fn poll_splice_in(
         &mut self,
         cx: &mut Context<'_>,
@@ -179,7 +184,7 @@ impl ForwardDirection {
         };
         match &spliced {
             Poll::Ready(Ok(length)) => {
-                self.pipe.iter_mut().for_each(|lent| lent.holds = *length);
+                self.pipe.iter_mut().for_each(|lent| lent.filled_bytes = *length);
                 if *length < limits::RELAY_BUFFER_BYTES {
                     self.full_in_a_row = 0;
                 }
@@ -202,16 +207,16 @@ impl ForwardDirection {
 struct Forward {
     client: KernelSocket,
     backend: KernelSocket,
-    /// From the client.
+    /// From the client to the backend.
     inward: ForwardDirection,
-    /// To the client.
+    /// From the backend to the client.
     outward: ForwardDirection,
     meter: Meter,
     timeouts: IdleTimeouts,
     /// Whether one direction has ended.
     is_half_closed: bool,
     /// The idle timer; `None` without an idle timeout.
-    idle: Option<Idle>,
+    idle: Option<IdleTimer>,
     /// Unsent bytes of the client's and the backend's socket when the timeout last expired; `None`
     /// if bytes were forwarded since.
     unsent: Option<[usize; 2]>,
@@ -219,7 +224,8 @@ struct Forward {
     closes_circuit: bool,
 }
 
-/// Carry bytes both ways until both sides are done. The backend gets `preface` first.
+/// Carry bytes both ways until both sides are done. The backend gets `preface` (a PROXY header)
+/// first.
 pub(crate) async fn forward(
     client: KernelSocket,
     circuit: &Circuit,
@@ -236,7 +242,7 @@ pub(crate) async fn forward(
         meter,
         timeouts,
         is_half_closed: false,
-        idle: timeouts.idle.map(Idle::new),
+        idle: timeouts.idle.map(IdleTimer::new),
         unsent: None,
         closes_circuit: false,
     };
@@ -276,8 +282,8 @@ impl Forward {
                 self.meter.add_in(from_client).and(self.meter.add_out(to_client))
             }
         };
-        if let Err(GateRefusal { close }) = metered {
-            self.closes_circuit = close;
+        if let Err(GateRefusal { closes_circuit }) = metered {
+            self.closes_circuit = closes_circuit;
             return Poll::Ready(StreamOutcome::OverLimit);
         }
         match (inward, outward) {
@@ -296,24 +302,24 @@ impl Forward {
             _ => {}
         }
         // Clear both flags; a short-circuiting `||` would leave one set.
-        let wrote = [&mut self.inward, &mut self.outward]
-            .map(|direction| std::mem::take(&mut direction.wrote));
-        self.poll_timer(cx, from_client + to_client > 0 || wrote.contains(&true))
+        let has_sent = [&mut self.inward, &mut self.outward]
+            .map(|direction| std::mem::take(&mut direction.has_sent));
+        self.poll_timer(cx, from_client + to_client > 0 || has_sent.contains(&true))
     }
 
     /// Ready when the stream has been idle for too long.
-    fn poll_timer(&mut self, cx: &mut Context<'_>, moved: bool) -> Poll<StreamOutcome> {
+    fn poll_timer(&mut self, cx: &mut Context<'_>, has_transferred: bool) -> Poll<StreamOutcome> {
         let is_half_closed =
             (self.inward.phase, self.outward.phase) != (ForwardPhase::Open, ForwardPhase::Open);
         if is_half_closed && !self.is_half_closed {
             // The half-close timeout starts here.
             self.is_half_closed = true;
-            self.idle = Some(Idle::new(self.timeouts.half_close));
+            self.idle = Some(IdleTimer::new(self.timeouts.half_close));
             self.unsent = None;
         }
         let Some(idle) = &mut self.idle else { return Poll::Pending };
-        if moved {
-            idle.note();
+        if has_transferred {
+            idle.restart();
             self.unsent = None;
         }
         loop {
@@ -323,13 +329,13 @@ impl Forward {
                 return Poll::Ready(StreamOutcome::Idle);
             }
             self.unsent = Some(now);
-            idle.note();
+            idle.restart();
         }
     }
 }
 
-/// Whether a send buffer has shrunk since the last check; at the first check, whether any bytes are
-/// unsent.
+/// Whether either socket has fewer unsent bytes than at the last check. At the first check
+/// (`before` is `None`), whether either has any unsent bytes.
 fn may_have_shrunk(before: Option<[usize; 2]>, now: [usize; 2]) -> bool {
     match before {
         Some(before) => before.iter().zip(now).any(|(before, now)| now < *before),

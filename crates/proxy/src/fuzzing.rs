@@ -11,31 +11,34 @@ use crate::proxy_protocol::read::{Extent, extent, parse};
 
 /// Parses `data` as the first bytes of a connection to a listener that expects a PROXY header.
 pub fn proxy_header(data: &[u8]) -> bool {
-    let found = extent(data);
-    let end = match found {
+    let length = extent(data);
+    let end = match length {
         Ok(Extent::Whole(end)) => end,
         Ok(Extent::Partial) => {
             assert!(data.len() < PROXY_HEADER_BYTES_MAX);
             return false;
         }
         Err(_) => {
-            assert_eq!(extent(&[data, b" 1 2\r\n"].concat()), found, "more bytes mend a header");
+            // Further bytes must not change the error.
+            assert_eq!(extent(&[data, b" 1 2\r\n"].concat()), length, "more bytes mend a header");
             return false;
         }
     };
     assert!(end <= data.len() && end <= PROXY_HEADER_BYTES_MAX);
-    assert_eq!(extent(&data[..end]), found, "the bytes behind a header count");
+    // The bytes after the header must not matter, and each shorter prefix must be incomplete.
+    assert_eq!(extent(&data[..end]), length, "the bytes behind a header count");
     assert!((0..end).all(|cut| extent(&data[..cut]) == Ok(Extent::Partial)));
-    let facts = match parse(&data[..end]) {
-        Ok(facts) => facts,
+    let fields = match parse(&data[..end]) {
+        Ok(fields) => fields,
         Err(error) => {
             assert!(!error.to_string().contains(char::is_control), "{error:?}");
             return false;
         }
     };
-    if let (Some(circuit), Some(port)) = (facts.circuit, facts.port) {
+    // A header that is written from the parsed fields must parse to the same fields.
+    if let (Some(circuit), Some(port)) = (fields.circuit, fields.port) {
         for version in [ProxyProtocol::V1, ProxyProtocol::V2] {
-            assert_eq!(parse(&header(version, circuit, port)).as_ref(), Ok(&facts));
+            assert_eq!(parse(&header(version, circuit, port)).as_ref(), Ok(&fields));
         }
     }
     true
@@ -43,10 +46,10 @@ pub fn proxy_header(data: &[u8]) -> bool {
 
 /// Parses `data` as a backend's answer to an HTTP health check.
 pub fn health_answer(data: &[u8]) -> bool {
-    let whole = read_status([data]);
+    let unsplit = read_status([data]);
     let split = read_status(data.chunks(1 + data.len() % 7));
-    assert_eq!(split, whole, "the split changes the verdict");
-    match whole {
+    assert_eq!(split, unsplit, "the split changes the verdict");
+    match unsplit {
         Ok(Some(status)) => {
             assert!(status == 101 || (200..=999).contains(&status), "{status} is not final");
             let digits = status.to_string();
@@ -60,14 +63,14 @@ pub fn health_answer(data: &[u8]) -> bool {
         Ok(None) => {}
         Err(error) => assert!(error == AnswerError::NotHttp || data.len() > CHECK_HEAD_BYTES_MAX),
     }
-    matches!(whole, Ok(Some(_)))
+    matches!(unsplit, Ok(Some(_)))
 }
 
 /// Returns the status code or the error for an answer that arrives in these pieces; `None` if the
 /// answer is incomplete.
 fn read_status<'a>(pieces: impl IntoIterator<Item = &'a [u8]>) -> Result<Option<u16>, AnswerError> {
     let mut reader = ResponseReader::default();
-    pieces.into_iter().find_map(|piece| reader.take(piece).transpose()).transpose()
+    pieces.into_iter().find_map(|piece| reader.feed(piece).transpose()).transpose()
 }
 
 #[cfg(test)]
@@ -113,8 +116,8 @@ mod tests {
             for version in [ProxyProtocol::V1, ProxyProtocol::V2] {
                 let written = header(version, circuit, port);
                 assert_eq!(extent(&written), Ok(Extent::Whole(written.len())));
-                let facts = parse(&written).expect("a written header parses");
-                assert_eq!((facts.circuit, facts.port), (Some(circuit), Some(port)));
+                let fields = parse(&written).expect("a written header parses");
+                assert_eq!((fields.circuit, fields.port), (Some(circuit), Some(port)));
             }
         }
     }

@@ -1,22 +1,22 @@
-//! The limits of a client's circuit (streams at a time, streams a second, bytes a second) and its
-//! verdict, preferred or banned.
+//! Enforces the limits of each client circuit: simultaneous streams, new streams per second, and
+//! bytes per second. Also stores each circuit's *verdict*: the class (normal, preferred or banned)
+//! that the operator or the embedding program has given it. A [`Gate`] is this state for one
+//! circuit, and [`Gates`] is the table of a service's gates. The proxy consults it for each stream.
 //!
 //! ```text
-//!   new stream --> Gates::enter --pass--> backends of its verdict --> all bytes: Pass::note
-//!                       '-- banned, or over a limit: END, or the circuit closes
+//!   new stream --> Gates::enter --> StreamPermit, which counts the stream's bytes
+//!                       '--> GateRefusal: the stream gets an END, or the circuit closes
 //! ```
 //!
-//! A circuit is known only while there is something to remember of it. A circuit without limits
-//! and verdict costs neither time nor memory; a circuit that closes is forgotten, with its verdict.
+//! Without limits and verdicts the table is not used, so it costs neither time nor memory. When a
+//! circuit closes, its gate and its verdict are removed.
 //!
-//! **When the table is full**, circuits are forgotten in this order, the oldest first within each
-//! step: those of which nothing holds any more; those without open streams that have used some of a
-//! rate; preferred ones without open streams; those with open streams. A ban that holds is never
-//! forgotten. Where there are only bans, new circuits share one allowance as if they were one
-//! circuit: they are neither refused nor unlimited. All of it is counted.
+//! **When the table is full**, gates are evicted in the order of [`GateValue`], and among equals
+//! the least recently used first. A gate with an active ban is never evicted. If only such gates
+//! are left, new circuits share one gate as if they were one circuit, so they are neither refused
+//! nor unlimited. The status counts both evictions and uses of a shared gate.
 //!
-//! A rate is kept as one number (GCRA, ITU-T I.371: the time at which everything so far would have
-//! been allowed), so bytes are counted without a lock.
+//! Each rate limit is a single atomic number (GCRA, ITU-T I.371), so counting bytes takes no lock.
 
 use std::collections::HashMap;
 use std::hash::{BuildHasher as _, RandomState};
@@ -36,58 +36,62 @@ fn now_us() -> u64 {
     time::uptime().as_micros() as u64 + 1
 }
 
-/// How much of a rate has been used.
+/// A token bucket for one rate limit.
 #[derive(Debug, Default)]
 struct Bucket {
-    /// When everything so far would have been allowed, in [`now_us`].
-    allowed_at_us: AtomicU64,
+    /// The time at which the bucket is full again, in [`now_us`]: GCRA's theoretical arrival time.
+    full_at_us: AtomicU64,
 }
 
 impl Bucket {
-    /// Take this amount; `false` when it is more than there is. With `anyway` it is taken all the
-    /// same: the bytes have already passed.
-    fn take(&self, amount: u64, rate: Rate, now: u64, anyway: bool) -> bool {
+    /// Takes `amount` tokens; returns `false` if the bucket has fewer. With `allow_debt` they are
+    /// taken even then, which suits bytes that have already been transferred.
+    fn take(&self, amount: u64, rate: Rate, now: u64, allow_debt: bool) -> bool {
         let microseconds = |amount: u64| amount.saturating_mul(1_000_000) / rate.per_second.max(1);
-        let (cost, most) = (microseconds(amount), microseconds(rate.burst));
-        let mut within = false;
-        let _ = self.allowed_at_us.fetch_update(Ordering::Relaxed, Ordering::Relaxed, |at| {
-            let then = at.max(now).saturating_add(cost);
-            within = then - now <= most;
-            (within || anyway).then_some(then)
+        let (cost_us, burst_us) = (microseconds(amount), microseconds(rate.burst));
+        let mut is_allowed = false;
+        let _ = self.full_at_us.fetch_update(Ordering::Relaxed, Ordering::Relaxed, |at| {
+            let full_at = at.max(now).saturating_add(cost_us);
+            is_allowed = full_at - now <= burst_us;
+            (is_allowed || allow_debt).then_some(full_at)
         });
-        within
+        is_allowed
     }
 
-    /// Whether nothing of it is used.
+    /// Whether the bucket has all its tokens.
     fn is_full(&self, now: u64) -> bool {
-        self.allowed_at_us.load(Ordering::Relaxed) <= now
+        self.full_at_us.load(Ordering::Relaxed) <= now
     }
 }
 
-/// What is remembered of one circuit.
+/// The verdict of one circuit, and its use of the limits.
 #[derive(Debug, Default)]
 struct Gate {
-    /// Its [`Verdict`].
+    /// The circuit's [`Verdict`].
     verdict: AtomicU8,
-    /// Until when that holds, in [`now_us`].
+    /// When the verdict expires, in [`now_us`].
     verdict_until_us: AtomicU64,
-    open: AtomicU32,
-    /// New streams.
+    open_streams: AtomicU32,
+    /// Limits the rate of new streams.
     streams: Bucket,
-    /// Bytes both ways.
+    /// Limits the rate of bytes, of both directions together.
     bytes: Bucket,
-    /// When its last stream began or its verdict was last set, in [`now_us`].
-    touched_us: AtomicU64,
+    /// When the circuit last began a stream or got a verdict, in [`now_us`].
+    last_used_us: AtomicU64,
 }
 
-/// What is lost when a circuit is forgotten, in rising order of value.
+/// The most valuable information that evicting a gate would lose, in rising order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-enum Worth {
+enum GateValue {
+    /// The gate is the same as a new one.
     Nothing,
-    /// What it has used of a rate.
-    Rate,
+    /// The tokens that the circuit has taken from its buckets.
+    UsedTokens,
+    /// The verdict "preferred".
     Preference,
-    Open,
+    /// The count of the circuit's open streams.
+    OpenStreams,
+    /// The verdict "banned".
     Ban,
 }
 
@@ -95,123 +99,132 @@ impl Gate {
     fn verdict(&self, now: u64) -> Verdict {
         match self.verdict.load(Ordering::Relaxed) {
             _ if self.verdict_until_us.load(Ordering::Relaxed) <= now => Verdict::Normal,
-            said if said == Verdict::Preferred as u8 => Verdict::Preferred,
-            said if said == Verdict::Banned as u8 => Verdict::Banned,
+            stored if stored == Verdict::Preferred as u8 => Verdict::Preferred,
+            stored if stored == Verdict::Banned as u8 => Verdict::Banned,
             _ => Verdict::Normal,
         }
     }
 
-    /// What is lost when it is forgotten.
-    fn worth(&self, now: u64) -> Worth {
+    /// Returns the most valuable information in this gate.
+    fn value(&self, now: u64) -> GateValue {
         match self.verdict(now) {
-            Verdict::Banned => Worth::Ban,
-            _ if self.open.load(Ordering::Relaxed) > 0 => Worth::Open,
-            Verdict::Preferred => Worth::Preference,
+            Verdict::Banned => GateValue::Ban,
+            _ if self.open_streams.load(Ordering::Relaxed) > 0 => GateValue::OpenStreams,
+            Verdict::Preferred => GateValue::Preference,
             Verdict::Normal if self.streams.is_full(now) && self.bytes.is_full(now) => {
-                Worth::Nothing
+                GateValue::Nothing
             }
-            Verdict::Normal => Worth::Rate,
+            Verdict::Normal => GateValue::UsedTokens,
         }
     }
 }
 
-/// Some of the circuits.
+/// The part of the table that is behind one lock.
 #[derive(Debug, Default)]
 struct Shard {
-    /// The known circuits. Of some of them nothing is remembered any more.
+    /// The gates, including those of [`GateValue::Nothing`] that no sweep has removed yet.
     gates: HashMap<CircuitId, Arc<Gate>>,
-    /// The number of circuits at which those of no value are removed.
+    /// The number of gates at which the next sweep removes those of [`GateValue::Nothing`].
     sweep_at: usize,
-    /// Until when no search for room is made, in [`now_us`]: there were only bans.
+    /// Until this time, in [`now_us`], no sweep or eviction is tried, because the last attempt
+    /// found only banned circuits.
     only_bans_until_us: u64,
-    /// The gate of all circuits that cannot be remembered.
+    /// The gate that circuits share when the shard has no room for them.
     shared: Arc<Gate>,
 }
 
-/// The answer of [`Shard::remember`].
-struct Remembered {
+/// The result of [`Shard::get_or_insert`].
+struct GateLookup {
     gate: Arc<Gate>,
     /// Whether the gate is the circuit's own, and not the shared one.
-    own: bool,
-    /// Circuits that were forgotten to make room.
-    forgotten: usize,
+    is_own_gate: bool,
+    /// The number of gates that were evicted to make room.
+    evicted: usize,
 }
 
 impl Shard {
-    /// The gate of a circuit, added if there was none.
-    fn remember(&mut self, circuit: CircuitId, now: u64) -> Remembered {
+    /// Returns the circuit's gate, and inserts one if needed. Returns the shared gate if no room
+    /// can be made.
+    fn get_or_insert(&mut self, circuit: CircuitId, now: u64) -> GateLookup {
         if let Some(gate) = self.gates.get(&circuit) {
-            gate.touched_us.store(now, Ordering::Relaxed);
-            return Remembered { gate: Arc::clone(gate), own: true, forgotten: 0 };
+            gate.last_used_us.store(now, Ordering::Relaxed);
+            return GateLookup { gate: Arc::clone(gate), is_own_gate: true, evicted: 0 };
         }
-        let may_search = now >= self.only_bans_until_us;
-        if self.gates.len() >= self.sweep_at && may_search {
-            // A gate that another thread has just taken stays: that thread is about to write to it.
-            self.gates
-                .retain(|_, gate| gate.worth(now) > Worth::Nothing || Arc::strong_count(gate) > 1);
+        let may_scan = now >= self.only_bans_until_us;
+        if self.gates.len() >= self.sweep_at && may_scan {
+            // Keep a gate that another thread has just looked up: that thread is about to write to
+            // it.
+            self.gates.retain(|_, gate| {
+                gate.value(now) > GateValue::Nothing || Arc::strong_count(gate) > 1
+            });
             self.sweep_at = (2 * self.gates.len()).clamp(SWEEP_MIN, SHARD_MAX);
         }
-        let is_full = self.gates.len() >= SHARD_MAX && may_search;
-        let forgotten = if is_full { self.make_room(now) } else { 0 };
+        let is_full = self.gates.len() >= SHARD_MAX && may_scan;
+        let evicted = if is_full { self.evict(now) } else { 0 };
         if self.gates.len() >= SHARD_MAX {
             if is_full {
-                self.only_bans_until_us = now + SEARCH_US;
+                self.only_bans_until_us = now + EVICT_RETRY_US;
             }
-            return Remembered { gate: Arc::clone(&self.shared), own: false, forgotten };
+            return GateLookup { gate: Arc::clone(&self.shared), is_own_gate: false, evicted };
         }
         let gate = Arc::<Gate>::default();
-        gate.touched_us.store(now, Ordering::Relaxed);
+        gate.last_used_us.store(now, Ordering::Relaxed);
         self.gates.insert(circuit, Arc::clone(&gate));
-        Remembered { gate, own: true, forgotten }
+        GateLookup { gate, is_own_gate: true, evicted }
     }
 
-    /// Forget the circuits of the least value, the oldest of these first; gives how many.
-    fn make_room(&mut self, now: u64) -> usize {
-        let worth = |(circuit, gate): (&CircuitId, &Arc<Gate>)| {
-            let (worth, touched) = (gate.worth(now), gate.touched_us.load(Ordering::Relaxed));
-            (worth < Worth::Ban).then_some((worth, touched, *circuit))
+    /// Evicts the gates of the lowest value, the least recently used first. Returns their number.
+    fn evict(&mut self, now: u64) -> usize {
+        let candidate = |(circuit, gate): (&CircuitId, &Arc<Gate>)| {
+            let value = gate.value(now);
+            let last_used = gate.last_used_us.load(Ordering::Relaxed);
+            (value < GateValue::Ban).then_some((value, last_used, *circuit))
         };
-        let mut all: Vec<_> = self.gates.iter().filter_map(worth).collect();
-        // Several at once: each search goes over all of them.
-        let count = all.len().min(SHARD_MAX / FORGET_ONE_OF);
-        if count < all.len() {
-            all.select_nth_unstable(count);
+        let mut candidates: Vec<_> = self.gates.iter().filter_map(candidate).collect();
+        // Evict several at once, because each eviction scans the whole shard.
+        let count = candidates.len().min(SHARD_MAX / EVICT_DIVISOR);
+        if count < candidates.len() {
+            candidates.select_nth_unstable(count);
         }
-        for (_, _, circuit) in &all[..count] {
+        for (_, _, circuit) in &candidates[..count] {
             self.gates.remove(circuit);
         }
         count
     }
 }
 
-/// Circuits are spread over this many locks, each held for one search.
+/// The number of shards, each with its own lock.
 const SHARDS: usize = 32;
-/// With fewer circuits a shard is not swept.
+/// A shard with fewer gates than this is not swept.
 const SWEEP_MIN: usize = 64;
-/// Circuits that one shard may remember.
+/// The most gates in one shard.
 const SHARD_MAX: usize = limits::GATES_MAX / SHARDS;
-/// Time from a search for room that was in vain to the next one: each goes over a whole shard, and
-/// a flood of new circuits would pay for one each.
-const SEARCH_US: u64 = 100_000;
-/// One in this many is forgotten at a time when room is needed.
-const FORGET_ONE_OF: usize = 16;
+/// The pause after an eviction that freed nothing. Without it, each new circuit of a flood would
+/// cause a scan of a whole shard.
+const EVICT_RETRY_US: u64 = 100_000;
+/// An eviction removes up to `SHARD_MAX` divided by this number of gates.
+const EVICT_DIVISOR: usize = 16;
 
-/// Why a stream is not served.
+/// A stream is refused or ended: its circuit exceeds a limit, is banned, or asks for a port that is
+/// not served.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct GateRefusal {
-    pub(crate) close: bool,
+    /// Whether the whole circuit must be closed, and not only the stream.
+    pub(crate) closes_circuit: bool,
 }
 
-/// The circuits of one service.
+/// The gates of all circuits of one service, and the limits that apply to them.
 #[derive(Debug)]
 pub(crate) struct Gates {
     limits: RwLock<Arc<CircuitLimits>>,
-    /// Verdicts that were set so far: while there are none, and no limits, no circuit is looked up.
+    /// The number of verdicts that were ever set. While it is 0 and there are no limits, the table
+    /// is skipped.
     verdicts_total: AtomicU64,
-    /// The circuits, in parts that are locked apart.
+    /// The table, split into parts with separate locks.
     shards: [Mutex<Shard>; SHARDS],
     /// Chooses the shard of a circuit.
     hasher: RandomState,
+    /// [`CircuitsStatus`] describes this counter and those below it.
     refused_streams_total: AtomicU64,
     refused_rate_total: AtomicU64,
     refused_banned_total: AtomicU64,
@@ -222,7 +235,7 @@ pub(crate) struct Gates {
 }
 
 impl Gates {
-    /// With these limits, and without verdicts.
+    /// Creates an empty table with these limits.
     pub(crate) fn new(limits: CircuitLimits) -> Arc<Gates> {
         Arc::new(Gates {
             limits: RwLock::new(Arc::new(limits)),
@@ -252,27 +265,28 @@ impl Gates {
         self.limits().over == OverLimit::Close
     }
 
-    /// A circuit has asked for a port that is not served: says whether the circuit closes.
-    pub(crate) fn unknown_port(&self) -> GateRefusal {
+    /// Counts a request for a port that is not served, and returns how to refuse it.
+    pub(crate) fn refuse_unknown_port(&self) -> GateRefusal {
         self.unknown_ports_total.fetch_add(1, Ordering::Relaxed);
-        GateRefusal { close: !self.limits().allow_unknown_ports }
+        GateRefusal { closes_circuit: !self.limits().allow_unknown_ports }
     }
 
     fn shard(&self, circuit: CircuitId) -> MutexGuard<'_, Shard> {
-        let at = self.hasher.hash_one(circuit) as usize % SHARDS;
-        self.shards[at].lock().unwrap_or_else(PoisonError::into_inner)
+        let index = self.hasher.hash_one(circuit) as usize % SHARDS;
+        self.shards[index].lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// The gate of a circuit, and whether it is the circuit's own.
-    fn remember(&self, circuit: CircuitId, now: u64) -> (Arc<Gate>, bool) {
-        let Remembered { gate, own, forgotten } = self.shard(circuit).remember(circuit, now);
-        self.forgotten_total.fetch_add(forgotten as u64, Ordering::Relaxed);
-        self.not_remembered_total.fetch_add(u64::from(!own), Ordering::Relaxed);
-        (gate, own)
+    /// Returns the circuit's gate, and `false` if that is a shared gate instead of its own.
+    fn get_or_insert(&self, circuit: CircuitId, now: u64) -> (Arc<Gate>, bool) {
+        let GateLookup { gate, is_own_gate, evicted } =
+            self.shard(circuit).get_or_insert(circuit, now);
+        self.forgotten_total.fetch_add(evicted as u64, Ordering::Relaxed);
+        self.not_remembered_total.fetch_add(u64::from(!is_own_gate), Ordering::Relaxed);
+        (gate, is_own_gate)
     }
 
-    /// Set the verdict on a circuit for this time; `false` when only bans are remembered, so that
-    /// no circuit can be forgotten for it.
+    /// Sets the verdict on a circuit for `lifetime`. Returns `false` if the circuit's shard is full
+    /// of banned circuits, which cannot be evicted.
     pub(crate) fn set_verdict(
         &self,
         circuit: CircuitId,
@@ -280,8 +294,8 @@ impl Gates {
         lifetime: Duration,
     ) -> bool {
         let now = now_us();
-        let (gate, own) = self.remember(circuit, now);
-        if !own {
+        let (gate, is_own_gate) = self.get_or_insert(circuit, now);
+        if !is_own_gate {
             return false;
         }
         let lifetime = u64::try_from(lifetime.as_micros()).unwrap_or(u64::MAX);
@@ -291,8 +305,8 @@ impl Gates {
         true
     }
 
-    /// A circuit has closed: what is remembered of it is dropped. Its streams that are still open
-    /// are counted in the gate that they hold.
+    /// Removes the gate of a circuit that has closed. Streams that are still open keep using that
+    /// gate.
     pub(crate) fn forget(&self, circuit: CircuitId) {
         if self.verdicts_total.load(Ordering::Relaxed) > 0 || !self.limits().is_none() {
             self.shard(circuit).gates.remove(&circuit);
@@ -307,36 +321,36 @@ impl Gates {
         shard.gates.get(&circuit).map_or(Verdict::Normal, |gate| gate.verdict(now_us()))
     }
 
-    /// A circuit begins a stream. `banned_are_served` says whether there is a backend for banned
-    /// circuits.
+    /// Admits a new stream of `circuit`. `banned_are_served` is whether the stream's port has a
+    /// backend for banned circuits.
     ///
     /// # Errors
-    /// [`GateRefusal`] when it may not.
+    /// [`GateRefusal`] if the circuit exceeds a limit, or is banned and not served.
     pub(crate) fn enter(
         self: &Arc<Gates>,
         circuit: CircuitId,
         banned_are_served: bool,
-    ) -> Result<Pass, GateRefusal> {
+    ) -> Result<StreamPermit, GateRefusal> {
         let limits = self.limits();
         if limits.is_none() && (banned_are_served || self.verdict(circuit) != Verdict::Banned) {
-            return Ok(Pass(None));
+            return Ok(StreamPermit(None));
         }
         let now = now_us();
-        let (gate, _) = self.remember(circuit, now);
-        let open = gate.open.fetch_add(1, Ordering::Relaxed);
-        let known = StreamEntry { gate, gates: Arc::clone(self), limits };
-        if known.gate.verdict(now) == Verdict::Banned && !banned_are_served {
-            return Err(known.refused(&self.refused_banned_total));
+        let (gate, _) = self.get_or_insert(circuit, now);
+        let open = gate.open_streams.fetch_add(1, Ordering::Relaxed);
+        let stream = StreamEntry { gate, gates: Arc::clone(self), limits };
+        if stream.gate.verdict(now) == Verdict::Banned && !banned_are_served {
+            return Err(stream.refuse(&self.refused_banned_total));
         }
-        if known.limits.streams_max.is_some_and(|most| open >= most) {
-            return Err(known.refused(&self.refused_streams_total));
+        if stream.limits.streams_max.is_some_and(|max| open >= max) {
+            return Err(stream.refuse(&self.refused_streams_total));
         }
-        if let Some(rate) = known.limits.streams
-            && !known.gate.streams.take(1, rate, now, false)
+        if let Some(rate) = stream.limits.streams
+            && !stream.gate.streams.take(1, rate, now, false)
         {
-            return Err(known.refused(&self.refused_rate_total));
+            return Err(stream.refuse(&self.refused_rate_total));
         }
-        Ok(Pass(Some(Box::new(known))))
+        Ok(StreamPermit(Some(Box::new(stream))))
     }
 
     pub(crate) fn status(&self) -> CircuitsStatus {
@@ -369,52 +383,53 @@ impl Gates {
     }
 }
 
-/// A stream that is served, until this is dropped.
+/// An admitted stream, which counts as open until this is dropped. Contains `None` if no limit
+/// applies.
 #[derive(Debug)]
-pub(crate) struct Pass(Option<Box<StreamEntry>>);
+pub(crate) struct StreamPermit(Option<Box<StreamEntry>>);
 
-/// A stream of a circuit of which something is remembered.
+/// An open stream of a circuit that has a gate.
 #[derive(Debug)]
 struct StreamEntry {
     gate: Arc<Gate>,
-    /// The circuits of its service.
+    /// The service's table, for its counters.
     gates: Arc<Gates>,
-    /// What it may do: the limits that held when it began.
+    /// The limits that applied when the stream began.
     limits: Arc<CircuitLimits>,
 }
 
 impl StreamEntry {
-    /// The stream is refused, which `counter` counts.
-    fn refused(&self, counter: &AtomicU64) -> GateRefusal {
+    /// Increments `counter`, and returns the refusal that the limits prescribe.
+    fn refuse(&self, counter: &AtomicU64) -> GateRefusal {
         counter.fetch_add(1, Ordering::Relaxed);
-        GateRefusal { close: self.limits.over == OverLimit::Close }
+        GateRefusal { closes_circuit: self.limits.over == OverLimit::Close }
     }
 }
 
 impl Drop for StreamEntry {
     fn drop(&mut self) {
-        self.gate.open.fetch_sub(1, Ordering::Relaxed);
+        self.gate.open_streams.fetch_sub(1, Ordering::Relaxed);
     }
 }
 
-impl Pass {
-    /// For streams without limits.
+impl StreamPermit {
+    /// Returns a permit without limits.
     #[cfg(test)]
-    pub(crate) fn free() -> Pass {
-        Pass(None)
+    pub(crate) fn unlimited() -> StreamPermit {
+        StreamPermit(None)
     }
 
-    /// Bytes have passed, in either direction.
+    /// Counts bytes that the stream has carried, in either direction.
     ///
     /// # Errors
-    /// [`GateRefusal`] when they are more than may pass: the stream ends.
-    pub(crate) fn note(&self, bytes: usize) -> Result<(), GateRefusal> {
-        let Some(known) = &self.0 else { return Ok(()) };
-        let Some(rate) = known.limits.bytes else { return Ok(()) };
-        if known.gate.bytes.take(bytes as u64, rate, now_us(), true) {
+    /// [`GateRefusal`] if the circuit exceeds its byte rate; the caller must end the stream.
+    pub(crate) fn count_bytes(&self, bytes: usize) -> Result<(), GateRefusal> {
+        let Some(stream) = &self.0 else { return Ok(()) };
+        let Some(rate) = stream.limits.bytes else { return Ok(()) };
+        if stream.gate.bytes.take(bytes as u64, rate, now_us(), true) {
             return Ok(());
         }
-        Err(known.refused(&known.gates.ended_bytes_total))
+        Err(stream.refuse(&stream.gates.ended_bytes_total))
     }
 }
 

@@ -4,7 +4,8 @@
 //!   client <-> relay (on a data core) <-> in-memory pipe <-> the program's task (on any thread)
 //! ```
 //!
-//! A *handler* is such a backend. It has a name, and receives its streams in a bounded [`Inbox`].
+//! A *handler* is such a backend. It has a name, and receives its streams from a bounded queue, its
+//! [`Inbox`].
 
 #[cfg(feature = "axum")]
 mod axum;
@@ -62,9 +63,9 @@ impl AsyncRead for HandlerStream {
     fn poll_read(
         self: Pin<&mut Self>,
         cx: &mut Context<'_>,
-        room: &mut ReadBuf<'_>,
+        buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.get_mut().pipe).poll_read(cx, room)
+        Pin::new(&mut self.get_mut().pipe).poll_read(cx, buffer)
     }
 }
 
@@ -108,7 +109,7 @@ pub(crate) struct Handler {
 }
 
 impl Handler {
-    /// Make a pipe and give one end of it to the handler.
+    /// Creates an in-memory pipe, queues one end in the handler's inbox, and returns the other.
     ///
     /// # Errors
     /// `WouldBlock` when the inbox is full, `ConnectionRefused` when it was dropped.
@@ -160,7 +161,8 @@ impl Handlers {
         self.inboxes.contains_key(name)
     }
 
-    /// Returns the same handlers, for the streams of the service with this name.
+    /// Returns a copy with the same inboxes, whose streams report `service` as their service's
+    /// name.
     #[doc(hidden)]
     #[must_use]
     pub fn for_service(&self, service: &str) -> Handlers {

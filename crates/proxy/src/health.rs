@@ -1,7 +1,8 @@
-//! Health checks, and the look-up of backends' names: both on the control core, so that no data
-//! core waits for a backend that does not answer. A backend without health checks is connected to
-//! only after it has refused a stream, until it accepts: without new clients, nothing else would
-//! notice its recovery.
+//! Runs the health checks of backends, and resolves their host names. The control core runs
+//! [`watch`] for each service, so that no data core waits for a backend that does not answer.
+//!
+//! A backend without configured checks is probed only from the time it refuses a stream until it
+//! accepts a connection again. Otherwise its recovery would go unnoticed while no clients arrive.
 
 pub(crate) mod answer;
 
@@ -22,177 +23,188 @@ use crate::limits::{BACKEND_RETRY_MS, CHECK_PIECE_BYTES, ONION_CHECK_SECONDS_DEF
 use crate::status::BackendCommand;
 use crate::{Plane, proxy_protocol};
 
-/// From one try of a backend that has refused a stream to the next.
-const RETRY: Duration = Duration::from_millis(if cfg!(test) { 20 } else { BACKEND_RETRY_MS });
+/// The interval between probes of a backend that has refused a stream and has no configured checks.
+const PROBE_INTERVAL: Duration =
+    Duration::from_millis(if cfg!(test) { 20 } else { BACKEND_RETRY_MS });
 
-/// What a health check found wrong; status and log show it.
+/// Why a health check failed. The status and the log show this text.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum CheckError {
-    /// There is no connection.
+    /// The connection could not be opened.
     #[error("refused: {0}")]
     Refused(#[source] io::Error),
     /// There was no answer in time.
     #[error("no answer within {} ms", .0.as_millis())]
     Silent(Duration),
+    /// Reading or writing failed after the connection was opened.
     #[error("broke off: {0}")]
     BrokeOff(#[source] io::Error),
-    /// It closed the connection.
+    /// The backend closed the connection before it sent a status.
     #[error("the backend closed without an answer")]
     Closed,
-    /// Its answer has no status.
+    /// The backend's answer has no HTTP status.
     #[error(transparent)]
     Answer(#[from] AnswerError),
-    /// Its answer has this status, which is not one of a backend that is well.
+    /// The backend answered with this status, which is outside 200 to 399.
     #[error("status {0}")]
     Status(u16),
 }
 
 impl CheckError {
-    /// Whether it says nothing of the backend, since this process or machine lacks something. A
-    /// machine may lack an address to connect from for good, as where it has no IPv6.
-    fn is_our_own(&self) -> bool {
+    /// Whether this process or machine ran out of a resource, so that the failure says nothing
+    /// about the backend. `EADDRNOTAVAIL` is excluded because it may be permanent, for example on a
+    /// machine without IPv6.
+    fn is_local_shortage(&self) -> bool {
         let (CheckError::Refused(error) | CheckError::BrokeOff(error)) = self else { return false };
         is_exhaustion(error) && error.kind() != io::ErrorKind::AddrNotAvailable
     }
 }
 
-/// Check the backends of this proxy, in its current configuration, until the proxy is gone. Of
-/// several calls for one proxy only one does the checks.
+/// Check the backends of a service's proxy until the proxy is dropped, and start over whenever its
+/// backends change. Returns at once if another call already checks this proxy.
 pub async fn watch(proxy: Weak<Plane>) {
-    if proxy.upgrade().is_none_or(|proxy| proxy.watched.swap(true, Ordering::Relaxed)) {
+    if proxy.upgrade().is_none_or(|proxy| proxy.has_health_task.swap(true, Ordering::Relaxed)) {
         return;
     }
     loop {
-        let (mut changed, watched, with_names) = match proxy.upgrade() {
-            Some(proxy) => (proxy.changed.subscribe(), watched(&proxy), with_names(&proxy)),
+        let (mut changed, watched, named) = match proxy.upgrade() {
+            Some(proxy) => (
+                proxy.backends_changed.subscribe(),
+                watched_backends(&proxy),
+                named_backends(&proxy),
+            ),
             None => return,
         };
-        let all = std::pin::pin!(async {
+        let tasks = std::pin::pin!(async {
             let checks = join_all(watched.into_iter().map(WatchedBackend::watch));
-            let look_ups = with_names.into_iter().map(|(one, interval)| look_up(one, interval));
+            let look_ups = named.into_iter().map(|(backend, interval)| look_up(backend, interval));
             futures::future::join(checks, join_all(look_ups)).await;
             std::future::pending::<()>().await;
         });
         let changed = std::pin::pin!(changed.changed());
-        if let Either::Right((Err(_), _)) = select(all, changed).await {
+        if let Either::Right((Err(_), _)) = select(tasks, changed).await {
             return;
         }
     }
 }
 
+/// A backend, and how to check it.
 struct WatchedBackend {
     backend: Arc<Backend>,
     check: CheckConfig,
-    /// Whether it is checked all the time, and not only after it has refused a stream.
-    always: bool,
+    /// Whether checks are configured. If not, the backend is probed only after it refuses a stream.
+    has_configured_check: bool,
     proxy_protocol: Option<ProxyProtocol>,
 }
 
-/// Every backend of the proxy, and how it is checked.
-fn watched(proxy: &Plane) -> Vec<WatchedBackend> {
+/// Returns every backend of the proxy, with its check.
+fn watched_backends(proxy: &Plane) -> Vec<WatchedBackend> {
     let mut all = Vec::new();
     for port in proxy.ports().iter() {
         let timeout = port.config.connect_timeout;
-        let backends = port.backends.iter().map(|one| &one.backend);
+        let backends = port.backends.iter().map(|entry| &entry.backend);
         all.extend(backends.map(|backend| WatchedBackend {
             backend: Arc::clone(backend),
-            check: port.config.check.clone().unwrap_or_else(|| after_refusal(backend, timeout)),
-            always: port.config.check.is_some(),
+            check: port.config.check.clone().unwrap_or_else(|| recovery_check(backend, timeout)),
+            has_configured_check: port.config.check.is_some(),
             proxy_protocol: port.config.proxy_protocol,
         }));
     }
     all
 }
 
-/// How a backend is tried that has refused a stream, where none is configured.
-fn after_refusal(backend: &Backend, timeout: Duration) -> CheckConfig {
+/// Returns the check for a port without configured checks. It runs only after the backend has
+/// refused a stream.
+fn recovery_check(backend: &Backend, timeout: Duration) -> CheckConfig {
     let interval = match backend.address() {
-        // Each try is a stream through Tor.
+        // Each probe is a stream through Tor, so probe less often.
         BackendAddress::Onion { .. } => Duration::from_secs(ONION_CHECK_SECONDS_DEFAULT),
-        _ => RETRY,
+        _ => PROBE_INTERVAL,
     };
     CheckConfig { request: CheckRequest::Tcp, interval, timeout, rise: 1, fall: 1 }
 }
 
-/// Every backend of the proxy that has a name, and the time from one look-up to the next.
-fn with_names(proxy: &Plane) -> Vec<(Arc<Backend>, Duration)> {
+/// Returns every backend whose address is a host name, with the interval between its look-ups.
+fn named_backends(proxy: &Plane) -> Vec<(Arc<Backend>, Duration)> {
     let mut all = Vec::new();
     for port in proxy.ports().iter() {
-        let backends = port.backends.iter().map(|one| &one.backend);
-        let with_names = backends.filter(|backend| backend.path().name().is_some());
-        all.extend(with_names.map(|backend| (Arc::clone(backend), port.config.resolve_interval)));
+        let backends = port.backends.iter().map(|entry| &entry.backend);
+        let named = backends.filter(|backend| backend.path().host_name().is_some());
+        all.extend(named.map(|backend| (Arc::clone(backend), port.config.resolve_interval)));
     }
     all
 }
 
-/// Look a backend's name up, for as long as this is polled.
+/// Resolve the backend's host name repeatedly, for as long as the future is polled.
 async fn look_up(backend: Arc<Backend>, interval: Duration) {
-    if let Some(name) = backend.path().name() {
+    if let Some(name) = backend.path().host_name() {
         name.look_up(interval, || backend.has_refused() || backend.is_checked_down()).await;
     }
 }
 
 impl WatchedBackend {
-    /// Check it for as long as this is polled.
+    /// Check the backend repeatedly, for as long as the future is polled.
     async fn watch(self) {
-        let (mut good, mut bad) = (0_u32, 0_u32);
+        let (mut passed, mut failed) = (0_u32, 0_u32);
         loop {
             self.backend.path().ready().await;
             if self.backend.command() == BackendCommand::Maintenance {
-                (good, bad) = (0, 0);
-            } else if !self.always {
-                if self.backend.has_refused() && self.ask().await.is_ok() {
+                (passed, failed) = (0, 0);
+            } else if !self.has_configured_check {
+                if self.backend.has_refused() && self.run_check().await.is_ok() {
                     self.backend.note_healthy();
                 }
             } else {
-                let found = self.ask().await;
-                match &found {
-                    Ok(()) => (good, bad) = (good.saturating_add(1), 0),
-                    Err(error) if error.is_our_own() => {}
-                    Err(_) => (good, bad) = (0, bad.saturating_add(1)),
+                let result = self.run_check().await;
+                match &result {
+                    Ok(()) => (passed, failed) = (passed.saturating_add(1), 0),
+                    Err(error) if error.is_local_shortage() => {}
+                    Err(_) => (passed, failed) = (0, failed.saturating_add(1)),
                 }
-                self.conclude(good, bad, found.as_ref().err());
-                self.backend.note_check(found);
+                self.update_state(passed, failed, result.as_ref().err());
+                self.backend.note_check(result);
             }
-            let tenth = self.check.interval.as_millis() as u64 / 10;
-            let jitter = rand::rng().random_range(0..=2 * tenth);
-            let pause = self.check.interval.as_millis() as u64 - tenth + jitter;
+            let tenth_ms = self.check.interval.as_millis() as u64 / 10;
+            let jitter = rand::rng().random_range(0..=2 * tenth_ms);
+            let pause = self.check.interval.as_millis() as u64 - tenth_ms + jitter;
             runtime::sleep(Duration::from_millis(pause)).await;
         }
     }
 
-    /// Change the backend's state when enough checks agree.
-    fn conclude(&self, good: u32, bad: u32, wrong: Option<&CheckError>) {
+    /// Mark the backend up or down, if enough consecutive checks have `passed` or `failed`.
+    fn update_state(&self, passed: u32, failed: u32, error: Option<&CheckError>) {
         let down = self.backend.is_checked_down();
-        if down && good >= self.check.rise {
-            self.backend.set_checked(true);
+        if down && passed >= self.check.rise {
+            self.backend.set_checked_up(true);
             tracing::info!(backend = self.backend.address().in_log(), "the backend is up");
-        } else if !down && bad >= self.check.fall {
-            self.backend.set_checked(false);
-            let wrong = wrong.map(ToString::to_string).unwrap_or_default();
+        } else if !down && failed >= self.check.fall {
+            self.backend.set_checked_up(false);
+            let error = error.map(ToString::to_string).unwrap_or_default();
             let backend = self.backend.address().in_log();
-            tracing::warn!(backend, "the backend is down: {wrong}");
+            tracing::warn!(backend, "the backend is down: {error}");
         }
     }
 
-    async fn ask(&self) -> Result<(), CheckError> {
-        let asked = runtime::timeout(self.check.timeout, async {
+    /// Run one check, within its timeout.
+    async fn run_check(&self) -> Result<(), CheckError> {
+        let check = runtime::timeout(self.check.timeout, async {
             match self.backend.path().connect_to_check().await {
-                Ok(Some(connection)) => self.talk(connection).await,
+                Ok(Some(connection)) => self.exchange(connection).await,
                 Ok(None) => Ok(()),
                 Err(error) => Err(CheckError::Refused(error)),
             }
         });
-        asked.await.unwrap_or(Err(CheckError::Silent(self.check.timeout)))
+        check.await.unwrap_or(Err(CheckError::Silent(self.check.timeout)))
     }
 
     /// Send the request over a new connection, and read the answer.
-    async fn talk(&self, connection: net::Stream) -> Result<(), CheckError> {
+    async fn exchange(&self, connection: net::Stream) -> Result<(), CheckError> {
         let (mut read, mut write) = connection.into_split();
         let header = self.proxy_protocol.map(proxy_protocol::health_check_header);
         let mut request = header.unwrap_or_default();
         let CheckRequest::Http { path, host } = &self.check.request else {
-            // Without the header a backend that expects it would log a broken connection.
+            // A TCP check sends only the PROXY header, if any. A backend that expects the header
+            // would otherwise log a broken connection.
             return write.write_all(&request).await.map_err(CheckError::BrokeOff);
         };
         let text = format!(
@@ -201,10 +213,10 @@ impl WatchedBackend {
         );
         request.extend_from_slice(text.as_bytes());
         write.write_all(&request).await.map_err(CheckError::BrokeOff)?;
-        let (mut response, mut piece) = (ResponseReader::default(), [0; CHECK_PIECE_BYTES]);
+        let (mut response, mut buffer) = (ResponseReader::default(), [0; CHECK_PIECE_BYTES]);
         loop {
-            let length = read.read(&mut piece).await.map_err(CheckError::BrokeOff)?;
-            match response.take(&piece[..length])? {
+            let length = read.read(&mut buffer).await.map_err(CheckError::BrokeOff)?;
+            match response.feed(&buffer[..length])? {
                 Some(200..=399) => return Ok(()),
                 Some(status) => return Err(CheckError::Status(status)),
                 None if length == 0 => return Err(CheckError::Closed),

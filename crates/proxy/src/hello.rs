@@ -1,5 +1,5 @@
-//! The built-in page: says which instance carried the request. For a first try, and for tests of
-//! the balancing.
+//! The built-in HTTP page, which the proxy serves in place of a backend. It names the instance that
+//! carried the request, which helps to try out a new service and to test the balancing.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -18,8 +18,8 @@ pub(crate) async fn serve(
     counters: &Arc<InstanceCounters>,
     instance: u16,
 ) -> StreamOutcome {
-    let deadline = Duration::from_secs(limits::HELLO_SECONDS_MAX);
-    let answered = runtime::timeout(deadline, async {
+    let timeout = Duration::from_secs(limits::HELLO_SECONDS_MAX);
+    let answered = runtime::timeout(timeout, async {
         read_head(&mut client, counters).await?;
         let page = page(instance);
         client.write_all(page.as_bytes()).await?;
@@ -42,14 +42,14 @@ async fn read_head(
     counters: &InstanceCounters,
 ) -> std::io::Result<()> {
     let mut head = Vec::new();
-    let mut piece = [0; 512];
+    let mut buffer = [0; 512];
     while !head.windows(4).any(|window| window == b"\r\n\r\n") {
-        let length = client.read(&mut piece).await?;
+        let length = client.read(&mut buffer).await?;
         if length == 0 || head.len() + length > limits::HELLO_HEAD_BYTES_MAX {
             return Err(std::io::ErrorKind::InvalidData.into());
         }
         counters.add_bytes_in(length);
-        head.extend_from_slice(&piece[..length]);
+        head.extend_from_slice(&buffer[..length]);
     }
     Ok(())
 }

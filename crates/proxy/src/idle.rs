@@ -1,4 +1,4 @@
-//! The idle timeout of a stream.
+//! The timer that detects when a stream has carried no bytes for too long, and its timeouts.
 
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};
@@ -7,33 +7,33 @@ use std::time::{Duration, Instant};
 use rustbalance_runtime::{self as runtime, Sleep, time};
 
 /// The idle timer of one stream.
-pub(crate) struct Idle {
+pub(crate) struct IdleTimer {
     /// The longest allowed time without bytes.
     timeout: Duration,
     /// When bytes were last transferred.
-    last: Instant,
+    last_transfer: Instant,
     /// Fires at the next check. For speed it is not reset at each transfer; the idle time is
     /// computed when it fires.
     timer: Sleep,
 }
 
-impl Idle {
+impl IdleTimer {
     /// Starts the timer.
-    pub(crate) fn new(timeout: Duration) -> Idle {
-        let last = time::now();
-        Idle { timeout, last, timer: runtime::sleep_until(last + timeout) }
+    pub(crate) fn new(timeout: Duration) -> IdleTimer {
+        let last_transfer = time::now();
+        IdleTimer { timeout, last_transfer, timer: runtime::sleep_until(last_transfer + timeout) }
     }
 
-    /// Record that bytes were transferred.
-    pub(crate) fn note(&mut self) {
-        self.last = time::now();
+    /// Restarts the idle time, because bytes were transferred.
+    pub(crate) fn restart(&mut self) {
+        self.last_transfer = time::now();
     }
 
     /// Ready when no bytes were transferred within the timeout.
     pub(crate) fn poll(&mut self, cx: &mut Context<'_>) -> Poll<()> {
         loop {
             ready!(Pin::new(&mut self.timer).poll(cx));
-            let until = self.last + self.timeout;
+            let until = self.last_transfer + self.timeout;
             if time::now() >= until {
                 return Poll::Ready(());
             }
@@ -59,14 +59,14 @@ mod tests {
     use rustbalance_runtime::testing::{on_ring, spin_until};
     use rustbalance_runtime::time;
 
-    use super::Idle;
+    use super::IdleTimer;
 
     #[test]
     fn it_ends_even_when_the_batch_began_before_the_timer_was_due() {
         on_ring(|| async {
             let timeout = Duration::from_millis(5);
             let begun = time::now();
-            let mut idle = Idle::new(timeout);
+            let mut idle = IdleTimer::new(timeout);
             spin_until(begun + 2 * timeout);
             poll_fn(|cx| idle.poll(cx)).await;
             assert!(begun.elapsed() >= 2 * timeout);
@@ -77,11 +77,11 @@ mod tests {
     fn bytes_put_it_off() {
         on_ring(|| async {
             let timeout = Duration::from_millis(20);
-            let mut idle = Idle::new(timeout);
+            let mut idle = IdleTimer::new(timeout);
             let begun = Instant::now();
             for _ in 0..5 {
                 rustbalance_runtime::sleep(timeout / 2).await;
-                idle.note();
+                idle.restart();
             }
             let quiet = time::now();
             assert!(quiet >= begun + 5 * (timeout / 2));

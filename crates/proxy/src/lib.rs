@@ -7,18 +7,22 @@
 //!        |               |        '-- none left: END
 //!        |               '-- banned, or over a limit: END, or the circuit closes
 //!        '-- unknown port: the circuit closes
-//!
 //! ```
 //!
-//! The gate applies a circuit's limits and verdict. A client of a [`listener`] takes the same path,
-//! except that `forward` joins its socket with the backend's. On the control core, `health::watch`
-//! marks backends up or down.
+//! The *gate* applies a circuit's limits and its *verdict*: the class (normal, preferred or banned)
+//! that the operator or the embedding program has given the circuit. The backends for the circuits
+//! of one verdict are a *lane*.
+//!
+//! Other programs, such as C tor, can bring clients to a [`listener`] socket. These clients take
+//! the same path, except that `forward` joins their socket with the backend's. On the control core,
+//! `health::watch` marks backends up or down.
 //!
 //! All cores share a service's proxy; each stream is served on the core that carries its circuit.
 //! The proxy knows nothing of the onion service protocol, and relaying bytes takes no lock.
 //!
-//! **END reasons** for a stream that is not open yet, and how a C tor client reports them (see its
-//! `stream_end_reason_to_socks5_response`; it never retries a stream to an onion service):
+//! **END reasons.** The table shows the reason with which a stream is refused, and how a C tor
+//! client reports it (see its `stream_end_reason_to_socks5_response`). That client never retries a
+//! stream to an onion service.
 //!
 //! | situation | reason | the client's application sees |
 //! |---|---|---|
@@ -73,14 +77,14 @@ use tokio::sync::watch;
 
 use self::backend::{Backend, BackendSlot, ConnectError};
 use self::config::{BackendAddress, CircuitLimits, PortConfig, PortTarget, Verdict};
-use self::gate::{GateRefusal, Gates, Pass};
+use self::gate::{GateRefusal, Gates, StreamPermit};
 use self::idle::IdleTimeouts;
 pub use self::listener::handoff;
 use self::meter::Meter;
 use self::port::{Choice, Port};
-use self::queue::Waiting;
-use self::reach::{Reach, Way};
-use self::select::Set;
+use self::queue::QueueEntry;
+use self::reach::{Reach, SocketKind};
+use self::select::BackendSet;
 use self::status::{BackendCommand, BackendStatus, CircuitsStatus};
 pub use self::stream::StreamOutcome;
 use crate::buffers::Buffer;
@@ -88,18 +92,19 @@ use crate::buffers::Buffer;
 /// The proxy of one service: its ports, their backends, and the limits of its circuits.
 #[derive(Debug)]
 pub struct Plane {
-    /// In the order of the configuration. A stream reads the list once, and keeps that version.
+    /// The ports, in the order of the configuration. A stream works with a snapshot of this list.
     ports: RwLock<Arc<[Port]>>,
-    /// The means to connect to backends that are not sockets: handlers and onion services.
+    /// Connects to backends that are not sockets: handlers (backends inside an embedding program)
+    /// and onion services.
     reach: Reach,
     /// Isolates this proxy's circuits to onion backends from those of other proxies.
     isolation: Apart,
     /// The limits and verdicts of circuits.
     gates: Arc<Gates>,
     /// Notifies the health-check task when the backends change or the proxy is dropped.
-    changed: watch::Sender<()>,
+    backends_changed: watch::Sender<()>,
     /// Whether a health-check task runs.
-    watched: AtomicBool,
+    has_health_task: AtomicBool,
 }
 
 impl Plane {
@@ -111,35 +116,46 @@ impl Plane {
     /// A proxy for these ports, whose backends may also be handlers and onion services.
     pub fn with_reach(ports: Vec<PortConfig>, reach: Reach) -> Arc<Plane> {
         let gates = Gates::new(CircuitLimits::default());
-        let changed = watch::Sender::default();
-        let watched = AtomicBool::new(false);
+        let backends_changed = watch::Sender::default();
+        let has_health_task = AtomicBool::new(false);
         let isolation = Apart::from_all_others();
-        let proxy = Plane { ports: RwLock::default(), reach, isolation, gates, changed, watched };
+        let proxy = Plane {
+            ports: RwLock::default(),
+            reach,
+            isolation,
+            gates,
+            backends_changed,
+            has_health_task,
+        };
         proxy.set_ports(ports);
         Arc::new(proxy)
     }
 
-    /// Replace the served ports. Open streams keep their backends. A backend that stays keeps its
-    /// counters, and a port that stays keeps its format of the PROXY line (C tor's or ours).
+    /// Replace the served ports. Open streams keep their backends. A backend that is still
+    /// configured keeps its counters. A port that is still configured keeps its format of the PROXY
+    /// line (C tor's or ours).
     pub fn set_ports(&self, ports: Vec<PortConfig>) {
         let before = self.ports();
-        let kept = before.iter().filter(|port| port.has_tor_line);
-        self.set_ports_and_tor_lines(ports, &kept.map(|port| port.config.virtual_first).collect());
+        let with_tor_line = before.iter().filter(|port| port.has_tor_line);
+        let tor_line_ports: BTreeSet<u16> =
+            with_tor_line.map(|port| port.config.virtual_first).collect();
+        self.set_ports_and_tor_lines(ports, &tor_line_ports);
     }
 
-    /// Like [`Plane::set_ports`]. The port ranges whose first port is in `tor_line_ports` write
-    /// version 1 of the PROXY header as C tor does.
+    /// Like [`Plane::set_ports`], but also sets the format of the PROXY line. A port range whose
+    /// first port is in `tor_line_ports` writes version 1 of the PROXY header exactly as C tor
+    /// does.
     #[doc(hidden)]
     pub fn set_ports_and_tor_lines(&self, ports: Vec<PortConfig>, tor_line_ports: &BTreeSet<u16>) {
         let mut current = self.ports.write().unwrap_or_else(PoisonError::into_inner);
         let port = |config: PortConfig| {
-            let same: Vec<&Port> =
+            let old_ports: Vec<&Port> =
                 current.iter().filter(|old| old.serves(config.virtual_first)).collect();
-            let queue = same.first().map_or_else(Arc::default, |old| Arc::clone(&old.queue));
+            let queue = old_ports.first().map_or_else(Arc::default, |old| Arc::clone(&old.queue));
             let backend = |address: &BackendAddress| {
-                let mut known = same.iter().flat_map(|old| &old.backends);
-                match known.find(|known| known.backend.address() == address) {
-                    Some(known) => Arc::clone(&known.backend),
+                let mut old_backends = old_ports.iter().flat_map(|old| &old.backends);
+                match old_backends.find(|old| old.backend.address() == address) {
+                    Some(old) => Arc::clone(&old.backend),
                     None => Arc::new(Backend::new(address.clone(), &self.reach, self.isolation)),
                 }
             };
@@ -148,7 +164,7 @@ impl Plane {
         };
         let ports: Arc<[Port]> = ports.into_iter().map(port).collect();
         *current = ports;
-        self.changed.send_replace(());
+        self.backends_changed.send_replace(());
     }
 
     /// Set the service name that handlers see, from the next stream on.
@@ -199,7 +215,7 @@ impl Plane {
         self.gates.closes_circuits()
     }
 
-    /// Returns the status of limits and verdicts.
+    /// Returns the counters of circuit limits and verdicts.
     pub fn circuits(&self) -> CircuitsStatus {
         self.gates.status()
     }
@@ -219,11 +235,12 @@ impl Plane {
         counters: &Arc<InstanceCounters>,
         instance: u16,
     ) -> StreamOutcome {
-        self.serve_by::<Relayed, _>(incoming, counters, instance).await
+        self.serve_with::<Relayed, _>(incoming, counters, instance).await
     }
 
-    /// Find the stream's port, apply its circuit's limits, and join it with a backend through `J`.
-    async fn serve_by<J: Join<I::Stream>, I: IncomingStream>(
+    /// Find the stream's port, apply its circuit's limits, and join it with a backend. `J` carries
+    /// the bytes.
+    async fn serve_with<J: Join<I::Stream>, I: IncomingStream>(
         &self,
         incoming: I,
         counters: &Arc<InstanceCounters>,
@@ -233,8 +250,8 @@ impl Plane {
         let virtual_port = incoming.virtual_port();
         match ports.iter().find(|port| port.serves(virtual_port)) {
             None => {
-                let refused = self.gates.unknown_port();
-                refuse_or_close(incoming, refused, EndReason::Done, counters).await
+                let refusal = self.gates.refuse_unknown_port();
+                refuse_or_close(incoming, refusal, EndReason::Done, counters).await
             }
             Some(Port { config: PortConfig { target: PortTarget::Hello, .. }, .. }) => {
                 let Ok(client) = incoming.accept().await else { return StreamOutcome::ClientGone };
@@ -244,11 +261,11 @@ impl Plane {
             Some(port) => {
                 let circuit = incoming.circuit_id();
                 match self.gates.enter(circuit, port.has_lane(Verdict::Banned)) {
-                    Ok(pass) => {
-                        self.serve_by_backend::<J, _>(ports, incoming, counters, pass).await
+                    Ok(permit) => {
+                        self.connect_and_join::<J, _>(ports, incoming, counters, permit).await
                     }
-                    Err(refused) => {
-                        refuse_or_close(incoming, refused, EndReason::ResourceLimit, counters).await
+                    Err(refusal) => {
+                        refuse_or_close(incoming, refusal, EndReason::ResourceLimit, counters).await
                     }
                 }
             }
@@ -256,37 +273,37 @@ impl Plane {
     }
 
     /// Try backends until one accepts, waiting in the queue while all are full.
-    async fn serve_by_backend<J: Join<I::Stream>, I: IncomingStream>(
+    async fn connect_and_join<J: Join<I::Stream>, I: IncomingStream>(
         &self,
         mut ports: Arc<[Port]>,
         incoming: I,
         counters: &Arc<InstanceCounters>,
-        pass: Pass,
+        permit: StreamPermit,
     ) -> StreamOutcome {
         let circuit = incoming.circuit_id();
         let virtual_port = incoming.virtual_port();
-        let until = time::now() + Duration::from_secs(limits::BACKEND_ATTEMPTS_SECONDS_MAX);
+        let deadline = time::now() + Duration::from_secs(limits::BACKEND_ATTEMPTS_SECONDS_MAX);
         let mut reason = EndReason::ConnectRefused;
-        let (mut tried, mut waiting) = (Set::default(), None::<Waiting>);
+        let (mut tried, mut waiting) = (BackendSet::default(), None::<QueueEntry>);
         loop {
             let Some(port) = ports.iter().find(|port| port.serves(virtual_port)) else {
                 return refuse(incoming, EndReason::ConnectRefused, counters).await;
             };
-            let time_left = until.saturating_duration_since(time::now());
+            let time_left = deadline.saturating_duration_since(time::now());
             let lane = port.lane(self.gates.verdict(circuit));
             // If the circuit's verdict has changed, the stream leaves its old lane of the queue.
-            waiting = waiting.filter(|entry| entry.is_in(lane));
+            waiting = waiting.filter(|entry| entry.is_in_lane(lane));
             // A new stream must not take a free slot from the streams that already wait.
             let is_new = waiting.is_none() && tried.is_empty();
-            let chosen = match is_new && port.queue.is_for_others(lane) {
+            let chosen = match is_new && port.queue.has_waiting_streams(lane) {
                 true => Choice::Full,
                 false => port.choose(circuit, lane, &tried),
             };
             match chosen {
-                Choice::Take(index, mut slot) if !time_left.is_zero() => {
+                Choice::Slot(index, mut slot) if !time_left.is_zero() => {
                     waiting = None;
                     let timeout = port.config.connect_timeout.min(time_left);
-                    match slot.connect(J::WAY, timeout, circuit, virtual_port).await {
+                    match slot.connect(J::SOCKET_KIND, timeout, circuit, virtual_port).await {
                         Ok(connection) => {
                             let preface = port.preface(index, circuit, virtual_port);
                             let timeouts = port.timeouts();
@@ -294,15 +311,15 @@ impl Plane {
                             let Ok(client) = incoming.accept().await else {
                                 return StreamOutcome::ClientGone;
                             };
-                            let held = StreamHold { _slot: slot, _open: counters.open_stream() };
-                            let meter = Meter { counters: Arc::clone(counters), pass };
+                            let guards = StreamHold { _slot: slot, _open: counters.open_stream() };
+                            let meter = Meter { counters: Arc::clone(counters), permit };
                             let setup = (preface, meter, timeouts);
-                            return J::join(client, connection, setup, held).await;
+                            return J::join(client, connection, setup, guards).await;
                         }
                         Err(error) => {
                             let backend = slot.backend.address();
                             tracing::debug!(%backend, "backend: {error}");
-                            reason = reason_of(&error);
+                            reason = end_reason_for(&error);
                             tried.insert(index);
                         }
                     }
@@ -312,18 +329,18 @@ impl Plane {
                     let party = incoming.party();
                     waiting =
                         waiting.or_else(|| port.queue.enter(party, lane, length_max, timeout));
-                    let in_time = match &mut waiting {
+                    let may_retry = match &mut waiting {
                         Some(waiting) => waiting.wait(!tried.is_empty()).await,
                         None => false,
                     };
-                    if !in_time {
+                    if !may_retry {
                         return refuse(incoming, EndReason::ResourceLimit, counters).await;
                     }
-                    // Forget which backends refused this stream: they are in back-off by now, or
-                    // have recovered. If the stream skipped them, it would block the queue.
-                    (ports, tried) = (self.ports(), Set::default());
+                    // Forget which backends refused this stream: by now they are in back-off or
+                    // have recovered. A stream that kept skipping them would block the queue.
+                    (ports, tried) = (self.ports(), BackendSet::default());
                 }
-                Choice::Take(..) | Choice::None => return refuse(incoming, reason, counters).await,
+                Choice::Slot(..) | Choice::None => return refuse(incoming, reason, counters).await,
             }
         }
     }
@@ -342,21 +359,21 @@ struct StreamHold {
     _open: OpenGuard,
 }
 
-/// The bytes that the backend gets first (the PROXY header), the byte counter, and the idle
-/// timeouts.
+/// The arguments for carrying a stream's bytes: the PROXY header that the backend gets first, the
+/// byte counter, and the idle timeouts.
 type StreamSetup = (Option<Buffer>, Meter, IdleTimeouts);
 
 /// A method of joining an accepted client with its backend.
 trait Join<C: ClientStream>: Send + 'static {
     /// The kind of backend connection that this method needs.
-    const WAY: Way;
+    const SOCKET_KIND: SocketKind;
 
     /// Carry bytes both ways until both sides are done.
     fn join(
         client: C,
         connection: net::Stream,
         setup: StreamSetup,
-        held: StreamHold,
+        guards: StreamHold,
     ) -> impl Future<Output = StreamOutcome> + Send;
 }
 
@@ -364,21 +381,21 @@ trait Join<C: ClientStream>: Send + 'static {
 struct Relayed;
 
 impl<C: ClientStream> Join<C> for Relayed {
-    const WAY: Way = Way::Ring;
+    const SOCKET_KIND: SocketKind = SocketKind::Ring;
 
     async fn join(
         client: C,
         connection: net::Stream,
         (preface, meter, timeouts): StreamSetup,
-        held: StreamHold,
+        guards: StreamHold,
     ) -> StreamOutcome {
-        let _held = held;
+        let _guards = guards;
         stream::relay(client, connection, preface, meter, timeouts).await
     }
 }
 
 /// Returns the END reason for a client whose last connection attempt failed with `error`.
-fn reason_of(error: &ConnectError) -> EndReason {
+fn end_reason_for(error: &ConnectError) -> EndReason {
     match error {
         ConnectError::Timeout => EndReason::Timeout,
         ConnectError::Exhausted(_) => EndReason::ResourceLimit,
@@ -390,11 +407,11 @@ fn reason_of(error: &ConnectError) -> EndReason {
 /// asks for a port that is not served.
 async fn refuse_or_close(
     incoming: impl IncomingStream,
-    refused: GateRefusal,
+    refusal: GateRefusal,
     reason: EndReason,
     counters: &InstanceCounters,
 ) -> StreamOutcome {
-    if !refused.close {
+    if !refusal.closes_circuit {
         return refuse(incoming, reason, counters).await;
     }
     counters.note_stream_refused();

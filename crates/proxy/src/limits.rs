@@ -1,48 +1,53 @@
-//! The bounds of this crate, and the relations between them.
+//! The bounds and defaults of the proxy, and the relations between them.
 
 pub(crate) use rustbalance_types::limits::*;
 
 // Choosing a backend and connecting to it.
 
-/// Backends of one port.
+/// The most backends of one port.
 pub const BACKENDS_PER_PORT_MAX: usize = 256;
 
 /// Largest weight of a backend.
 pub const BACKEND_WEIGHT_MAX: u16 = 100;
 
-/// A backend that has come up begins with this share of its weight, in percent.
+/// In slow start, a recovered backend begins with this percentage of its weight.
 pub const BACKEND_SLOW_START_PERCENT_MIN: u64 = 10;
 
-/// Wait for a backend to accept, unless configured: backends are near.
+/// The default timeout for connecting to a backend. It is short because backends are nearby.
 pub const BACKEND_CONNECT_SECONDS_DEFAULT: u64 = 5;
 
-/// Wait for an onion service to accept, unless configured: its descriptor is fetched, it is asked
-/// at an introduction point, and two circuits of many hops meet.
+/// The default timeout for connecting to a backend that is an onion service. It covers the
+/// descriptor fetch, the introduction and the rendezvous.
 pub const ONION_CONNECT_SECONDS_DEFAULT: u64 = 60;
 
 /// The time for all attempts to find a backend for one stream: a C tor client gives up after two
 /// minutes (`SocksTimeout`).
 pub const BACKEND_ATTEMPTS_SECONDS_MAX: u64 = 120;
 
-/// A backend that refused is left alone for this long, twice as long after each further refusal.
+/// The first back-off of a backend that has refused a stream; streams skip the backend for that
+/// time. Each further refusal doubles it.
 pub const BACKEND_ASIDE_MS_MIN: u64 = 1000;
 
-/// Longest time that a backend is left alone without being tried again.
+/// The longest back-off of a backend.
 pub const BACKEND_ASIDE_MS_MAX: u64 = 30_000;
 
-/// Where no backend of a port is up, each is left alone for this long at most.
+/// The longest back-off while no backend of the port is up.
 pub const BACKEND_ALL_OUT_MS_MAX: u64 = 1000;
 
-/// Streams of a port that may wait for a connection, unless configured.
+/// The default length of a port's queue, in which streams wait while all backends are at their
+/// connection limit.
 pub const BACKEND_QUEUE_DEFAULT: u32 = 1024;
 
-/// How long each may wait, unless configured: a Tor client has waited for seconds by then.
+/// The default timeout of a stream in that queue. A Tor client has already waited for seconds
+/// before its stream arrives.
 pub const BACKEND_QUEUE_SECONDS_DEFAULT: u64 = 10;
 
-/// A waiting stream polls the backends this often even if no stream ends: one may have come back.
+/// A queued stream polls the backends this often even if no connection ends, because a backend may
+/// have recovered.
 pub const BACKEND_QUEUE_POLL_MS: u64 = 1000;
 
-/// Wait before a unix socket whose queue is full is tried again: such a connect(2) does not wait.
+/// The pause before connecting again to a unix socket whose backlog is full. Unlike with TCP,
+/// connect(2) fails at once in that case.
 pub const BACKEND_QUEUE_FULL_WAIT_MS: u64 = 10;
 
 const _: () = assert!(BACKEND_ASIDE_MS_MIN <= BACKEND_ALL_OUT_MS_MAX);
@@ -50,96 +55,106 @@ const _: () = assert!(BACKEND_ALL_OUT_MS_MAX <= BACKEND_ASIDE_MS_MAX);
 
 // Health checks and host names.
 
-/// A backend without health checks that has refused a stream is tried this often until it accepts:
-/// sooner than other nodes take over its clients (`HEALTH_MS` in `rustbalance-config`).
+/// The interval between probes of a backend that has no health checks and has refused a stream. It
+/// is shorter than the time after which other nodes take over this node's clients (`HEALTH_MS` in
+/// `rustbalance-config`).
 pub const BACKEND_RETRY_MS: u64 = 5_000;
 
-/// Time from one health check of an onion service to the next, and for its answer, unless
-/// configured: each is a stream through Tor.
+/// The default interval and timeout of health checks for a backend that is an onion service. It is
+/// long because each check is a stream through Tor.
 pub const ONION_CHECK_SECONDS_DEFAULT: u64 = 60;
 
-/// An answer to a health check is read up to its status line, and up to this many bytes, interim
-/// answers before the status line included: room for some early hints.
+/// The most bytes that a health check reads to find the final HTTP status line. Interim responses
+/// count too, so this leaves room for some `103 Early Hints`.
 pub const CHECK_HEAD_BYTES_MAX: usize = 32 * 1024;
 
-/// What is read of such an answer at once.
+/// The size of a health check's read buffer.
 pub const CHECK_PIECE_BYTES: usize = 1024;
 
-/// What is kept of a line of such an answer: a status line without its reason phrase.
+/// A health check stores only this many bytes of each line of the answer: enough for a status line
+/// without its reason phrase.
 pub const CHECK_LINE_BYTES_KEPT: usize = 32;
 
-/// Time from one look-up of a backend's name to the next, unless configured.
+/// The default interval between look-ups of a backend's host name.
 pub const RESOLVE_SECONDS_DEFAULT: u64 = 60;
 
-/// The first wait for a new look-up while a name has no address or its backend is down. Each wait
-/// doubles, up to the configured interval.
+/// The first pause between look-ups while a host name has no address or its backend is down. The
+/// pause doubles each time, up to the configured interval.
 pub const RESOLVE_RETRY_SECONDS_MIN: u64 = 1;
 
-/// Addresses of a name that are tried.
+/// The most addresses of one host name that are tried.
 pub const NAME_ADDRESSES_MAX: usize = 16;
 
 const _: () = assert!(CHECK_LINE_BYTES_KEPT < CHECK_HEAD_BYTES_MAX);
 
 // Open streams.
 
-/// Circuits of one service whose limits and verdicts are remembered: 100 bytes each.
+/// The most circuits of one service for which the proxy stores rate limit state and a class
+/// (preferred or banned). Each entry, called a gate, takes 100 bytes.
 pub const GATES_MAX: usize = 65_536;
 
-/// How long a stream may be without bytes once one side has ended it, unless configured.
+/// The default time for which a stream may be idle after one side has ended it.
 pub const HALF_CLOSE_SECONDS_DEFAULT: u64 = 60;
 
-/// Reads and writes that one stream makes before other tasks of its core have their turn.
+/// The most reads and writes that a stream makes in one direction before it yields to the other
+/// tasks of its core.
 pub const RELAY_TURNS_MAX: usize = 16;
 
-/// Buffers that a core keeps for streams to come: a megabyte.
+/// The most unused stream buffers that a core keeps for reuse: a megabyte in all.
 pub const RELAY_BUFFERS_SPARE_MAX: usize = 32;
 
-/// Buffers that a client or a backend fills in a row before its bytes go through a pipe, from one
-/// kernel socket to another, without a copy.
+/// After a socket has filled this many buffers in a row, its bytes are no longer copied. They go to
+/// the other socket through a pipe, with splice(2).
 pub const SPLICE_AFTER_FULL_BUFFERS: u8 = 2;
 
-/// What such a pipe holds.
+/// The capacity that is requested for a splice pipe.
 pub const SPLICE_PIPE_BYTES: usize = 256 * 1024;
 
-/// The kernel's default size. A new pipe that holds less is closed: a copy takes fewer calls.
+/// The smallest useful splice pipe, and the kernel's default size. A smaller pipe is closed,
+/// because copying takes fewer system calls.
 pub(crate) const SPLICE_PIPE_BYTES_MIN: usize = 64 * 1024;
 
-/// After the kernel gave a pipe below that size, no new pipe is asked for in this time.
+/// After the kernel has returned a pipe that is too small, no new pipe is created for this long.
 pub(crate) const SPLICE_PIPE_RETRY_MS: u64 = 1000;
 
-/// Open pipes of the process: half of what a user may have without privileges
-/// (`fs.pipe-user-pages-soft`: 64 MiB), since an upgrade has two processes. Further streams copy.
+/// The most splice pipes of the process; further streams copy their bytes. The pipes take half of
+/// an unprivileged user's allowance (`fs.pipe-user-pages-soft`: 64 MiB), because two processes run
+/// during an upgrade.
 pub const SPLICE_PIPES_MAX: usize = 128;
 
-/// Empty pipes that the process keeps for streams to come, besides one on each core.
+/// The most empty pipes that the process keeps for reuse, besides one on each core.
 pub const SPLICE_PIPES_SPARE_MAX: usize = 16;
 
-/// Bytes that a pipe to a handler holds for each direction.
+/// The capacity, in each direction, of the in-memory pipe to a handler (a backend inside an
+/// embedding program).
 pub const HANDLER_PIPE_BYTES: usize = 64 * 1024;
 
-/// The head of a request to the built-in page.
+/// The longest HTTP request head that the built-in test page reads.
 pub const HELLO_HEAD_BYTES_MAX: usize = 8 * 1024;
 
-/// A request to the built-in page, from its first byte to the last of the answer.
+/// The timeout for reading a request to the built-in test page and writing the answer.
 pub const HELLO_SECONDS_MAX: u64 = 60;
 
 const _: () = assert!(RELAY_BUFFER_BYTES <= SPLICE_PIPE_BYTES_MIN);
 const _: () = assert!(SPLICE_PIPE_BYTES_MIN <= SPLICE_PIPE_BYTES);
 
-// Listeners.
+// Listeners: sockets on which other programs, such as C tor, bring clients.
 
-/// Connections that a listener takes in a row before the core serves the ones it has taken.
+/// A listener accepts this many connections in a row, and then yields so that its core can serve
+/// them.
 pub const LISTEN_IN_A_ROW_MAX: u32 = 32;
 
 /// A listener that could not be opened is tried again after this long.
 pub const LISTEN_OPEN_RETRY_MS: u64 = 1000;
 
-/// Streams that wait on a core to which they were handed.
+/// The length of a core's queue of connections that other cores have accepted and handed to it.
 pub const HANDOFF_WAITING_MAX: usize = 1024;
 
-/// From a connection to a listener until its PROXY header is whole. C tor writes it at once.
+/// The time within which a new connection must deliver its whole PROXY header. C tor writes the
+/// header at once.
 pub const PROXY_HEADER_SECONDS: u64 = 3;
 
-/// The longest PROXY header that is read: two unix addresses of version 2, and room for what clouds
-/// and TLS terminators put behind them (certificates' names, endpoints, padding).
+/// The longest PROXY header that is read. It fits a version 2 header with two unix addresses, and
+/// the extra fields that cloud balancers and TLS terminators append (certificate names, endpoints,
+/// padding).
 pub const PROXY_HEADER_BYTES_MAX: usize = 4096;

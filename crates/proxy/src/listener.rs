@@ -1,5 +1,5 @@
-//! Listeners accept clients over a socket instead of through an instance of this process. C tor
-//! daemons (`HiddenServicePort 80 unix:/run/listener.sock`) or another balancer connect to them.
+//! A listener is a socket on which another program brings clients to a service's backends. That
+//! program is a C tor daemon (`HiddenServicePort 80 unix:/run/listener.sock`) or another balancer.
 //!
 //! ```text
 //!   each core:  SO_REUSEPORT socket --accept--> choose a core --this core--> read PROXY header
@@ -8,10 +8,11 @@
 //!                                                                                proxy (Plane)
 //! ```
 //!
-//! The kernel spreads connections over the sockets of a TCP address by a hash, which is even only
-//! in the long run. The connections of a unix socket, or of a socket that was passed to this
-//! process ([`crate::passed`]), go to the core that accepts first. [`handoff`] evens out the load
-//! in both cases.
+//! For a TCP address each core has its own socket. The kernel spreads connections over these by a
+//! hash, which balances them only in the long run. A unix socket, or a socket that another program
+//! passed to this process ([`crate::passed`]), is shared: a connection goes to the core that
+//! accepts first. In both cases [`handoff`] evens out the load by moving connections to other
+//! cores.
 //!
 //! A refused connection is reset, so that C tor reports a broken stream to its client. An orderly
 //! close would look like an empty answer.
@@ -46,7 +47,7 @@ use crate::circuit::Circuit;
 pub use crate::circuit::CloseCircuit;
 use crate::config::{BackendAddress, ListenConfig};
 use crate::passed::PassedSockets;
-use crate::proxy_protocol::read::{self, Extent, HeaderError, HeaderFacts};
+use crate::proxy_protocol::read::{self, Extent, HeaderError, HeaderFields};
 use crate::status::ListenStatus;
 use crate::{Plane, limits};
 
@@ -54,33 +55,37 @@ use crate::{Plane, limits};
 /// clients have to be refused.
 pub type FindPlane = dyn Fn(&str) -> Option<Arc<Plane>> + Send + Sync;
 
-/// One `[[listen]]`, for all cores.
+/// The listener of one `[[listen]]` section of the configuration. All cores share it.
 pub struct ClientListener {
     config: ListenConfig,
     /// The listener's index in the configuration.
     number: u16,
     /// The instance number that the listener uses in circuit IDs.
     instance: u16,
-    /// Reserves the address: a bound TCP socket that does not listen, or the listening unix socket,
-    /// or the listening socket that was passed to this process.
+    /// The socket that keeps the address bound. For TCP it does not listen, since each core opens
+    /// its own socket. A unix socket, or a socket that was passed to this process, listens, and all
+    /// cores accept from it.
     reservation: Socket,
     /// Whether the socket was passed to this process; other processes then share it.
-    passed: bool,
+    is_passed: bool,
     /// Finds the service's proxy.
-    find: Arc<FindPlane>,
+    find_proxy: Arc<FindPlane>,
     /// Closes a client's circuit; `None` if this process cannot close this listener's circuits.
     close: Option<Arc<CloseCircuit>>,
     counters: Arc<InstanceCounters>,
     accepted_total: AtomicU64,
     /// PROXY headers that were invalid or late.
     headers_refused_total: AtomicU64,
-    /// Rate limits for two log messages: a failed accept, and a socket that could not be opened.
-    repeats: [Repeats; 2],
-    /// The next circuit number for a connection whose header has none.
+    /// Limits how often a failed accept is logged.
+    accept_log_limit: Repeats,
+    /// Limits how often a failure to open a core's socket is logged.
+    open_log_limit: Repeats,
+    /// The next circuit number to assign to a connection that names no circuit in a PROXY header.
     next_serial: AtomicU32,
     /// Set when the listener must stop accepting.
     ended: watch::Sender<bool>,
-    /// The file of a unix socket. It is not removed if another process has replaced it.
+    /// The file of a unix socket. It is removed when the listener ends, unless another process has
+    /// replaced it.
     file: Option<SocketFile>,
 }
 
@@ -104,13 +109,14 @@ pub struct ListenerError {
 pub struct Prepared(ClientListener);
 
 impl Prepared {
-    /// The same listener, with a function that closes its clients' circuits.
+    /// Sets the function that closes the circuits of this listener's clients.
     #[must_use]
     pub fn closing_by(self, close: Option<Arc<CloseCircuit>>) -> Prepared {
         Prepared(ClientListener { close, ..self.0 })
     }
 
-    /// Let clients connect. Replaces another process's unix socket at the same path.
+    /// Lets clients connect: renames a unix socket from its temporary path to the configured path.
+    /// That replaces any other process's socket there.
     ///
     /// # Errors
     /// The error of `rename(2)` on the socket's file.
@@ -137,7 +143,7 @@ impl ClientListener {
         config: ListenConfig,
         number: u16,
         (occupied, passed): (Occupied, &PassedSockets),
-        find: Arc<FindPlane>,
+        find_proxy: Arc<FindPlane>,
     ) -> Result<Prepared, ListenerError> {
         let failed = |source| ListenerError { address: config.address.to_string(), source };
         let passed = passed.at(&config.address).map_err(failed)?;
@@ -161,22 +167,23 @@ impl ClientListener {
             number,
             instance: limits::LISTEN_INSTANCE_FIRST.saturating_add(number),
             reservation,
-            passed: is_passed,
-            find,
+            is_passed,
+            find_proxy,
             close: None,
             counters: Arc::default(),
             accepted_total: AtomicU64::new(0),
             headers_refused_total: AtomicU64::new(0),
-            repeats: [const { Repeats::new() }; 2],
+            accept_log_limit: Repeats::new(),
+            open_log_limit: Repeats::new(),
             next_serial: AtomicU32::new(1),
             ended: watch::channel(false).0,
             file,
         }))
     }
 
-    /// Check that the listener's address is usable and free. This does not listen, so no client can
-    /// connect meanwhile. Nor does it connect, which would start the service of a systemd socket
-    /// unit.
+    /// Check that the listener's address is usable and free. The check does not listen, so no
+    /// client can connect meanwhile. It does not connect either, because a connection to a systemd
+    /// socket unit would start that unit's service.
     ///
     /// # Errors
     /// The errors of [`ClientListener::prepare`] that can be detected without listening.
@@ -188,8 +195,8 @@ impl ClientListener {
         let free = match &config.address {
             BackendAddress::Tcp(address) => check_tcp_free(*address),
             BackendAddress::Unix(path) => {
-                let taken = |path: &Path| Ok(socket_file::is_listened_on(path));
-                check_unix_path(path, taken).and_then(|()| check_creatable(path))
+                let is_in_use = |path: &Path| Ok(socket_file::is_listened_on(path));
+                check_unix_path(path, is_in_use).and_then(|()| check_creatable(path))
             }
             _ => Err(io::ErrorKind::Unsupported.into()),
         };
@@ -236,7 +243,10 @@ impl ClientListener {
                 match self.open_socket() {
                     Ok(socket) => self.accept_loop(&socket, &handoff, core).await,
                     Err(error) => {
-                        let (address, [_, repeats]) = (&self.config.address, &self.repeats);
+                        let address = &self.config.address;
+                        let repeats = &self.open_log_limit;
+                        // `more` says how often the message was suppressed since it was last
+                        // logged.
                         if let Some(more) = repeats.say() {
                             tracing::error!(
                                 core,
@@ -254,8 +264,8 @@ impl ClientListener {
         };
         tokio::select! {
             () = accepting => {}
-            // Stops the retries of a socket that cannot be opened; `accept_loop` watches `ended`
-            // itself.
+            // Ends the retries above while the socket cannot be opened. `accept_loop` watches
+            // `ended` itself.
             _ = ended.wait_for(|ended| *ended) => {}
         }
     }
@@ -263,7 +273,7 @@ impl ClientListener {
     /// Opens this core's listening socket.
     fn open_socket(&self) -> io::Result<ring::Listener> {
         let socket = match &self.config.address {
-            BackendAddress::Tcp(address) if !self.passed => {
+            BackendAddress::Tcp(address) if !self.is_passed => {
                 let socket = bind_tcp(*address)?;
                 // Accepted connections inherit `TCP_NODELAY`. The proxy batches its writes itself.
                 socket.set_tcp_nodelay(true)?;
@@ -283,7 +293,7 @@ impl ClientListener {
         core: usize,
     ) {
         let mut ended = self.ended.subscribe();
-        let (address, [repeats, _]) = (&self.config.address, &self.repeats);
+        let address = &self.config.address;
         let accept = || async {
             match std::future::poll_fn(|cx| socket.poll_descriptor(cx)).await {
                 Err(error) if error.kind() == io::ErrorKind::NotConnected => Ok(None),
@@ -300,7 +310,7 @@ impl ClientListener {
             }
             let accepted = tokio::select! {
                 biased;
-                accepted = next_connection(accept, address, repeats) => accepted,
+                accepted = next_connection(accept, address, &self.accept_log_limit) => accepted,
                 _ = ended.wait_for(|ended| *ended) => return,
             };
             let Some(fd) = accepted else { return };
@@ -309,28 +319,28 @@ impl ClientListener {
         }
     }
 
-    /// Give a connection to the core that shall serve it.
+    /// Serve a connection on this core, or hand it to a less loaded core.
     fn dispatch(self: &Arc<ClientListener>, fd: OwnedFd, handoff: &Arc<Handoff>, core: usize) {
-        let arrival = AcceptedConnection { fd, listener: Arc::clone(self) };
-        let arrival = match handoff.choose_other_core(core) {
-            None => arrival,
-            Some(target) => match handoff.give(target, arrival) {
+        let connection = AcceptedConnection { fd, listener: Arc::clone(self) };
+        let connection = match handoff.choose_other_core(core) {
+            None => connection,
+            Some(target) => match handoff.hand_over(target, connection) {
                 Ok(()) => return self.counters.note_handed_off(),
-                Err(arrival) => {
+                Err(connection) => {
                     self.counters.note_queue_full();
-                    arrival
+                    connection
                 }
             },
         };
         let guard = handoff.count(core);
-        runtime::spawn(arrival.serve(guard));
+        runtime::spawn(connection.serve(guard));
     }
 
     /// Serve a connection to its end, on the calling core.
     pub(crate) async fn serve(self: Arc<ClientListener>, fd: OwnedFd, guard: StreamGuard) {
         let Ok(socket) = KernelSocket::adopt(fd) else { return };
-        let facts = match self.read_proxy_header(&socket).await {
-            Ok(facts) => facts,
+        let header = match self.read_proxy_header(&socket).await {
+            Ok(header) => header,
             Err(error) => {
                 self.headers_refused_total.fetch_add(1, Ordering::Relaxed);
                 let address = &self.config.address;
@@ -338,32 +348,37 @@ impl ClientListener {
                 return reset(&socket);
             }
         };
-        let Some(proxy) = (self.find)(&self.config.service) else {
+        let Some(proxy) = (self.find_proxy)(&self.config.service) else {
             self.counters.note_stream_refused();
             return reset(&socket);
         };
-        let serial = facts.circuit.map(|circuit| circuit.serial);
+        let serial = header.circuit.map(|circuit| circuit.serial);
         let serial = serial.unwrap_or_else(|| self.next_serial.fetch_add(1, Ordering::Relaxed));
         // Use the listener's instance number, not the header's, so that the IDs of two listeners
         // never collide.
         let circuit = CircuitId { instance: self.instance, serial };
-        let virtual_port = self.config.virtual_port.or(facts.port).unwrap_or(0);
-        let close = facts.circuit.and(self.close.clone()).map(|close| (close, serial));
+        let virtual_port = self.config.virtual_port.or(header.port).unwrap_or(0);
+        let close = header.circuit.and(self.close.clone()).map(|close| (close, serial));
         let client = ListenerClient { socket, guard, circuit: Circuit(close) };
+        // A port's queue is fair between circuits. Clients without a known circuit count as one.
         let party =
-            facts.circuit.map_or(Party::Listener(self.instance), |_| Party::Circuit(circuit));
+            header.circuit.map_or(Party::Listener(self.instance), |_| Party::Circuit(circuit));
         let incoming = ListenerStream { client, circuit, party, virtual_port };
         // The counters record the outcome.
         let _ = proxy.serve_socket(incoming, &self.counters, self.instance).await;
     }
 
     /// Reads the connection's PROXY header, if the listener is configured to expect one.
-    async fn read_proxy_header(&self, socket: &KernelSocket) -> Result<HeaderFacts, NoHeader> {
+    async fn read_proxy_header(
+        &self,
+        socket: &KernelSocket,
+    ) -> Result<HeaderFields, HeaderReadError> {
         if !self.config.proxy_protocol {
-            return Ok(HeaderFacts::default());
+            return Ok(HeaderFields::default());
         }
         let timeout = Duration::from_secs(limits::PROXY_HEADER_SECONDS);
-        runtime::timeout(timeout, read_header(socket)).await.unwrap_or(Err(NoHeader::Late))
+        let header = runtime::timeout(timeout, read_header(socket)).await;
+        header.unwrap_or(Err(HeaderReadError::Timeout))
     }
 
     /// Returns the listener's status.
@@ -372,7 +387,7 @@ impl ClientListener {
         ListenStatus {
             address: self.config.address.to_string(),
             service: self.config.service.clone(),
-            passed: self.passed,
+            passed: self.is_passed,
             accepted_total: self.accepted_total.load(Ordering::Relaxed),
             headers_refused_total: self.headers_refused_total.load(Ordering::Relaxed),
             handed_off_total: counters.handed_off_total(),
@@ -388,9 +403,9 @@ impl ClientListener {
 
 /// Why the PROXY header of a connection could not be read.
 #[derive(Debug, thiserror::Error)]
-enum NoHeader {
+enum HeaderReadError {
     #[error("it did not come in time")]
-    Late,
+    Timeout,
     /// The connection ended within the header.
     #[error("it ends too early")]
     Partial,
@@ -401,30 +416,32 @@ enum NoHeader {
     Header(#[from] HeaderError),
 }
 
-/// Read the PROXY header from a connection, and no further bytes. The buffer exists only while the
-/// socket is read: thousands of connections may wait for their headers.
-async fn read_header(socket: &KernelSocket) -> Result<HeaderFacts, NoHeader> {
+/// Read the PROXY header from a connection, and no further bytes. The buffers exist only during
+/// each poll, because thousands of connections may be waiting for their headers.
+async fn read_header(socket: &KernelSocket) -> Result<HeaderFields, HeaderReadError> {
     let peek = |cx: &mut Context<'_>| {
-        let mut room = [0; limits::PROXY_HEADER_BYTES_MAX];
-        let seen = ready!(socket.poll_peek(cx, &mut room))?;
-        Poll::Ready(Ok::<_, NoHeader>((seen, read::extent(&room[..seen])?)))
+        let mut buffer = [0; limits::PROXY_HEADER_BYTES_MAX];
+        let peeked = ready!(socket.poll_peek(cx, &mut buffer))?;
+        Poll::Ready(Ok::<_, HeaderReadError>((peeked, read::extent(&buffer[..peeked])?)))
     };
     let take = |cx: &mut Context<'_>, length: usize| {
-        let mut room = [0; limits::PROXY_HEADER_BYTES_MAX];
-        let taken = ready!(socket.poll_take(cx, &mut room[..length]))?;
-        Poll::Ready(Ok::<_, NoHeader>(read::parse(&room[..taken])?))
+        let mut buffer = [0; limits::PROXY_HEADER_BYTES_MAX];
+        let taken = ready!(socket.poll_take(cx, &mut buffer[..length]))?;
+        Poll::Ready(Ok::<_, HeaderReadError>(read::parse(&buffer[..taken])?))
     };
-    let mut seen_before = 0;
+    let mut peeked_before = 0;
     loop {
         match std::future::poll_fn(peek).await? {
             (_, Extent::Whole(length)) => {
                 return std::future::poll_fn(|cx| take(cx, length)).await;
             }
-            (seen, Extent::Partial) if seen == 0 || (seen == seen_before && socket.has_end()) => {
-                return Err(NoHeader::Partial);
+            (peeked, Extent::Partial)
+                if peeked == 0 || (peeked == peeked_before && socket.has_end()) =>
+            {
+                return Err(HeaderReadError::Partial);
             }
-            (seen, Extent::Partial) => {
-                seen_before = seen;
+            (peeked, Extent::Partial) => {
+                peeked_before = peeked;
                 socket.wait_for_more();
             }
         }

@@ -1,29 +1,30 @@
-//! Counts the bytes of a stream, for its instance and against its circuit's limits.
+//! Counts the bytes that a stream carries, both for the statistics and against the byte rate limit
+//! of the stream's circuit.
 
 use std::sync::Arc;
 
 use rustbalance_types::counters::InstanceCounters;
 
-use crate::gate::{GateRefusal, Pass};
+use crate::gate::{GateRefusal, StreamPermit};
 
 /// The byte counters of one stream.
 pub(crate) struct Meter {
     /// The counters of the stream's instance or listener.
     pub(crate) counters: Arc<InstanceCounters>,
-    /// Counts the bytes against the limits of the stream's circuit.
-    pub(crate) pass: Pass,
+    /// Counts the bytes against the rate limit of the stream's circuit.
+    pub(crate) permit: StreamPermit,
 }
 
 impl Meter {
     /// Count bytes from the client; fails if the circuit exceeds a limit.
     pub(crate) fn add_in(&self, bytes: usize) -> Result<(), GateRefusal> {
         self.counters.add_bytes_in(bytes);
-        self.pass.note(bytes)
+        self.permit.count_bytes(bytes)
     }
 
     /// Count bytes to the client; fails if the circuit exceeds a limit.
     pub(crate) fn add_out(&self, bytes: usize) -> Result<(), GateRefusal> {
         self.counters.add_bytes_out(bytes);
-        self.pass.note(bytes)
+        self.permit.count_bytes(bytes)
     }
 }

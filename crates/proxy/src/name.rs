@@ -1,8 +1,11 @@
-//! A host name of a backend, and the addresses that its last look-up gave.
+//! Resolves the host name of a backend, and stores its addresses for streams to read.
 //!
-//! The system's resolver runs on a thread that may block: when the proxy gets the backend, at every
-//! interval, and sooner while the backend is down. A client causes a query only by finding the
-//! backend down: otherwise an observer would see when clients come. A failed query changes nothing.
+//! The name is looked up when the backend is configured, then at a fixed interval, and more often
+//! while the backend is down. The system's resolver runs on a separate thread, since it may block.
+//! A failed look-up keeps the known addresses.
+//!
+//! A stream does not cause a look-up, except by finding the backend down. Otherwise an observer of
+//! DNS queries would see when clients arrive.
 
 use std::io;
 use std::net::SocketAddr;
@@ -14,17 +17,18 @@ use rustbalance_runtime::{self as runtime, net};
 use crate::limits;
 
 /// The shortest time from one look-up to the next.
-const SOONEST: Duration = Duration::from_secs(limits::RESOLVE_RETRY_SECONDS_MIN);
+const PAUSE_MIN: Duration = Duration::from_secs(limits::RESOLVE_RETRY_SECONDS_MIN);
 
-/// Wait for `interval`; while a look-up `is_urgent` only for `retry`, which doubles then.
+/// Waits until the next look-up is due, normally for `interval`. While `is_urgent` returns `true`,
+/// waits only for `retry`, and then doubles `retry` for the next call.
 async fn pause(interval: Duration, retry: &mut Duration, is_urgent: impl Fn() -> bool) {
     let mut waited = Duration::ZERO;
     while waited < interval {
-        let step = SOONEST.min(interval.saturating_sub(waited));
+        let step = PAUSE_MIN.min(interval.saturating_sub(waited));
         runtime::sleep(step).await;
         waited += step;
         if !is_urgent() {
-            *retry = SOONEST;
+            *retry = PAUSE_MIN;
         } else if waited >= *retry {
             *retry = (2 * *retry).min(interval);
             return;
@@ -32,63 +36,68 @@ async fn pause(interval: Duration, retry: &mut Duration, is_urgent: impl Fn() ->
     }
 }
 
-/// A name with its addresses. The look-up writes it; a stream reads it when it begins.
+/// A host name and its addresses. The look-up task writes the addresses, and each new stream reads
+/// them.
 #[derive(Debug)]
-pub(crate) struct Name {
+pub(crate) struct HostName {
     host: String,
-    /// The port at each of its addresses.
+    /// The backend's port.
     port: u16,
-    /// Its addresses, in the resolver's order; none before the first look-up.
-    found: RwLock<Arc<[SocketAddr]>>,
+    /// The addresses, in the resolver's order; empty until a look-up succeeds.
+    addresses: RwLock<Arc<[SocketAddr]>>,
 }
 
-impl Name {
-    /// A name that was not looked up yet.
-    pub(crate) fn new(host: String, port: u16) -> Name {
-        Name { host, port, found: RwLock::default() }
+impl HostName {
+    /// Creates a name without addresses.
+    pub(crate) fn new(host: String, port: u16) -> HostName {
+        HostName { host, port, addresses: RwLock::default() }
     }
 
-    /// The addresses of the last look-up.
-    pub(crate) fn found(&self) -> Arc<[SocketAddr]> {
-        Arc::clone(&self.found.read().unwrap_or_else(PoisonError::into_inner))
+    /// Returns the addresses from the last successful look-up.
+    pub(crate) fn addresses(&self) -> Arc<[SocketAddr]> {
+        Arc::clone(&self.addresses.read().unwrap_or_else(PoisonError::into_inner))
     }
 
-    /// Look it up now and after each interval, for as long as this is polled. While no address was
-    /// found yet it is looked up sooner, after waits that double: at boot the resolver, or the
-    /// machine with that name, may be up a moment late. The same while the backend `is_down`: a
-    /// container that starts anew has another address.
+    /// Looks the name up now and after each `interval`, for as long as the future is polled. In two
+    /// cases it retries sooner, with pauses that double:
+    ///
+    /// * No address is known yet. At boot, the resolver or the named machine may come up late.
+    /// * `is_down` reports that the backend is down. A restarted container has a new address.
     pub(crate) async fn look_up(&self, interval: Duration, is_down: impl Fn() -> bool) {
         let mut failing = false;
-        let mut retry = SOONEST;
+        let mut retry = PAUSE_MIN;
         loop {
             let answer = net::look_up(self.host.clone(), self.port).await;
-            self.note(answer, &mut failing);
-            pause(interval, &mut retry, || self.found().is_empty() || is_down()).await;
+            self.record_answer(answer, &mut failing);
+            pause(interval, &mut retry, || self.addresses().is_empty() || is_down()).await;
         }
     }
 
-    /// Take what the resolver has said.
-    fn note(&self, answer: io::Result<Vec<SocketAddr>>, failing: &mut bool) {
+    /// Stores the resolver's answer. `failing` tracks whether the last look-up failed, so that only
+    /// the first of consecutive failures is logged.
+    fn record_answer(&self, answer: io::Result<Vec<SocketAddr>>, failing: &mut bool) {
         let host = &self.host;
         match answer {
             Ok(mut addresses) if !addresses.is_empty() => {
                 addresses.truncate(limits::NAME_ADDRESSES_MAX);
-                if *self.found() != *addresses {
+                if *self.addresses() != *addresses {
                     tracing::info!(
                         name = host,
                         "the backend's host name resolves to {} addresses",
                         addresses.len()
                     );
-                    *self.found.write().unwrap_or_else(PoisonError::into_inner) = addresses.into();
+                    *self.addresses.write().unwrap_or_else(PoisonError::into_inner) =
+                        addresses.into();
                 }
                 *failing = false;
             }
-            wrong if !std::mem::replace(failing, true) => {
-                let wrong = wrong.err().map_or("no address".to_owned(), |error| error.to_string());
-                let known = self.found().len();
+            failed if !std::mem::replace(failing, true) => {
+                let reason =
+                    failed.err().map_or("no address".to_owned(), |error| error.to_string());
+                let known = self.addresses().len();
                 tracing::warn!(
                     name = host,
-                    "cannot resolve the backend's host name: {wrong}; {known} addresses are known"
+                    "cannot resolve the backend's host name: {reason}; {known} addresses are known"
                 );
             }
             _ => {}
@@ -100,32 +109,32 @@ impl Name {
 mod tests {
     use std::io;
 
-    use super::{Duration, Name, SOONEST, pause};
+    use super::{Duration, HostName, PAUSE_MIN, pause};
 
     #[tokio::test]
     async fn the_next_query_comes_early_only_while_the_backend_is_down() {
-        let (hour, mut retry) = (Duration::from_secs(3600), SOONEST);
-        let is_down = tokio::time::timeout(60 * SOONEST, pause(hour, &mut retry, || true));
-        assert!(is_down.await.is_ok() && retry == 2 * SOONEST);
-        let is_up = tokio::time::timeout(3 * SOONEST, pause(hour, &mut retry, || false));
-        assert!(is_up.await.is_err() && retry == SOONEST);
+        let (hour, mut retry) = (Duration::from_secs(3600), PAUSE_MIN);
+        let is_down = tokio::time::timeout(60 * PAUSE_MIN, pause(hour, &mut retry, || true));
+        assert!(is_down.await.is_ok() && retry == 2 * PAUSE_MIN);
+        let is_up = tokio::time::timeout(3 * PAUSE_MIN, pause(hour, &mut retry, || false));
+        assert!(is_up.await.is_err() && retry == PAUSE_MIN);
     }
 
     #[test]
     fn a_query_that_fails_changes_nothing() {
-        let name = Name::new("app.internal".to_owned(), 80);
-        assert!(name.found().is_empty());
+        let name = HostName::new("app.internal".to_owned(), 80);
+        assert!(name.addresses().is_empty());
         let [one, two] = ["192.0.2.1:80", "192.0.2.2:80"].map(|text| text.parse().expect("one"));
         let mut failing = false;
-        name.note(Err(io::ErrorKind::NotFound.into()), &mut failing);
-        assert!(failing && name.found().is_empty());
-        name.note(Ok(vec![one, two]), &mut failing);
-        assert!(!failing && *name.found() == [one, two]);
+        name.record_answer(Err(io::ErrorKind::NotFound.into()), &mut failing);
+        assert!(failing && name.addresses().is_empty());
+        name.record_answer(Ok(vec![one, two]), &mut failing);
+        assert!(!failing && *name.addresses() == [one, two]);
         for wrong in [Ok(Vec::new()), Err(io::ErrorKind::TimedOut.into())] {
-            name.note(wrong, &mut failing);
-            assert!(failing && *name.found() == [one, two]);
+            name.record_answer(wrong, &mut failing);
+            assert!(failing && *name.addresses() == [one, two]);
         }
-        name.note(Ok(vec![two]), &mut failing);
-        assert!(!failing && *name.found() == [two]);
+        name.record_answer(Ok(vec![two]), &mut failing);
+        assert!(!failing && *name.addresses() == [two]);
     }
 }

@@ -1,7 +1,9 @@
-//! Listening sockets that another program has bound and passes to this process, for example systemd
-//! (`systemd.socket(5)`). A `[[listen]]` with the address of such a socket takes connections from
-//! it and binds nothing; all cores share it. The other program keeps a copy, so this process never
-//! shuts the socket down, and does not own its file, where it has one.
+//! Listening sockets that another program has bound and passed to this process, as systemd does
+//! (`systemd.socket(5)`).
+//!
+//! If a `[[listen]]` section of the configuration has the address of such a socket, all cores
+//! accept from that socket, and nothing is bound. The other program keeps a copy of the socket. So
+//! this process never shuts the socket down, and never removes a unix socket's file.
 
 use std::io;
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
@@ -11,34 +13,34 @@ use socket2::{Socket, Type};
 
 use crate::config::{BackendAddress, ListenConfig};
 
-/// One socket that was passed.
+/// A listening socket that was passed to this process.
 #[derive(Debug)]
 pub struct PassedSocket {
-    /// The name that the passing program gave it.
+    /// The name that the passing program gave the socket.
     name: String,
     socket: Socket,
     address: BackendAddress,
 }
 
-/// Why a passed descriptor cannot be used.
+/// Why a passed file descriptor cannot be used.
 #[derive(Debug, thiserror::Error)]
 pub enum PassedError {
-    /// It is no socket.
+    /// The file descriptor is not a socket.
     #[error("it is not a socket: {0}")]
     NoSocket(#[source] io::Error),
-    /// It takes no connections.
+    /// The socket is not a listening stream socket.
     #[error("it takes no connections; a socket unit needs ListenStream= and Accept=no")]
     NotListening,
-    /// Its address cannot be written in a configuration.
+    /// The socket's address is of a kind that the configuration cannot name.
     #[error("its address is neither an IP address nor a path")]
     Address,
 }
 
 impl PassedSocket {
-    /// Check a descriptor.
+    /// Checks that `fd` is a listening TCP or unix socket, and takes it over.
     ///
     /// # Errors
-    /// [`PassedError`]; the descriptor is closed then.
+    /// [`PassedError`]; `fd` is then closed.
     pub fn new(fd: OwnedFd, name: String) -> Result<PassedSocket, PassedError> {
         let socket = Socket::from(fd);
         let is_stream = socket.r#type().map_err(PassedError::NoSocket)? == Type::STREAM;
@@ -51,21 +53,22 @@ impl PassedSocket {
         Ok(PassedSocket { name, socket, address: address.ok_or(PassedError::Address)? })
     }
 
-    /// The name that the passing program gave it.
+    /// The name that the passing program gave the socket.
     pub fn name(&self) -> &str {
         &self.name
     }
 
-    /// Whether it listens where a configuration says.
+    /// Whether the socket is bound to this configured address.
     fn is_at(&self, address: &BackendAddress) -> bool {
         match (&self.address, address) {
-            (BackendAddress::Tcp(here), BackendAddress::Tcp(there)) => {
+            (BackendAddress::Tcp(bound), BackendAddress::Tcp(configured)) => {
                 // A configuration cannot name the other fields of a sockaddr_in6.
-                (here.ip(), here.port()) == (there.ip(), there.port())
+                (bound.ip(), bound.port()) == (configured.ip(), configured.port())
             }
-            (BackendAddress::Unix(here), BackendAddress::Unix(there)) => {
-                let real = |path| std::fs::canonicalize(path).ok();
-                here == there || real(here).is_some_and(|here| real(there) == Some(here))
+            (BackendAddress::Unix(bound), BackendAddress::Unix(configured)) => {
+                let canonical = |path| std::fs::canonicalize(path).ok();
+                bound == configured
+                    || canonical(bound).is_some_and(|bound| canonical(configured) == Some(bound))
             }
             _ => false,
         }
@@ -84,8 +87,8 @@ impl std::fmt::Display for PassedSocket {
     }
 }
 
-/// All that were passed. They live as long as the process: a listener that a reload adds finds
-/// its socket here.
+/// All sockets that were passed to this process. They stay open until the process ends, so a
+/// listener that a reload adds can still use one.
 #[derive(Clone, Debug, Default)]
 pub struct PassedSockets(Arc<[PassedSocket]>);
 
@@ -96,30 +99,35 @@ impl From<Vec<PassedSocket>> for PassedSockets {
 }
 
 impl PassedSockets {
-    /// All of them.
+    /// Iterates over the sockets.
     pub fn iter(&self) -> impl Iterator<Item = &PassedSocket> {
         self.0.iter()
     }
 
-    /// The one that listens at an address, if it was passed.
+    /// Returns a duplicate of the socket that is bound to `address`, if one was passed.
     ///
     /// # Errors
-    /// When no descriptor is left.
+    /// When no file descriptor is left for the duplicate.
     pub(crate) fn at(&self, address: &BackendAddress) -> io::Result<Option<Socket>> {
-        let Some(passed) = self.iter().find(|one| one.is_at(address)) else { return Ok(None) };
+        let Some(passed) = self.iter().find(|passed| passed.is_at(address)) else {
+            return Ok(None);
+        };
         let socket = passed.socket.try_clone()?;
         if let BackendAddress::Tcp(_) = address {
-            // As for sockets of our own: connections inherit it from their listener.
+            // Accepted connections inherit `TCP_NODELAY`. The sockets that we bind set it too.
             socket.set_tcp_nodelay(true)?;
         }
         Ok(Some(socket))
     }
 
-    /// Those from which no listener takes connections: a client that connects there is not served.
+    /// Returns the sockets that none of `listens` uses. Clients that connect to them are not
+    /// served.
     pub fn unused(&self, listens: &[ListenConfig]) -> impl Iterator<Item = &PassedSocket> {
-        let used = |listen: &ListenConfig| self.iter().position(|one| one.is_at(&listen.address));
-        let used: Vec<usize> = listens.iter().filter_map(used).collect();
-        self.iter().enumerate().filter(move |(at, _)| !used.contains(at)).map(|(_, one)| one)
+        let index_of =
+            |listen: &ListenConfig| self.iter().position(|socket| socket.is_at(&listen.address));
+        let used: Vec<usize> = listens.iter().filter_map(index_of).collect();
+        let unused = self.iter().enumerate().filter(move |(index, _)| !used.contains(index));
+        unused.map(|(_, socket)| socket)
     }
 }
 

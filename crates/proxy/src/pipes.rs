@@ -1,9 +1,11 @@
-//! Pipes that streams borrow while bytes are in them.
+//! Kernel pipes that streams borrow to splice(2) bytes from one socket to another.
 //!
-//! A user may have 64 MiB in pipes before the kernel makes new ones small
-//! (`fs.pipe-user-pages-soft`, pipe(7)), and a pipe costs two descriptors. So all cores share one
-//! budget, and a stream that gets no pipe copies instead. Each core keeps one empty pipe to itself,
-//! so a stream whose sink keeps up touches nothing that cores share.
+//! Once a user's pipes total 64 MiB, the kernel makes new ones small (`fs.pipe-user-pages-soft`,
+//! pipe(7)). Each pipe also costs two file descriptors. So all cores share one budget of pipes, and
+//! a stream that gets no pipe copies its bytes instead.
+//!
+//! Each core caches one empty pipe. A stream that empties its pipe at once reuses that one, and so
+//! touches no state that cores share.
 
 use std::cell::Cell;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -14,18 +16,18 @@ use rustbalance_runtime::kernel_socket::Pipe;
 
 use crate::limits;
 
-/// The pipes of all cores.
+/// Counts the open pipes of all cores, and stores the unused ones.
 struct PipeBudget {
-    /// Pipes that are open: lent, spare, or kept by a core.
+    /// The number of open pipes: lent to a stream, in `spare`, or cached by a core.
     open: AtomicUsize,
     spare: Mutex<SparePipes>,
 }
 
-/// Empty pipes that no core keeps.
+/// Empty pipes that any core may take.
 struct SparePipes {
     pipes: Vec<CountedPipe>,
-    /// When the kernel last gave a small pipe, or none.
-    refused_at: Option<Instant>,
+    /// When creating a pipe last failed, or gave a pipe that was too small.
+    failed_at: Option<Instant>,
 }
 
 /// A pipe that counts against a budget until it is closed.
@@ -34,27 +36,29 @@ struct CountedPipe {
     budget: &'static PipeBudget,
 }
 
-/// That of the process.
+/// The budget of the process.
 static BUDGET: PipeBudget = PipeBudget::new();
 
 thread_local! {
-    /// The empty pipe that this core keeps.
-    static KEPT: Cell<Option<CountedPipe>> = const { Cell::new(None) };
+    /// The empty pipe that this core caches.
+    static CACHED: Cell<Option<CountedPipe>> = const { Cell::new(None) };
 }
 
-/// A borrowed pipe; is used again after its drop, unless there are bytes in it.
+/// A pipe that a stream has borrowed. When dropped, it is kept for reuse if it is empty, and closed
+/// otherwise.
 pub(crate) struct LentPipe {
-    /// The pipe; there until this is dropped.
+    /// The pipe; `None` only during the drop.
     pipe: Option<CountedPipe>,
-    /// Bytes that are in it.
-    pub(crate) holds: usize,
+    /// The number of bytes in the pipe. The borrower keeps this up to date.
+    pub(crate) filled_bytes: usize,
 }
 
 impl LentPipe {
-    /// An empty one; `None` when the budget is used up, or the kernel gives none of a useful size.
+    /// Borrows an empty pipe. Returns `None` if the budget is used up, or if the kernel gives no
+    /// pipe of a useful size.
     pub(crate) fn take() -> Option<LentPipe> {
         let shared = || BUDGET.take(limits::SPLICE_PIPE_BYTES, Instant::now());
-        Some(LentPipe { pipe: Some(KEPT.take().or_else(shared)?), holds: 0 })
+        Some(LentPipe { pipe: Some(CACHED.take().or_else(shared)?), filled_bytes: 0 })
     }
 
     pub(crate) fn pipe(&self) -> Option<&Pipe> {
@@ -64,13 +68,14 @@ impl LentPipe {
 
 impl Drop for LentPipe {
     fn drop(&mut self) {
-        let Some(pipe) = self.pipe.take().filter(|_| self.holds == 0) else { return };
-        // A thread that is ending keeps no pipe.
-        if let Ok(Some(before)) = KEPT.try_with(|kept| kept.replace(Some(pipe))) {
-            let budget = before.budget;
+        let Some(pipe) = self.pipe.take().filter(|_| self.filled_bytes == 0) else { return };
+        // Cache this pipe, and move the one cached before to the spare pipes. `try_with` fails in a
+        // thread that is ending, which closes the pipe.
+        if let Ok(Some(previous)) = CACHED.try_with(|cached| cached.replace(Some(pipe))) {
+            let budget = previous.budget;
             let mut spare = budget.spare();
             if spare.pipes.len() < limits::SPLICE_PIPES_SPARE_MAX {
-                spare.pipes.push(before);
+                spare.pipes.push(previous);
             }
         }
     }
@@ -83,30 +88,30 @@ impl Drop for CountedPipe {
 }
 
 impl PipeBudget {
-    /// No pipe is open.
+    /// Creates a budget with no open pipe.
     const fn new() -> PipeBudget {
-        let spare = SparePipes { pipes: Vec::new(), refused_at: None };
+        let spare = SparePipes { pipes: Vec::new(), failed_at: None };
         PipeBudget { open: AtomicUsize::new(0), spare: Mutex::new(spare) }
     }
 
-    /// A spare pipe, or a new one for `bytes`.
+    /// Returns a spare pipe, or creates one with a capacity of `bytes`.
     fn take(&'static self, bytes: usize, now: Instant) -> Option<CountedPipe> {
         let pause = Duration::from_millis(limits::SPLICE_PIPE_RETRY_MS);
         {
             let mut spare = self.spare();
-            if !spare.pipes.is_empty() || spare.refused_at.is_some_and(|at| now < at + pause) {
+            if !spare.pipes.is_empty() || spare.failed_at.is_some_and(|at| now < at + pause) {
                 return spare.pipes.pop();
             }
         }
-        let more = |open: usize| (open < limits::SPLICE_PIPES_MAX).then_some(open + 1);
-        self.open.fetch_update(Ordering::Relaxed, Ordering::Relaxed, more).ok()?;
+        let increment = |open: usize| (open < limits::SPLICE_PIPES_MAX).then_some(open + 1);
+        self.open.fetch_update(Ordering::Relaxed, Ordering::Relaxed, increment).ok()?;
         match Pipe::new(bytes) {
             Ok(pipe) if pipe.bytes() >= limits::SPLICE_PIPE_BYTES_MIN => {
                 Some(CountedPipe { pipe, budget: self })
             }
             _ => {
                 self.open.fetch_sub(1, Ordering::Relaxed);
-                self.spare().refused_at = Some(now);
+                self.spare().failed_at = Some(now);
                 None
             }
         }
@@ -122,7 +127,7 @@ mod tests {
     use std::sync::atomic::Ordering;
     use std::time::{Duration, Instant};
 
-    use super::{KEPT, LentPipe, PipeBudget};
+    use super::{CACHED, LentPipe, PipeBudget};
     use crate::limits;
 
     /// Pipes of this size leave room below the user's limit for other tests.
@@ -130,7 +135,7 @@ mod tests {
 
     /// A pipe of a budget.
     fn lend(budget: &'static PipeBudget) -> Option<LentPipe> {
-        Some(LentPipe { pipe: Some(budget.take(BYTES, Instant::now())?), holds: 0 })
+        Some(LentPipe { pipe: Some(budget.take(BYTES, Instant::now())?), filled_bytes: 0 })
     }
 
     #[test]
@@ -155,9 +160,9 @@ mod tests {
         drop(lend(&BUDGET).expect("there are descriptors"));
         let mut kept = LentPipe::take().expect("this core has kept it");
         assert_eq!(BUDGET.open.load(Ordering::Relaxed), 1);
-        kept.holds = 1;
+        kept.filled_bytes = 1;
         drop(kept);
-        assert!(KEPT.take().is_none());
+        assert!(CACHED.take().is_none());
         assert_eq!(BUDGET.open.load(Ordering::Relaxed), 0);
     }
 

@@ -5,14 +5,15 @@
 //!
 //! 1. backends that are up
 //! 2. backup backends that are up
-//! 3. backends that are in back-off, as a last resort: trying is better than refusing the client
+//! 3. backends that are in back-off after a failed connection, as a last resort
 //! 4. backup backends that are in back-off
 //!
 //! If no backend is up, every back-off is cut to one second, so that recovered backends soon share
 //! the load again.
 //!
-//! A *lane* is the set of backends for the circuits of one verdict (normal, preferred or banned).
-//! A stream only gets a backend of its circuit's lane; see [`crate::gate`].
+//! A circuit has a *verdict*: the class (normal, preferred or banned) that the operator or the
+//! embedding program has given it; see [`crate::gate`]. A *lane* is the set of backends for the
+//! circuits of one verdict. A stream only gets a backend of its circuit's lane.
 //!
 //! A backend that health checks have marked down, or that the operator has disabled, is in no
 //! group. When all backends of a group are at their connection limit, the stream waits.
@@ -30,10 +31,10 @@ use crate::config::{
 use crate::idle::IdleTimeouts;
 use crate::proxy_protocol;
 use crate::queue::Queue;
-use crate::select::{Selector, Set};
+use crate::select::{BackendSet, Selector};
 use crate::status::{BackendCommand, BackendStatus};
 
-/// A backend as this port uses it.
+/// A backend's shared state, and its settings at this port.
 #[derive(Debug)]
 pub(crate) struct PortBackend {
     pub(crate) backend: Arc<Backend>,
@@ -51,7 +52,8 @@ pub(crate) struct Port {
     pub(crate) config: PortConfig,
     /// Whether a PROXY header of version 1 is written exactly as C tor writes it.
     pub(crate) has_tor_line: bool,
-    /// The backends, in order; none for the built-in page.
+    /// The backends, in the order of the configuration; none if the port serves the built-in test
+    /// page.
     pub(crate) backends: Vec<PortBackend>,
     selector: Selector,
     /// Streams that wait for a free backend.
@@ -61,7 +63,7 @@ pub(crate) struct Port {
 /// The result of choosing a backend for a stream.
 pub(crate) enum Choice {
     /// The backend's index, and a connection slot at that backend.
-    Take(usize, BackendSlot),
+    Slot(usize, BackendSlot),
     /// All backends are at their connection limit.
     Full,
     /// No backend is left to try.
@@ -103,7 +105,8 @@ impl Port {
         self.backends.iter().any(|entry| entry.lane == lane)
     }
 
-    /// The lane of a circuit with this verdict.
+    /// Returns the lane for a circuit with this verdict. Preferred circuits use the normal lane if
+    /// the port has no backends for them.
     pub(crate) fn lane(&self, verdict: Verdict) -> Verdict {
         match verdict {
             Verdict::Preferred if !self.has_lane(Verdict::Preferred) => Verdict::Normal,
@@ -112,8 +115,8 @@ impl Port {
     }
 
     /// Chooses a backend of `lane` for a stream of `circuit`, skipping the backends in `tried`.
-    pub(crate) fn choose(&self, circuit: CircuitId, lane: Verdict, tried: &Set) -> Choice {
-        let usable = Set::of(self.backends.len(), |index| {
+    pub(crate) fn choose(&self, circuit: CircuitId, lane: Verdict, tried: &BackendSet) -> Choice {
+        let usable = BackendSet::matching(self.backends.len(), |index| {
             let backend = &self.backends[index].backend;
             self.backends[index].lane == lane
                 && backend.command() == BackendCommand::Ready
@@ -124,9 +127,9 @@ impl Port {
             if last_resort && !backup {
                 self.shorten_back_offs(&usable);
             }
-            let group = Set::of(self.backends.len(), |index| {
+            let group = BackendSet::matching(self.backends.len(), |index| {
                 let entry = &self.backends[index];
-                untried.has(index)
+                untried.contains(index)
                     && entry.backup == backup
                     && (last_resort || entry.backend.is_up())
             });
@@ -134,8 +137,8 @@ impl Port {
                 continue;
             }
             match self.choose_from(group, circuit, last_resort) {
-                // Other streams are probing all these backends after a back-off: try the next
-                // group.
+                // Each backend of this group has just left its back-off, and another stream is
+                // probing it. Try the next group.
                 Choice::None => {}
                 chosen => return chosen,
             }
@@ -144,33 +147,36 @@ impl Port {
     }
 
     /// If none of the `usable` backends is up, shorten the back-off of each.
-    fn shorten_back_offs(&self, usable: &Set) {
-        let usable = || (0..self.backends.len()).filter(|index| usable.has(*index));
+    fn shorten_back_offs(&self, usable: &BackendSet) {
+        let usable = || (0..self.backends.len()).filter(|index| usable.contains(*index));
         if !usable().any(|index| self.backends[index].backend.is_up()) {
             usable().for_each(|index| self.backends[index].backend.shorten_back_off());
         }
     }
 
-    /// Chooses a backend of `group`, preferring backends that slow start does not hold back.
-    fn choose_from(&self, mut group: Set, circuit: CircuitId, last_resort: bool) -> Choice {
+    /// Chooses a backend of `group`. A recovered backend that is in slow start is sometimes passed
+    /// over, unless no other is free. With `last_resort`, back-offs are ignored.
+    fn choose_from(&self, mut group: BackendSet, circuit: CircuitId, last_resort: bool) -> Choice {
         let slow_start = self.config.slow_start;
-        let mut preferred = Set::of(self.backends.len(), |index| {
-            group.has(index) && self.backends[index].backend.passes_slow_start(slow_start)
+        let mut warmed_up = BackendSet::matching(self.backends.len(), |index| {
+            group.contains(index) && self.backends[index].backend.passes_slow_start(slow_start)
         });
         let open = |index: usize| self.backends[index].backend.open_now();
-        let mut full = false;
+        let mut is_any_full = false;
         loop {
-            let first = self.selector.pick(&preferred, circuit, open);
+            let first = self.selector.pick(&warmed_up, circuit, open);
             let Some(index) = first.or_else(|| self.selector.pick(&group, circuit, open)) else {
-                return if full { Choice::Full } else { Choice::None };
+                return if is_any_full { Choice::Full } else { Choice::None };
             };
             let PortBackend { backend, connections_max, .. } = &self.backends[index];
             match backend.take_slot(*connections_max, &self.queue, last_resort) {
-                Some(slot) => return Choice::Take(index, slot),
-                None => full |= connections_max.is_some_and(|max| open(index) >= u64::from(max)),
+                Some(slot) => return Choice::Slot(index, slot),
+                None => {
+                    is_any_full |= connections_max.is_some_and(|max| open(index) >= u64::from(max));
+                }
             }
             group.remove(index);
-            preferred.remove(index);
+            warmed_up.remove(index);
         }
     }
 
@@ -185,9 +191,10 @@ impl Port {
         match self.backends[index].backend.address() {
             BackendAddress::Handler(_) => None,
             _ if version == ProxyProtocol::V1 && self.has_tor_line => {
-                Some(Buffer::holding(&proxy_protocol::tor_line(circuit_number::of(circuit), port)))
+                let line = proxy_protocol::tor_line(circuit_number::of(circuit), port);
+                Some(Buffer::from_bytes(&line))
             }
-            _ => Some(Buffer::holding(&proxy_protocol::header(version, circuit, port))),
+            _ => Some(Buffer::from_bytes(&proxy_protocol::header(version, circuit, port))),
         }
     }
 

@@ -1,12 +1,15 @@
-//! The PROXY protocol: the header that describes a client to a backend before the client's first
-//! byte.
+//! Writes the PROXY protocol's header, which describes a client to a backend before the client's
+//! first byte. The submodule [`read`] parses such headers.
 //!
-//! A client of an onion service has no address. The header has an address that stands for the
-//! client's circuit, so that a per-address rule (nginx's `limit_conn`, HAProxy's stick tables)
-//! applies per circuit: `fc00:dead:beef:4dad:0:INSTANCE:HI:LO`, where `HI:LO` are the two halves of
-//! the circuit's number. C tor's `HiddenServiceExportCircuitID haproxy` writes
+//! A client of an onion service has no IP address, so the header carries an address that stands for
+//! the client's circuit. A backend's per-address rules (nginx's `limit_conn`, HAProxy's stick
+//! tables) then apply per circuit.
+//!
+//! That address is `fc00:dead:beef:4dad:0:INSTANCE:HI:LO`, where `HI:LO` are the two halves of the
+//! circuit's number. C tor's `HiddenServiceExportCircuitID haproxy` writes
 //! `fc00:dead:beef:4dad::HI:LO`; the added `INSTANCE` distinguishes the circuits of several
-//! instances. Scripts that parse C tor's address as text need [`tor_line`] instead.
+//! instances. For scripts that parse C tor's address as text, [`tor_line`] writes exactly its
+//! format.
 //!
 //! Formats: HAProxy's `doc/proxy-protocol.txt`, sections 2.1 and 2.2.
 
@@ -20,19 +23,19 @@ use rustbalance_types::stream::CircuitId;
 
 use crate::config::ProxyProtocol;
 
-/// The first bytes of version 2.
+/// The first bytes of a version 2 header.
 const SIGNATURE: &[u8; 12] = b"\r\n\r\n\0\r\nQUIT\n";
-/// Version 2, a connection on behalf of a client.
+/// The version and command byte for a connection on behalf of a client.
 const V2_PROXY: u8 = 0x21;
-/// Version 2, a connection that the proxy makes for itself.
+/// The version and command byte for a connection that the proxy makes for itself.
 const V2_LOCAL: u8 = 0x20;
-/// TCP over IPv6.
+/// The address family byte for TCP over IPv6.
 const TCP6: u8 = 0x21;
-/// No address follows.
+/// The address family byte for a header without addresses.
 const UNSPECIFIED: u8 = 0;
 /// The type of the TLV field that holds the circuit's ID.
 const UNIQUE_ID: u8 = 5;
-/// Two IPv6 addresses and two ports.
+/// The length of two IPv6 addresses and two ports.
 const ADDRESSES_BYTES: usize = 36;
 
 /// The header for a stream of this circuit to this port.

@@ -1,21 +1,26 @@
-//! Streams that wait because every backend of their port has as many connections as it may.
+//! The queue in which a port's streams wait while all its backends are at their connection limit. A
+//! *slot* is the right to one connection to a backend.
 //!
 //! ```text
-//!   enter --> [circuit 1: s s s s s]     --called in turn, one circuit after another--> tries
-//!             [circuit 2: s]                                                           |    |
-//!                 ^  '-- the queue is full: the newest of the longest line goes        |  served
-//!                 '------------------------- found no place --------------------------'
+//!   enter --> InLine --a slot may be free--> Woken --gets a slot--> leaves the queue
+//!              |  ^                            |
+//!              |  '-------gets no slot---------'
+//!              '--evicted from the full queue--> Refused
 //! ```
 //!
-//! Each circuit has a line of its own, and free places go to the circuits in turn: a circuit with a
-//! thousand waiting streams delays the only stream of another circuit by one place. When the queue
-//! is full and the longest line is two streams longer than a newcomer's, the newest stream of the
-//! longest line is refused for the newcomer. All clients of a listener that names no circuits are
-//! one [`Party`].
+//! The queue is fair between *parties*. A [`Party`] is one circuit, or all clients of a listener
+//! that gets no circuit IDs. Each party has its own *line* of streams, and free slots go to the
+//! parties in turn. So a circuit with a thousand waiting streams delays the only stream of another
+//! circuit by one slot.
 //!
-//! A stream that is called tries to get a place and keeps its turn until it has one. Streams that
-//! come later get in line behind it, even if they find a place free: the place is for the ones
-//! before.
+//! A *lane* is the set of backends for one class of circuits (a [`Verdict`]: normal, preferred or
+//! banned). Each lane has its own lines and turns.
+//!
+//! When the queue is full, a new stream evicts the newest stream of the longest line, if that line
+//! is at least two streams longer than its own. Otherwise the new stream is refused.
+//!
+//! A woken stream that finds every backend still full keeps the next turn. New streams queue behind
+//! the waiting ones even if a slot is free.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::atomic::{AtomicU32, AtomicU64, Ordering, fence};
@@ -29,60 +34,67 @@ use tokio::sync::Notify;
 use crate::limits;
 use crate::status::Verdict;
 
-/// Verdicts whose streams have backends of their own.
+/// The number of lanes: one for each [`Verdict`].
 const LANES: usize = 3;
 
 /// The queue of one port.
 #[derive(Debug, Default)]
 pub(crate) struct Queue {
     lanes: Mutex<[LaneQueue; LANES]>,
-    /// Streams that wait, in each lane.
+    /// The number of queued streams in each lane, including the woken ones.
     waiting: [AtomicU32; LANES],
-    /// Streams that waited in vain, or found the queue full.
+    /// The number of streams that timed out, were evicted, or found the queue full.
     refused_total: AtomicU64,
 }
 
 /// The streams that wait for the backends of one lane.
 #[derive(Debug, Default)]
 struct LaneQueue {
-    lines: HashMap<Party, CircuitQueue>,
-    /// The circuits, in the order in which they are called.
+    /// The line of each party that has one.
+    lines: HashMap<Party, PartyLine>,
+    /// The parties by their turn; the party with the lowest key is woken next.
     turns: BTreeMap<i64, Party>,
-    /// The same by the length of their lines.
+    /// The parties, sorted by the length of their lines.
     lengths: BTreeSet<(usize, Party)>,
-    /// The number of the next stream that comes.
-    next: u64,
-    /// Streams that were called and have found no place yet.
-    called: u32,
-    called_at: Option<Instant>,
-    /// Whether a place may have become free for which no stream was called.
-    missed: bool,
-    /// The circuit that was served last: the next circuit that comes is called before it.
-    just_served: Option<Party>,
+    /// The ticket number for the next new stream.
+    next_number: u64,
+    /// The number of streams that were woken and have no slot yet.
+    woken: u32,
+    /// When a stream was last woken.
+    woken_at: Option<Instant>,
+    /// Whether a slot may have become free while no stream was in line. A woken stream then tries
+    /// once more.
+    has_missed_wake: bool,
+    /// The party that was served last. The next new party gets its turn before this one.
+    last_served: Option<Party>,
 }
 
-/// Streams of one circuit that were not called, by their numbers; never empty.
+/// The line of one party; never empty.
 #[derive(Debug, Default)]
-struct CircuitQueue {
-    /// When it is called.
+struct PartyLine {
+    /// The party's key in [`LaneQueue::turns`].
     turn: i64,
+    /// The streams that are not woken, by ticket number.
     streams: BTreeMap<u64, Arc<QueueTicket>>,
 }
 
 /// The state of a stream that waits.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum WaitState {
+    /// The stream waits in its party's line.
     InLine,
-    /// It may try to get a place.
-    Called,
-    /// Refused to make room for another stream.
+    /// The stream may try to get a slot.
+    Woken,
+    /// The stream was evicted to make room for another.
     Refused,
 }
 
+/// The state that a waiting stream shares with the queue.
 #[derive(Debug)]
 struct QueueTicket {
+    /// Rises in the order in which streams enter the lane.
     number: u64,
-    /// Its state; written under the queue's lock.
+    /// The stream's state; written under the queue's lock.
     state: Mutex<WaitState>,
     /// Notified when the state changes.
     changed: Notify,
@@ -93,17 +105,18 @@ impl QueueTicket {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Set its state, and wake the stream.
-    fn set(&self, state: WaitState) {
+    /// Sets the state, and notifies the stream.
+    fn set_state(&self, state: WaitState) {
         *self.state() = state;
         self.changed.notify_one();
     }
 }
 
 impl LaneQueue {
-    /// Put a stream into its circuit's line. With `next` the circuit is called next; otherwise,
-    /// unless it has a turn already, it is called last, but before the one that was served last.
-    fn put(&mut self, party: Party, ticket: Arc<QueueTicket>, next: bool) {
+    /// Puts a stream into its party's line. With `to_front`, the party gets the next turn.
+    /// Otherwise a party that has a turn keeps it, and a new party goes to the back, but ahead of
+    /// the party that was served last.
+    fn put(&mut self, party: Party, ticket: Arc<QueueTicket>, to_front: bool) {
         *ticket.state() = WaitState::InLine;
         let first = self.turns.first_key_value().map_or(0, |(turn, _)| turn - 1);
         let last = self.turns.last_key_value().map_or(0, |(turn, _)| turn + 1);
@@ -112,41 +125,40 @@ impl LaneQueue {
         line.streams.insert(ticket.number, ticket);
         self.lengths.remove(&(length, party));
         self.lengths.insert((length + 1, party));
-        if length > 0 && !next {
+        if length > 0 && !to_front {
             return;
         }
         if length > 0 {
             self.turns.remove(&line.turn);
         }
-        line.turn = if next { first } else { last };
+        line.turn = if to_front { first } else { last };
         self.turns.insert(line.turn, party);
-        if !next && let Some(before) = self.just_served.take() {
+        if !to_front && let Some(before) = self.last_served.take() {
             self.swap_last(before, party);
         }
     }
 
-    /// Swap the turns of these two circuits, if they are the last two.
+    /// Swaps the turns of two parties, if `last` has the last turn and `before` the one before it.
     fn swap_last(&mut self, before: Party, last: Party) {
-        let mut ends = self.turns.iter().rev().map(|(turn, party)| (*turn, *party));
-        let (Some((second, one)), Some((first, other))) = (ends.next(), ends.next()) else {
-            return;
-        };
-        if (other, one) == (before, last) {
-            for (turn, party) in [(first, last), (second, before)] {
+        let mut from_back = self.turns.iter().rev().map(|(turn, party)| (*turn, *party));
+        let Some((later_turn, later_party)) = from_back.next() else { return };
+        let Some((earlier_turn, earlier_party)) = from_back.next() else { return };
+        if (earlier_party, later_party) == (before, last) {
+            for (turn, party) in [(earlier_turn, last), (later_turn, before)] {
                 self.turns.insert(turn, party);
                 self.lines.entry(party).or_default().turn = turn;
             }
         }
     }
 
-    /// Take a stream out of its circuit's line.
-    fn take(&mut self, party: Party, which: Which) -> Option<Arc<QueueTicket>> {
+    /// Takes a stream out of its party's line.
+    fn take(&mut self, party: Party, position: LinePosition) -> Option<Arc<QueueTicket>> {
         let line = self.lines.get_mut(&party)?;
         let before = line.streams.len();
-        let ticket = match which {
-            Which::First => line.streams.pop_first().map(|(_, ticket)| ticket),
-            Which::Newest => line.streams.pop_last().map(|(_, ticket)| ticket),
-            Which::Number(number) => line.streams.remove(&number),
+        let ticket = match position {
+            LinePosition::Oldest => line.streams.pop_first().map(|(_, ticket)| ticket),
+            LinePosition::Newest => line.streams.pop_last().map(|(_, ticket)| ticket),
+            LinePosition::Number(number) => line.streams.remove(&number),
         }?;
         self.lengths.remove(&(before, party));
         match before - 1 {
@@ -159,34 +171,36 @@ impl LaneQueue {
         Some(ticket)
     }
 
-    /// There may be a place: call the first stream of the circuit whose turn it is. That circuit's
-    /// next turn is the last.
-    fn call(&mut self) {
+    /// Wakes the first stream of the party whose turn it is, because a slot may be free. That party
+    /// then moves to the back.
+    fn wake_next(&mut self) {
         let Some((turn, party)) = self.turns.pop_first() else {
-            // A stream that is trying to get a place now tries once more before it gets in line.
-            self.missed = self.called > 0;
+            // No stream is in line. If a woken stream is trying now, make it try once more.
+            self.has_missed_wake = self.woken > 0;
             return;
         };
         let last = self.turns.last_key_value().map_or(turn, |(last, _)| last + 1);
         self.turns.insert(last, party);
         self.lines.entry(party).or_default().turn = last;
-        if let Some(ticket) = self.take(party, Which::First) {
-            (self.called, self.called_at) = (self.called + 1, Some(Instant::now()));
-            ticket.set(WaitState::Called);
+        if let Some(ticket) = self.take(party, LinePosition::Oldest) {
+            self.woken += 1;
+            self.woken_at = Some(Instant::now());
+            ticket.set_state(WaitState::Woken);
         }
     }
 
-    fn length(&self, party: Party) -> usize {
+    fn line_length(&self, party: Party) -> usize {
         self.lines.get(&party).map_or(0, |line| line.streams.len())
     }
 }
 
-/// Which stream of a line.
+/// Selects a stream in a line.
 #[derive(Clone, Copy, Debug)]
-enum Which {
-    /// The one that has waited longest.
-    First,
+enum LinePosition {
+    /// The stream that has waited longest.
+    Oldest,
     Newest,
+    /// The stream with this ticket number.
     Number(u64),
 }
 
@@ -195,13 +209,14 @@ impl Queue {
         self.lanes.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Tell the next stream that a place is free.
+    /// Reports that a slot has become free: wakes the next stream of each lane.
     pub(crate) fn note_free(&self) {
-        // A stream that is not seen here tries to get a place after it has got in line.
+        // Pairs with the fence in `enter`. If a new stream is not counted in `waiting` yet, it will
+        // see the free slot when it tries after entering.
         fence(Ordering::SeqCst);
         for (lane, waiting) in self.waiting.iter().enumerate() {
             if waiting.load(Ordering::Relaxed) > 0 {
-                self.lanes()[lane].call();
+                self.lanes()[lane].wake_next();
             }
         }
     }
@@ -210,133 +225,142 @@ impl Queue {
         self.waiting.iter().map(|waiting| waiting.load(Ordering::Relaxed)).sum()
     }
 
-    /// Whether other streams wait for the same backends: a free place is theirs.
-    pub(crate) fn is_for_others(&self, lane: Verdict) -> bool {
+    /// Whether streams wait in this lane. A new stream must then leave any free slot to them.
+    pub(crate) fn has_waiting_streams(&self, lane: Verdict) -> bool {
         self.waiting[lane as usize].load(Ordering::Relaxed) > 0
     }
 
-    /// Streams that waited in vain, or found the queue full.
+    /// The number of streams that timed out, were evicted, or found the queue full.
     pub(crate) fn refused_total(&self) -> u64 {
         self.refused_total.load(Ordering::Relaxed)
     }
 
-    /// Get in line, for `timeout` at most. When `length_max` streams are in the queue, the newest
-    /// of the longest line is refused, if that line has at least two more than this circuit's; else
-    /// this stream is, with `None`.
+    /// Queues a stream for at most `timeout`. If `length_max` streams are queued already, evicts
+    /// the newest stream of the longest line, provided that line is at least two streams longer
+    /// than this party's. Otherwise refuses the new stream, and returns `None`.
     pub(crate) fn enter(
         self: &Arc<Queue>,
         party: Party,
         lane: Verdict,
         length_max: u32,
         timeout: Duration,
-    ) -> Option<Waiting> {
+    ) -> Option<QueueEntry> {
         let mut lanes = self.lanes();
-        let at = lane as usize;
+        let own_lane = lane as usize;
         if self.waiting() >= length_max {
             let longest = (0..LANES).filter_map(|lane| Some((*lanes[lane].lengths.last()?, lane)));
-            let longest = longest
-                .max()
-                .filter(|((length, _), _)| length_max > 0 && *length > lanes[at].length(party) + 1);
+            let longest = longest.max().filter(|((length, _), _)| {
+                length_max > 0 && *length > lanes[own_lane].line_length(party) + 1
+            });
             self.refused_total.fetch_add(1, Ordering::Relaxed);
             let ((_, other), lane) = longest?;
-            let ticket = lanes[lane].take(other, Which::Newest)?;
+            let ticket = lanes[lane].take(other, LinePosition::Newest)?;
             self.waiting[lane].fetch_sub(1, Ordering::Relaxed);
-            ticket.set(WaitState::Refused);
+            ticket.set_state(WaitState::Refused);
         }
-        let alone = self.waiting[at].fetch_add(1, Ordering::Relaxed) == 0;
-        let number = lanes[at].next;
-        lanes[at].next += 1;
+        let is_alone = self.waiting[own_lane].fetch_add(1, Ordering::Relaxed) == 0;
+        let number = lanes[own_lane].next_number;
+        lanes[own_lane].next_number += 1;
         let ticket =
-            QueueTicket { number, state: Mutex::new(WaitState::Called), changed: Notify::new() };
+            QueueTicket { number, state: Mutex::new(WaitState::Woken), changed: Notify::new() };
         let ticket = Arc::new(ticket);
-        match alone {
-            // It tries once more: no stream was told of a place that has become free meanwhile.
-            true => lanes[at].called += 1,
-            false => lanes[at].put(party, Arc::clone(&ticket), false),
+        match is_alone {
+            // The lane's only stream starts as woken and tries once more. A slot may have become
+            // free since its last attempt, when there was no stream to wake.
+            true => lanes[own_lane].woken += 1,
+            false => lanes[own_lane].put(party, Arc::clone(&ticket), false),
         }
         drop(lanes);
         fence(Ordering::SeqCst);
-        let until = Instant::now() + timeout;
-        Some(Waiting { queue: Arc::clone(self), party, lane: at, ticket, until, told: false })
+        let deadline = Instant::now() + timeout;
+        let queue = Arc::clone(self);
+        Some(QueueEntry { queue, party, lane: own_lane, ticket, deadline, was_woken: false })
     }
 }
 
-/// A stream that waits, until this is dropped.
-pub(crate) struct Waiting {
+/// A stream's entry in the queue; dropping it removes the stream from the queue.
+pub(crate) struct QueueEntry {
     queue: Arc<Queue>,
     party: Party,
-    /// The lane of the backends that it waits for.
+    /// The index of the lane in which the stream waits.
     lane: usize,
     ticket: Arc<QueueTicket>,
-    /// When it is refused, if it has found no place.
-    until: Instant,
-    /// Whether it has seen that it was called.
-    told: bool,
+    /// When the stream is refused if it still has no slot.
+    deadline: Instant,
+    /// Whether [`QueueEntry::wait`] last returned `true`, so that the stream has tried to get a
+    /// slot since.
+    was_woken: bool,
 }
 
-impl Waiting {
-    /// Whether it waits for the backends of this lane.
-    pub(crate) fn is_in(&self, lane: Verdict) -> bool {
+impl QueueEntry {
+    /// Whether the stream waits in this lane.
+    pub(crate) fn is_in_lane(&self, lane: Verdict) -> bool {
         self.lane == lane as usize
     }
 
-    /// Wait until there may be a place; `false` when the time is over, or when the stream was
-    /// refused for another. A stream that calls this again has found no place since it was called;
-    /// if it has `tried` some of the backends, other circuits get the next place.
-    pub(crate) async fn wait(&mut self, tried: bool) -> bool {
-        if std::mem::take(&mut self.told) {
-            self.go_back(tried);
+    /// Waits until a slot may be free. Returns `false` if the stream has timed out or was evicted.
+    ///
+    /// A stream that gets no slot calls this again, and keeps the next turn. But with
+    /// `has_tried_backends` (some backends have refused it), other parties get the next slot.
+    pub(crate) async fn wait(&mut self, has_tried_backends: bool) -> bool {
+        if std::mem::take(&mut self.was_woken) {
+            self.requeue(has_tried_backends);
         }
         loop {
             match *self.ticket.state() {
-                WaitState::Called => {
-                    self.told = true;
+                WaitState::Woken => {
+                    self.was_woken = true;
                     return true;
                 }
                 WaitState::Refused => return false,
                 WaitState::InLine => {}
             }
-            let left = self.until.saturating_duration_since(Instant::now());
-            if left.is_zero() {
+            let time_left = self.deadline.saturating_duration_since(Instant::now());
+            if time_left.is_zero() {
                 self.queue.refused_total.fetch_add(1, Ordering::Relaxed);
                 return false;
             }
             let interval = Duration::from_millis(limits::BACKEND_QUEUE_POLL_MS);
-            let told = runtime::timeout(left.min(interval), self.ticket.changed.notified()).await;
-            if told.is_err() {
-                // No stream is told of a backend that has come back; and the stream that was called
-                // may be on a core that hangs.
+            let notified =
+                runtime::timeout(time_left.min(interval), self.ticket.changed.notified()).await;
+            if notified.is_err() {
+                // Nothing wakes a stream when a backend recovers, so poll. Also wake another stream
+                // if the woken one is slow: its core may hang.
                 let lane = &mut self.queue.lanes()[self.lane];
-                if lane.called == 0 || lane.called_at.is_none_or(|at| at.elapsed() >= interval) {
-                    lane.call();
+                if lane.woken == 0 || lane.woken_at.is_none_or(|at| at.elapsed() >= interval) {
+                    lane.wake_next();
                 }
             }
         }
     }
 
-    /// Get in line again, unless there may be a place after all.
-    fn go_back(&self, tried: bool) {
+    /// Returns the woken stream to its line. If a slot may have become free meanwhile, the stream
+    /// stays woken instead.
+    fn requeue(&self, has_tried_backends: bool) {
         let lane = &mut self.queue.lanes()[self.lane];
-        if !std::mem::take(&mut lane.missed) {
-            lane.called -= 1;
-            lane.put(self.party, Arc::clone(&self.ticket), !tried);
+        if !std::mem::take(&mut lane.has_missed_wake) {
+            lane.woken -= 1;
+            lane.put(self.party, Arc::clone(&self.ticket), !has_tried_backends);
         }
     }
 }
 
-impl Drop for Waiting {
+impl Drop for QueueEntry {
     fn drop(&mut self) {
         let mut lanes = self.queue.lanes();
         let lane = &mut lanes[self.lane];
         let state = *self.ticket.state();
         match state {
-            // The stream that took its place in the queue is counted in its stead.
+            // `enter` has already removed the evicted stream, and adjusted the count.
             WaitState::Refused => return,
-            WaitState::InLine => drop(lane.take(self.party, Which::Number(self.ticket.number))),
-            WaitState::Called => {
-                (lane.called, lane.just_served) = (lane.called - 1, Some(self.party));
-                // There may be one more place, or this one was not taken.
-                lane.call();
+            WaitState::InLine => {
+                drop(lane.take(self.party, LinePosition::Number(self.ticket.number)));
+            }
+            WaitState::Woken => {
+                lane.woken -= 1;
+                lane.last_served = Some(self.party);
+                // Another slot may be free, or this stream may have left without taking its slot.
+                lane.wake_next();
             }
         }
         self.queue.waiting[self.lane].fetch_sub(1, Ordering::Relaxed);

@@ -1,5 +1,5 @@
-//! How a backend is reached: over a socket, as a handler of the embedding program, through Tor, or
-//! at the addresses that the last look-up of its name gave.
+//! Opens connections to backends, for streams and for health checks. A backend is a socket, a host
+//! name, an onion service, or a *handler*: a backend inside the program that embeds the library.
 
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
@@ -14,14 +14,14 @@ use socket2::SockAddr;
 use crate::config::BackendAddress;
 use crate::handler::{Handler, Handlers};
 use crate::limits;
-use crate::name::Name;
+use crate::name::HostName;
 
-/// The means to reach backends that are not sockets.
+/// Everything that the proxy needs to connect to backends that are not sockets.
 #[derive(Clone, Debug, Default)]
 pub struct Reach {
     /// Backends inside this process.
     pub handlers: Handlers,
-    /// The way to other onion services; `None`: there is none.
+    /// Opens streams to other onion services; with `None`, such backends cannot be reached.
     pub onions: Option<Arc<dyn OpenOnion>>,
 }
 
@@ -31,55 +31,61 @@ impl From<Handlers> for Reach {
     }
 }
 
-/// What kind of connection a stream needs.
+/// The kind of backend socket that a stream needs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Way {
-    /// A socket of the core's ring: the client's bytes are in user space.
+pub(crate) enum SocketKind {
+    /// A socket that the core's I/O ring reads and writes, for a client whose bytes are in user
+    /// space.
     Ring,
-    /// A socket whose bytes the kernel splices to another; only on a data core.
+    /// A plain kernel socket, for splice(2) to and from the client's socket. Only data cores use
+    /// it.
     Kernel,
 }
 
-/// The way to one backend.
+/// A backend's address in the form that is needed to connect to it.
 #[derive(Debug)]
 pub(crate) enum Path {
-    /// Sockets, of which one is enough; none where a path does not fit into a socket address.
+    /// Socket addresses, which are tried in order. Empty if a unix socket's path is too long for a
+    /// socket address.
     Sockets(Vec<SockAddr>),
-    /// A handler; `None`: the embedding program has not added it.
+    /// A handler; `None` if the embedding program has added no handler of that name.
     Handler(Option<Handler>),
     Onion(OnionPath),
-    Name(Name),
+    /// A host name, whose last known addresses are tried in order.
+    Name(HostName),
 }
 
-/// The way to another onion service.
+/// The address of another onion service, and the means to connect to it.
 #[derive(Debug)]
 pub(crate) struct OnionPath {
     /// `<56 characters>.onion`.
     host: String,
     port: u16,
-    /// Opens streams; `None`: there is no way to onion services.
+    /// Opens the streams; with `None`, every connection fails.
     opener: Option<Arc<dyn OpenOnion>>,
-    /// Its streams share circuits only with those of the same value.
-    apart: Apart,
+    /// The stream isolation token: only streams with the same token share a circuit.
+    isolation: Apart,
 }
 
 impl OnionPath {
     async fn open(&self) -> io::Result<net::Stream> {
         let Some(opener) = &self.opener else { return Err(io::ErrorKind::Unsupported.into()) };
-        let opened = opener.open_onion(&self.host, self.port, self.apart).await?;
+        let opened = opener.open_onion(&self.host, self.port, self.isolation).await?;
         Ok(net::Stream::Onion(opened))
     }
 }
 
 impl Path {
-    /// The way to `address`. Streams to onion services share circuits only with those of `apart`.
-    pub(crate) fn new(address: &BackendAddress, reach: &Reach, apart: Apart) -> Path {
+    /// Prepares connections to `address`. Streams to an onion service share circuits only with
+    /// streams that have the same `isolation` token.
+    pub(crate) fn new(address: &BackendAddress, reach: &Reach, isolation: Apart) -> Path {
         match address {
             BackendAddress::Tcp(address) => Path::Sockets(vec![SockAddr::from(*address)]),
             BackendAddress::Localhost { port } => {
-                let both = [IpAddr::from(Ipv4Addr::LOCALHOST), IpAddr::from(Ipv6Addr::LOCALHOST)];
+                let loopbacks =
+                    [IpAddr::from(Ipv4Addr::LOCALHOST), IpAddr::from(Ipv6Addr::LOCALHOST)];
                 let socket = |ip| SockAddr::from(SocketAddr::new(ip, *port));
-                Path::Sockets(both.map(socket).to_vec())
+                Path::Sockets(loopbacks.map(socket).to_vec())
             }
             BackendAddress::Unix(path) => Path::Sockets(SockAddr::unix(path).into_iter().collect()),
             BackendAddress::UnixAbstract(name) => {
@@ -91,14 +97,14 @@ impl Path {
                 host: host.clone(),
                 port: *port,
                 opener: reach.onions.clone(),
-                apart,
+                isolation,
             }),
-            BackendAddress::Name { host, port } => Path::Name(Name::new(host.clone(), *port)),
+            BackendAddress::Name { host, port } => Path::Name(HostName::new(host.clone(), *port)),
         }
     }
 
-    /// The name that has to be looked up for it, if it has one.
-    pub(crate) fn name(&self) -> Option<&Name> {
+    /// Returns the host name to resolve, if the backend has one.
+    pub(crate) fn host_name(&self) -> Option<&HostName> {
         match self {
             Path::Name(name) => Some(name),
             _ => None,
@@ -108,33 +114,33 @@ impl Path {
     /// Connect for a stream of this circuit to this port; there is no time limit.
     pub(crate) async fn connect(
         &self,
-        way: Way,
+        kind: SocketKind,
         circuit: CircuitId,
         port: u16,
     ) -> io::Result<net::Stream> {
         match self {
             Path::Sockets(addresses) => {
-                let none = io::ErrorKind::InvalidInput.into();
-                connect_first(addresses.iter().cloned(), way, none).await
+                let invalid = io::ErrorKind::InvalidInput.into();
+                connect_first(addresses.iter().cloned(), kind, invalid).await
             }
             Path::Handler(Some(handler)) => handler.connect(circuit, port).map(net::Stream::Pipe),
             Path::Handler(None) => Err(io::ErrorKind::NotFound.into()),
             Path::Onion(onion) => onion.open().await,
             Path::Name(name) => {
                 let unknown = io::Error::new(io::ErrorKind::NotFound, "the name is unknown");
-                let found = name.found();
-                connect_first(found.iter().copied().map(SockAddr::from), way, unknown).await
+                let addresses = name.addresses();
+                connect_first(addresses.iter().copied().map(SockAddr::from), kind, unknown).await
             }
         }
     }
 
-    /// Whether it is a name of which no address was found yet.
+    /// Whether the backend has a host name that has not resolved to any address yet.
     pub(crate) fn is_unknown(&self) -> bool {
-        self.name().is_some_and(|name| name.found().is_empty())
+        self.host_name().is_some_and(|name| name.addresses().is_empty())
     }
 
-    /// Wait until a check makes sense: for an onion service, until there is Tor. For all others
-    /// there is no wait.
+    /// Waits until a health check can succeed: for an onion service, until the Tor stack is ready.
+    /// Returns at once for other backends.
     pub(crate) async fn ready(&self) {
         if let Path::Onion(OnionPath { opener: Some(opener), .. }) = self {
             opener.ready().await;
@@ -145,37 +151,44 @@ impl Path {
     pub(crate) async fn connect_to_check(&self) -> io::Result<Option<net::Stream>> {
         match self {
             Path::Handler(_) => Ok(None),
-            _ => self.connect(Way::Ring, CircuitId { instance: 0, serial: 0 }, 0).await.map(Some),
+            _ => {
+                let no_circuit = CircuitId { instance: 0, serial: 0 };
+                self.connect(SocketKind::Ring, no_circuit, 0).await.map(Some)
+            }
         }
     }
 }
 
-/// Connect to the first of these sockets that accepts; `none` where there is none. Of several
-/// errors the first is given: without IPv6 a machine has no address to connect to `::1` from.
+/// Connects to the first of `addresses` that accepts; fails with `error_if_empty` if there are
+/// none. If all fail, returns the first error. A later one may only say that the machine has no
+/// IPv6 address from which to reach `::1`.
 async fn connect_first(
     addresses: impl Iterator<Item = SockAddr>,
-    way: Way,
-    none: io::Error,
+    kind: SocketKind,
+    error_if_empty: io::Error,
 ) -> io::Result<net::Stream> {
-    let mut refused = None;
+    let mut first_error = None;
     for address in addresses {
-        match connect_socket(&address, way).await {
+        match connect_socket(&address, kind).await {
             Ok(connection) => return Ok(connection),
-            Err(error) => refused = refused.or(Some(error)),
+            Err(error) => first_error = first_error.or(Some(error)),
         }
     }
-    Err(refused.unwrap_or(none))
+    Err(first_error.unwrap_or(error_if_empty))
 }
 
 /// Connect to a socket; there is no time limit.
-async fn connect_socket(address: &SockAddr, way: Way) -> io::Result<net::Stream> {
+async fn connect_socket(address: &SockAddr, kind: SocketKind) -> io::Result<net::Stream> {
     loop {
-        let connected = match way {
-            Way::Ring => net::connect(address).await,
-            Way::Kernel => KernelSocket::connect(address.clone()).await.map(net::Stream::Kernel),
+        let connected = match kind {
+            SocketKind::Ring => net::connect(address).await,
+            SocketKind::Kernel => {
+                KernelSocket::connect(address.clone()).await.map(net::Stream::Kernel)
+            }
         };
         match connected {
-            // A unix socket's queue is full (connect(2), EAGAIN): TCP would wait by itself.
+            // The unix socket's backlog is full (EAGAIN, see connect(2)). A TCP connect would wait
+            // by itself, so wait here too.
             Err(error) if error.kind() == io::ErrorKind::WouldBlock && address.is_unix() => {
                 runtime::sleep(Duration::from_millis(limits::BACKEND_QUEUE_FULL_WAIT_MS)).await;
             }

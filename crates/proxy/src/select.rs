@@ -1,4 +1,5 @@
-//! Picks a stream's backend in one pass, without a lock or an allocation.
+//! The balancing methods ([`Balance`]): picks a stream's backend among the candidates that its port
+//! offers. Picking takes no lock and allocates nothing.
 
 use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -9,18 +10,18 @@ use rustbalance_types::stream::CircuitId;
 use crate::config::Balance;
 use crate::limits;
 
-/// Words of a [`Set`].
+/// The number of 64-bit words in a [`BackendSet`].
 const WORDS: usize = limits::BACKENDS_PER_PORT_MAX.div_ceil(64);
 
-/// Some of the backends of a port, by their index.
+/// A set of a port's backends, as a bitmap of their indexes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Set([u64; WORDS]);
+pub(crate) struct BackendSet([u64; WORDS]);
 
-impl Set {
-    /// Those of `0..length` for which `holds` is true.
-    pub(crate) fn of(length: usize, mut holds: impl FnMut(usize) -> bool) -> Set {
-        let mut set = Set::default();
-        (0..length).filter(|index| holds(*index)).for_each(|index| set.insert(index));
+impl BackendSet {
+    /// Returns the set of the indexes in `0..length` for which `predicate` is true.
+    pub(crate) fn matching(length: usize, mut predicate: impl FnMut(usize) -> bool) -> BackendSet {
+        let mut set = BackendSet::default();
+        (0..length).filter(|index| predicate(*index)).for_each(|index| set.insert(index));
         set
     }
 
@@ -32,16 +33,16 @@ impl Set {
         self.0[index / 64] &= !(1 << (index % 64));
     }
 
-    pub(crate) fn has(&self, index: usize) -> bool {
+    pub(crate) fn contains(&self, index: usize) -> bool {
         self.0[index / 64] & (1 << (index % 64)) != 0
     }
 
-    pub(crate) fn without(&self, others: &Set) -> Set {
-        Set(std::array::from_fn(|word| self.0[word] & !others.0[word]))
+    pub(crate) fn without(&self, others: &BackendSet) -> BackendSet {
+        BackendSet(std::array::from_fn(|word| self.0[word] & !others.0[word]))
     }
 
     pub(crate) fn is_empty(&self) -> bool {
-        *self == Set::default()
+        *self == BackendSet::default()
     }
 }
 
@@ -50,76 +51,80 @@ impl Set {
 pub(crate) struct Selector {
     balance: Balance,
     weights: Box<[u16]>,
-    /// A whole turn: every backend as often as its weight says, spread evenly.
-    turn: Box<[u16]>,
-    /// Where in it the next stream begins.
+    /// One cycle of weighted round robin, as backend indexes. Each backend occurs in proportion to
+    /// its weight, evenly spread.
+    schedule: Box<[u16]>,
+    /// Counts the picks. Modulo the schedule's length, it is the next position in `schedule`.
     next: AtomicUsize,
 }
 
 impl Selector {
-    /// For backends of these weights; a weight of 0 counts as 1.
+    /// Creates a selector for backends with these weights; a weight of 0 counts as 1.
     pub(crate) fn new(balance: Balance, weights: impl Iterator<Item = u16>) -> Selector {
         let weights: Box<[u16]> = weights.map(|weight| weight.max(1)).collect();
-        let turn = spread(&weights);
-        Selector { balance, weights, turn, next: AtomicUsize::new(0) }
+        let schedule = build_schedule(&weights);
+        Selector { balance, weights, schedule, next: AtomicUsize::new(0) }
     }
 
-    /// One of `candidates`, unless there is none. `open` tells the connections of each.
+    /// Picks one of `candidates`; `None` if there is none. `open` returns the number of open
+    /// connections of the backend with a given index.
     pub(crate) fn pick(
         &self,
-        candidates: &Set,
+        candidates: &BackendSet,
         circuit: CircuitId,
         open: impl Fn(usize) -> u64,
     ) -> Option<usize> {
-        if candidates.is_empty() || self.turn.is_empty() {
+        if candidates.is_empty() || self.schedule.is_empty() {
             return None;
         }
-        // Connections for each weight, compared without a division: a/x < b/y is a*y < b*x.
+        // A backend's load is its connections divided by its weight. Loads are compared without a
+        // division: a/x < b/y is a*y < b*x.
         let load = |index: usize| (open(index) + 1, u64::from(self.weights[index]));
-        let lighter = |one: usize, other: usize| {
-            let ((ours, weight), (theirs, their_weight)) = (load(one), load(other));
-            if ours * their_weight < theirs * weight { one } else { other }
+        let less_loaded = |a: usize, b: usize| {
+            let (connections_a, weight_a) = load(a);
+            let (connections_b, weight_b) = load(b);
+            if connections_a * weight_b < connections_b * weight_a { a } else { b }
         };
         match self.balance {
-            Balance::RoundRobin => self.first_in_turn(candidates, self.advance()),
-            // Each time another one of equals is the first.
+            Balance::RoundRobin => self.next_candidate(candidates, self.advance()),
+            // Start from the round-robin choice, so that equally loaded backends take turns.
             Balance::LeastConnections => {
-                let first = self.first_in_turn(candidates, self.advance())?;
-                let others = (0..self.weights.len()).filter(|index| candidates.has(*index));
-                Some(others.fold(first, |best, index| lighter(index, best)))
+                let first = self.next_candidate(candidates, self.advance())?;
+                let others = (0..self.weights.len()).filter(|index| candidates.contains(*index));
+                Some(others.fold(first, |best, index| less_loaded(index, best)))
             }
             Balance::RandomTwo => {
                 let draw = || {
-                    let place = rand::rng().random_range(0..self.turn.len());
-                    self.first_in_turn(candidates, place)
+                    let position = rand::rng().random_range(0..self.schedule.len());
+                    self.next_candidate(candidates, position)
                 };
-                let (one, other) = (draw()?, draw()?);
-                Some(lighter(one, other))
+                Some(less_loaded(draw()?, draw()?))
             }
             Balance::Circuit => (0..self.weights.len())
-                .filter(|index| candidates.has(*index))
-                .map(|index| (claim(circuit, index, self.weights[index]), index))
-                .min_by(|(one, _), (other, _)| one.total_cmp(other))
+                .filter(|index| candidates.contains(*index))
+                .map(|index| (hash_score(circuit, index, self.weights[index]), index))
+                .min_by(|(a, _), (b, _)| a.total_cmp(b))
                 .map(|(_, index)| index),
         }
     }
 
-    /// The place in the turn where this stream begins.
+    /// Returns the next position in the schedule, and advances it.
     fn advance(&self) -> usize {
-        self.next.fetch_add(1, Ordering::Relaxed) % self.turn.len()
+        self.next.fetch_add(1, Ordering::Relaxed) % self.schedule.len()
     }
 
-    /// The first candidate in the turn from `place` on.
-    fn first_in_turn(&self, candidates: &Set, place: usize) -> Option<usize> {
-        let (before, after) = self.turn.split_at(place);
-        let mut places = after.iter().chain(before).map(|index| usize::from(*index));
-        places.find(|index| candidates.has(*index))
+    /// Returns the first candidate in the schedule at or after `position`, wrapping around.
+    fn next_candidate(&self, candidates: &BackendSet, position: usize) -> Option<usize> {
+        let (before, after) = self.schedule.split_at(position);
+        let mut indexes = after.iter().chain(before).map(|index| usize::from(*index));
+        indexes.find(|index| candidates.contains(*index))
     }
 }
 
-/// A backend's claim to a circuit; the smallest wins. Weighted rendezvous hashing (Schindelhauer
-/// and Schomaker 2005): when a backend leaves, only its own circuits move.
-fn claim(circuit: CircuitId, index: usize, weight: u16) -> f64 {
+/// Returns the score of backend `index` for a circuit; the lowest score wins. This is weighted
+/// rendezvous hashing (Schindelhauer and Schomaker 2005): when a backend leaves, only its own
+/// circuits move.
+fn hash_score(circuit: CircuitId, index: usize, weight: u16) -> f64 {
     let mut hasher = DefaultHasher::new();
     (circuit.instance, circuit.serial, index).hash(&mut hasher);
     // 52 bits make a number between 0 and 1, both excluded.
@@ -127,21 +132,22 @@ fn claim(circuit: CircuitId, index: usize, weight: u16) -> f64 {
     -uniform.ln() / f64::from(weight)
 }
 
-/// A turn in which index `i` stands `weights[i]` times (divided by their common divisor), as evenly
-/// spread as can be: each place goes to the index that is furthest behind its share.
-fn spread(weights: &[u16]) -> Box<[u16]> {
+/// Builds the round-robin schedule. Index `i` occurs `weights[i]` times, after the weights are
+/// divided by their greatest common divisor. For an even spread, each position goes to the index
+/// that is furthest behind its share.
+fn build_schedule(weights: &[u16]) -> Box<[u16]> {
     let common = weights.iter().copied().fold(0, gcd).max(1);
     let weights: Vec<i64> = weights.iter().map(|weight| i64::from(weight / common)).collect();
     let total: i64 = weights.iter().sum();
     let mut behind = vec![0_i64; weights.len()];
-    let place = |_| {
+    let next_index = |_| {
         behind.iter_mut().zip(&weights).for_each(|(behind, weight)| *behind += weight);
-        // The first of equals, so that backends of one weight are used in their order.
+        // In a tie the lowest index wins, so that backends of equal weight are used in order.
         let furthest = (0..weights.len()).rev().max_by_key(|index| behind[*index]).unwrap_or(0);
         behind[furthest] -= total;
         furthest as u16
     };
-    (0..total).map(place).collect()
+    (0..total).map(next_index).collect()
 }
 
 fn gcd(a: u16, b: u16) -> u16 {
@@ -152,13 +158,13 @@ fn gcd(a: u16, b: u16) -> u16 {
 mod tests {
     use rustbalance_types::stream::CircuitId;
 
-    use super::{Selector, Set, spread};
+    use super::{BackendSet, Selector, build_schedule};
     use crate::config::Balance;
     use crate::limits;
 
     /// All of `length`.
-    fn all(length: usize) -> Set {
-        Set::of(length, |_| true)
+    fn all(length: usize) -> BackendSet {
+        BackendSet::matching(length, |_| true)
     }
 
     /// A circuit.
@@ -167,11 +173,16 @@ mod tests {
     }
 
     /// How often each of `length` backends is picked in `rounds`.
-    fn picked(selector: &Selector, candidates: &Set, length: usize, rounds: u32) -> Vec<u32> {
+    fn picked(
+        selector: &Selector,
+        candidates: &BackendSet,
+        length: usize,
+        rounds: u32,
+    ) -> Vec<u32> {
         let mut picked = vec![0; length];
         for serial in 0..rounds {
             let index = selector.pick(candidates, circuit(serial), |_| 0).expect("a candidate");
-            assert!(candidates.has(index));
+            assert!(candidates.contains(index));
             picked[index] += 1;
         }
         picked
@@ -179,21 +190,21 @@ mod tests {
 
     #[test]
     fn a_turn_is_spread_evenly_and_as_short_as_can_be() {
-        assert_eq!(*spread(&[1, 1, 1]), [0, 1, 2]);
-        assert_eq!(*spread(&[100, 100]), [0, 1]);
-        assert_eq!(*spread(&[5, 1, 1]), [0, 0, 1, 0, 2, 0, 0]);
-        assert!(spread(&[]).is_empty());
+        assert_eq!(*build_schedule(&[1, 1, 1]), [0, 1, 2]);
+        assert_eq!(*build_schedule(&[100, 100]), [0, 1]);
+        assert_eq!(*build_schedule(&[5, 1, 1]), [0, 0, 1, 0, 2, 0, 0]);
+        assert!(build_schedule(&[]).is_empty());
         let longest = vec![limits::BACKEND_WEIGHT_MAX; limits::BACKENDS_PER_PORT_MAX - 1];
         let longest: Vec<u16> = longest.into_iter().chain([99]).collect();
-        assert_eq!(spread(&longest).len(), 255 * 100 + 99);
+        assert_eq!(build_schedule(&longest).len(), 255 * 100 + 99);
     }
 
     #[test]
     fn the_last_backend_of_a_port_can_be_a_candidate() {
         let last = limits::BACKENDS_PER_PORT_MAX - 1;
-        let mut set = Set::default();
+        let mut set = BackendSet::default();
         set.insert(last);
-        assert!(set.has(last) && !set.has(last - 1) && !set.is_empty());
+        assert!(set.contains(last) && !set.contains(last - 1) && !set.is_empty());
         let selector = Selector::new(Balance::RoundRobin, std::iter::repeat_n(1, last + 1));
         assert_eq!(selector.pick(&set, circuit(0), |_| 0), Some(last));
         set.remove(last);
@@ -242,7 +253,7 @@ mod tests {
         for (share, expected) in shares.iter().zip([1000, 1000, 2000]) {
             assert!(share.abs_diff(expected) < 150, "{shares:?}");
         }
-        let without = Set::of(3, |index| index != 1);
+        let without = BackendSet::matching(3, |index| index != 1);
         for serial in 0..1000 {
             let before = selector.pick(&all(3), circuit(serial), |_| 0).expect("a candidate");
             assert_eq!(selector.pick(&all(3), circuit(serial), |_| 7), Some(before));

@@ -1,4 +1,5 @@
-//! The status of the proxy.
+//! The types in which the proxy reports on its backends, circuits and listeners, and those with
+//! which an operator steers backends and circuits.
 
 use serde::{Deserialize, Serialize};
 
@@ -6,13 +7,13 @@ use serde::{Deserialize, Serialize};
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum BackendState {
-    /// Health checks are good, and the last connection was accepted or none was tried yet.
+    /// Health checks pass, and the last connection was accepted or none was tried yet.
     Up,
-    /// Health checks fail, or the last connection did.
+    /// Health checks fail, or the last connection failed.
     Down,
-    /// It gets no new stream.
+    /// The operator has told the backend to drain: it gets no new streams.
     Draining,
-    /// It gets no new stream and is not checked.
+    /// The operator has put the backend into maintenance: it gets no new streams and no checks.
     Maintenance,
 }
 
@@ -44,29 +45,29 @@ pub enum Verdict {
     Banned,
 }
 
-/// Counts of limits and verdicts, for all circuits of a service.
+/// Counters of circuit limits and verdicts, for all circuits of a service.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CircuitsStatus {
     /// Circuits that are preferred now.
     pub preferred: u64,
     /// Circuits that are banned now.
     pub banned: u64,
-    /// Streams that were refused because their circuit had as many as it may.
+    /// Streams that were refused because their circuit was at its limit of open streams.
     pub refused_streams_total: u64,
-    /// Streams that were refused because their circuit began too many a second.
+    /// Streams that were refused because their circuit exceeded its rate of new streams.
     pub refused_rate_total: u64,
     /// Streams that were refused because their circuit is banned.
     pub refused_banned_total: u64,
-    /// Streams that were ended because their circuit carried too many bytes a second.
+    /// Streams that were ended because their circuit exceeded its rate of bytes.
     pub ended_bytes_total: u64,
     /// Streams that asked for a port that is not served.
     #[serde(default)]
     pub unknown_ports_total: u64,
-    /// Circuits that were forgotten to make room for others, the least valuable first.
+    /// Circuits whose verdict and rate limit state were evicted from the full table of circuits.
     #[serde(default)]
     pub forgotten_total: u64,
-    /// Streams and verdicts of circuits that could not be remembered because only bans are. Such
-    /// streams share the limits of one circuit; such verdicts are refused.
+    /// Streams and verdicts whose circuit found no room in the table, because it was full of banned
+    /// circuits. Such streams share the limits of one circuit, and such verdicts are refused.
     #[serde(default)]
     pub not_remembered_total: u64,
 }
@@ -74,33 +75,33 @@ pub struct CircuitsStatus {
 /// One backend of one port.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct BackendStatus {
-    /// The (first) virtual port.
+    /// The virtual port, or the first port of a range.
     #[serde(rename = "virtual")]
     pub virtual_port: u16,
-    /// Its address.
+    /// The backend's address.
     pub address: String,
-    /// Whether it gets streams.
+    /// Whether the backend gets streams.
     pub state: BackendState,
     /// Connections that are open or being made.
     pub open: u64,
     /// Connections that failed.
     pub failed_total: u64,
-    /// What the last health check found: `ok` or what is wrong; `null` when there was none.
+    /// The result of the last health check: `ok` or the error; `null` if there was no check.
     #[serde(default)]
     pub check: Option<String>,
-    /// Streams that wait for a backend of its port.
+    /// Streams that wait in the port's queue for a free backend.
     #[serde(default)]
     pub queued: u32,
-    /// Streams that waited for one in vain, found the queue full, or were refused for another
-    /// circuit's stream.
+    /// Streams that timed out in the port's queue, found it full, or were evicted from it for
+    /// another circuit's stream.
     #[serde(default)]
     pub queue_refused_total: u64,
 }
 
-/// One listener.
+/// One listener: a socket on which other programs, such as C tor, bring clients.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ListenStatus {
-    /// Where it listens.
+    /// The listener's address.
     pub address: String,
     /// The service whose backends serve its clients.
     pub service: String,

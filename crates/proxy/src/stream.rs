@@ -1,5 +1,5 @@
-//! The relay between a client and a backend: two directions, each with at most one buffer, and
-//! back-pressure from end to end.
+//! Relays a stream's bytes between a client and a backend. Each of the two directions reads from
+//! its *source*, writes to its *sink*, and holds at most one buffer.
 //!
 //! ```text
 //!            inward:  client.read -> buffer -> backend.write
@@ -10,20 +10,23 @@
 //!   outward only:           Open --backend fails--> Broken --bytes are flushed--> Closed
 //! ```
 //!
-//! A direction reads only when it holds no buffer, so a slow reader costs one buffer and stops the
-//! other side; an idle stream holds no buffer. arti's writer collects bytes into cells: the relay
-//! flushes it when the backend has no more bytes ready, not after each write. Between a ring's
-//! socket and the circuit engine, bulk data stays in the buffer in which it arrived, and the relay
-//! copies nothing.
+//! A direction reads only when it holds no buffer. So a slow sink costs one buffer and stops its
+//! source, and an idle stream holds no buffer.
+//!
+//! arti's writer collects bytes into cells. It is flushed when the backend has no more bytes ready,
+//! not after each write. If the backend's socket is on the core's I/O ring and the client is on
+//! RustBalance's own circuit engine, bulk data is not copied: the buffer in which it arrived is
+//! passed on.
 //!
 //! **Half-close.** When the client ends the stream, the backend gets `shutdown(SHUT_WR)`, and the
 //! backend's further bytes are delivered for as long as the client accepts them. Tor has no
 //! half-close (an END ends both directions), so a Tor client accepts no more bytes. The relay then
 //! reads and drops the backend's bytes, so that the backend's writes do not fail.
 //!
-//! An END may arrive while earlier bytes of the client are still unread. A failed write is then the
-//! first sign of the END, and the relay still reads the client's bytes to the end. A backend that
-//! transfers no bytes and does not close within `half_close_timeout` is disconnected.
+//! The client's END may arrive while its earlier bytes are still unread. The first sign of the END
+//! is then a failed write to the client, and the client's bytes are still read to the end. After
+//! the END, a backend that neither transfers bytes nor closes within `half_close_timeout` is
+//! disconnected.
 //!
 //! When the backend ends first, all bytes are flushed to the client and the stream ends, even if
 //! the backend would still read.
@@ -47,7 +50,7 @@ use tokio::io::{AsyncRead as TokioRead, AsyncWrite as TokioWrite, ReadBuf};
 
 use crate::buffers::Buffer;
 use crate::gate::GateRefusal;
-use crate::idle::{Idle, IdleTimeouts};
+use crate::idle::{IdleTimeouts, IdleTimer};
 use crate::limits;
 use crate::meter::Meter;
 
@@ -74,8 +77,8 @@ pub enum StreamOutcome {
 
 /// The reading half of a connection to a backend.
 pub(crate) trait BackendRead: TokioRead + Unpin {
-    /// Returns the socket if it is on a ring, where bytes pass to and from the client without a
-    /// copy.
+    /// Returns the socket if the core's I/O ring drives it. Bytes can then pass to and from the
+    /// client without a copy.
     fn on_ring(&self) -> Option<&ring::Socket> {
         None
     }
@@ -96,8 +99,8 @@ enum FailedSide {
 }
 
 impl From<GateRefusal> for FailedSide {
-    fn from(refused: GateRefusal) -> FailedSide {
-        FailedSide::Limit(refused)
+    fn from(refusal: GateRefusal) -> FailedSide {
+        FailedSide::Limit(refusal)
     }
 }
 
@@ -113,7 +116,7 @@ enum Phase {
     Closed,
 }
 
-/// One direction.
+/// One direction of a stream.
 struct Direction {
     phase: Phase,
     /// Bytes that were read and not written yet; never empty.
@@ -136,8 +139,8 @@ impl Direction {
     }
 
     /// Record that `length` of the held bytes were written.
-    fn wrote(&mut self, length: usize) {
-        if self.held.as_mut().is_some_and(|held| !held.wrote(length)) {
+    fn advance(&mut self, length: usize) {
+        if self.held.as_mut().is_some_and(|held| !held.advance(length)) {
             self.held = None;
         }
     }
@@ -149,9 +152,9 @@ struct Relay<C, R, W> {
     backend_read: R,
     backend_write: W,
     meter: Meter,
-    /// From the client.
+    /// From the client to the backend.
     inward: Direction,
-    /// To the client.
+    /// From the backend to the client.
     outward: Direction,
     /// Whether the client's writer holds bytes that were not flushed.
     unflushed: bool,
@@ -160,10 +163,11 @@ struct Relay<C, R, W> {
     /// and restarts whenever the backend transfers bytes.
     half_close_timer: Option<Sleep>,
     /// The idle timer; `None` without an idle timeout.
-    idle: Option<Idle>,
+    idle: Option<IdleTimer>,
 }
 
-/// Carry bytes both ways until both sides are done. The backend gets `preface` first.
+/// Carry bytes both ways until both sides are done. The backend gets `preface` (a PROXY header)
+/// first.
 pub(crate) async fn relay(
     client: impl ClientStream,
     connection: net::Stream,
@@ -202,7 +206,7 @@ where
         unflushed: false,
         timeouts,
         half_close_timer: None,
-        idle: timeouts.idle.map(Idle::new),
+        idle: timeouts.idle.map(IdleTimer::new),
     };
     let ended = std::future::poll_fn(|cx| relay.poll(cx)).await;
     let Relay { client, backend_read, backend_write, .. } = relay;
@@ -217,8 +221,8 @@ where
             client.abort(EndReason::ConnReset);
             StreamOutcome::BackendDied
         }
-        Err(FailedSide::Limit(GateRefusal { close })) => {
-            match close {
+        Err(FailedSide::Limit(GateRefusal { closes_circuit })) => {
+            match closes_circuit {
                 true => client.close_circuit(),
                 false => client.abort(EndReason::ResourceLimit),
             }
@@ -242,9 +246,9 @@ where
         };
         match self.poll_outward(cx) {
             Poll::Ready(Err(failure)) => return Poll::Ready(Err(failure)),
-            // The backend has ended, so END was sent and the client sends no more. But if the
-            // client's END arrived first, the backend must still get the bytes that preceded that
-            // END.
+            // The backend has ended, so we have sent END and the stream is done. The exception is a
+            // client whose own END came first (`discards`): the backend must still get the bytes
+            // that preceded that END.
             Poll::Ready(Ok(())) if is_inward_done || !self.outward.discards => {
                 return Poll::Ready(Ok(StreamOutcome::Done));
             }
@@ -268,7 +272,7 @@ where
 
     fn reset_idle_timer(&mut self) {
         if let Some(idle) = &mut self.idle {
-            idle.note();
+            idle.restart();
         }
     }
 
@@ -297,11 +301,11 @@ where
                 Phase::Open => match &self.inward.held {
                     Some(held) => {
                         let write = Pin::new(&mut self.backend_write);
-                        match ready!(write.poll_write(cx, held.waiting())) {
-                            // The backend has stopped reading. Any answer of it is still read.
+                        match ready!(write.poll_write(cx, held.unwritten())) {
+                            // The backend has stopped reading. Its answer is still relayed.
                             Ok(0) | Err(_) => self.inward.start_discarding(),
                             Ok(written) => {
-                                self.inward.wrote(written);
+                                self.inward.advance(written);
                                 self.restart_half_close_timer();
                             }
                         }
@@ -315,8 +319,8 @@ where
         Poll::Pending
     }
 
-    /// Pass the client's buffer to the backend's socket without a copy, if both support that.
-    /// Returns whether a buffer was passed.
+    /// Pass the buffer with the client's unread bytes to the backend's socket without a copy, if
+    /// both sides support that. Returns whether a buffer was passed.
     fn hand_over_unread(&mut self) -> Result<bool, FailedSide> {
         let socket = self.backend_read.on_ring().filter(|socket| socket.has_room());
         let Some(socket) = socket.filter(|_| !self.inward.discards) else { return Ok(false) };
@@ -371,7 +375,7 @@ where
                 }
                 Phase::Open => {
                     if let Some(written) = self.write_client(cx) {
-                        self.note_written(ready!(written))?;
+                        self.handle_client_write(ready!(written))?;
                     } else if self.poll_read_backend(cx).is_pending() {
                         ready!(self.poll_flush_client(cx));
                         return Poll::Pending;
@@ -402,20 +406,23 @@ where
     fn write_client(&mut self, cx: &mut Context<'_>) -> Option<Poll<io::Result<usize>>> {
         let client = &mut self.client;
         if let Some(held) = &self.outward.held {
-            return Some(Pin::new(client).poll_write(cx, held.waiting()));
+            return Some(Pin::new(client).poll_write(cx, held.unwritten()));
         }
         let socket = self.backend_read.on_ring().filter(|_| !self.outward.discards)?;
+        // Take the bytes straight from the socket's receive buffer: by reference if possible,
+        // otherwise as a copy.
         let shared = socket.share_received(|bytes| client.poll_write_shared(cx, bytes));
         shared.or_else(|| socket.write_received(|bytes| Pin::new(client).poll_write(cx, bytes)))
     }
 
-    fn note_written(&mut self, written: io::Result<usize>) -> Result<(), FailedSide> {
+    /// Handle the result of a write to the client.
+    fn handle_client_write(&mut self, written: io::Result<usize>) -> Result<(), FailedSide> {
         match written {
             Ok(0) | Err(_) => self.note_client_write_failed(),
             Ok(written) => {
                 self.meter.add_out(written)?;
                 self.reset_idle_timer();
-                self.outward.wrote(written);
+                self.outward.advance(written);
                 self.unflushed = true;
                 self.restart_half_close_timer();
             }
@@ -423,7 +430,7 @@ where
         Ok(())
     }
 
-    /// Send the cell that is not full yet.
+    /// Flush the client's writer, so that a partly filled cell is sent.
     fn poll_flush_client(&mut self, cx: &mut Context<'_>) -> Poll<()> {
         if self.unflushed {
             let flushed = ready!(Pin::new(&mut self.client).poll_flush(cx));

@@ -1,13 +1,13 @@
-//! The results of connections to relays. When no connection is established, arti does not report
-//! how the network failed, so this module counts the failures by kind.
+//! Counts the results of TCP connection attempts to relays. When arti cannot reach any relay, it
+//! does not report why, so this module counts the failures by kind.
 //!
-//! Every core records each of its connections; `rustbalance_tor::network` and status read the
+//! Every core records its attempts here. `rustbalance_tor::network` and the status report read the
 //! counts.
 
 use std::io;
 use std::sync::{Mutex, PoisonError};
 
-/// The result of one connection.
+/// The result of one connection attempt.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ConnectOutcome {
     /// The relay, or a middlebox in its place, accepted the connection.
@@ -17,7 +17,7 @@ pub enum ConnectOutcome {
     /// The relay refused the connection.
     Refused,
     /// The attempt timed out.
-    Silent,
+    TimedOut,
     /// This machine's own rules forbid the connection.
     Forbidden,
     /// Any other error.
@@ -31,15 +31,15 @@ pub struct Failures {
     pub no_route: u64,
     /// The connection was refused.
     pub refused: u64,
-    /// No answer.
+    /// The attempt timed out.
     pub silent: u64,
-    /// Forbidden by this machine.
+    /// This machine's own rules, such as its packet filter, forbade the connection.
     pub forbidden: u64,
     /// Any other error.
     pub other: u64,
 }
 
-/// The counts of connections to relays, on all cores.
+/// The counts of connection attempts to relays, summed over all cores.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Attempts {
     /// The failures since the last established connection.
@@ -62,7 +62,7 @@ impl Attempts {
             }
             ConnectOutcome::NoRoute => &mut failures.no_route,
             ConnectOutcome::Refused => &mut failures.refused,
-            ConnectOutcome::Silent => &mut failures.silent,
+            ConnectOutcome::TimedOut => &mut failures.silent,
             ConnectOutcome::Forbidden => &mut failures.forbidden,
             ConnectOutcome::Other => &mut failures.other,
         };
@@ -71,7 +71,7 @@ impl Attempts {
     }
 }
 
-/// The attempts of all cores.
+/// The [`Attempts`] that all cores update, behind a lock.
 #[derive(Debug, Default)]
 pub(crate) struct SharedAttempts(Mutex<Attempts>);
 
@@ -96,7 +96,7 @@ pub(crate) fn outcome(error: &io::Error) -> ConnectOutcome {
         io::ErrorKind::ConnectionRefused | io::ErrorKind::ConnectionReset => {
             ConnectOutcome::Refused
         }
-        io::ErrorKind::TimedOut => ConnectOutcome::Silent,
+        io::ErrorKind::TimedOut => ConnectOutcome::TimedOut,
         // A rule of the packet filter, or of the service manager (`IPAddressDeny`).
         io::ErrorKind::PermissionDenied => ConnectOutcome::Forbidden,
         _ => ConnectOutcome::Other,
@@ -118,7 +118,7 @@ mod tests {
         }
         assert_eq!(meaning(Errno::EADDRNOTAVAIL as i32), ConnectOutcome::NoRoute);
         assert_eq!(meaning(Errno::ECONNREFUSED as i32), ConnectOutcome::Refused);
-        assert_eq!(meaning(Errno::ETIMEDOUT as i32), ConnectOutcome::Silent);
+        assert_eq!(meaning(Errno::ETIMEDOUT as i32), ConnectOutcome::TimedOut);
         for number in [Errno::EPERM, Errno::EACCES] {
             assert_eq!(meaning(number as i32), ConnectOutcome::Forbidden, "{number}");
         }
@@ -128,7 +128,8 @@ mod tests {
     #[test]
     fn what_failed_is_forgotten_with_the_next_that_connects() {
         let mut attempts = Attempts::default();
-        for outcome in [ConnectOutcome::Refused, ConnectOutcome::Silent, ConnectOutcome::Refused] {
+        for outcome in [ConnectOutcome::Refused, ConnectOutcome::TimedOut, ConnectOutcome::Refused]
+        {
             attempts.note(outcome);
         }
         assert_eq!((attempts.failures.refused, attempts.failures.silent), (2, 1));

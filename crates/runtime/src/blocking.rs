@@ -1,4 +1,6 @@
-//! Jobs that block, on a few threads off the data cores: arti has hardly any.
+//! A small thread pool for blocking jobs, which must not stall the threads that carry clients.
+//! `rustbalance_link` runs arti's rare blocking calls here, and the passing of links to the new
+//! process in an upgrade.
 //!
 //! When a job finds no free thread, one is started, up to [`limits::BLOCKING_THREADS_MAX`]. Threads
 //! do not end.
@@ -16,25 +18,26 @@ type Job = Box<dyn FnOnce() + Send>;
 
 struct ThreadPool {
     jobs: VecDeque<Job>,
-    idle: usize,
+    idle_threads: usize,
     threads: usize,
 }
 
 /// The only pool of the process.
 static POOL: Mutex<ThreadPool> =
-    Mutex::new(ThreadPool { jobs: VecDeque::new(), idle: 0, threads: 0 });
+    Mutex::new(ThreadPool { jobs: VecDeque::new(), idle_threads: 0, threads: 0 });
 
 /// Signalled when there is a job.
 static HAS_JOB: Condvar = Condvar::new();
 
-/// Threads that could not be started.
-static NO_THREAD: Repeats = Repeats::new();
+/// Rate-limits the log message about a thread that could not be started.
+static NO_THREAD_LOG: Repeats = Repeats::new();
 
 fn pool() -> MutexGuard<'static, ThreadPool> {
     POOL.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-fn work() {
+/// The body of a pool thread: run jobs, and wait for more.
+fn run_jobs() {
     pinning::unpin_current_thread();
     let mut pool = pool();
     loop {
@@ -45,32 +48,32 @@ fn work() {
                 self::pool()
             }
             None => {
-                pool.idle += 1;
+                pool.idle_threads += 1;
                 let mut woken = HAS_JOB.wait(pool).unwrap_or_else(PoisonError::into_inner);
-                woken.idle -= 1;
+                woken.idle_threads -= 1;
                 woken
             }
         };
     }
 }
 
-/// Run `job` on a thread of the pool. The receiver gets its answer, or the panic that ended it; it
-/// is cancelled when no thread at all could be started.
+/// Run `job` on a thread of the pool. The receiver gets the job's result, or the job's panic. The
+/// receiver is cancelled if the pool has no thread and cannot start one.
 pub fn spawn<T: Send + 'static>(
     job: impl FnOnce() -> T + Send + 'static,
 ) -> oneshot::Receiver<std::thread::Result<T>> {
-    let (answer, receiver) = oneshot::channel();
+    let (sender, receiver) = oneshot::channel();
     let job = Box::new(move || {
         // The receiver may have been dropped.
-        let _ = answer.send(std::panic::catch_unwind(AssertUnwindSafe(job)));
+        let _ = sender.send(std::panic::catch_unwind(AssertUnwindSafe(job)));
     });
     let mut pool = pool();
-    if pool.idle <= pool.jobs.len() && pool.threads < limits::BLOCKING_THREADS_MAX {
-        match std::thread::Builder::new().name("blocking".to_owned()).spawn(work) {
+    if pool.idle_threads <= pool.jobs.len() && pool.threads < limits::BLOCKING_THREADS_MAX {
+        match std::thread::Builder::new().name("blocking".to_owned()).spawn(run_jobs) {
             Ok(_) => pool.threads += 1,
             Err(error) => {
-                if let Some(more) = NO_THREAD.say() {
-                    tracing::error!("no thread for a blocking job: {error}{more}");
+                if let Some(repeat_note) = NO_THREAD_LOG.say() {
+                    tracing::error!("no thread for a blocking job: {error}{repeat_note}");
                 }
             }
         }

@@ -1,4 +1,8 @@
-//! Whether a data core has time for more clients. The core's driver measures; any core reads.
+//! Measures whether a data core is too busy for more clients.
+//!
+//! The core's event loop adds up its idle time over short periods (*windows*). A window is *busy*
+//! if the core worked for more than [`limits::BUSY_PERCENT`] of it. The loop then sets the core's
+//! [`BusyFlag`], which other cores read when they choose a core for a client.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
@@ -7,8 +11,8 @@ use crate::{limits, time};
 
 const WINDOW: Duration = Duration::from_millis(limits::BUSY_WINDOW_MS);
 
-/// Set after a window in which the core was busy. The flag expires by itself, because a sleeping
-/// core measures nothing.
+/// Marks a core as busy. The flag expires two windows after it was set, because a sleeping core
+/// measures nothing and so would never clear it.
 #[derive(Default)]
 pub(crate) struct BusyFlag {
     /// When the flag expires, in milliseconds of [`time::uptime`].
@@ -17,7 +21,7 @@ pub(crate) struct BusyFlag {
 
 /// The time that a core has spent without work in the current window.
 pub(crate) struct IdleTime {
-    window_at: Instant,
+    window_start: Instant,
     idle: Duration,
     idle_since: Option<Instant>,
 }
@@ -34,7 +38,7 @@ impl BusyFlag {
 
 impl IdleTime {
     pub(crate) fn new(now: Instant) -> IdleTime {
-        IdleTime { window_at: now, idle: Duration::ZERO, idle_since: None }
+        IdleTime { window_start: now, idle: Duration::ZERO, idle_since: None }
     }
 
     /// Start an idle period: the core has run out of tasks.
@@ -42,15 +46,15 @@ impl IdleTime {
         self.idle_since = Some(now);
     }
 
-    /// End the idle period: the core begins a batch of tasks. Returns whether a busy window has
-    /// just ended.
+    /// End the idle period: the core begins a batch of tasks. Returns `true` if the current window
+    /// is over and was busy.
     pub(crate) fn end(&mut self, now: Instant) -> bool {
         self.idle += self.idle_since.take().map_or(Duration::ZERO, |since| now - since);
-        let window = now - self.window_at;
+        let window = now - self.window_start;
         if window < WINDOW {
             return false;
         }
-        self.window_at = now;
+        self.window_start = now;
         window.saturating_sub(std::mem::take(&mut self.idle)) > window / 100 * limits::BUSY_PERCENT
     }
 }

@@ -1,40 +1,44 @@
-//! The limits that the cgroups of this process set, see cgroups(7).
+//! Reads the limits that cgroups set for this process, see cgroups(7). Used for the memory limit
+//! and for the CPU quota.
 
 use std::path::{Path, PathBuf};
 
 /// Where cgroups are mounted.
 pub const MOUNT: &str = "/sys/fs/cgroup";
 
-/// The cgroups of this process, as the kernel names them.
-pub fn own() -> String {
+/// Returns the text of `/proc/self/cgroup`, which lists the cgroups of this process.
+pub fn of_this_process() -> String {
     std::fs::read_to_string("/proc/self/cgroup").unwrap_or_default()
 }
 
-/// The smallest value that `read` finds in the cgroups that `own` (`/proc/self/cgroup`) names and
-/// in those above them, with cgroups mounted below `root`. Of version 1 only the cgroups of the
-/// `controller` are read.
+/// Returns the smallest limit that applies to a process. Calls `read_limit` with the directory of
+/// each cgroup that `proc_self_cgroup` lists, and of each ancestor of these cgroups.
+///
+/// `root` is the directory where cgroups are mounted. With cgroups version 1, only the hierarchy of
+/// `controller` is read.
 pub fn smallest<T: PartialOrd>(
     root: &Path,
-    own: &str,
+    proc_self_cgroup: &str,
     controller: &str,
-    read: impl Fn(&Path) -> Option<T>,
+    read_limit: impl Fn(&Path) -> Option<T>,
 ) -> Option<T> {
     let mut smallest: Option<T> = None;
-    for line in own.lines() {
+    for line in proc_self_cgroup.lines() {
         // "hierarchy:controllers:path"
         let mut parts = line.splitn(3, ':').skip(1);
         let (Some(controllers), Some(path)) = (parts.next(), parts.next()) else { continue };
         let mounts: Vec<PathBuf> = match controllers {
             "" => vec![root.to_owned(), root.join("unified")],
-            _ if controllers.split(',').any(|one| one == controller) => {
+            _ if controllers.split(',').any(|name| name == controller) => {
                 vec![root.join(controller), root.join(controllers)]
             }
             _ => continue,
         };
         for mount in mounts {
-            // In a container this is the path outside; only its last cgroup is mounted, as the top.
+            // In a container, `path` may be the host's path, while the container's own cgroup is
+            // mounted directly at `mount`. The last ancestor, the empty path, finds that cgroup.
             for group in Path::new(path.trim_start_matches('/')).ancestors() {
-                if let Some(found) = read(&mount.join(group))
+                if let Some(found) = read_limit(&mount.join(group))
                     && smallest.as_ref().is_none_or(|other| found < *other)
                 {
                     smallest = Some(found);

@@ -1,11 +1,13 @@
-//! The cores of one process: their ids, how to spawn a task on one of them, and the placement of
-//! links' reactors.
+//! The cores of one process: their IDs, spawning a task on one of them, and the state that they
+//! share about links (connections to relays).
 //!
-//! `rustbalance_node` creates an empty [`CoreGroup`]. Each thread enters the group once when it
-//! starts ([`CoreGroup::enter`]); from then on [`current_core`] finds the thread's own driver
-//! without a lock.
+//! A *core* is a thread with its own executor and [`crate::driver`]. Data cores carry the clients'
+//! traffic; the control core does the rest. A *stack* is one set of arti's link, guard and circuit
+//! managers, and every core belongs to one stack. A *reactor* is arti's task for a link or circuit.
 //!
-//! A thread's [`crate::driver`] provides the sockets and timers below its executor.
+//! `rustbalance_node` creates an empty [`CoreGroup`]. Each core's thread enters the group once when
+//! it starts ([`CoreGroup::enter`]). From then on the free functions here, such as
+//! [`current_core`], find the thread's core and group in a thread-local variable.
 
 use std::cell::RefCell;
 use std::future::Future;
@@ -15,7 +17,7 @@ use std::sync::{Arc, Mutex, OnceLock, PoisonError, RwLock};
 
 use crate::attempts::{Attempts, ConnectOutcome, SharedAttempts};
 use crate::executor::{self, RunQueue};
-use crate::first_hop::{GuardHistory, LinkEnds};
+use crate::first_hop::{EndedLinks, GuardHistory};
 use crate::lag_record::Lag;
 pub use crate::link_record::LinkRecord;
 use crate::link_record::{LinkBytes, LinkIndex};
@@ -64,7 +66,7 @@ pub struct CoreHandle {
     pub thread: nix::unistd::Pid,
     /// How long tasks wait before this core runs them.
     pub(crate) lag: Arc<Lag>,
-    /// Whether the core gets no new links, although it runs.
+    /// Whether the core *rests*: its thread still runs, but it gets no new links.
     resting: Arc<AtomicBool>,
 }
 
@@ -79,13 +81,13 @@ impl CoreHandle {
         self.queue.len()
     }
 
-    /// Run `task` on that core. `false` when the core has ended: the task is dropped unpolled.
+    /// Run `task` on this core. Returns `false`, and drops the task, if the core has ended.
     pub fn spawn(&self, task: impl Future<Output = ()> + Send + 'static) -> bool {
         self.queue.spawn(task)
     }
 }
 
-/// The cores of one running service, and the links that they carry.
+/// The cores of one process, and the links that they carry.
 #[derive(Debug, Default)]
 pub struct CoreGroup {
     /// Data cores in order; each is added once, by its own thread, before the Tor stack starts.
@@ -94,29 +96,31 @@ pub struct CoreGroup {
     control: RwLock<Option<CoreHandle>>,
     /// Links placed so far, for round-robin placement on the data cores.
     links_placed: AtomicUsize,
-    /// The core of each link whose connection is being made.
+    /// For each link that is still connecting, the core that will own it.
     pub(crate) connecting: Mutex<Vec<CoreId>>,
-    /// No guard is dialled while this has a receiver: see [`crate::link_stream::DialHold`].
+    /// Each [`crate::link_stream::DialHold`] is a receiver of this channel. While there is one, no
+    /// connection to a guard is opened.
     pub(crate) dial_holds: tokio::sync::watch::Sender<()>,
     /// The number of Tor stacks (sets of arti's managers): data core `n` belongs to stack
     /// `n % stacks`.
     stacks: AtomicUsize,
     /// Source addresses of links: see [`CoreGroup::set_sources`].
     sources: OnceLock<Vec<Ipv4Addr>>,
-    /// The addresses at which relays may be dialled; set before any link opens.
+    /// The relay addresses to which links may connect; set before any link opens.
     pub(crate) reachable: OnceLock<ReachableAddrs>,
+    /// The records of the links, oldest first. The entries of closed links are removed lazily.
     links: RwLock<Vec<std::sync::Weak<LinkRecord>>>,
     pub(crate) link_index: Arc<LinkIndex>,
     /// The bytes of the links that have closed.
-    links_closed: Arc<LinkBytes>,
+    closed_link_bytes: Arc<LinkBytes>,
     /// The guards and failures of links that have closed.
-    guards: Arc<GuardHistory>,
+    guard_history: Arc<GuardHistory>,
     /// The highest totals that [`CoreGroup::link_bytes`] has returned.
-    links_reported: LinkBytes,
-    /// Numbers handed out to links so far.
-    link_numbers: AtomicU64,
+    reported_link_bytes: LinkBytes,
+    /// The number that the next link gets.
+    next_link_number: AtomicU64,
     attempts: SharedAttempts,
-    /// Reactors spawned, by kind and core; the placement tests read it.
+    /// How many reactors of each kind were spawned on each core.
     spawned: RwLock<Vec<SpawnCount>>,
 }
 
@@ -131,7 +135,7 @@ pub struct SpawnCount {
     pub total: u64,
 }
 
-/// The kinds of task whose placement matters.
+/// The kinds of task that are counted for each core.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum SpawnKind {
     /// A link's reactor: we place it on a data core.
@@ -174,21 +178,21 @@ impl CoreGroup {
             *self.control.write().unwrap_or_else(PoisonError::into_inner) = Some(handle.clone());
         } else {
             let mut data = self.data.write().unwrap_or_else(PoisonError::into_inner);
-            data.retain(|known| known.id != id);
+            data.retain(|core| core.id != id);
             data.push(handle.clone());
-            data.sort_by_key(|known| known.id);
+            data.sort_by_key(|core| core.id);
         }
         CURRENT.with_borrow_mut(|current| *current = Some((handle.clone(), Arc::clone(self))));
         handle
     }
 
-    /// Remove a core that has ended: nothing is placed on it until it enters again.
+    /// Remove a core that has ended. It gets no links or tasks until it enters the group again.
     pub fn leave(&self, id: CoreId) {
         if id == CoreId::CONTROL {
             *self.control.write().unwrap_or_else(PoisonError::into_inner) = None;
         }
         let mut data = self.data.write().unwrap_or_else(PoisonError::into_inner);
-        data.retain(|known| known.id != id);
+        data.retain(|core| core.id != id);
     }
 
     /// Set whether a core rests. A resting core gets no new links, but keeps driving its open
@@ -210,7 +214,8 @@ impl CoreGroup {
         control.into_iter().chain(self.data_cores()).collect()
     }
 
-    /// On one core after another, free the spare buffers and call `trim`.
+    /// Release memory. One core after another frees the socket buffers that it keeps for reuse, and
+    /// then calls `trim` on its own thread.
     pub fn trim(&self, trim: impl Fn() + Clone + Send + 'static) {
         trim_each(self.cores(), trim);
     }
@@ -240,8 +245,8 @@ impl CoreGroup {
         u16::try_from(index % stacks).unwrap_or(0)
     }
 
-    /// Returns the data cores of the caller's stack that take new links; each call rotates the
-    /// order.
+    /// Returns the data cores of the caller's stack that take new links. Each call starts the list
+    /// at the next core (round-robin).
     pub(crate) fn cores_for_links(&self) -> Vec<CoreHandle> {
         let stack = self.stack_of(current_core());
         let mut cores = self.data_cores();
@@ -253,17 +258,17 @@ impl CoreGroup {
         cores
     }
 
-    /// Chooses the data core for a link's reactor: the link's `owner`, or else the calling core. If
-    /// that core rests or is the control core, the data cores of its stack take turns. `None`
-    /// without such cores.
+    /// Chooses the data core for a link's reactor. The preferred core is `owner`, which has the
+    /// link's socket, or else the calling core. If the preferred core rests or is the control core,
+    /// an active data core of its stack is chosen round-robin; `None` if the stack has none.
     fn place_link(&self, owner: Option<CoreId>) -> Option<CoreHandle> {
-        let wanted = owner.or_else(current_core);
+        let preferred = owner.or_else(current_core);
         let data = self.data.read().unwrap_or_else(PoisonError::into_inner);
         let is_active = |core: &&CoreHandle| !core.resting.load(Ordering::Relaxed);
-        if let Some(core) = data.iter().filter(is_active).find(|core| Some(core.id) == wanted) {
+        if let Some(core) = data.iter().filter(is_active).find(|core| Some(core.id) == preferred) {
             return Some(core.clone());
         }
-        let stack = self.stack_of(wanted);
+        let stack = self.stack_of(preferred);
         let of_stack: Vec<&CoreHandle> = data
             .iter()
             .filter(is_active)
@@ -273,22 +278,24 @@ impl CoreGroup {
         of_stack.get(placed.checked_rem(of_stack.len())?).map(|core| (*core).clone())
     }
 
+    /// Creates the record of a link that the calling core has opened, and adds it to the list. A
+    /// *direct* link is one for the one-hop circuits of single onion mode.
     pub(crate) fn record_link(
         &self,
         peer: std::net::SocketAddr,
         is_direct: bool,
     ) -> Arc<LinkRecord> {
         let record = Arc::new(LinkRecord {
-            number: self.link_numbers.fetch_add(1, Ordering::Relaxed),
+            number: self.next_link_number.fetch_add(1, Ordering::Relaxed),
             peer,
             core: AtomicUsize::new(current_core().map_or(0, CoreId::index)),
             stack: self.stack_of(current_core()),
             bytes_in: AtomicU64::new(0),
             bytes_out: AtomicU64::new(0),
-            closed: Arc::clone(&self.links_closed),
+            closed_link_bytes: Arc::clone(&self.closed_link_bytes),
             first_hop: Mutex::default(),
-            guards: Arc::clone(&self.guards),
-            shared: OnceLock::new(),
+            guard_history: Arc::clone(&self.guard_history),
+            engine_handle: OnceLock::new(),
             is_direct,
             index: Arc::clone(&self.link_index),
         });
@@ -305,13 +312,14 @@ impl CoreGroup {
         self.attempts.snapshot()
     }
 
-    /// Record the result of the calling core's connection to a relay. `peer` is set if the relay
-    /// may be a guard.
+    /// Record the result of the calling core's connection to a relay. `peer` is the relay's address
+    /// if the relay may be a guard, and otherwise `None`.
     pub(crate) fn note_attempt(&self, peer: Option<std::net::SocketAddr>, outcome: ConnectOutcome) {
         self.attempts.note(outcome);
         if let Some(peer) = peer.filter(|_| outcome != ConnectOutcome::Connected) {
             let stack = self.stack_of(current_core());
-            self.guards.ends(stack, |ends| ends.note_failed(peer, time::now()));
+            self.guard_history
+                .with_ended_links(stack, |ended| ended.note_failed(peer, time::now()));
         }
     }
 
@@ -326,24 +334,25 @@ impl CoreGroup {
     pub fn guards_last_day(&self) -> usize {
         let open = self.links().into_iter().filter(|link| !link.is_direct);
         let open = open.filter_map(|link| link.first_hop().guard()).collect();
-        self.guards.count(open, time::now())
+        self.guard_history.count(open, time::now())
     }
 
-    /// Returns the bytes received and sent on all links so far, including closed links. The totals
-    /// never decrease, although a link that is just closing may be missing for a moment.
+    /// Returns the bytes received and sent on all links so far, including closed links. A link that
+    /// is just closing may be missing from the sums for a moment. The highest totals so far are
+    /// returned then, so the results never decrease.
     pub fn link_bytes(&self) -> (u64, u64) {
         let links = self.links();
-        let reported =
-            |reported: &AtomicU64, closed: &AtomicU64, of: fn(&LinkRecord) -> &AtomicU64| {
-                let open: u64 = links.iter().map(|link| of(link).load(Ordering::Relaxed)).sum();
-                let now = open + closed.load(Ordering::Relaxed);
-                reported.fetch_max(now, Ordering::Relaxed).max(now)
+        let total =
+            |highest: &AtomicU64, closed: &AtomicU64, field: fn(&LinkRecord) -> &AtomicU64| {
+                let open: u64 = links.iter().map(|link| field(link).load(Ordering::Relaxed)).sum();
+                let sum = open + closed.load(Ordering::Relaxed);
+                highest.fetch_max(sum, Ordering::Relaxed).max(sum)
             };
-        let highest = &self.links_reported;
-        let closed = &self.links_closed;
+        let highest = &self.reported_link_bytes;
+        let closed = &self.closed_link_bytes;
         (
-            reported(&highest.received, &closed.received, |link| &link.bytes_in),
-            reported(&highest.sent, &closed.sent, |link| &link.bytes_out),
+            total(&highest.received, &closed.received, |link| &link.bytes_in),
+            total(&highest.sent, &closed.sent, |link| &link.bytes_out),
         )
     }
 
@@ -394,8 +403,9 @@ pub fn spawn_on(id: CoreId, task: impl Future<Output = ()> + Send + 'static) -> 
     cores.iter().find(|core| core.id == id).is_some_and(|core| core.spawn(task))
 }
 
-/// Run arti's reactor of a link on the link's `owner`, or else on another data core, or else on the
-/// calling core. `false` if that core has ended.
+/// Spawn arti's reactor of a link, preferably on `owner`, the core that has the link's socket. The
+/// fallbacks are another data core, and then the calling core. Returns `false` if the chosen core
+/// has ended.
 pub fn spawn_link_reactor(
     owner: Option<CoreId>,
     reactor: impl Future<Output = ()> + Send + 'static,
@@ -408,14 +418,15 @@ pub fn spawn_link_reactor(
     core.spawn(reactor)
 }
 
-/// Whether data core `number` of the caller's process runs an instance, that is, does not rest.
+/// Whether data core `number` of the caller's process exists and does not rest (see
+/// [`CoreGroup::set_resting`]).
 pub fn is_serving(number: u16) -> bool {
-    data_core_is(number, |core| !core.resting.load(Ordering::Relaxed))
+    data_core_satisfies(number, |core| !core.resting.load(Ordering::Relaxed))
 }
 
-/// Whether this data core was recently short of CPU time or memory.
+/// Whether data core `number` was recently short of CPU time or memory.
 pub fn is_busy(number: u16) -> bool {
-    data_core_is(number, |core| core.queue.busy.is_set())
+    data_core_satisfies(number, |core| core.queue.busy.is_set())
 }
 
 /// Mark the calling core as [busy](is_busy) for a moment.
@@ -423,13 +434,13 @@ pub fn note_busy() {
     executor::current_queue().inspect(|queue| queue.busy.set());
 }
 
-/// Whether this data core exists and has a property.
-fn data_core_is(number: u16, property: impl FnOnce(&CoreHandle) -> bool) -> bool {
+/// Whether data core `number` exists and satisfies `predicate`.
+fn data_core_satisfies(number: u16, predicate: impl FnOnce(&CoreHandle) -> bool) -> bool {
     CURRENT.with_borrow(|current| {
         let Some((_, group)) = current else { return false };
         let data = group.data.read().unwrap_or_else(PoisonError::into_inner);
         let found = data.binary_search_by_key(&CoreId::data(number), |core| core.id);
-        found.is_ok_and(|at| property(&data[at]))
+        found.is_ok_and(|at| predicate(&data[at]))
     })
 }
 
@@ -446,17 +457,19 @@ pub fn data_core_count() -> usize {
         .map_or(0, |group| group.data.read().unwrap_or_else(PoisonError::into_inner).len())
 }
 
-/// Returns how the latest links of this stack, in the calling core's process, have ended.
-pub fn link_ends(stack: u16) -> LinkEnds {
-    current_group().map(|group| group.guards.ends(stack, |ends| ends.clone())).unwrap_or_default()
+/// Returns the recently closed links and failed connections of a stack in the caller's process.
+pub fn ended_links(stack: u16) -> EndedLinks {
+    current_group()
+        .map(|group| group.guard_history.with_ended_links(stack, |ended| ended.clone()))
+        .unwrap_or_default()
 }
 
-/// The results of connections to relays of the calling core's process.
+/// Returns how the connection attempts of the caller's process to relays have ended so far.
 pub fn connect_attempts() -> Attempts {
     current_group().map(|group| group.attempts()).unwrap_or_default()
 }
 
-/// Counts all circuits that the cores of this stack, in the calling core's process, have started.
+/// Returns how many circuits the cores of a stack in the caller's process have started.
 pub fn circuits_started(stack: u16) -> u64 {
     let Some(group) = current_group() else { return 0 };
     let counts = group.spawn_counts().into_iter().filter(|count| {
@@ -465,8 +478,9 @@ pub fn circuits_started(stack: u16) -> u64 {
     counts.map(|count| count.total).sum()
 }
 
-/// Let the calling core's process dial only the relay addresses that `allows` accepts, through
-/// `proxy` if one is given. Call this before any link opens; later calls have no effect.
+/// Let the calling core's process connect only to the relay addresses that `allows` accepts,
+/// through `proxy` if one is given. Call this once, before any link opens. A second call has no
+/// effect.
 pub fn restrict_links(
     allows: impl Fn(&SocketAddr) -> bool + Send + Sync + 'static,
     proxy: Option<SocketAddr>,

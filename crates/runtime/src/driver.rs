@@ -1,5 +1,8 @@
-//! The driver of a core: on a data core its own ring, over io_uring or epoll; on the control core
-//! tokio's `current_thread` runtime.
+//! The driver of a core: the event loop that provides sockets and timers, and runs the core's
+//! tasks. Each core's thread creates a [`Driver`] and calls [`Driver::block_on`].
+//!
+//! A data core's driver uses a *ring*: an io_uring, or an emulation of one on epoll. The control
+//! core's driver is tokio's `current_thread` runtime.
 //!
 //! A data core repeats these steps:
 //!
@@ -8,11 +11,11 @@
 //! 3. Do one *turn* of the ring: submit operations, sleep if no task is ready, collect completions.
 //! 4. Wake the tasks whose operations have completed.
 //!
-//! On the control core, the executor runs as one tokio task.
+//! The control core uses tokio because the admin socket and arti's directory code need it. No
+//! expensive work runs there. The core's whole executor runs as one tokio task.
 //!
-//! The admin socket and arti's directory code need tokio; no expensive work runs on the control
-//! core. A batch is bounded ([`crate::limits::RUNNER_BATCH_TASKS`]), so that sockets, timers and
-//! other cores are served however busy the tasks are.
+//! A batch is bounded ([`crate::limits::RUNNER_BATCH_TASKS`]), so that sockets, timers and other
+//! cores are served however busy the tasks are.
 
 use std::future::Future;
 use std::io;
@@ -34,7 +37,7 @@ pub enum IoChoice {
     /// io_uring if it can be used here, else epoll.
     #[default]
     Auto,
-    /// io_uring, else fail.
+    /// io_uring; it is an error if io_uring cannot be used.
     Uring,
     /// epoll.
     Epoll,
@@ -66,7 +69,7 @@ pub fn choose(choice: IoChoice, cores: usize) -> Result<Io, ring::ProbeError> {
     }
 }
 
-/// The driver of one core: sockets and timers, and the executor above them.
+/// The event loop of one core: provides sockets and timers, and runs the core's tasks.
 pub struct Driver {
     kind: IoKind,
     /// How long a core that has nothing to do polls before it sleeps.
@@ -94,20 +97,20 @@ impl Driver {
     }
 
     /// Make a driver for a data core, on the core's own thread. When memory for a ring is short,
-    /// this blocks and retries for a moment: the kernel frees a closed ring (of a probe or a dead
-    /// core) only after a delay.
+    /// this blocks and retries for a moment: the kernel frees a closed ring only after a delay.
+    /// Such a ring is left by the check for io_uring in [`choose`], or by a core that has died.
     ///
     /// # Errors
     /// When the kernel refuses the descriptors or the memory that the driver needs.
     pub fn for_data_core(io: Io) -> io::Result<Driver> {
-        let mut tries = limits::RING_TRIES_MAX;
+        let mut tries_left = limits::RING_TRIES_MAX;
         let ring = loop {
-            tries -= 1;
+            tries_left -= 1;
             match new_ring(io) {
-                Err(error) if tries > 0 && error.raw_os_error() == Some(libc::ENOMEM) => {
+                Err(error) if tries_left > 0 && error.raw_os_error() == Some(libc::ENOMEM) => {
                     std::thread::sleep(Duration::from_millis(limits::RING_TRY_MS));
                 }
-                made => break made?,
+                result => break result?,
             }
         };
         Ok(Driver { kind: IoKind::Ring(Box::new(ring)), spin: Duration::ZERO })
@@ -140,7 +143,7 @@ impl Driver {
     }
 }
 
-/// Make a ring; fails where a test has asked for that.
+/// Make a ring. A test can make this fail with `RUSTBALANCE_FAULT=no-ring:<thread name>`.
 fn new_ring(io: Io) -> io::Result<Ring> {
     #[cfg(feature = "fault-injection")]
     if io == Io::Uring
@@ -156,7 +159,7 @@ fn new_ring(io: Io) -> io::Result<Ring> {
 /// The waker of the core's main future.
 struct MainWaker {
     woken: AtomicBool,
-    /// The core's run queue, through which another thread unparks the core.
+    /// The core's run queue, through which another thread wakes the core if it sleeps.
     queue: Arc<RunQueue>,
 }
 
@@ -171,6 +174,7 @@ impl Wake for MainWaker {
     }
 }
 
+/// The event loop of a data core; the module doc lists its steps.
 pub(crate) fn block_on_ring<F: Future>(ring: Ring, spin: Duration, main: F) -> F::Output {
     let remote_queue = ring.remote_queue();
     let waker = ring.waker();
@@ -179,10 +183,11 @@ pub(crate) fn block_on_ring<F: Future>(ring: Ring, spin: Duration, main: F) -> F
     let _timers = Timers::start();
     let executor = Executor::start_with(waker);
     let queue = Arc::clone(executor.queue());
-    let woken = Arc::new(MainWaker { woken: AtomicBool::new(true), queue: Arc::clone(&queue) });
-    let waker = Waker::from(Arc::clone(&woken));
+    let main_waker =
+        Arc::new(MainWaker { woken: AtomicBool::new(true), queue: Arc::clone(&queue) });
+    let waker = Waker::from(Arc::clone(&main_waker));
     let mut main = std::pin::pin!(main);
-    let mut wake = Vec::new();
+    let mut to_wake = Vec::new();
     let clock = time::Clock::start();
     let mut idle_time = IdleTime::new(time::now());
     loop {
@@ -190,59 +195,59 @@ pub(crate) fn block_on_ring<F: Future>(ring: Ring, spin: Duration, main: F) -> F
         if idle_time.end(now) {
             queue.busy.set();
         }
-        timers::advance(now, &mut wake);
-        wake.drain(..).for_each(Waker::wake);
-        if woken.woken.swap(false, Ordering::SeqCst)
+        timers::advance(now, &mut to_wake);
+        to_wake.drain(..).for_each(Waker::wake);
+        if main_waker.woken.swap(false, Ordering::SeqCst)
             && let Poll::Ready(output) = main.as_mut().poll(&mut Context::from_waker(&waker))
         {
             return output;
         }
         let idle = executor::run_batch(&queue);
-        let has_work = || executor::has_ready() || woken.woken.load(Ordering::SeqCst);
+        let has_work = || executor::has_ready() || main_waker.woken.load(Ordering::SeqCst);
         let mut idle = idle && !has_work();
         let mut next_timer = None;
         if idle {
             let now = Instant::now();
             idle_time.begin(now);
             // Includes the timers that the batch has set.
-            next_timer = timers::advance(now, &mut wake);
-            wake.drain(..).for_each(Waker::wake);
+            next_timer = timers::advance(now, &mut to_wake);
+            to_wake.drain(..).for_each(Waker::wake);
             idle = !has_work();
         }
         if idle && spin > Duration::ZERO {
             let has_any_work = || has_work() || executor::has_remote(&queue);
-            spin_for_work(spin, next_timer, has_any_work, &mut wake);
-            next_timer = timers::advance(Instant::now(), &mut wake);
-            wake.drain(..).for_each(Waker::wake);
+            spin_for_work(spin, next_timer, has_any_work, &mut to_wake);
+            next_timer = timers::advance(Instant::now(), &mut to_wake);
+            to_wake.drain(..).for_each(Waker::wake);
             idle = !has_work();
         }
         let wait_max = (idle
             && executor::park(&queue)
             && remote_queue.fall_asleep()
-            && !woken.woken.load(Ordering::SeqCst))
+            && !main_waker.woken.load(Ordering::SeqCst))
         .then(|| next_timer.unwrap_or(LONGEST_WAIT).min(LONGEST_WAIT));
-        let turned = ring::turn(wait_max, &mut wake);
+        let turn_result = ring::turn(wait_max, &mut to_wake);
         executor::unpark(&queue);
         remote_queue.wake_up();
-        wake.drain(..).for_each(Waker::wake);
-        if let Err(error) = turned {
-            // The core is restarted with a new ring.
+        to_wake.drain(..).for_each(Waker::wake);
+        if let Err(error) = turn_result {
+            // The panic ends this core, which is then restarted with a new ring.
             panic!("the core's driver failed: {error}");
         }
     }
 }
 
 /// Process completions without sleeping, until `has_work` returns `true`, the next timer is due, or
-/// `spin` has passed. Returns on an error, which the ring's next turn reports again.
+/// `spin` has passed. Also stops if the ring fails; the caller's next turn gets that error again.
 fn spin_for_work(
     spin: Duration,
     next_timer: Option<Duration>,
     has_work: impl Fn() -> bool,
-    wake: &mut Vec<Waker>,
+    to_wake: &mut Vec<Waker>,
 ) {
     let until = Instant::now() + next_timer.map_or(spin, |next| next.min(spin));
-    while ring::turn(None, wake).is_ok() {
-        wake.drain(..).for_each(Waker::wake);
+    while ring::turn(None, to_wake).is_ok() {
+        to_wake.drain(..).for_each(Waker::wake);
         if has_work() || Instant::now() >= until {
             return;
         }

@@ -1,4 +1,5 @@
-//! The executor of one core: a run queue on top of the core's driver.
+//! The executor of one core (thread): it queues the tasks that are ready, and polls them in
+//! batches. The core's event loop, [`crate::driver`], runs it.
 //!
 //! ```text
 //!   task woken by this core      -> local queue  --.
@@ -6,13 +7,15 @@
 //!   task woken by another thread -> remote queue --'
 //! ```
 //!
-//! With one Tor stack every cell of half the circuits crosses cores, and arti's channels wake the
-//! other side while they hold a lock. tokio writes to an eventfd for each such wake. Here a wake is
-//! a push, plus a system call only if the target core sleeps. A core unparks other cores only at
-//! the end of its batch, so one wake-up covers all cells of the batch, which then leave in one
-//! write.
+//! The *runner* is the code that polls the batches: the event loop itself on a data core, and one
+//! tokio task on the control core. A core that has no work *parks* (sleeps) until it is *unparked*;
+//! see [`crate::park`].
 //!
-//! **Parking.** See [`crate::park`].
+//! **Why not tokio's scheduler.** The cores share their links to relays, so the cells of many
+//! circuits cross from one core to another. Each time, a queue of arti wakes the receiving task
+//! while it holds a lock, and tokio would write to an eventfd. Here a wake is a push onto a queue,
+//! plus a system call only if the target core sleeps. A core unparks other cores only at the end of
+//! its batch. So one wake-up covers all cells of the batch, and they are sent in one write.
 //!
 //! **Fairness.** A batch ends after [`limits::RUNNER_BATCH_TASKS`] tasks, or earlier when tokio's
 //! cooperative budget is used up. The driver then polls for events before further tasks run.
@@ -55,7 +58,7 @@ pub(crate) struct RunQueue {
     /// ended.
     tasks: Mutex<Option<Slab<Waker>>>,
     panics: AtomicU64,
-    /// Set by the driver of a data core.
+    /// Whether the core was recently short of CPU time or memory. Only set on a data core.
     pub(crate) busy: BusyFlag,
 }
 
@@ -65,6 +68,7 @@ impl std::fmt::Debug for RunQueue {
     }
 }
 
+/// The part of a core's executor that only its own thread uses.
 struct ThreadRunQueue {
     queue: Arc<RunQueue>,
     /// Tasks that this thread has woken.
@@ -78,7 +82,7 @@ struct ThreadRunQueue {
 impl ThreadRunQueue {
     /// Unpark `queue`'s core at the end of the batch. Returns `false` if no batch is running.
     fn unpark_later(&mut self, queue: &Arc<RunQueue>) -> bool {
-        if self.in_batch && !self.to_unpark.iter().any(|known| Arc::ptr_eq(known, queue)) {
+        if self.in_batch && !self.to_unpark.iter().any(|other| Arc::ptr_eq(other, queue)) {
             self.to_unpark.push(Arc::clone(queue));
         }
         self.in_batch
@@ -93,13 +97,14 @@ thread_local! {
 /// Removes a task from its core's task list when the task ends or is dropped.
 struct TaskListEntry {
     queue: Arc<RunQueue>,
-    number: usize,
+    /// The key of the task in `RunQueue::tasks`.
+    key: usize,
 }
 
 impl Drop for TaskListEntry {
     fn drop(&mut self) {
         let waker = match &mut *self.queue.tasks() {
-            Some(tasks) => tasks.try_remove(self.number),
+            Some(tasks) => tasks.try_remove(self.key),
             None => None,
         };
         // Outside of the lock: a waker can hold the last reference to a task.
@@ -108,8 +113,8 @@ impl Drop for TaskListEntry {
 }
 
 pin_project! {
-    /// A future and its entry in the task list. An `async` block would store the future twice: as a
-    /// capture, and while awaiting it.
+    /// A future and its entry in the task list. This is a struct because an `async` block would
+    /// store the future twice: as a capture, and while awaiting it.
     struct Task<F> {
         #[pin]
         future: F,
@@ -134,8 +139,8 @@ impl RunQueue {
         self.tasks().as_ref().map_or(0, Slab::len)
     }
 
-    /// Run `future` on this core, from any thread. `false` when the core has ended: the future is
-    /// dropped without a poll.
+    /// Run `future` on this core, from any thread. Returns `false`, and drops the future, if the
+    /// core has ended.
     pub(crate) fn spawn(
         self: &Arc<Self>,
         future: impl Future<Output = ()> + Send + 'static,
@@ -143,7 +148,7 @@ impl RunQueue {
         let mut tasks = self.tasks();
         let Some(list) = &mut *tasks else { return false };
         let entry = list.vacant_entry();
-        let list_entry = TaskListEntry { queue: Arc::clone(self), number: entry.key() };
+        let list_entry = TaskListEntry { queue: Arc::clone(self), key: entry.key() };
         let queue = Arc::clone(self);
         let task = Task { future, _list_entry: list_entry };
         let (runnable, task) = async_task::spawn(task, move |runnable| queue.schedule(runnable));
@@ -154,38 +159,40 @@ impl RunQueue {
         true
     }
 
+    /// Queue a task that was woken, and see to it that this core is unparked.
     fn schedule(self: &Arc<Self>, runnable: Runnable) {
         let mut runnable = Some(runnable);
-        let mut pushed = false;
+        let mut pushed_remote = false;
         // `try_with` fails on an exiting thread, which is then treated like any thread that is not
         // a core.
-        let is_deferred = LOCAL.try_with(|local| {
+        let is_unpark_deferred = LOCAL.try_with(|local| {
             let Some(local) = &mut *local.borrow_mut() else { return false };
             if Arc::ptr_eq(&local.queue, self) {
                 local.ready.extend(runnable.take());
-                // The runner checks this queue before it parks.
+                // During a batch no unpark is needed: the runner checks this queue before it parks.
                 return local.in_batch;
             }
             if let Some(runnable) = runnable.take() {
                 self.remote.push(runnable);
-                pushed = true;
+                pushed_remote = true;
             }
             local.unpark_later(self)
         });
         if let Some(runnable) = runnable {
             self.remote.push(runnable);
-            pushed = true;
+            pushed_remote = true;
         }
-        if !matches!(is_deferred, Ok(true)) {
+        if !matches!(is_unpark_deferred, Ok(true)) {
             self.wake_if_parked();
         }
-        if pushed {
+        if pushed_remote {
             self.clear_if_ended();
         }
     }
 
-    /// If the core has ended, drop the tasks in its remote queue. A thread calls this after it has
-    /// pushed a task, and the core after it has set `ended`, so at least one of them sees the task.
+    /// If the core has ended, drop the tasks in its remote queue. Another thread calls this after
+    /// it has pushed a task, and the core calls it after it has set `ended`. So at least one of the
+    /// two drops the task.
     fn clear_if_ended(&self) {
         fence(Ordering::SeqCst);
         if self.ended.load(Ordering::Relaxed) {
@@ -226,7 +233,7 @@ fn take_remote(queue: &RunQueue) {
     });
 }
 
-/// Runs the tasks of a core; itself a task of the core's driver.
+/// The runner of the control core: a tokio task that runs one batch each time it is polled.
 struct Runner(Arc<RunQueue>);
 
 impl Future for Runner {
@@ -234,7 +241,7 @@ impl Future for Runner {
 
     fn poll(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<()> {
         let queue = &self.0;
-        // The driver's waker of a task stays the same for as long as the task lives.
+        // Storing the waker once is enough: a tokio task keeps the same waker for its whole life.
         queue.runner.get_or_init(|| cx.waker().clone());
         if !run_batch(queue) {
             cx.waker().wake_by_ref();
@@ -277,8 +284,8 @@ fn run_ready_tasks(queue: &RunQueue) -> bool {
         let Some(runnable) = next_ready(queue) else { return true };
         if std::panic::catch_unwind(AssertUnwindSafe(|| runnable.run())).is_err() {
             queue.panics.fetch_add(1, Ordering::Relaxed);
-            if let Some(more) = PANICS.say() {
-                tracing::error!("a task of this core panicked; the others go on{more}");
+            if let Some(repeat_note) = PANICS.say() {
+                tracing::error!("a task of this core panicked; the others go on{repeat_note}");
             }
         }
         if !tokio::task::coop::has_budget_remaining() {
@@ -327,7 +334,7 @@ pub(crate) struct Executor {
 impl Executor {
     /// Start an executor that runs as a tokio task. Call this inside a tokio runtime.
     pub(crate) fn start() -> Executor {
-        let executor = Executor::start_idle();
+        let executor = Executor::install();
         drop(tokio::spawn(Runner(Arc::clone(&executor.queue))));
         executor
     }
@@ -335,12 +342,13 @@ impl Executor {
     /// Start an executor that runs whenever this thread calls [`run_batch`]; `waker` unparks the
     /// thread.
     pub(crate) fn start_with(waker: Waker) -> Executor {
-        let executor = Executor::start_idle();
+        let executor = Executor::install();
         executor.queue.runner.get_or_init(|| waker);
         executor
     }
 
-    fn start_idle() -> Executor {
+    /// Install an executor on this thread, without a runner yet.
+    fn install() -> Executor {
         let queue = Arc::new(RunQueue::default());
         *queue.tasks() = Some(Slab::new());
         let local = ThreadRunQueue {
@@ -349,7 +357,7 @@ impl Executor {
             in_batch: false,
             to_unpark: Vec::new(),
         };
-        LOCAL.with_borrow_mut(|place| *place = Some(local));
+        LOCAL.with_borrow_mut(|slot| *slot = Some(local));
         Executor { queue }
     }
 
@@ -358,10 +366,12 @@ impl Executor {
     }
 }
 
+/// Whether a task waits in the local queue.
 pub(crate) fn has_ready() -> bool {
     LOCAL.with_borrow(|local| local.as_ref().is_some_and(|local| !local.ready.is_empty()))
 }
 
+/// Whether a task waits in the remote queue.
 pub(crate) fn has_remote(queue: &RunQueue) -> bool {
     !queue.remote.is_empty()
 }

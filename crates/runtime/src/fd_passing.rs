@@ -1,5 +1,8 @@
-//! Messages with file descriptors on a blocking unix stream (unix(7), `SCM_RIGHTS`). A message is
-//! its length in four bytes, which carry the descriptors, and then its bytes.
+//! Sends and receives messages with file descriptors on a blocking unix stream (unix(7),
+//! `SCM_RIGHTS`). In an upgrade, `rustbalance_link` passes sockets to the new process this way.
+//!
+//! A message is a four-byte length followed by the payload. The descriptors are attached to the
+//! length.
 
 #![expect(unsafe_code, reason = "the kernel returns received descriptors as numbers")]
 
@@ -17,9 +20,9 @@ pub fn send(mut stream: &UnixStream, bytes: &[u8], fds: &[OwnedFd]) -> io::Resul
     let length = u32::try_from(bytes.len()).map_err(io::Error::other)?.to_be_bytes();
     let fds: Vec<RawFd> = fds.iter().map(AsRawFd::as_raw_fd).collect();
     let rights = [ControlMessage::ScmRights(&fds)];
-    let start = [IoSlice::new(&length)];
-    let sent = uninterrupted(|| {
-        sendmsg::<()>(stream.as_raw_fd(), &start, &rights, MsgFlags::MSG_NOSIGNAL, None)
+    let header = [IoSlice::new(&length)];
+    let sent = retry_on_eintr(|| {
+        sendmsg::<()>(stream.as_raw_fd(), &header, &rights, MsgFlags::MSG_NOSIGNAL, None)
     })?;
     stream.write_all(&length[sent..])?;
     stream.write_all(bytes)
@@ -29,11 +32,11 @@ pub fn send(mut stream: &UnixStream, bytes: &[u8], fds: &[OwnedFd]) -> io::Resul
 pub fn receive(mut stream: &UnixStream) -> io::Result<(Vec<u8>, Vec<OwnedFd>)> {
     let mut length = [0; 4];
     let mut fds = Vec::new();
-    let received = uninterrupted(|| {
-        let mut start = [IoSliceMut::new(&mut length)];
+    let received = retry_on_eintr(|| {
+        let mut header = [IoSliceMut::new(&mut length)];
         let mut rights = nix::cmsg_space!([RawFd; 2]);
         let flags = MsgFlags::MSG_CMSG_CLOEXEC;
-        let message = recvmsg::<()>(stream.as_raw_fd(), &mut start, Some(&mut rights), flags)?;
+        let message = recvmsg::<()>(stream.as_raw_fd(), &mut header, Some(&mut rights), flags)?;
         for control in message.cmsgs().map_err(|_| Errno::EMFILE)? {
             let ControlMessageOwned::ScmRights(numbers) = control else { continue };
             // SAFETY: the kernel has opened each descriptor for this call, so it has no owner yet.
@@ -51,11 +54,12 @@ pub fn receive(mut stream: &UnixStream) -> io::Result<(Vec<u8>, Vec<OwnedFd>)> {
     Ok((bytes, fds))
 }
 
-fn uninterrupted(mut call: impl FnMut() -> nix::Result<usize>) -> io::Result<usize> {
+/// Repeat a system call for as long as it fails with `EINTR`.
+fn retry_on_eintr(mut call: impl FnMut() -> nix::Result<usize>) -> io::Result<usize> {
     loop {
         match call() {
             Err(Errno::EINTR) => {}
-            done => return Ok(done?),
+            result => return Ok(result?),
         }
     }
 }

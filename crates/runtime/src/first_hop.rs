@@ -1,7 +1,9 @@
-//! The behaviour of a link's relay as the first hop of circuits, and which relays were guards.
+//! Records how the relay at the other end of each link answers our CREATE cells ([`FirstHop`]),
+//! which links have recently closed or failed to open ([`EndedLinks`]), and which relays were our
+//! guards in the last day.
 //!
-//! `rustbalance_link` writes a [`FirstHop`] from the cells of each link;
-//! `rustbalance_tor` and status read it.
+//! `rustbalance_link` updates a link's [`FirstHop`] from the cells on the link. `rustbalance_tor`
+//! reads these records to judge whether a guard works; the status report reads them too.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -28,9 +30,11 @@ pub struct FirstHop {
     pub refused_at: Option<Instant>,
     /// When the oldest unanswered CREATE was sent.
     pub asked_at: Option<Instant>,
-    /// When a CREATE that was [late](Self::is_late) was last answered or abandoned.
+    /// When a CREATE was last found to be [overdue](Self::is_late). This remains set after that
+    /// CREATE is answered or given up.
     pub late_at: Option<Instant>,
-    /// If the relay has sent no byte since some CREATE: when the first such CREATE was sent.
+    /// When we sent the first CREATE after the last byte that came from the relay. `None` if we
+    /// have sent no CREATE since that byte.
     pub silent_since: Option<Instant>,
 }
 
@@ -58,9 +62,10 @@ impl FirstHop {
     }
 }
 
-/// The recently closed links and failed connections of one Tor stack.
+/// The recently closed links and failed connections of one Tor stack (one set of arti's link, guard
+/// and circuit managers).
 #[derive(Clone, Debug, Default)]
-pub struct LinkEnds {
+pub struct EndedLinks {
     /// When a link to a guard last closed.
     pub(crate) closed_at: Option<Instant>,
     /// The addresses at which a link recently failed to open, each with the time of the last
@@ -68,7 +73,7 @@ pub struct LinkEnds {
     failed: BTreeMap<SocketAddr, Instant>,
 }
 
-impl LinkEnds {
+impl EndedLinks {
     pub(crate) fn note_failed(&mut self, address: SocketAddr, now: Instant) {
         let span = Duration::from_millis(limits::GUARD_DOWN_MS);
         self.failed.retain(|_, at| is_within(Some(*at), span, now));
@@ -80,15 +85,16 @@ impl LinkEnds {
         is_within(self.closed_at, Duration::from_millis(limits::GUARD_UNDO_MS_MAX), at)
     }
 
-    /// Whether the failures that arti now attributes to guards should be undone. Both must hold:
+    /// arti counts a failed circuit against its guard, even if the guard is up. Returns whether the
+    /// caller should undo the failures that arti records now. Both of these must hold:
     ///
-    /// * A guard has just lost its link, or has refused a circuit or left one unanswered on one of
-    ///   the `open` links.
-    /// * No connection has failed recently, which would show that a guard is down.
+    /// * A link to a guard has just closed; or on one of the `open` links a CREATE was just refused
+    ///   or is overdue.
+    /// * No connection attempt has failed recently. Such a failure shows that a guard is down.
     ///
     /// arti tries all addresses of a relay in parallel, and IPv6 fails on many machines. So a
-    /// failed address is ignored if it belongs to the relay of an open link, according to
-    /// `has_address`.
+    /// failed address is ignored if it belongs to the relay of an open link. `has_address` returns
+    /// whether a relay has a given address.
     pub fn should_undo_failures(
         &self,
         open: &[FirstHop],
@@ -96,8 +102,9 @@ impl LinkEnds {
         now: Instant,
     ) -> bool {
         let is_recent = |at, ms| is_within(at, Duration::from_millis(ms), now);
-        let is_up =
-            |address| open.iter().flat_map(|hop| &hop.relay).any(|up| has_address(up, address));
+        let is_up = |address| {
+            open.iter().flat_map(|hop| &hop.relay).any(|relay| has_address(relay, address))
+        };
         let has_failure = |hop: &FirstHop| {
             is_recent(hop.refused_at.max(hop.late_at), limits::GUARD_UNDO_MS_MAX)
                 || hop.is_late(now)
@@ -108,31 +115,38 @@ impl LinkEnds {
     }
 }
 
+/// Whether `at` is set, and is less than `span` before `now` or later than `now`.
 fn is_within(at: Option<Instant>, span: Duration, now: Instant) -> bool {
     at.is_some_and(|at| now.saturating_duration_since(at) < span)
 }
 
+/// Whether `at` is set, and is at least `span` before `now`.
 fn is_older(at: Option<Instant>, span: Duration, now: Instant) -> bool {
     at.is_some() && !is_within(at, span, now)
 }
 
-/// The guards and failures of links that have closed.
+/// The facts that outlive a link: which guard it led to, and when it closed or failed to open.
 #[derive(Debug, Default)]
 pub(crate) struct GuardHistory {
     /// The guards of the last day, each with the last time at which it had a link.
     guards: Mutex<BTreeMap<RelayIdentity, Instant>>,
-    /// How the latest links have ended, by stack.
-    ends: Mutex<BTreeMap<u16, LinkEnds>>,
+    /// The key is the number of the stack.
+    ended_links: Mutex<BTreeMap<u16, EndedLinks>>,
 }
 
 impl GuardHistory {
-    /// Read or change how the last links of a stack have ended.
-    pub(crate) fn ends<T>(&self, stack: u16, with: impl FnOnce(&mut LinkEnds) -> T) -> T {
-        with(self.ends.lock().unwrap_or_else(PoisonError::into_inner).entry(stack).or_default())
+    /// Call `access` with the [`EndedLinks`] of a stack, under their lock.
+    pub(crate) fn with_ended_links<T>(
+        &self,
+        stack: u16,
+        access: impl FnOnce(&mut EndedLinks) -> T,
+    ) -> T {
+        let mut by_stack = self.ended_links.lock().unwrap_or_else(PoisonError::into_inner);
+        access(by_stack.entry(stack).or_default())
     }
 
-    /// The guards that still count at `now`.
-    fn counted(&self, now: Instant) -> MutexGuard<'_, BTreeMap<RelayIdentity, Instant>> {
+    /// Forgets the guards that had no link in the last day, and returns the others.
+    fn recent_guards(&self, now: Instant) -> MutexGuard<'_, BTreeMap<RelayIdentity, Instant>> {
         let mut guards = self.guards.lock().unwrap_or_else(PoisonError::into_inner);
         let day = Duration::from_secs(limits::GUARD_COUNTED_SECONDS);
         guards.retain(|_, at| is_within(Some(*at), day, now));
@@ -141,7 +155,7 @@ impl GuardHistory {
 
     /// Record that a link to this guard has closed.
     pub(crate) fn note_closed(&self, guard: RelayIdentity, now: Instant) {
-        let mut guards = self.counted(now);
+        let mut guards = self.recent_guards(now);
         if guards.len() < limits::GUARDS_COUNTED_MAX || guards.contains_key(&guard) {
             guards.insert(guard, now);
         }
@@ -149,7 +163,7 @@ impl GuardHistory {
 
     /// Counts the distinct guards of the last day, including the guards of the `open` links.
     pub(crate) fn count(&self, mut open: Vec<RelayIdentity>, now: Instant) -> usize {
-        open.extend(self.counted(now).keys());
+        open.extend(self.recent_guards(now).keys());
         open.sort_unstable();
         open.dedup();
         open.len()
@@ -160,7 +174,7 @@ impl GuardHistory {
 mod tests {
     use std::time::{Duration, Instant};
 
-    use super::{FirstHop, GuardHistory, LinkEnds};
+    use super::{EndedLinks, FirstHop, GuardHistory};
     use crate::limits::{
         GUARD_ANSWER_MS_MAX, GUARD_COUNTED_SECONDS, GUARD_DOWN_MS, GUARD_UNDO_MS_MAX,
         REFUSED_SLOW_SECONDS, REFUSED_WINDOW_MS,
@@ -184,7 +198,7 @@ mod tests {
         let at = |ms| start + Duration::from_millis(ms);
         let excused = |closed: Option<u64>, failed: Option<u64>, refused: Option<u64>, now| {
             let open = [FirstHop { refused_at: refused.map(at), ..FirstHop::default() }];
-            let mut ends = LinkEnds { closed_at: closed.map(at), ..LinkEnds::default() };
+            let mut ends = EndedLinks { closed_at: closed.map(at), ..EndedLinks::default() };
             failed.inspect(|ms| ends.note_failed(([192, 0, 2, 1], 443).into(), at(*ms)));
             ends.should_undo_failures(&open, |_, _| false, at(now))
         };
@@ -200,7 +214,7 @@ mod tests {
         let start = Instant::now();
         let at = |ms| start + Duration::from_millis(ms);
         let excused =
-            |hop, ms| LinkEnds::default().should_undo_failures(&[hop], |_, _| false, at(ms));
+            |hop, ms| EndedLinks::default().should_undo_failures(&[hop], |_, _| false, at(ms));
         let asked = FirstHop { asked_at: Some(start), ..FirstHop::default() };
         assert!(!excused(asked, 100));
         assert!(excused(asked, GUARD_ANSWER_MS_MAX / 6) && excused(asked, GUARD_ANSWER_MS_MAX));
@@ -218,7 +232,7 @@ mod tests {
             [FirstHop { relay: Some([1; 32]), refused_at: Some(now), ..FirstHop::default() }];
         let [own, other] = ["[2001:db8::1]:443", "[2001:db8::2]:443"].map(|text| text.parse());
         let has_address = |relay: &[u8; 32], address| *relay == [1; 32] && Ok(address) == own;
-        let mut ends = LinkEnds::default();
+        let mut ends = EndedLinks::default();
         ends.note_failed(own.clone().expect("a valid address"), now);
         assert!(ends.should_undo_failures(&open, has_address, now));
         ends.note_failed(other.expect("a valid address"), now);

@@ -1,10 +1,11 @@
-//! A socket that its core reads and writes by system calls of its own, once the core's ring says
-//! that they will not wait.
+//! A socket that is read and written with ordinary non-blocking system calls. The data core's ring
+//! (its io_uring or epoll driver) only reports when the socket is ready.
 //!
-//! For bytes that go from one kernel socket to another: `splice(2)` moves them without a copy to
-//! user space (an io_uring would leave that to a kernel thread), and an idle socket holds no
-//! buffer. Streams of Tor circuits, whose bytes are in user space anyway, use
-//! [`crate::ring::Socket`].
+//! `rustbalance_proxy` uses it to forward bytes from one TCP or unix socket to another. There
+//! `splice(2)` moves the bytes without a copy to user space, and an idle socket holds no buffer. An
+//! io_uring would hand each splice to a kernel thread.
+//!
+//! The bytes of Tor streams are in user space anyway, so they use [`crate::ring::Socket`].
 
 use std::io::{self, IoSlice};
 use std::net::Shutdown;
@@ -30,7 +31,7 @@ impl KernelSocket {
     /// Take over a connected socket in non-blocking mode, on the calling core.
     ///
     /// # Errors
-    /// `ENOTCONN` on a thread that is no data core.
+    /// `ENOTCONN` on a thread that is not a data core.
     pub fn adopt(fd: OwnedFd) -> io::Result<KernelSocket> {
         Ok(KernelSocket { watched: Watched::adopt(fd)? })
     }
@@ -38,42 +39,44 @@ impl KernelSocket {
     /// Connect over TCP or to a unix socket, on the calling core.
     ///
     /// # Errors
-    /// What `socket(2)` and `connect(2)` say; for a unix socket `EAGAIN` when the listener's queue
-    /// is full; `ECONNREFUSED` for a connection with itself ([`crate::net::connect_tcp`]).
+    /// The errors of `socket(2)` and `connect(2)`; for a unix socket `EAGAIN` when the listener's
+    /// queue is full; `ECONNREFUSED` if the socket has connected to itself (TCP simultaneous open).
     pub async fn connect(peer: SockAddr) -> io::Result<KernelSocket> {
         let domain = Domain::from(i32::from(peer.family()));
         let socket = socket2::Socket::new(domain, Type::STREAM.nonblocking(), None)?;
         if !peer.is_unix() {
-            // The callers collect what they write; written bytes shall leave at once.
+            // The callers batch their writes, so Nagle's algorithm would only add delay.
             socket.set_tcp_nodelay(true)?;
         }
-        let waits = match socket.connect(&peer) {
+        let is_in_progress = match socket.connect(&peer) {
             Ok(()) => false,
             Err(error) if error.raw_os_error() == Some(libc::EINPROGRESS) => true,
             Err(error) => return Err(error),
         };
         let socket = KernelSocket::adopt(OwnedFd::from(socket))?;
-        if waits {
+        if is_in_progress {
             socket.watched.would_block(Interest::Write);
             std::future::poll_fn(|cx| socket.watched.poll_ready(cx, Interest::Write)).await?;
             if let Some(error) = SockRef::from(&socket).take_error()? {
                 return Err(error);
             }
         }
-        if net::may_answer_itself(&peer)
+        if net::may_self_connect(&peer)
             && SockRef::from(&socket).local_addr()?.as_socket() == peer.as_socket()
         {
             return Err(io::ErrorKind::ConnectionRefused.into());
         }
-        if !waits {
-            // Most likely the peer has sent nothing yet, so wait for an event. Not if the kernel
-            // watches the socket already: the event may have come.
+        if !is_in_progress {
+            // Most likely the peer has sent nothing yet, so let the first read wait for an event.
+            // After `EINPROGRESS` that would be wrong: the socket is watched already, and the event
+            // may have been reported.
             socket.watched.drained(Interest::Read);
         }
         Ok(socket)
     }
 
-    /// Do a system call until it would wait; then have the task woken when it no longer would.
+    /// Make a system call once the socket is ready for `interest`. After `EAGAIN`, the task waits
+    /// until the socket is ready again.
     fn poll_call(
         &self,
         cx: &mut Context<'_>,
@@ -85,47 +88,48 @@ impl KernelSocket {
             match call(&self.watched) {
                 Err(nix::Error::EAGAIN) => self.watched.would_block(interest),
                 Err(nix::Error::EINTR) => {}
-                done => return Poll::Ready(done.map_err(io::Error::from)),
+                result => return Poll::Ready(result.map_err(io::Error::from)),
             }
         }
     }
 
-    /// Read what has come without taking it: `recv(2)` with `MSG_PEEK`. A task that finds too few
-    /// bytes calls [`KernelSocket::wait_for_more`].
-    pub fn poll_peek(&self, cx: &mut Context<'_>, room: &mut [u8]) -> Poll<io::Result<usize>> {
+    /// Copy received bytes without consuming them: `recv(2)` with `MSG_PEEK`. A task that finds too
+    /// few bytes calls [`KernelSocket::wait_for_more`].
+    pub fn poll_peek(&self, cx: &mut Context<'_>, buffer: &mut [u8]) -> Poll<io::Result<usize>> {
         self.poll_call(cx, Interest::Read, |fd| {
-            socket::recv(fd.as_fd().as_raw_fd(), room, MsgFlags::MSG_PEEK)
+            socket::recv(fd.as_fd().as_raw_fd(), buffer, MsgFlags::MSG_PEEK)
         })
     }
 
-    /// Whether the kernel has reported that no more bytes come.
+    /// Whether the kernel has reported that no more bytes will arrive.
     pub fn has_end(&self) -> bool {
         self.watched.has_end()
     }
 
-    /// The next [`KernelSocket::poll_peek`] waits until bytes come.
+    /// Make the next [`KernelSocket::poll_peek`] wait until further bytes arrive.
     pub fn wait_for_more(&self) {
         self.watched.drained(Interest::Read);
     }
 
-    /// Take bytes that are known to be there, of which more may follow at once.
-    pub fn poll_take(&self, cx: &mut Context<'_>, room: &mut [u8]) -> Poll<io::Result<usize>> {
+    /// Consume bytes that are known to have arrived, as after a peek. Unlike with
+    /// [`KernelSocket::poll_receive`], the socket still counts as readable after a short read.
+    pub fn poll_take(&self, cx: &mut Context<'_>, buffer: &mut [u8]) -> Poll<io::Result<usize>> {
         self.poll_call(cx, Interest::Read, |fd| {
-            socket::recv(fd.as_fd().as_raw_fd(), room, MsgFlags::empty())
+            socket::recv(fd.as_fd().as_raw_fd(), buffer, MsgFlags::empty())
         })
     }
 
-    /// Take what has come. 0 bytes when the peer is done.
-    pub fn poll_receive(&self, cx: &mut Context<'_>, room: &mut [u8]) -> Poll<io::Result<usize>> {
-        let wanted = room.len();
-        let received = ready!(self.poll_take(cx, room))?;
-        if received < wanted {
+    /// Read received bytes. Returns 0 at the end of the stream.
+    pub fn poll_receive(&self, cx: &mut Context<'_>, buffer: &mut [u8]) -> Poll<io::Result<usize>> {
+        let capacity = buffer.len();
+        let received = ready!(self.poll_take(cx, buffer))?;
+        if received < capacity {
             self.watched.drained(Interest::Read);
         }
         Poll::Ready(Ok(received))
     }
 
-    /// Send what there is room for.
+    /// Send as many bytes as fit into the socket's send buffer; returns their number.
     pub fn poll_send(&self, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
         let sent = ready!(self.poll_call(cx, Interest::Write, |fd| {
             socket::send(fd.as_fd().as_raw_fd(), bytes, MsgFlags::MSG_NOSIGNAL)
@@ -136,15 +140,15 @@ impl KernelSocket {
         Poll::Ready(Ok(sent))
     }
 
-    /// Move received bytes into a pipe, which has to be empty: a full one would look like a socket
-    /// without bytes. 0 bytes when the peer is done.
+    /// Move received bytes into a pipe. Returns 0 at the end of the stream. The pipe has to be
+    /// empty, because a full pipe gives the same `EAGAIN` as a socket that has no bytes.
     pub fn poll_splice_in(&self, cx: &mut Context<'_>, pipe: &Pipe) -> Poll<io::Result<usize>> {
         self.poll_call(cx, Interest::Read, |fd| {
-            splice(fd.as_fd(), None, &pipe.write, None, pipe.bytes, SPLICE)
+            splice(fd.as_fd(), None, &pipe.write, None, pipe.capacity, SPLICE_FLAGS)
         })
     }
 
-    /// Send `length` bytes that are in a pipe, or as many as there is room for.
+    /// Send `length` bytes that are in a pipe, or as many as fit into the socket's send buffer.
     pub fn poll_splice_out(
         &self,
         cx: &mut Context<'_>,
@@ -152,26 +156,27 @@ impl KernelSocket {
         length: usize,
     ) -> Poll<io::Result<usize>> {
         self.poll_call(cx, Interest::Write, |fd| {
-            splice(&pipe.read, None, fd.as_fd(), None, length, SPLICE)
+            splice(&pipe.read, None, fd.as_fd(), None, length, SPLICE_FLAGS)
         })
     }
 
-    /// Bytes that were sent and have not arrived, as [`Watched::unsent`] counts them.
+    /// Returns how many written bytes have not reached the peer yet: see [`Watched::unsent`].
     pub fn unsent(&self) -> usize {
         self.watched.unsent()
     }
 
-    /// Tell the peer that no more bytes come.
+    /// Close the sending direction, so that the peer sees the end of the stream.
     ///
     /// # Errors
-    /// What `shutdown(2)` says: `ENOTCONN` when the peer is gone.
+    /// The error of `shutdown(2)`: `ENOTCONN` when the peer is gone.
     pub fn shutdown_write(&self) -> io::Result<()> {
         SockRef::from(self).shutdown(Shutdown::Write)
     }
 }
 
-/// `splice(2)` does not wait, and moves pages rather than copying them.
-const SPLICE: SpliceFFlags = SpliceFFlags::SPLICE_F_NONBLOCK.union(SpliceFFlags::SPLICE_F_MOVE);
+/// The flags for `splice(2)`: do not block, and move pages rather than copy them.
+const SPLICE_FLAGS: SpliceFFlags =
+    SpliceFFlags::SPLICE_F_NONBLOCK.union(SpliceFFlags::SPLICE_F_MOVE);
 
 impl AsFd for KernelSocket {
     fn as_fd(&self) -> BorrowedFd<'_> {
@@ -183,9 +188,9 @@ impl AsyncRead for KernelSocket {
     fn poll_read(
         self: Pin<&mut Self>,
         cx: &mut Context<'_>,
-        room: &mut [u8],
+        buffer: &mut [u8],
     ) -> Poll<io::Result<usize>> {
-        self.poll_receive(cx, room)
+        self.poll_receive(cx, buffer)
     }
 }
 
@@ -221,28 +226,29 @@ impl AsyncWrite for KernelSocket {
 pub struct Pipe {
     read: OwnedFd,
     write: OwnedFd,
-    bytes: usize,
+    capacity: usize,
 }
 
 impl Pipe {
-    /// An empty one, for `bytes` where the kernel allows (`fs.pipe-user-pages-soft`), else of the
-    /// kernel's default size.
+    /// Creates a pipe with a capacity of `bytes`. If the kernel refuses that capacity
+    /// (`fs.pipe-user-pages-soft`), the pipe keeps the kernel's default.
     ///
     /// # Errors
     /// When there is no descriptor left.
     pub fn new(bytes: usize) -> io::Result<Pipe> {
         let (read, write) = nix::unistd::pipe2(OFlag::O_CLOEXEC | OFlag::O_NONBLOCK)?;
-        let wanted = i32::try_from(bytes).unwrap_or(i32::MAX);
-        let size = match fcntl(&write, FcntlArg::F_SETPIPE_SZ(wanted)) {
+        let requested = i32::try_from(bytes).unwrap_or(i32::MAX);
+        let size = match fcntl(&write, FcntlArg::F_SETPIPE_SZ(requested)) {
             Ok(size) => size,
             Err(_) => fcntl(&write, FcntlArg::F_GETPIPE_SZ)?,
         };
-        Ok(Pipe { read, write, bytes: usize::try_from(size).unwrap_or_default() })
+        Ok(Pipe { read, write, capacity: usize::try_from(size).unwrap_or_default() })
     }
 
-    /// How many bytes fit: one or two pages once the user is beyond `fs.pipe-user-pages-soft`.
+    /// Returns the pipe's capacity. It is only one or two pages if this Unix user's pipes together
+    /// exceed `fs.pipe-user-pages-soft`.
     pub fn bytes(&self) -> usize {
-        self.bytes
+        self.capacity
     }
 }
 

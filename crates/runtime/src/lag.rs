@@ -3,8 +3,8 @@
 //! Every second the control core spawns a *probe*, an empty task, on each core.
 //!
 //! The lag reveals a core that is overloaded, that shares its CPU with other processes, or that
-//! hangs. The cost is one empty task a second for each core. Only the probe, the control core and
-//! status take the lock of a core's measurements.
+//! hangs. The measurement is cheap: besides the probe, only the control core and the status report
+//! lock a core's record of its lag.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -21,14 +21,14 @@ impl CoreHandle {
     /// earlier probe still waits.
     fn probe(&self) {
         let now = Instant::now();
-        if self.lag.waiting().is_some() {
+        if self.lag.pending_since().is_some() {
             return;
         }
-        *self.lag.waiting() = Some(now);
+        *self.lag.pending_since() = Some(now);
         let lag = Arc::clone(&self.lag);
         // A failed spawn is ignored: the core has ended and left its group.
         self.spawn(async move {
-            *lag.waiting() = None;
+            *lag.pending_since() = None;
             lag.waits.note(now.elapsed());
         });
     }
@@ -40,7 +40,7 @@ impl CoreHandle {
 
     /// Returns how long the pending probe has waited; zero if no probe is pending.
     pub fn waiting(&self) -> Duration {
-        self.lag.waiting().map_or(Duration::ZERO, |since| since.elapsed())
+        self.lag.pending_since().map_or(Duration::ZERO, |since| since.elapsed())
     }
 
     /// CPU time of the core's thread so far.

@@ -1,21 +1,22 @@
-//! The measured lag of one core. The core's handle holds this record, and the module `lag` writes
-//! it.
+//! The record of one core's lag: how long a spawned task waits before it runs. The module `lag`
+//! measures this with *probes*, which are empty tasks. The core's `CoreHandle` holds the record.
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Instant;
 
 use rustbalance_types::histogram::Histogram;
 
-/// How long the probes (empty tasks) of one core waited before they ran.
+/// How long the probes of one core waited before they ran.
 #[derive(Debug, Default)]
 pub(crate) struct Lag {
+    /// The waiting times of the probes that have run.
     pub(crate) waits: Histogram,
-    /// When the pending probe was spawned, if one is pending.
-    waiting: Mutex<Option<Instant>>,
+    /// If a probe has not run yet: when it was spawned.
+    pending_since: Mutex<Option<Instant>>,
 }
 
 impl Lag {
-    pub(crate) fn waiting(&self) -> MutexGuard<'_, Option<Instant>> {
-        self.waiting.lock().unwrap_or_else(PoisonError::into_inner)
+    pub(crate) fn pending_since(&self) -> MutexGuard<'_, Option<Instant>> {
+        self.pending_since.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

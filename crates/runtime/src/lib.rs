@@ -1,5 +1,7 @@
-//! The runtime of the cores: threads pinned to CPUs, an executor and a socket driver for each
-//! thread, and the bounded queues between the threads.
+//! The async runtime of RustBalance. A *core* is a thread with its own executor, which runs tasks,
+//! and its own driver, which provides sockets and timers. The data cores are pinned to CPUs and
+//! carry the clients' traffic; the control core does the rest. Cores pass work to each other
+//! through bounded queues (*mailboxes*).
 //!
 //! ```text
 //!   control            data-0              data-1
@@ -11,10 +13,10 @@
 //!         '-------------- mailbox ---------------'
 //! ```
 //!
-//! Executor and driver are thread-local. A *ring* is an io_uring, or an emulation of one on epoll.
+//! A *ring* is an io_uring, or an emulation of one on epoll.
 //!
 //! `rustbalance_node` starts the cores. Other crates spawn, sleep and connect through this crate,
-//! which alone knows a core's driver. Cells are parsed in `rustbalance_link`, not here.
+//! so they need not know which driver a core has. Tor cells are parsed in `rustbalance_link`.
 
 mod attempts;
 pub mod blocking;

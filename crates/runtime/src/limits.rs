@@ -1,18 +1,26 @@
-//! The bounds of this crate, and the relations between them.
+//! The limits and timeouts of this crate. The assertions at the end check the relations between
+//! them.
+//!
+//! A *ring* is a data core's I/O driver: an io_uring, or an emulation of one on epoll. The kernel
+//! receives into the ring's *long* and *short* buffers, which all sockets of the core share. A
+//! *piece* is a vector in which one socket queues received bytes. A *link* is a connection to a
+//! relay.
 
 pub(crate) use rustbalance_types::limits::*;
 
-/// How long arti waits for a circuit, instead of its learned timeout; C tor waits at least 60 s for
-/// a first hop. A link that receives nothing for this long after a CREATE is closed.
+/// How long arti waits for a circuit to be built. This replaces the timeout that arti would learn
+/// from build times; C tor also waits at least 60 s for a first hop. A link that receives nothing
+/// for this long after a CREATE is closed.
 pub const GUARD_ANSWER_MS_MAX: u64 = 60_000;
 
-/// For this long after a guard has refused a circuit or lost its link, the failures that arti
-/// attributes to guards are undone. arti records such a failure only after `DESTROY_HELD_MS`, and
-/// after it has passed through four tasks, which may run on an overloaded core.
+/// arti counts a failed circuit against its guard, even if the guard is up. We undo such failures
+/// for this long after a guard has refused a circuit or lost its link. The time allows for arti's
+/// delay: it learns of a refusal only after `DESTROY_HELD_MS`, and the failure then passes through
+/// four tasks, which may run on an overloaded core.
 pub(crate) const GUARD_UNDO_MS_MAX: u64 = 5_000;
 
-/// Guard failures are also undone while a CREATE is unanswered for longer than this. arti's
-/// shortest timeout, for a one-hop circuit, is a sixth of `GUARD_ANSWER_MS_MAX`.
+/// Guard failures are also undone while a CREATE is unanswered for longer than this. It must be
+/// less than arti's shortest timeout, that of a one-hop circuit: a sixth of `GUARD_ANSWER_MS_MAX`.
 pub(crate) const CREATE_LATE_MS: u64 = 5_000;
 
 /// For this long after a link could not be opened, no guard failure is undone. Equals arti's first
@@ -30,111 +38,118 @@ pub(crate) const GUARDS_COUNTED_MAX: usize = 4096;
 /// do not fit wait in user space.
 pub const RING_ENTRIES: u32 = 512;
 
-/// A ring's long buffers, for single (not multishot) receives: a power of two, at most 2^15.
+/// The number of a ring's long buffers, which serve single (not multishot) receives. Must be a
+/// power of two, at most 2^15.
 pub const RING_BUFFERS: u16 = 32;
 
-/// The size of a long buffer. A socket's receive queue is often larger, and then fills several.
+/// The size of a long buffer. The kernel often has more bytes for a socket; they then fill several
+/// buffers.
 pub const RING_BUFFER_BYTES: usize = 32 * 1024;
 
-/// Attempts to make a ring while there is no memory for it.
+/// How many times a core tries to create its ring while the kernel has no memory for it.
 pub const RING_TRIES_MAX: u32 = 5;
 
-/// The pause between two such attempts.
+/// The pause between two attempts to create a ring.
 pub const RING_TRY_MS: u64 = 50;
 
-/// Spare lists of outgoing bytes that a core keeps for reuse.
+/// How many empty send queues of sockets (`OutgoingBytes`) a core keeps for reuse.
 pub const RING_SPARE_VECTORS_MAX: usize = 32;
 
-/// Vectors of each size that a core keeps for the bytes of its sockets.
+/// How many unused byte vectors of each size a core keeps for reuse by its sockets.
 pub const RING_SPARE_PIECES_MAX: usize = 32;
 
-/// The total bytes of a core's spare vectors of one size; further vectors are freed.
+/// The total capacity of a core's unused vectors of one size; further vectors are freed.
 pub(crate) const RING_SPARE_BYTES_MAX: usize = RING_SPARE_PIECES_MAX * RING_BUFFER_BYTES;
 
-/// A reader that consumes a piece (a vector of received bytes) within this time gets a larger piece
-/// next. A slow reader would only tie up the memory.
+/// A reader that consumes a piece within this time gets a larger piece next. For a slow reader, a
+/// larger piece would only tie up memory.
 pub(crate) const PIECE_QUICK_MS: u64 = 100;
 
 /// The most bytes that a backlogged link receives at a time. This fits the flow-control windows of
-/// several uploads, whose cells are then decrypted in one SIMD pass. The pool keeps no larger
-/// vector.
+/// several uploads, whose cells are then decrypted in one SIMD pass. No larger vector is kept for
+/// reuse.
 pub(crate) const LINK_PIECE_BYTES_MAX: usize = 256 * 1024;
 
-/// A vector that a writer hands to a socket is copied if it is smaller than this.
+/// A socket takes over (*adopts*) a vector to be sent only from this size on; a smaller vector is
+/// copied.
 pub(crate) const SOCKET_ADOPTED_BYTES_MIN: usize = 4 * 1024;
 
-/// A data core measures over this time whether it is busy.
+/// The length of the periods over which a data core measures whether it is busy.
 pub(crate) const BUSY_WINDOW_MS: u64 = 100;
 
 /// A core is busy if it runs tasks for more than this percentage of `BUSY_WINDOW_MS`.
 pub(crate) const BUSY_PERCENT: u32 = 50;
 
-/// When a ring ends, how long sends that are under way may take.
+/// How long a ring that shuts down waits for its sends in flight.
 pub const RING_END_SENDS_MS: u64 = 500;
 
-/// When a ring ends, how long cancelled operations may take.
+/// How long a ring that shuts down then waits for its cancelled operations to complete.
 pub const RING_END_MS: u64 = 2_000;
 
-/// Bytes that a socket on a ring receives ahead of its reader. A receive that is in flight at this
-/// bound adds at most half as much (`RING_MULTISHOT_RETRIES`).
+/// Bytes that a socket on a ring receives ahead of its reader. A receive that is still in flight
+/// can exceed this bound by at most half of it: see the assertion with `RING_MULTISHOT_RETRIES`.
 pub const SOCKET_RECEIVED_BYTES_MAX: usize = 128 * 1024;
 
-/// Bytes that wait to be sent on a socket of a ring, excluding the send in flight. A vector that is
-/// handed over while there is room may exceed this bound.
+/// Bytes that wait to be sent on a socket of a ring, excluding the send in flight. Below this bound
+/// a socket accepts a whole vector of any size, so the bound can be exceeded.
 pub const SOCKET_OUTGOING_BYTES_MAX: usize = 64 * 1024;
 
-/// Bytes of a message that carries file descriptors. A longer one is an error.
+/// The maximum length of a message that passes file descriptors to another process.
 pub(crate) const FD_MESSAGE_BYTES_MAX: usize = 1 << 20;
 
 /// How long a socket of a ring may keep sending written bytes after its handle was dropped.
 pub const SOCKET_LINGER_MS: u64 = 2_000;
 
-/// Capacity that a socket keeps once everything was read.
+/// The capacity that a socket's queue of received bytes may keep once all bytes were read.
 pub const SOCKET_BYTES_KEPT: usize = 4 * 1024;
 
-/// Connections that a listener on a ring accepts before its task takes them.
+/// Accepted connections that may wait for a listener's task. At this number the ring stops
+/// accepting.
 pub const LISTENER_WAITING_MAX: usize = 64;
 
-/// A ring's short buffers, for multishot receives: a power of two, at most 2^15.
+/// The number of a ring's short buffers, which serve multishot receives. Must be a power of two, at
+/// most 2^15.
 pub const RING_SHORT_BUFFERS: u16 = 256;
 
 /// The size of a short buffer: enough for a request, or some cells.
 pub const RING_SHORT_BUFFER_BYTES: usize = 4 * 1024;
 
-/// After this many full short buffers in a row the socket gets long buffers.
+/// A socket that fills this many short buffers in a row changes to single receives into long
+/// buffers.
 pub const RING_FULL_IN_A_ROW: u8 = 2;
 
-/// After this many small single receives in a row the socket returns to a multishot receive.
+/// After this many small single receives in a row, a socket returns to a multishot receive.
 pub const RING_RECEIVES_ONCE: u8 = 8;
 
 /// Bytes that a socket on a ring receives ahead of its reader while memory is scarce.
 pub const SOCKET_RECEIVED_BYTES_SHORT: usize = 32 * 1024;
 
-/// Remote operations of one open descriptor that may wait for its ring's thread: a receive, a send
-/// and a close. A handle queues each only once, however often it is polled meanwhile. So
-/// `RLIMIT_NOFILE` bounds the queue: every entry except a cancellation keeps a descriptor open, and
-/// an operation is cancelled only once.
+/// How many requests for one socket other threads can have queued for the socket's ring: a receive,
+/// a send and a close. A socket queues each only once, however often it is polled meanwhile.
+///
+/// So `RLIMIT_NOFILE` bounds the ring's request queue: every entry except a cancellation keeps a
+/// descriptor open, and an operation is cancelled only once.
 pub const REMOTE_OPERATIONS_PER_SOCKET_MAX: usize = 3;
 
-/// Concurrent DNS look-ups. Each has a thread, which blocks for as long as the resolver does. No
-/// other job waits for a look-up.
+/// Concurrent DNS look-ups. Each has a thread, which blocks for as long as the resolver does. These
+/// threads are separate from `BLOCKING_THREADS_MAX`, so look-ups delay no other blocking job.
 pub const LOOK_UPS_MAX: usize = 16;
 
-/// The timeout of a look-up: twice the time that two dead nameservers take before a third answers
-/// (5 s each, by resolv.conf(5)).
+/// The timeout of a look-up. The resolver waits 5 s for each dead nameserver (resolv.conf(5)). This
+/// is twice the time that it needs to get past two dead ones to a third.
 pub const LOOK_UP_SECONDS_MAX: u64 = 20;
 
-/// A listener that has no descriptor left tries again after this long.
+/// The pause after a failed `accept(2)`, as when the process has no file descriptor left.
 pub const LISTEN_RETRY_MS: u64 = 100;
 
 /// Threads for blocking work, in the process's pool and in each tokio driver.
 pub const BLOCKING_THREADS_MAX: usize = 4;
 
 /// Tasks a core polls before it checks sockets and timers again. tokio's default is 61; a smaller
-/// value costs system calls, a larger one lets a busy reactor starve sockets.
+/// value costs system calls, a larger one lets busy tasks starve sockets.
 pub const RUNNER_BATCH_TASKS: u32 = 61;
 
-/// Bytes that a link without a ring receives at a time: two full TLS records.
+/// Bytes that a link on tokio receives at a time: two full TLS records.
 pub const LINK_READ_AHEAD_BYTES: usize = 32 * 1024;
 
 /// Bytes in a link's socket that the kernel has not sent yet (`TCP_NOTSENT_LOWAT`); bytes in flight
@@ -142,21 +157,22 @@ pub const LINK_READ_AHEAD_BYTES: usize = 32 * 1024;
 /// scheduled fairly.
 pub(crate) const LINK_UNSENT_BYTES_MAX: u32 = 128 * 1024;
 
-/// How long a relay's DESTROY is withheld from arti, which loses the link if the DESTROY coincides
-/// with our own closing of the circuit (ADR 0018). Far longer than a core takes to close a circuit,
-/// and too short for a client to notice.
+/// How long a relay's DESTROY is withheld from arti. arti loses the whole link if a DESTROY arrives
+/// while we close the same circuit (ADR 0018). The delay is far longer than a core takes to close a
+/// circuit, and too short for a client to notice.
 pub const DESTROY_HELD_MS: u64 = 50;
 
 /// DESTROYs of one link that are withheld at a time. Beyond this, arti gets the oldest at once.
 pub const DESTROYS_HELD_MAX: usize = 4096;
 
-/// How often the control core measures the lag of each core.
+/// How often the control core measures each core's lag: how long a task waits before it runs.
 pub const LAG_POLL_MS: u64 = 1000;
 
-/// How long a guard's refusal of a circuit counts towards `rustbalance_tor::limits::REFUSED_MAX`.
+/// The period in which a guard's refusals of circuits are counted. At
+/// `rustbalance_tor::limits::REFUSED_MAX` refusals, circuit requests are slowed down.
 pub const REFUSED_WINDOW_MS: u64 = 10_000;
 
-/// After this time without a refusal by a guard, circuit requests are no longer paced.
+/// After this time without a refusal by a guard, circuit requests are no longer slowed down.
 pub const REFUSED_SLOW_SECONDS: u64 = 60;
 
 const _: () = assert!(DESTROY_HELD_MS < GUARD_UNDO_MS_MAX);

@@ -1,5 +1,6 @@
-//! Chooses the core that owns a link. Every byte of a link costs its core CPU time, so the links to
-//! guards are spread over different cores.
+//! Chooses the data core that will *own* a new link to a relay: the core that has the link's socket
+//! and does its I/O. Every byte of a link costs the owner CPU time, so the links to guards are
+//! spread over different cores. `LinkStream::connect` makes the choice before it connects.
 
 use std::cell::Cell;
 use std::sync::{Arc, PoisonError};
@@ -7,7 +8,7 @@ use std::sync::{Arc, PoisonError};
 use crate::core::{CoreGroup, CoreHandle, current_group};
 
 thread_local! {
-    /// Whether the future that is being polled opens direct links.
+    /// Whether the future that is being polled opens direct links: see [`as_direct`].
     static OPENS_DIRECT: Cell<bool> = const { Cell::new(false) };
 }
 
@@ -29,20 +30,22 @@ pub(crate) fn opens_direct() -> bool {
     OPENS_DIRECT.get()
 }
 
-/// The core chosen for a link that is still connecting. Until this is dropped, it counts as a link
-/// of that core, because the links to both guards often open at the same moment.
+/// The core chosen for a link that is still connecting. Until this value is dropped, the link
+/// already counts towards that core's links. Otherwise two links that open at the same moment, as
+/// those to guards often do, could get the same core.
 pub(crate) struct LinkOwner {
     pub(crate) core: CoreHandle,
     group: Arc<CoreGroup>,
 }
 
 impl LinkOwner {
-    /// Chooses, among the data cores of the caller's stack, the core with the fewest links to
-    /// guards or possible guards. `None` for a direct link, and without data cores.
+    /// Chooses the data core that has the fewest links to guards or possible guards, among the
+    /// cores that share the caller's Tor stack (set of arti's managers). Returns `None` for a
+    /// direct link, or if there is no such core.
     ///
-    /// A tie goes to the core that has gone longest without a new link. A guard's link looks like a
-    /// directory cache's link until its first multi-hop circuit, so two consecutive links must not
-    /// share a core.
+    /// A tie goes to the core that has gone longest without a new link, so that consecutive links
+    /// get different cores. That matters because a link to a guard may first carry only directory
+    /// requests, and is then not counted until its first multi-hop circuit.
     pub(crate) fn choose() -> Option<LinkOwner> {
         let group = current_group().filter(|_| !opens_direct())?;
         let mut connecting = group.connecting.lock().unwrap_or_else(PoisonError::into_inner);

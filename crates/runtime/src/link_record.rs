@@ -1,5 +1,7 @@
-//! The record of each open link, and an index of links by relay. `rustbalance_link` writes the
-//! records; status, guard management and the choice of a client's core read them.
+//! A record of each open link (connection to a relay), and an index of the links by relay.
+//!
+//! `rustbalance_link` writes the records. They are read for the status report, to judge guards, and
+//! to choose the core that serves a client.
 
 use std::any::Any;
 use std::collections::BTreeMap;
@@ -12,49 +14,50 @@ use crate::core::{CoreId, current_group};
 use crate::first_hop::{FirstHop, GuardHistory, RelayIdentity};
 use crate::time;
 
-/// The runtime's record of one link to a relay. The link's stream writes the record on the core
-/// that drives the link; status reads it.
+/// The runtime's record of one link to a relay. The core that polls the link updates the record,
+/// and any core may read it.
 #[derive(Debug)]
 pub struct LinkRecord {
     /// Identifies the link without revealing the relay's address: links are numbered as they open.
     pub number: u64,
-    /// The relay's address, or that of the `outbound_proxy`. Never shown.
+    /// The relay's address, or that of the `outbound_proxy`. Never shown to the operator.
     pub peer: std::net::SocketAddr,
     /// Index of the core that polls the link now (as in [`CoreId`]).
     pub core: AtomicUsize,
-    /// The Tor stack that opened the link.
+    /// The number of the Tor stack (set of arti's managers) that opened the link.
     pub stack: u16,
     /// Bytes received from the relay, TLS included.
     pub bytes_in: AtomicU64,
     /// Bytes sent to the relay, TLS included.
     pub bytes_out: AtomicU64,
     /// The totals to which the link's bytes are added when it closes.
-    pub(crate) closed: Arc<LinkBytes>,
+    pub(crate) closed_link_bytes: Arc<LinkBytes>,
     pub(crate) first_hop: Mutex<FirstHop>,
     /// The history in which the link's relay is recorded when the link closes.
-    pub(crate) guards: Arc<GuardHistory>,
-    /// The handle through which circuit engines use the link: a type of `rustbalance_link`.
-    pub(crate) shared: OnceLock<Arc<dyn Any + Send + Sync>>,
+    pub(crate) guard_history: Arc<GuardHistory>,
+    /// The handle through which the cores' circuit engines send cells on the link. It is stored as
+    /// `Any` because its type belongs to `rustbalance_link`, which depends on this crate.
+    pub(crate) engine_handle: OnceLock<Arc<dyn Any + Send + Sync>>,
     /// Whether the link was opened for one-hop circuits, in single onion mode.
     pub(crate) is_direct: bool,
     /// The index that lists the link by its relay.
     pub(crate) index: Arc<LinkIndex>,
 }
 
-/// The open links whose handshake is over.
+/// An index of the open links that have completed their handshake.
 #[derive(Debug, Default)]
 pub(crate) struct LinkIndex {
-    /// All these links, by relay and number.
+    /// All these links, by relay and link number.
     by_relay: RwLock<BTreeMap<(RelayIdentity, u64), Weak<LinkRecord>>>,
-    /// The number and the data core of each link to a guard.
+    /// For each link to a guard: the number of the link, and the number of its data core.
     guard_cores: RwLock<Vec<(u64, u16)>>,
 }
 
 impl Drop for LinkRecord {
     fn drop(&mut self) {
         let read = |counter: &AtomicU64| counter.load(Ordering::Relaxed);
-        self.closed.received.fetch_add(read(&self.bytes_in), Ordering::Relaxed);
-        self.closed.sent.fetch_add(read(&self.bytes_out), Ordering::Relaxed);
+        self.closed_link_bytes.received.fetch_add(read(&self.bytes_in), Ordering::Relaxed);
+        self.closed_link_bytes.sent.fetch_add(read(&self.bytes_out), Ordering::Relaxed);
         let first_hop = self.first_hop();
         let now = time::now();
         if let Some(relay) = first_hop.relay {
@@ -64,11 +67,12 @@ impl Drop for LinkRecord {
         if let Some(guard) = first_hop.guard().filter(|_| !self.is_direct) {
             let cores = self.index.guard_cores.write();
             cores.unwrap_or_else(PoisonError::into_inner).retain(|(link, _)| *link != self.number);
-            self.guards.note_closed(guard, now);
-            self.guards.ends(self.stack, |ends| ends.closed_at = Some(now));
+            self.guard_history.note_closed(guard, now);
+            self.guard_history.with_ended_links(self.stack, |ended| ended.closed_at = Some(now));
         } else if first_hop.relay.is_none() && !self.is_direct {
             // The link's handshake has failed.
-            self.guards.ends(self.stack, |ends| ends.note_failed(self.peer, now));
+            self.guard_history
+                .with_ended_links(self.stack, |ended| ended.note_failed(self.peer, now));
         }
     }
 }
@@ -93,8 +97,8 @@ impl LinkRecord {
         self.is_direct
     }
 
-    /// Whether `other` leads to the same relay. Behind a proxy the result is reliable only after
-    /// both handshakes.
+    /// Whether `other` leads to the same relay. Until both links have completed their handshakes,
+    /// this compares addresses, which is unreliable behind a proxy.
     pub fn has_relay_of(&self, other: &LinkRecord) -> bool {
         match (self.first_hop().relay, other.first_hop().relay) {
             (Some(relay), Some(other_relay)) => relay == other_relay,
@@ -108,9 +112,9 @@ impl LinkRecord {
     }
 }
 
-/// Store the handle through which circuit engines use a link.
+/// Store the link's *shared handle*, through which the circuit engines of all cores use the link.
 pub fn set_shared(record: &LinkRecord, link: Arc<dyn Any + Send + Sync>) {
-    let _ = record.shared.set(link);
+    let _ = record.engine_handle.set(link);
 }
 
 /// Update a link's [`FirstHop`]. The link enters the index once its relay is known.
@@ -128,7 +132,7 @@ pub fn set_first_hop(record: &Arc<LinkRecord>, first_hop: FirstHop) {
     }
 }
 
-/// Returns the handles (see [`set_shared`]) of a stack's links to this relay, the newest first.
+/// Returns the shared handles (see [`set_shared`]) of a stack's links to `relay`, newest first.
 pub fn shared_links<T: Any + Send + Sync>(
     stack: u16,
     relay: &RelayIdentity,
@@ -137,9 +141,9 @@ pub fn shared_links<T: Any + Send + Sync>(
     links.filter_map(|link| shared_link(&link))
 }
 
-/// Returns a link's handle (see [`set_shared`]).
+/// Returns a link's shared handle (see [`set_shared`]).
 pub fn shared_link<T: Any + Send + Sync>(record: &LinkRecord) -> Option<Arc<T>> {
-    Arc::clone(record.shared.get()?).downcast().ok()
+    Arc::clone(record.engine_handle.get()?).downcast().ok()
 }
 
 /// Returns the data core that owns the newest link to this relay.

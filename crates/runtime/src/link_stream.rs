@@ -1,9 +1,11 @@
-//! The socket of a link to a relay.
+//! The TCP socket of a link to a relay.
 //!
-//! The socket counts its bytes for status, and connects only to allowed addresses
-//! ([`crate::reachable`]). It runs on the ring of the data core that owns the link, or on tokio if
-//! no data core does. `rustbalance_link` reads and writes it as a stream for the handshakes, and
-//! afterwards exchanges whole vectors with it, to save copies.
+//! The socket counts its bytes for the status report, and connects only to allowed addresses
+//! ([`crate::reachable`]). It runs on the ring (io_uring or epoll driver) of the data core that
+//! owns the link, or on tokio if no data core does.
+//!
+//! During the handshakes, `rustbalance_link` uses the socket as a byte stream. Afterwards it passes
+//! whole `Vec`s in and out ([`LinkStream::poll_take`], [`LinkStream::send_parts`]), to save copies.
 
 mod attempt;
 mod handover;
@@ -34,7 +36,8 @@ use crate::{limits, ring};
 
 /// The socket, on the driver of a data core or of the control core.
 enum LinkSocket {
-    /// On tokio, with the bytes of [`LinkStream::send_parts`] that the kernel has not taken.
+    /// On tokio. The vector holds the bytes that were passed to [`LinkStream::send_parts`] and are
+    /// not written to the socket yet.
     Tokio(TcpStream, Vec<u8>),
     Ring(ring::Socket),
 }
@@ -42,9 +45,9 @@ enum LinkSocket {
 /// A TCP connection to a relay, polled on one core at a time.
 pub struct LinkStream {
     socket: LinkSocket,
-    /// The link's record for status. `None` on a thread that is not a core (tests).
+    /// The link's counters and state. `None` on a thread that is not a core (tests).
     record: Option<Arc<LinkRecord>>,
-    /// Whether the peer is a proxy that has not been asked for a relay yet.
+    /// Whether the peer is a proxy that has not been asked to connect to a relay yet.
     awaits_proxy_request: bool,
 }
 
@@ -57,7 +60,7 @@ pub fn check_source(source: Ipv4Addr) -> io::Result<()> {
 }
 
 /// Creates a socket for a link to `peer`, bound to `source` if one is given.
-fn unconnected(peer: SocketAddr, source: Option<Ipv4Addr>) -> io::Result<socket2::Socket> {
+fn new_socket(peer: SocketAddr, source: Option<Ipv4Addr>) -> io::Result<socket2::Socket> {
     let domain = socket2::Domain::for_address(peer);
     let socket = socket2::Socket::new(domain, socket2::Type::STREAM, None)?;
     if let Some(source) = source {
@@ -72,7 +75,8 @@ fn unconnected(peer: SocketAddr, source: Option<Ipv4Addr>) -> io::Result<socket2
 }
 
 impl LinkStream {
-    /// Connect to a relay's OR port, from the address of the calling core's stack where one is set.
+    /// Connect to a relay's OR port, or to the outbound proxy. Binds to the source address that is
+    /// configured for the calling core, if there is one.
     ///
     /// # Errors
     /// The errors of `bind(2)` and `connect(2)`; `EADDRNOTAVAIL` for a relay's IPv6 address if
@@ -86,7 +90,7 @@ impl LinkStream {
         // Check first: an excluded address does not count as a failed attempt.
         reachable.filter(|_| !is_proxy).map_or(Ok(()), |reachable| reachable.check(peer))?;
         if let Some(group) = group.as_ref().filter(|_| !opens_direct()) {
-            // Wait until no `DialHold` exists.
+            // During an upgrade, wait until this process may connect to guards: see `DialHold`.
             group.dial_holds.closed().await;
         }
         let attempt = Attempt::begin(group, peer);
@@ -98,21 +102,22 @@ impl LinkStream {
         Ok(LinkStream { awaits_proxy_request: is_proxy, ..link? })
     }
 
-    /// Connect on another core, whose ring keeps the socket.
+    /// Connect in a task on `core`, so that the socket belongs to that core's ring.
     async fn open_on(core: &CoreHandle, peer: SocketAddr) -> io::Result<LinkStream> {
-        let (mut answer, answered) = oneshot::channel();
+        let (mut sender, receiver) = oneshot::channel();
         core.spawn(async move {
             tokio::select! {
-                link = LinkStream::open(peer) => drop(answer.send(link)),
-                () = answer.cancellation() => {}
+                link = LinkStream::open(peer) => drop(sender.send(link)),
+                () = sender.cancellation() => {}
             }
         });
-        answered.await.unwrap_or_else(|_| Err(io::ErrorKind::ConnectionAborted.into()))
+        receiver.await.unwrap_or_else(|_| Err(io::ErrorKind::ConnectionAborted.into()))
     }
 
+    /// Connect on the calling core.
     async fn open(peer: SocketAddr) -> io::Result<LinkStream> {
         let group = current_group();
-        let socket = unconnected(peer, group.as_ref().and_then(|group| group.source()))?;
+        let socket = new_socket(peer, group.as_ref().and_then(|group| group.source()))?;
         let socket = match ring::current_remote_queue() {
             Some(remote_queue) => {
                 LinkSocket::Ring(ring::connect_socket(remote_queue, socket, peer.into()).await?)
@@ -127,11 +132,12 @@ impl LinkStream {
             LinkSocket::Tokio(socket, _) => socket2::SockRef::from(socket),
             LinkSocket::Ring(socket) => socket2::SockRef::from(socket),
         };
-        // Cells are batched above this layer; flushed bytes shall leave at once.
+        // The callers batch cells, so Nagle's algorithm would only add delay.
         options.set_tcp_nodelay(true)?;
         options.set_tcp_notsent_lowat(limits::LINK_UNSENT_BYTES_MAX)?;
-        // Make a link that has lost its network fail when arti gives up on the guard. Otherwise the
-        // kernel would keep the link for a quarter of an hour, and arti would keep trying it.
+        // If the network goes down, let the link fail after the time for which arti waits for a
+        // guard. By default the kernel would keep the connection for a quarter of an hour, and arti
+        // would keep trying to use it.
         options.set_tcp_user_timeout(Some(Duration::from_millis(limits::GUARD_ANSWER_MS_MAX)))?;
         Ok(LinkStream {
             socket,
@@ -140,7 +146,7 @@ impl LinkStream {
         })
     }
 
-    /// Returns the link's record for status.
+    /// Returns the record with the link's counters and state.
     #[doc(hidden)]
     pub fn record(&self) -> Option<Arc<LinkRecord>> {
         self.record.clone()
@@ -152,16 +158,16 @@ impl LinkStream {
         if let LinkSocket::Ring(socket) = &self.socket {
             return socket
                 .poll_take(cx)
-                .map(|piece| piece.inspect(|piece| self.count_received(piece.len())));
+                .map(|bytes| bytes.inspect(|bytes| self.count_received(bytes.len())));
         }
-        let mut piece = vec![0; limits::LINK_READ_AHEAD_BYTES];
-        let length = ready!(Pin::new(self).poll_read(cx, &mut piece))?;
-        piece.truncate(length);
-        Poll::Ready(Ok(piece))
+        let mut bytes = vec![0; limits::LINK_READ_AHEAD_BYTES];
+        let length = ready!(Pin::new(self).poll_read(cx, &mut bytes))?;
+        bytes.truncate(length);
+        Poll::Ready(Ok(bytes))
     }
 
-    /// Send these parts of a vector. If the link has no [room](Self::has_room) afterwards, the
-    /// caller must [wait for room](Self::poll_room).
+    /// Queue the byte ranges `parts` of `vector` for sending. If [`Self::has_room`] is `false`
+    /// afterwards, the caller must wait with [`Self::poll_room`].
     #[doc(hidden)]
     pub fn send_parts(&mut self, vector: Vec<u8>, parts: &[Range<usize>]) {
         self.count_sent(parts.iter().map(Range::len).sum());
@@ -224,13 +230,13 @@ impl AsyncRead for LinkStream {
     fn poll_read(
         self: Pin<&mut Self>,
         cx: &mut Context<'_>,
-        wanted: &mut [u8],
+        output: &mut [u8],
     ) -> Poll<io::Result<usize>> {
         let this = self.get_mut();
         let length = match &mut this.socket {
-            LinkSocket::Ring(socket) => ready!(socket.poll_receive(cx, wanted))?,
+            LinkSocket::Ring(socket) => ready!(socket.poll_receive(cx, output))?,
             LinkSocket::Tokio(socket, _) => {
-                let mut buffer = ReadBuf::new(wanted);
+                let mut buffer = ReadBuf::new(output);
                 ready!(tokio::io::AsyncRead::poll_read(Pin::new(socket), cx, &mut buffer))?;
                 buffer.filled().len()
             }
@@ -269,7 +275,7 @@ impl AsyncWrite for LinkStream {
 
     fn poll_flush(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         match &mut self.get_mut().socket {
-            // Written bytes are sent at the end of the batch: there is nothing to wait for.
+            // The ring sends written bytes by itself after the current batch of tasks.
             LinkSocket::Ring(_) => Poll::Ready(Ok(())),
             LinkSocket::Tokio(socket, _) => tokio::io::AsyncWrite::poll_flush(Pin::new(socket), cx),
         }
@@ -285,8 +291,8 @@ impl AsyncWrite for LinkStream {
     }
 }
 
-// No methods: `LinkStream::open` sets TCP_NOTSENT_LOWAT, regardless of the consensus's KIST
-// parameters.
+// Through this trait arti would set TCP_NOTSENT_LOWAT from the consensus's KIST parameters. No
+// method is implemented, because `LinkStream::open` sets that option to a value of our own.
 impl StreamOps for LinkStream {}
 
 #[cfg(test)]

@@ -1,15 +1,14 @@
-//! Look-ups of host names by the system's resolver, which blocks without a limit.
+//! Runs look-ups of host names for [`crate::net::look_up`]. The system's resolver may block for
+//! ever, and a thread cannot be stopped.
 //!
-//! ```text
-//!   ask --enter--> [running, bounded] --thread "look-up"--> answer --leave-->
-//!                    '-- older than the limit: it hangs; its caller gives up, it keeps its place
-//! ```
+//! So each look-up gets a thread of its own, and a silent nameserver does not delay the jobs of
+//! [`crate::blocking`]. When a look-up times out, its caller gives up but its thread stays blocked:
+//! the look-up *hangs*. Three rules limit the threads:
 //!
-//! Each look-up has a thread of its own, so that a silent nameserver delays only look-ups: not the
-//! jobs for files and keys, which have the threads of [`crate::blocking`]. A thread cannot be
-//! stopped, only left alone. So there are at most [`limits::LOOK_UPS_MAX`] threads; a name whose
-//! last look-up still hangs is not asked for again; and when all threads hang a look-up fails at
-//! once.
+//! * There are [`limits::LOOK_UPS_MAX`] *slots*, one for each thread. A look-up waits for a free
+//!   slot, and keeps it until its thread ends.
+//! * A look-up fails at once if an earlier look-up of the same name still hangs.
+//! * A look-up fails at once if all slots are taken by look-ups that hang.
 
 use std::io;
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -23,12 +22,12 @@ use crate::{limits, pinning, time};
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum LookUpError {
     #[error("no answer within {0} s; check the nameservers in /etc/resolv.conf")]
-    Silent(u64),
+    TimedOut(u64),
     #[error("the last look-up of this name still hangs")]
     StillHangs,
     #[error("all {0} resolver threads wait for look-ups that hang")]
     AllHang(usize),
-    /// The system gives no thread.
+    /// The look-up's thread could not be started.
     #[error("cannot start a thread for the look-up: {0}")]
     Thread(#[source] io::Error),
     /// The resolver panicked.
@@ -46,37 +45,38 @@ impl From<LookUpError> for io::Error {
 struct RunningLookUp {
     number: u64,
     host: String,
-    since: Instant,
+    started_at: Instant,
 }
 
 #[derive(Debug)]
 struct LookUpState {
-    /// Those that have a thread.
+    /// The look-ups that have a slot.
     running: Vec<RunningLookUp>,
-    next: u64,
+    /// The number that the next look-up gets.
+    next_number: u64,
     /// Look-ups that got no answer in time.
     silent_total: u64,
     /// Look-ups that were refused because earlier ones hang.
     refused_total: u64,
 }
 
-/// What status shows.
+/// The counts of DNS look-ups, for the status report.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct LookUpCounts {
-    /// Those that hang now: their callers have given up.
+    /// Look-ups that have timed out and whose thread is still blocked.
     pub hanging: u64,
-    /// Those that got no answer in time so far.
+    /// Look-ups that have timed out so far.
     pub silent_total: u64,
-    /// Those that were refused so far because earlier ones hang.
+    /// Look-ups that were refused so far because earlier ones hang.
     pub refused_total: u64,
 }
 
-/// The look-ups that run. A caller adds a look-up; its thread removes it.
+/// The running look-ups. The caller adds a look-up, and the look-up's thread removes it.
 #[derive(Debug)]
 pub(crate) struct LookUps {
     state: Mutex<LookUpState>,
     /// Notified when a thread has ended.
-    left: Notify,
+    slot_freed: Notify,
     threads_max: usize,
     /// How long a caller waits for an answer.
     wait_max: Duration,
@@ -85,21 +85,22 @@ pub(crate) struct LookUps {
 pub(crate) static LOOK_UPS: LookUps =
     LookUps::new(limits::LOOK_UPS_MAX, Duration::from_secs(limits::LOOK_UP_SECONDS_MAX));
 
-/// A look-up's place in the list, until this is dropped.
-struct LookUpTurn(&'static LookUps, u64);
+/// The slot of the look-up with this number. Dropping it removes the look-up from the running ones.
+struct LookUpSlot(&'static LookUps, u64);
 
-impl Drop for LookUpTurn {
+impl Drop for LookUpSlot {
     fn drop(&mut self) {
-        let LookUpTurn(all, number) = *self;
-        all.state().running.retain(|one| one.number != number);
-        all.left.notify_waiters();
+        let LookUpSlot(look_ups, number) = *self;
+        look_ups.state().running.retain(|look_up| look_up.number != number);
+        look_ups.slot_freed.notify_waiters();
     }
 }
 
 impl LookUps {
     const fn new(threads_max: usize, wait_max: Duration) -> LookUps {
-        let state = LookUpState { running: Vec::new(), next: 0, silent_total: 0, refused_total: 0 };
-        LookUps { state: Mutex::new(state), left: Notify::const_new(), threads_max, wait_max }
+        let state =
+            LookUpState { running: Vec::new(), next_number: 0, silent_total: 0, refused_total: 0 };
+        LookUps { state: Mutex::new(state), slot_freed: Notify::const_new(), threads_max, wait_max }
     }
 
     fn state(&self) -> MutexGuard<'_, LookUpState> {
@@ -108,7 +109,7 @@ impl LookUps {
 
     pub(crate) fn counts(&self) -> LookUpCounts {
         let state = self.state();
-        let hanging = state.running.iter().filter(|one| self.hangs(one)).count();
+        let hanging = state.running.iter().filter(|look_up| self.hangs(look_up)).count();
         LookUpCounts {
             hanging: hanging as u64,
             silent_total: state.silent_total,
@@ -116,7 +117,7 @@ impl LookUps {
         }
     }
 
-    /// Run `job`, which may block for ever, for `host` on a thread of its own.
+    /// Run `job`, which looks up `host` and may block for ever, on a thread of its own.
     ///
     /// # Errors
     /// [`LookUpError`].
@@ -125,66 +126,66 @@ impl LookUps {
         host: &str,
         job: impl FnOnce() -> T + Send + 'static,
     ) -> Result<T, LookUpError> {
-        let until = time::now() + self.wait_max;
-        let silent = || {
+        let deadline = time::now() + self.wait_max;
+        let count_timeout = || {
             self.state().silent_total += 1;
-            LookUpError::Silent(self.wait_max.as_secs())
+            LookUpError::TimedOut(self.wait_max.as_secs())
         };
-        let turn = match crate::timeout(self.wait_max, self.enter(host)).await {
-            Ok(turn) => turn?,
-            Err(_) => return Err(silent()),
+        let slot = match crate::timeout(self.wait_max, self.take_slot(host)).await {
+            Ok(slot) => slot?,
+            Err(_) => return Err(count_timeout()),
         };
-        let (tell, told) = oneshot::channel();
+        let (sender, receiver) = oneshot::channel();
         let work = move || {
-            let _turn = turn;
+            let _slot = slot;
             pinning::unpin_current_thread();
             // The caller may have given up.
-            let _ = tell.send(job());
+            let _ = sender.send(job());
         };
         let thread = std::thread::Builder::new().name("look-up".to_owned());
         thread.spawn(work).map_err(LookUpError::Thread)?;
-        let left = until.saturating_duration_since(time::now());
-        match crate::timeout(left, told).await {
+        let time_left = deadline.saturating_duration_since(time::now());
+        match crate::timeout(time_left, receiver).await {
             Ok(answer) => answer.map_err(|_| LookUpError::Died),
-            Err(_) => Err(silent()),
+            Err(_) => Err(count_timeout()),
         }
     }
 
-    /// Wait for a place; fails when waiting makes no sense.
-    async fn enter(&'static self, host: &str) -> Result<LookUpTurn, LookUpError> {
+    /// Wait for a free slot. Fails if a look-up of `host` hangs, or if all look-ups hang.
+    async fn take_slot(&'static self, host: &str) -> Result<LookUpSlot, LookUpError> {
         loop {
-            let mut left = std::pin::pin!(self.left.notified());
-            left.as_mut().enable();
-            if let Some(turn) = self.try_enter(host)? {
-                return Ok(turn);
+            let mut slot_freed = std::pin::pin!(self.slot_freed.notified());
+            slot_freed.as_mut().enable();
+            if let Some(slot) = self.try_take_slot(host)? {
+                return Ok(slot);
             }
-            left.await;
+            slot_freed.await;
         }
     }
 
-    /// Take a place; `None` while it makes sense to wait for one.
-    fn try_enter(&'static self, host: &str) -> Result<Option<LookUpTurn>, LookUpError> {
+    /// Take a free slot. Returns `None` if all slots are taken, but one may soon be freed.
+    fn try_take_slot(&'static self, host: &str) -> Result<Option<LookUpSlot>, LookUpError> {
         let mut state = self.state();
-        let refused = if state.running.iter().any(|one| one.host == host && self.hangs(one)) {
+        let error = if state.running.iter().any(|other| other.host == host && self.hangs(other)) {
             LookUpError::StillHangs
         } else if state.running.len() < self.threads_max {
-            let number = state.next;
-            state.next += 1;
-            let since = time::now();
-            state.running.push(RunningLookUp { number, host: host.to_owned(), since });
-            return Ok(Some(LookUpTurn(self, number)));
-        } else if state.running.iter().all(|one| self.hangs(one)) {
+            let number = state.next_number;
+            state.next_number += 1;
+            let started_at = time::now();
+            state.running.push(RunningLookUp { number, host: host.to_owned(), started_at });
+            return Ok(Some(LookUpSlot(self, number)));
+        } else if state.running.iter().all(|look_up| self.hangs(look_up)) {
             LookUpError::AllHang(self.threads_max)
         } else {
             return Ok(None);
         };
         state.refused_total += 1;
-        Err(refused)
+        Err(error)
     }
 
-    /// Whether its caller has given up.
-    fn hangs(&self, one: &RunningLookUp) -> bool {
-        time::now().saturating_duration_since(one.since) >= self.wait_max
+    /// Whether a look-up has run for longer than its caller waits.
+    fn hangs(&self, look_up: &RunningLookUp) -> bool {
+        time::now().saturating_duration_since(look_up.started_at) >= self.wait_max
     }
 }
 
@@ -217,7 +218,7 @@ mod tests {
             let hosts: Vec<String> = (0..MOST).map(|number| format!("{number}.test")).collect();
             let asking = hosts.iter().zip(jobs).map(|(host, job)| ALL.ask(host, job));
             for answer in join_all(asking).await {
-                assert!(matches!(answer, Err(LookUpError::Silent(_))), "{answer:?}");
+                assert!(matches!(answer, Err(LookUpError::TimedOut(_))), "{answer:?}");
             }
             // As many look-ups hang as there are threads for blocking jobs.
             let file = blocking::spawn(|| 7).await.expect("there is a thread");

@@ -21,7 +21,7 @@ pub struct Full<T>(pub T);
 struct SharedQueue<T> {
     /// Items are boxed, so that an empty queue is small: each service has a queue on every core.
     queue: ArrayQueue<Box<T>>,
-    /// Holds one permit while there may be an item that the receiver has not seen.
+    /// Notified after each push, to wake the receiver.
     ready: Notify,
 }
 
@@ -71,12 +71,12 @@ impl<T> Mailbox<T> {
         }
     }
 
-    /// Items that wait now.
+    /// Returns the number of queued items.
     pub fn len(&self) -> usize {
         self.shared.queue.len()
     }
 
-    /// Whether no item waits now.
+    /// Whether the queue is empty.
     pub fn is_empty(&self) -> bool {
         self.shared.queue.is_empty()
     }

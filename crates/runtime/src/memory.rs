@@ -1,4 +1,5 @@
-//! How much memory this process may have, how much it holds, and whether in huge pages.
+//! Reads how much memory this process may use and how much it does use, for the memory budget. Also
+//! turns transparent huge pages off for this process, but not for its children.
 
 use std::path::Path;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -8,14 +9,15 @@ use nix::sys::prctl::{get_thp_disable, set_thp_disable};
 
 use crate::cgroup;
 
-/// Whether [`refuse_huge_pages`] has set the flag that children inherit. Written once, before there
-/// are threads; read by threads that start children.
+/// Whether [`refuse_huge_pages`] has set the kernel's `PR_SET_THP_DISABLE` flag. Written once,
+/// before there are threads; read by threads that start children.
 static REFUSES_HUGE_PAGES: AtomicBool = AtomicBool::new(false);
-/// Held by the thread that starts a child while the flag is cleared.
-static STARTING: Mutex<()> = Mutex::new(());
+/// Locked while a thread has cleared the kernel's flag in order to start a child.
+static STARTING_CHILD: Mutex<()> = Mutex::new(());
 
-/// Take no transparent huge pages from now on, in no thread (`PR_SET_THP_DISABLE`, prctl(2)). A
-/// process that was started with this flag keeps it, and so do its children.
+/// Disable transparent huge pages for all threads of this process (`PR_SET_THP_DISABLE`, prctl(2)).
+/// If the process was started with this flag, nothing changes: the flag stays set, also for its
+/// children.
 ///
 /// May be called before `main`: it allocates nothing.
 pub fn refuse_huge_pages() {
@@ -24,15 +26,17 @@ pub fn refuse_huge_pages() {
     }
 }
 
-/// Start a child that may use huge pages although this process refuses them: the kernel passes the
-/// flag on. Memory that other threads touch for the first time in these milliseconds may be a huge
-/// page. Clearing the flag in the child, after a fork, would cost every thread a page fault for
-/// each page that it writes next.
+/// Call `start`, which starts a child process, so that the child may use huge pages. A child
+/// inherits the flag that [`refuse_huge_pages`] has set, so the flag is cleared during the call.
+///
+/// In those milliseconds other threads of this process may get huge pages too. The alternative is
+/// to fork and clear the flag in the child. But after a fork, every thread of this process would
+/// take a page fault for each page that it writes next.
 pub fn with_huge_pages<T>(start: impl FnOnce() -> T) -> T {
     if !REFUSES_HUGE_PAGES.load(Ordering::Relaxed) {
         return start();
     }
-    let _alone = STARTING.lock().unwrap_or_else(PoisonError::into_inner);
+    let _lock = STARTING_CHILD.lock().unwrap_or_else(PoisonError::into_inner);
     if let Err(error) = set_thp_disable(false) {
         tracing::debug!("a child takes no huge pages: {error}");
     }
@@ -43,28 +47,28 @@ pub fn with_huge_pages<T>(start: impl FnOnce() -> T) -> T {
     started
 }
 
-/// Memory that this process may hold, in bytes: the machine's, or what its cgroup or one above it
-/// grants (`memory.max` of version 2, `memory.limit_in_bytes` of version 1).
+/// Returns how many bytes of memory this process may use: the machine's memory, or the limit of the
+/// process's cgroups if that is lower.
 pub fn available_bytes() -> Option<u64> {
     let machine = machine_bytes(&std::fs::read_to_string("/proc/meminfo").unwrap_or_default());
-    let granted = granted_below(Path::new(cgroup::MOUNT), &cgroup::own());
-    machine.into_iter().chain(granted).min()
+    let limit = cgroup_limit(Path::new(cgroup::MOUNT), &cgroup::of_this_process());
+    machine.into_iter().chain(limit).min()
 }
 
 /// The resident pages of a process, in bytes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Resident {
-    /// Its own.
+    /// Anonymous memory, such as heap and stacks.
     pub own: u64,
-    /// Of shared memory.
+    /// Shared memory.
     pub shared: u64,
-    /// Of files: the kernel takes them back when it needs them.
+    /// Pages of mapped files. The kernel reclaims these when it needs memory.
     pub files: u64,
 }
 
 /// The resident pages of this process.
 pub fn resident() -> Option<Resident> {
-    resident_in(&std::fs::read_to_string("/proc/self/status").unwrap_or_default())
+    parse_resident(&std::fs::read_to_string("/proc/self/status").unwrap_or_default())
 }
 
 /// Memory that this process holds, in bytes: its resident pages, without those of files.
@@ -73,36 +77,38 @@ pub fn held_bytes() -> Option<u64> {
 }
 
 impl Resident {
-    /// See [`held_bytes`].
+    /// Returns the resident bytes without the pages of files.
     pub fn held(&self) -> u64 {
         self.own + self.shared
     }
 }
 
-/// `MemTotal` of proc_meminfo(5).
+/// Parses `MemTotal` from the text of `/proc/meminfo`.
 fn machine_bytes(meminfo: &str) -> Option<u64> {
-    kibibytes(meminfo, "MemTotal:")
+    field_bytes(meminfo, "MemTotal:")
 }
 
-/// `RssAnon`, `RssShmem` and `RssFile` of proc_pid_status(5).
-fn resident_in(status: &str) -> Option<Resident> {
-    let pages = |name| kibibytes(status, name);
-    let (shared, files) = (pages("RssShmem:").unwrap_or(0), pages("RssFile:").unwrap_or(0));
-    pages("RssAnon:").map(|own| Resident { own, shared, files })
+/// Parses `RssAnon`, `RssShmem` and `RssFile` from the text of `/proc/self/status`.
+fn parse_resident(status: &str) -> Option<Resident> {
+    let field = |name| field_bytes(status, name);
+    let (shared, files) = (field("RssShmem:").unwrap_or(0), field("RssFile:").unwrap_or(0));
+    field("RssAnon:").map(|own| Resident { own, shared, files })
 }
 
 /// The value of a line such as `MemTotal:  24000 kB`, in bytes.
-fn kibibytes(text: &str, name: &str) -> Option<u64> {
+fn field_bytes(text: &str, name: &str) -> Option<u64> {
     let rest = text.lines().find_map(|line| line.strip_prefix(name))?;
     let number: u64 = rest.split_whitespace().next()?.parse().ok()?;
     number.checked_mul(1024)
 }
 
-fn granted_below(root: &Path, own: &str) -> Option<u64> {
-    cgroup::smallest(root, own, "memory", |group| {
+/// Returns the lowest memory limit of the cgroups that `proc_self_cgroup` lists and of their
+/// ancestors. `root` is the directory where cgroups are mounted.
+fn cgroup_limit(root: &Path, proc_self_cgroup: &str) -> Option<u64> {
+    cgroup::smallest(root, proc_self_cgroup, "memory", |group| {
         let read = |name: &str| std::fs::read_to_string(group.join(name)).ok();
         let text = read("memory.max").or_else(|| read("memory.limit_in_bytes"))?;
-        // Version 2 writes "max" for no limit, version 1 a number beyond every machine.
+        // Without a limit, cgroups version 2 has "max" here, and version 1 has a huge number.
         text.trim().parse().ok()
     })
 }
@@ -112,8 +118,8 @@ mod tests {
     use std::process::{Command, Stdio};
 
     use super::{
-        available_bytes, granted_below, held_bytes, machine_bytes, refuse_huge_pages, resident_in,
-        with_huge_pages,
+        available_bytes, cgroup_limit, held_bytes, machine_bytes, parse_resident,
+        refuse_huge_pages, with_huge_pages,
     };
 
     #[test]
@@ -121,7 +127,7 @@ mod tests {
         assert_eq!(machine_bytes("MemTotal:       24000 kB\nMemFree: 1 kB\n"), Some(24_576_000));
         assert_eq!(machine_bytes("nonsense"), None);
         let status = "VmRSS:\t 900 kB\nRssAnon:\t 300 kB\nRssFile:\t 598 kB\nRssShmem:\t 2 kB\n";
-        let resident = resident_in(status).expect("the kernel tells it");
+        let resident = parse_resident(status).expect("the kernel tells it");
         assert_eq!((resident.held(), resident.files), (302 * 1024, 598 * 1024));
         let (held, available) = (held_bytes(), available_bytes());
         assert!(held > Some(1 << 18) && held < available, "{held:?} {available:?}");
@@ -137,14 +143,14 @@ mod tests {
         };
         let own = "0::/system.slice/rb.service\n";
         write("system.slice/rb.service", "memory.max", "max\n");
-        assert_eq!(granted_below(root.path(), own), None);
+        assert_eq!(cgroup_limit(root.path(), own), None);
         write("system.slice", "memory.max", "5000000\n");
-        assert_eq!(granted_below(root.path(), own), Some(5_000_000));
+        assert_eq!(cgroup_limit(root.path(), own), Some(5_000_000));
         write("system.slice/rb.service", "memory.max", "4000000\n");
-        assert_eq!(granted_below(root.path(), own), Some(4_000_000));
+        assert_eq!(cgroup_limit(root.path(), own), Some(4_000_000));
         write("memory/job", "memory.limit_in_bytes", "3000000\n");
-        assert_eq!(granted_below(root.path(), "5:memory:/job\n"), Some(3_000_000));
-        assert_eq!(granted_below(root.path(), "5:cpu:/job\n"), None);
+        assert_eq!(cgroup_limit(root.path(), "5:memory:/job\n"), Some(3_000_000));
+        assert_eq!(cgroup_limit(root.path(), "5:cpu:/job\n"), None);
     }
 
     /// Holds from here on for the whole test process, which does no harm.

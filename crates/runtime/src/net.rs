@@ -1,5 +1,7 @@
-//! Connections to backends, on whichever driver the calling core has: a ring on data cores, tokio
-//! on the control core and in tests.
+//! Connections to backends, look-ups of host names, and a retry loop for listeners.
+//!
+//! A connection uses the I/O driver of the calling core. On a data core that is its *ring* (an
+//! io_uring, or an emulation on epoll); on the control core and in tests it is tokio.
 
 use std::ffi::OsStr;
 use std::fmt::Display;
@@ -24,7 +26,7 @@ use crate::limits::LISTEN_RETRY_MS;
 use crate::look_up::{LOOK_UPS, LookUpCounts};
 use crate::ring;
 
-/// A connection. Polled on the core that made it.
+/// A connection to a backend. It is polled on the core that opened it.
 #[derive(Debug)]
 pub enum Stream {
     /// On a ring, over TCP or a unix socket.
@@ -35,15 +37,16 @@ pub enum Stream {
     Unix(tokio::net::UnixStream),
     /// To a handler in this process.
     Pipe(DuplexStream),
-    /// On a data core, for bytes from and to another kernel socket.
+    /// On a data core, for a client that came over a TCP or unix socket itself, so that `splice(2)`
+    /// can move the bytes.
     Kernel(KernelSocket),
     /// Through Tor, to another onion service.
     Onion(OnionStream),
 }
 
-/// Ports that the kernel assigns (`ip_local_port_range`, ip(7)); all ports where the range cannot
-/// be read.
-static OWN_PORTS: LazyLock<RangeInclusive<u16>> = LazyLock::new(|| {
+/// The source ports that the kernel assigns (`ip_local_port_range`, ip(7)); all ports if that range
+/// cannot be read.
+static EPHEMERAL_PORTS: LazyLock<RangeInclusive<u16>> = LazyLock::new(|| {
     let text = std::fs::read_to_string("/proc/sys/net/ipv4/ip_local_port_range");
     let text = text.unwrap_or_default();
     let mut ports = text.split_whitespace().map(str::parse);
@@ -53,34 +56,35 @@ static OWN_PORTS: LazyLock<RangeInclusive<u16>> = LazyLock::new(|| {
     }
 });
 
-/// Whether a connection to this address may be one with itself: a connection to a port that the
-/// kernel may also assign to it, and on which no process listens (TCP's simultaneous open).
-pub(crate) fn may_answer_itself(peer: &SockAddr) -> bool {
-    peer.as_socket().is_some_and(|peer| OWN_PORTS.contains(&peer.port()))
+/// Whether a socket that connects to `peer` could end up connected to itself. That happens if
+/// nothing listens at a local `peer`, and the kernel picks the same port as the socket's source
+/// port (TCP's simultaneous open).
+pub(crate) fn may_self_connect(peer: &SockAddr) -> bool {
+    peer.as_socket().is_some_and(|peer| EPHEMERAL_PORTS.contains(&peer.port()))
 }
 
 /// Connect over TCP.
 ///
 /// # Errors
-/// What `connect(2)` says, and `ECONNREFUSED` for a connection with itself
-/// ([`may_answer_itself`]).
+/// The errors of `connect(2)`, and `ECONNREFUSED` if the socket has connected to itself
+/// ([`may_self_connect`]).
 pub async fn connect_tcp(peer: SocketAddr) -> io::Result<Stream> {
-    // The callers collect what they write; written bytes shall leave at once.
-    let check = |socket: socket2::SockRef<'_>| {
-        if may_answer_itself(&peer.into()) && socket.local_addr()?.as_socket() == Some(peer) {
+    let check_and_configure = |socket: socket2::SockRef<'_>| {
+        if may_self_connect(&peer.into()) && socket.local_addr()?.as_socket() == Some(peer) {
             return Err(io::ErrorKind::ConnectionRefused.into());
         }
+        // The callers batch their writes, so Nagle's algorithm would only add delay.
         socket.set_tcp_nodelay(true)
     };
     match ring::current_remote_queue() {
         Some(remote_queue) => {
             let socket = ring::connect(remote_queue, SockAddr::from(peer)).await?;
-            check((&socket).into())?;
+            check_and_configure((&socket).into())?;
             Ok(Stream::Ring(socket))
         }
         None => {
             let socket = tokio::net::TcpStream::connect(peer).await?;
-            check((&socket).into())?;
+            check_and_configure((&socket).into())?;
             Ok(Stream::Tcp(socket))
         }
     }
@@ -89,7 +93,7 @@ pub async fn connect_tcp(peer: SocketAddr) -> io::Result<Stream> {
 /// Connect to a unix socket; a path that begins with a zero byte is an abstract name.
 ///
 /// # Errors
-/// What `connect(2)` says: `EAGAIN` when the listener's queue is full.
+/// The errors of `connect(2)`: `EAGAIN` when the listener's queue is full.
 pub async fn connect_unix(path: &Path) -> io::Result<Stream> {
     match ring::current_remote_queue() {
         Some(remote_queue) => {
@@ -99,7 +103,7 @@ pub async fn connect_unix(path: &Path) -> io::Result<Stream> {
     }
 }
 
-/// Connect to a socket of either kind.
+/// Connect over TCP or to a unix socket, depending on the address.
 ///
 /// # Errors
 /// See [`connect_tcp`] and [`connect_unix`].
@@ -118,22 +122,22 @@ pub async fn connect(peer: &SockAddr) -> io::Result<Stream> {
 /// Ask the system's resolver for the addresses of a name, on a thread where it may block.
 ///
 /// # Errors
-/// The resolver's error; no answer within [`crate::limits::LOOK_UP_SECONDS_MAX`]; or that other
-/// look-ups hang, and there is no thread to ask on.
+/// The resolver's error. Also fails without an answer within
+/// [`crate::limits::LOOK_UP_SECONDS_MAX`], or if earlier look-ups that hang prevent this one.
 pub async fn look_up(host: String, port: u16) -> io::Result<Vec<SocketAddr>> {
     let name = host.clone();
-    let ask =
+    let resolve =
         move || (host.as_str(), port).to_socket_addrs().map(|found| found.collect::<Vec<_>>());
-    LOOK_UPS.ask(&name, ask).await?
+    LOOK_UPS.ask(&name, resolve).await?
 }
 
-/// The counts of look-ups so far.
+/// Returns the counts of look-ups that hang, have timed out or were refused.
 pub fn look_ups() -> LookUpCounts {
     LOOK_UPS.counts()
 }
 
 impl Stream {
-    /// Both directions as separate halves. The connection closes when the second is dropped.
+    /// Split the connection into its two directions. It closes when both halves are dropped.
     pub fn into_split(self) -> (ReadHalf, WriteHalf) {
         match self {
             Stream::Ring(socket) => {
@@ -163,7 +167,7 @@ impl Stream {
     }
 }
 
-/// The half that reads.
+/// The receiving half of a [`Stream`].
 #[derive(Debug)]
 pub enum ReadHalf {
     /// On a ring.
@@ -180,7 +184,7 @@ pub enum ReadHalf {
     Onion(Box<dyn OnionRead>),
 }
 
-/// The half that writes.
+/// The sending half of a [`Stream`].
 #[derive(Debug)]
 pub enum WriteHalf {
     /// On a ring.
@@ -198,8 +202,8 @@ pub enum WriteHalf {
 }
 
 impl WriteHalf {
-    /// Have the connection end with a reset when it closes, since not all bytes were delivered. A
-    /// pipe, a unix socket and a stream to an onion service have no reset.
+    /// Make the connection end with a TCP reset, which tells the peer that not all bytes were
+    /// delivered. Has no effect on a pipe, a unix socket or a stream to an onion service.
     pub fn reset_on_close(&self) {
         let socket = match self {
             WriteHalf::Ring(socket) => SockRef::from(&**socket),
@@ -215,23 +219,23 @@ impl AsyncRead for ReadHalf {
     fn poll_read(
         self: Pin<&mut Self>,
         cx: &mut Context<'_>,
-        room: &mut ReadBuf<'_>,
+        buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
         match self.get_mut() {
             ReadHalf::Ring(socket) => {
-                let received = ready!(socket.poll_receive(cx, room.initialize_unfilled()))?;
-                room.advance(received);
+                let received = ready!(socket.poll_receive(cx, buffer.initialize_unfilled()))?;
+                buffer.advance(received);
                 Poll::Ready(Ok(()))
             }
-            ReadHalf::Tcp(socket) => Pin::new(socket).poll_read(cx, room),
-            ReadHalf::Unix(socket) => Pin::new(socket).poll_read(cx, room),
-            ReadHalf::Pipe(pipe) => Pin::new(pipe).poll_read(cx, room),
+            ReadHalf::Tcp(socket) => Pin::new(socket).poll_read(cx, buffer),
+            ReadHalf::Unix(socket) => Pin::new(socket).poll_read(cx, buffer),
+            ReadHalf::Pipe(pipe) => Pin::new(pipe).poll_read(cx, buffer),
             ReadHalf::Kernel(socket) => {
-                let received = ready!(socket.poll_receive(cx, room.initialize_unfilled()))?;
-                room.advance(received);
+                let received = ready!(socket.poll_receive(cx, buffer.initialize_unfilled()))?;
+                buffer.advance(received);
                 Poll::Ready(Ok(()))
             }
-            ReadHalf::Onion(stream) => Pin::new(stream).poll_read(cx, room),
+            ReadHalf::Onion(stream) => Pin::new(stream).poll_read(cx, buffer),
         }
     }
 }
@@ -275,20 +279,22 @@ impl AsyncWrite for WriteHalf {
     }
 }
 
-/// The next connection that `accept` brings. After an error, most likely because no descriptor is
-/// left, it waits for [`LISTEN_RETRY_MS`] and tries again; the kernel keeps new connections
-/// meanwhile. The log calls the listener `name`.
+/// Calls `accept` until it returns a connection. After an error, most likely because no file
+/// descriptor is left, this waits for [`LISTEN_RETRY_MS`]; the kernel queues new connections
+/// meanwhile.
+///
+/// Errors are logged with the listener's `name`, and `log_limiter` rate-limits these warnings.
 pub async fn next_connection<T, F: Future<Output = io::Result<T>>>(
     accept: impl Fn() -> F,
     name: impl Display,
-    repeats: &Repeats,
+    log_limiter: &Repeats,
 ) -> T {
     loop {
         match accept().await {
             Ok(connection) => return connection,
             Err(error) => {
-                match repeats.say() {
-                    Some(more) => tracing::warn!("cannot accept at {name}: {error}{more}"),
+                match log_limiter.say() {
+                    Some(repeats) => tracing::warn!("cannot accept at {name}: {error}{repeats}"),
                     None => tracing::debug!("cannot accept at {name}: {error}"),
                 }
                 crate::sleep(Duration::from_millis(LISTEN_RETRY_MS)).await;

@@ -1,14 +1,14 @@
 //! Pins a thread or a process to a CPU (`sched_setaffinity(2)`).
 //!
-//! A thread pins itself before it makes its ring and its buffers, so Linux takes the pages that the
-//! thread touches first from the thread's own NUMA node.
+//! Linux allocates a page on the NUMA node of the thread that first touches it. So a data core's
+//! thread pins itself before it creates its io_uring and its buffers.
 
 use std::sync::OnceLock;
 
 use nix::sched::{CpuSet, sched_getaffinity, sched_setaffinity};
 use nix::unistd::Pid;
 
-/// To the scheduler calls, ID 0 means the calling thread.
+/// In `sched_getaffinity(2)` and `sched_setaffinity(2)`, ID 0 means the calling thread.
 const CALLER: Pid = Pid::from_raw(0);
 
 /// A thread could not be pinned.
@@ -25,7 +25,7 @@ pub fn available_cores() -> Vec<usize> {
     (0..CpuSet::count()).filter(|cpu| set.is_set(*cpu) == Ok(true)).collect()
 }
 
-/// The CPUs that the process was allowed when it made its plan.
+/// The CPUs that the process could use before any of its threads was pinned.
 static PROCESS_CORES: OnceLock<Vec<usize>> = OnceLock::new();
 
 /// Note the CPUs of the process for [`unpin_current_thread`], before any thread is pinned.
@@ -39,7 +39,7 @@ pub fn unpin_current_thread() {
     let Some(cores) = PROCESS_CORES.get() else { return };
     let mut set = CpuSet::new();
     for core in cores {
-        // Only CPUs of this kernel are in there.
+        // Cannot fail: these CPU numbers were read from a `CpuSet`.
         let _ = set.set(*core);
     }
     if let Err(error) = sched_setaffinity(CALLER, &set) {
@@ -55,7 +55,8 @@ pub fn pin_current_thread(cpu: usize) -> Result<(), PinError> {
     pin(CALLER, cpu)
 }
 
-/// Pin another process of ours, which has one thread so far.
+/// Pin a child process that has just started. Only its main thread is pinned; threads that it
+/// starts later inherit the CPU.
 ///
 /// # Errors
 /// [`PinError`]; the process runs on, unpinned.

@@ -1,15 +1,17 @@
-//! The addresses at which relays may be dialled (`[arti.path_rules] reachable_addrs`).
+//! Restricts the relay addresses to which links may connect (`[arti.path_rules] reachable_addrs`).
 //!
-//! arti accepts a relay as a guard if one of its addresses is allowed, and then dials all its
-//! addresses. So [`crate::link_stream`] checks each address: before the socket opens, or, behind an
-//! `outbound_proxy`, before the request to the proxy is sent.
+//! arti accepts a relay as a guard if one of its addresses is allowed, but then tries all its
+//! addresses. So [`crate::link_stream`] checks each address before it connects. Behind an
+//! `outbound_proxy`, it checks the address in the request to the proxy instead.
 
 use std::io;
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
 
-/// The rule for the links of one process.
+/// The relay addresses that this process may connect to.
 pub(crate) struct ReachableAddrs {
+    /// Returns whether an address of a relay is allowed.
     pub(crate) allows: Box<dyn Fn(&SocketAddr) -> bool + Send + Sync>,
+    /// The address of the `outbound_proxy`, if one is configured.
     pub(crate) proxy: Option<SocketAddr>,
 }
 
@@ -38,9 +40,9 @@ impl ReachableAddrs {
     }
 }
 
-/// Returns the address that a message to a proxy asks for: a CONNECT of SOCKS4, SOCKS5 (RFC 1928)
-/// or HTTP. `None` for the other messages of these handshakes. arti writes each message in one
-/// call.
+/// Returns the target address if `message` is a CONNECT request to a SOCKS4, SOCKS5 (RFC 1928) or
+/// HTTP proxy, and `None` for the other messages of these handshakes. arti writes each message in
+/// one call, so `message` is always complete.
 pub(crate) fn requested_address(message: &[u8]) -> Option<SocketAddr> {
     let port = |bytes: &[u8]| bytes.try_into().ok().map(u16::from_be_bytes);
     match message {

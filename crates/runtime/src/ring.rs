@@ -1,31 +1,37 @@
-//! The driver of a data core: starts operations and processes their completions. An io_uring
-//! performs the operations ([`uring`]). Without io_uring this thread performs them itself, once
-//! epoll(7) reports that they will not block ([`readiness`]).
+//! The *ring*: the I/O driver of a data core. It starts operations on sockets (receive, send,
+//! connect, accept, watch for readiness) and processes their completions. The core's event loop,
+//! [`crate::driver`], calls it.
+//!
+//! An io_uring performs the operations ([`uring`]). Without io_uring this thread performs them
+//! itself, once epoll(7) reports that they will not block ([`readiness`]).
 //!
 //! ```text
 //!   sockets, on other threads --> [RemoteQueue] ---.
-//!   sockets, on this thread -------------------> ring: slots --operations--> poller
-//!        ^                                          |  ^                        |
-//!        '------------ wakers ----------------------'  '----- completions ------'
+//!   sockets, on this thread -------------------> ring --operations--> io_uring or epoll
+//!        ^                                        | ^                        |
+//!        '------------ wakers --------------------' '------ completions -----'
 //! ```
 //!
 //! Only the core's own thread uses the ring (`SINGLE_ISSUER`). The kernel runs completion work only
-//! when that thread asks for completions (`DEFER_TASKRUN`), so that no task is interrupted. In one
-//! *turn*, a single `io_uring_enter(2)` submits all operations of a batch of tasks, waits if there
-//! is nothing else to do, and collects all completions.
+//! when that thread asks for completions (`DEFER_TASKRUN`), so that no task is interrupted. After
+//! each batch of tasks the ring does one *turn*: a single `io_uring_enter(2)` submits the tasks'
+//! operations, waits if there is nothing else to do, and collects all completions.
 //!
 //! Each kind of socket has three layers in separate files: the handle that tasks use, the
 //! operations, and the state that both share. Only a handle calls the ring, through
 //! [`RemoteQueue`].
 //!
-//! **Ownership.** Memory and descriptors that the kernel uses belong to an operation in a slot
-//! ([`slots`]). Dropping a future cancels its operation, without waiting for the cancellation.
+//! **Ownership.** Memory and descriptors that the kernel uses belong to an operation, which stays
+//! in the ring's table ([`slots`]) until its last completion. So dropping a future can cancel its
+//! operation without waiting for the cancellation.
 //!
-//! **Shutdown**, in this order: tasks are dropped, which cancels their operations; sends in flight
-//! get [`crate::limits::RING_END_SENDS_MS`]; all other operations are cancelled; completions are
-//! awaited until no operation is in flight, for at most [`crate::limits::RING_END_MS`]; the ring is
-//! closed; its memory is freed. The memory of an operation that is still in flight is leaked, with
-//! a warning, so that the kernel never writes into freed memory.
+//! **Shutdown** has these steps:
+//!
+//! 1. The tasks are dropped, which cancels their operations.
+//! 2. Sends in flight get [`crate::limits::RING_END_SENDS_MS`] to finish.
+//! 3. All remaining operations are cancelled, and get [`crate::limits::RING_END_MS`] to complete.
+//! 4. The ring is closed, and its memory is freed. If an operation is still in flight, the memory
+//!    is leaked instead, with a warning, so that the kernel never writes into freed memory.
 
 #![expect(unsafe_code, reason = "the kernel borrows memory for as long as an operation runs")]
 
@@ -106,9 +112,10 @@ enum Poller {
 pub(crate) struct Ring {
     /// Dropped before the buffers.
     poller: Poller,
+    /// The operations in flight.
     slots: OpSlots<Op>,
     /// Sockets that have something to send.
-    dirty: Vec<Arc<ConnectedSocket>>,
+    to_send: Vec<Arc<ConnectedSocket>>,
     buffers: BufferPools,
     /// Sockets whose handle was dropped and that may still send, each with its deadline; oldest
     /// first.
@@ -120,7 +127,7 @@ pub(crate) struct Ring {
     cancel: Vec<OpKey>,
     /// Receives that found no buffer.
     starved: Vec<RemoteOperation>,
-    /// Other requests that completions have made.
+    /// Other requests that completions have made; they run after the `starved` ones.
     later: Vec<RemoteOperation>,
     remote_queue: Arc<RemoteQueue>,
     #[cfg(test)]
@@ -139,7 +146,8 @@ impl Ring {
         Ring::of_size(io, limits::RING_ENTRIES, long, short)
     }
 
-    /// A ring with this many entries, and these buffers.
+    /// A ring whose submission queue has `entries` entries. `long` sizes the buffers for single
+    /// receives, and `short` those for multishot receives.
     ///
     /// # Errors
     /// See [`Ring::new`].
@@ -157,7 +165,7 @@ impl Ring {
         let mut ring = Ring {
             poller,
             slots: OpSlots::default(),
-            dirty: Vec::new(),
+            to_send: Vec::new(),
             buffers,
             lingering: VecDeque::new(),
             completions: Vec::new(),
@@ -181,11 +189,11 @@ impl Ring {
         Waker::from(Arc::clone(&self.remote_queue.wake_fd))
     }
 
-    /// Start the operation that `operation` builds from its key; does nothing if that returns
-    /// `None`.
-    fn start(&mut self, operation: impl FnOnce(OpKey) -> Option<Op>) {
+    /// Reserve a slot, call `build` with the slot's key, and start the operation that it returns.
+    /// Starts nothing if `build` returns `None`.
+    fn start(&mut self, build: impl FnOnce(OpKey) -> Option<Op>) {
         let key = self.slots.reserve();
-        let Some(operation) = operation(key) else { return self.slots.free(key) };
+        let Some(operation) = build(key) else { return self.slots.free(key) };
         self.submit(key, &operation);
         self.slots.put_back(key, operation);
     }
@@ -221,13 +229,14 @@ impl Ring {
         }
     }
 
-    /// Carry out a request of a socket's handle, or of a completed operation.
+    /// Carry out a request of a socket's handle, or of a completed operation. Despite the name, the
+    /// request may also come from this thread.
     fn run_remote(&mut self, operation: RemoteOperation) {
-        let runs_after_end = matches!(
+        let runs_in_shutdown = matches!(
             operation,
             RemoteOperation::Send(_) | RemoteOperation::Close(_) | RemoteOperation::Cancel(_)
         );
-        if !runs_after_end && self.remote_queue.has_ended() {
+        if !runs_in_shutdown && self.remote_queue.has_ended() {
             return;
         }
         match operation {
@@ -235,11 +244,11 @@ impl Ring {
                 let is_uring = matches!(self.poller, Poller::Uring(_));
                 self.start(|key| Receive::next(socket, key, is_uring).map(Op::Receive));
             }
-            RemoteOperation::Send(socket) => self.dirty.push(socket),
+            RemoteOperation::Send(socket) => self.to_send.push(socket),
             RemoteOperation::Close(socket) => {
                 let receiving = {
                     let state = socket.state();
-                    state.receiving.filter(|_| !state.stopping)
+                    state.receiving.filter(|_| !state.is_cancelling_receive)
                 };
                 if let Some(key) = receiving {
                     self.cancel(key);
@@ -249,13 +258,15 @@ impl Ring {
                 self.lingering.push_back((until, Arc::downgrade(&socket)));
             }
             RemoteOperation::Connect(connect) => {
-                self.start(|key| connect.starts(key).then_some(Op::Connect(connect)));
+                self.start(|key| connect.try_start(key).then_some(Op::Connect(connect)));
             }
             RemoteOperation::Accept(listener) => {
-                self.start(|key| listener.starts(key).then_some(Op::Accept(Accept { listener })));
+                self.start(|key| {
+                    listener.try_start(key).then_some(Op::Accept(Accept { listener }))
+                });
             }
             RemoteOperation::Watch(socket) => {
-                self.start(|key| socket.starts(key).then_some(Op::Watch(Watch { socket })));
+                self.start(|key| socket.try_start(key).then_some(Op::Watch(Watch { socket })));
             }
             RemoteOperation::Cancel(key) => self.cancel(key),
         }
@@ -296,16 +307,16 @@ impl Ring {
         while let Poller::Uring(uring) = &mut self.poller
             && !uring.fill_queue()
         {
-            let waiting_before = uring.waiting();
+            let backlog_before = uring.backlog_len();
             uring.enter(None)?;
             // Make room in the completion queue, or the kernel would take no more entries.
             self.process_completions(wake);
-            if self.waiting() >= waiting_before {
+            if self.backlog_len() >= backlog_before {
                 break;
             }
         }
         // Do not sleep while tasks are ready to be woken, or entries are not submitted.
-        let wait_max = wait_max.filter(|_| wake.is_empty() && self.waiting() == 0);
+        let wait_max = wait_max.filter(|_| wake.is_empty() && self.backlog_len() == 0);
         match &mut self.poller {
             Poller::Uring(uring) => uring.enter(wait_max),
             Poller::Readiness(_) => Ok(()),
@@ -313,30 +324,30 @@ impl Ring {
     }
 
     /// Returns the number of entries that wait for room in the submission queue.
-    fn waiting(&self) -> usize {
+    fn backlog_len(&self) -> usize {
         match &self.poller {
-            Poller::Uring(uring) => uring.waiting(),
+            Poller::Uring(uring) => uring.backlog_len(),
             Poller::Readiness(_) => 0,
         }
     }
 
     /// Begin to send for every socket that has bytes to send and does not send yet.
     fn start_sends(&mut self) {
-        let mut dirty = std::mem::take(&mut self.dirty);
-        for socket in dirty.drain(..) {
+        let mut to_send = std::mem::take(&mut self.to_send);
+        for socket in to_send.drain(..) {
             self.start(|key| Send::next(&socket, key).map(Op::Send));
         }
-        self.dirty = dirty;
+        self.to_send = to_send;
     }
 
-    /// Cancel the sends of lingering sockets that are past their deadline. Returns `wait_max`,
+    /// Cancel the sends of dropped sockets whose time to send has run out. Returns `wait_max`,
     /// shortened to the next deadline.
     fn end_lingering(&mut self, wait_max: Option<Duration>) -> Option<Duration> {
         while let Some((until, socket)) = self.lingering.front() {
-            let left = until.saturating_duration_since(Instant::now());
+            let time_left = until.saturating_duration_since(Instant::now());
             let socket = socket.upgrade();
-            if socket.is_some() && left > Duration::ZERO {
-                return wait_max.map(|wait_max| wait_max.min(left));
+            if socket.is_some() && time_left > Duration::ZERO {
+                return wait_max.map(|wait_max| wait_max.min(time_left));
             }
             self.lingering.pop_front();
             let Some(socket) = socket else { continue };
@@ -356,13 +367,14 @@ impl Ring {
         let mut completions = std::mem::take(&mut self.completions);
         let ended = self.remote_queue.has_ended();
         if let Poller::Uring(uring) = &mut self.poller {
-            uring.completions(&mut completions);
+            uring.collect_completions(&mut completions);
         }
         #[cfg(test)]
         if let Some(faults) = &mut self.faults {
             faults.add_to(&mut completions, &self.slots, &mut self.cancel);
         }
         for (user_data, completion) in completions.drain(..) {
+            // This is the completion of a request to cancel, which has no slot.
             if user_data == OpKey::NONE {
                 continue;
             }
@@ -370,11 +382,11 @@ impl Ring {
             let Some((key, operation)) = self.slots.take(user_data) else { continue };
             let mut tick = Tick {
                 buffers: &mut self.buffers,
-                wake,
-                cancel: &mut self.cancel,
-                starved: &mut self.starved,
-                later: &mut self.later,
-                ended,
+                to_wake: wake,
+                to_cancel: &mut self.cancel,
+                starved_receives: &mut self.starved,
+                next_requests: &mut self.later,
+                has_ring_ended: ended,
             };
             match operation.complete(key, completion, &mut tick) {
                 Next::Done => self.slots.free(key),
@@ -404,7 +416,8 @@ impl Ring {
         self.slots.len().saturating_sub(1)
     }
 
-    /// Turn the ring until `done`, which is called before each turn, or for at most `milliseconds`.
+    /// Do turns until `done` returns `true`, for at most `milliseconds`. `done` is called before
+    /// each turn.
     fn turn_until(&mut self, milliseconds: u64, done: impl Fn(&mut Ring) -> bool) {
         let deadline = Instant::now() + Duration::from_millis(milliseconds);
         let mut wake = Vec::new();
@@ -420,7 +433,7 @@ impl Ring {
 impl Drop for Ring {
     fn drop(&mut self) {
         self.turn_until(limits::RING_END_SENDS_MS, |ring| {
-            ring.dirty.is_empty() && !ring.slots.iter().any(Op::is_worth_waiting_for)
+            ring.to_send.is_empty() && !ring.slots.iter().any(Op::is_worth_waiting_for)
         });
         self.remote_queue.ended.store(true, Ordering::Release);
         self.turn_until(limits::RING_END_MS, |ring| {
@@ -435,7 +448,7 @@ impl Drop for Ring {
                 self.slots.len()
             );
             // Leak the buffers and the operations.
-            self.buffers.keep();
+            self.buffers.leak();
             let _ = ManuallyDrop::new(std::mem::take(&mut self.slots));
         }
         // The fields are dropped in order: the kernel may use the buffers until the poller is

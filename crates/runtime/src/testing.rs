@@ -1,10 +1,11 @@
-//! For unit tests, here and in other crates: futures on a ring, and clocks that run on.
+//! Helpers for unit tests, here and in other crates. They run a future on each kind of *ring* (a
+//! data core's I/O driver: io_uring or epoll), and let time pass without yielding to the executor.
 
 use std::time::Instant;
 
 use crate::{Driver, Io};
 
-/// The kinds of ring that can be tested here: a container may forbid io_uring.
+/// Returns the kinds of ring that can be tested here. A container may forbid io_uring.
 pub fn engines() -> Vec<Io> {
     match crate::ring::probe() {
         Ok(()) => vec![Io::Uring, Io::Epoll],
@@ -16,17 +17,18 @@ pub fn engines() -> Vec<Io> {
     }
 }
 
-/// Run on a ring of each kind.
+/// Run the future that `main` returns to its end, once on each kind of ring in [`engines`].
 ///
 /// # Panics
-/// Without descriptors for a ring.
+/// If a ring cannot be created, for example for lack of file descriptors.
 pub fn on_ring<F: Future<Output = ()>>(main: impl Fn() -> F) {
     for io in engines() {
         Driver::for_data_core(io).expect("descriptors are left").block_on(main());
     }
 }
 
-/// Spin until the clock has reached `at`, while the batch's clock stands still.
+/// Busy-wait until the system's clock has reached `at`. On a data core [`crate::time::now`] does
+/// not advance meanwhile, because it is cached while tasks run.
 pub fn spin_until(at: Instant) {
     while Instant::now() < at {
         std::hint::spin_loop();

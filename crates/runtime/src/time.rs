@@ -1,7 +1,8 @@
-//! Sleeping and deadlines, on the calling core's driver.
+//! The current time, sleeps and timeouts, for tasks on any thread.
 //!
-//! Every crate calls these functions and not a runtime's own, so that the same code runs on a data
-//! core's ring, on the control core, and in a test.
+//! A data core has its own timers and a cached clock; other threads use tokio's timers. Every crate
+//! calls these functions instead of tokio's, so that the same code runs on a data core, on the
+//! control core, and in a test.
 
 use std::cell::Cell;
 use std::pin::Pin;
@@ -18,18 +19,20 @@ thread_local! {
     static NOW: Cell<Option<Instant>> = const { Cell::new(None) };
 }
 
-/// Returns the time at which the calling core's batch began; cached, because arti asks several
-/// times for each cell. On a thread that is not a data core, reads the clock. The result is never
-/// ahead of the clock, and lags by at most one batch of tasks, which is small compared with any
-/// round trip through Tor.
+/// Returns the current time. On a thread that is not a data core, reads the clock.
+///
+/// A data core runs its ready tasks in batches, and reads the clock only between them, because arti
+/// asks for the time several times for each cell. So the result is never ahead of the clock, and
+/// lags by at most one batch, which is short compared with any round trip through Tor.
 pub fn now() -> Instant {
     NOW.get().unwrap_or_else(Instant::now)
 }
 
-/// Returns [`now`] as the time since the first call, which fits an atomic integer.
+/// Returns the time from the first call of this function until [`now`]. Unlike an `Instant`, the
+/// result can be stored in an atomic integer.
 pub fn uptime() -> Duration {
-    static BEGUN: LazyLock<Instant> = LazyLock::new(Instant::now);
-    now().saturating_duration_since(*BEGUN)
+    static FIRST_CALL_AT: LazyLock<Instant> = LazyLock::new(Instant::now);
+    now().saturating_duration_since(*FIRST_CALL_AT)
 }
 
 /// The cached clock of a data core; dropping it ends the caching.
@@ -43,6 +46,7 @@ impl Clock {
         clock
     }
 
+    /// Read the system's clock, and cache the result for [`now`].
     pub(crate) fn read(&self) -> Instant {
         let now = Instant::now();
         NOW.set(Some(now));
@@ -56,16 +60,18 @@ impl Drop for Clock {
     }
 }
 
-/// A future that is ready at a deadline; on a data core, not before [`now`] has reached the
-/// deadline. It may be polled and dropped on any core.
+/// A future that is ready at a deadline. On a data core it is not ready before the cached [`now`]
+/// has reached the deadline. It may be polled and dropped on any core.
 #[derive(Debug)]
 pub struct Sleep(TimerKind);
 
 #[derive(Debug)]
 enum TimerKind {
+    /// A timer in a data core's timing wheel.
     Core(Timer),
     Tokio(Pin<Box<tokio::time::Sleep>>),
-    Over,
+    /// No timer: the sleep is ready at once.
+    Expired,
 }
 
 /// The timeout expired before the future was ready.
@@ -75,7 +81,7 @@ pub struct Elapsed;
 
 /// Sleep until `at`.
 pub fn sleep_until(at: Instant) -> Sleep {
-    if timers::are_here() {
+    if timers::exist_on_this_thread() {
         return Sleep(TimerKind::Core(Timer::new(at)));
     }
     Sleep(TimerKind::Tokio(Box::pin(tokio::time::sleep_until(at.into()))))
@@ -83,15 +89,15 @@ pub fn sleep_until(at: Instant) -> Sleep {
 
 /// Sleep for `duration`.
 pub fn sleep(duration: Duration) -> Sleep {
-    // Longer than any process runs; `Instant` has a maximum.
-    const YEARS: Duration = Duration::from_secs(30 * 365 * 24 * 3600);
-    sleep_until(Instant::now() + duration.min(YEARS))
+    // The cap keeps the sum from overflowing `Instant`. No process runs this long.
+    const DURATION_MAX: Duration = Duration::from_secs(30 * 365 * 24 * 3600);
+    sleep_until(Instant::now() + duration.min(DURATION_MAX))
 }
 
 /// Returns a sleep that is ready at its first poll. `sleep(Duration::ZERO)`, in contrast, waits for
-/// the timers' next tick.
+/// the next millisecond tick of the timers.
 pub fn no_sleep() -> Sleep {
-    Sleep(TimerKind::Over)
+    Sleep(TimerKind::Expired)
 }
 
 impl Sleep {
@@ -100,7 +106,7 @@ impl Sleep {
         match &mut self.0 {
             TimerKind::Core(timer) => timer.reset(at),
             TimerKind::Tokio(sleep) => sleep.as_mut().reset(at.into()),
-            TimerKind::Over => *self = sleep_until(at),
+            TimerKind::Expired => *self = sleep_until(at),
         }
     }
 }
@@ -110,16 +116,16 @@ impl Future for Sleep {
 
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<()> {
         if let TimerKind::Core(timer) = &self.0
-            && !timers::are_here()
+            && !timers::exist_on_this_thread()
         {
-            // The sleep was moved to a thread without our timers: use tokio's.
+            // The sleep was moved to a thread without a timing wheel, so use tokio's timer.
             let at = timer.at();
             self.0 = TimerKind::Tokio(Box::pin(tokio::time::sleep_until(at.into())));
         }
         match &mut self.0 {
             TimerKind::Core(timer) => Pin::new(timer).poll(cx),
             TimerKind::Tokio(sleep) => sleep.as_mut().poll(cx),
-            TimerKind::Over => Poll::Ready(()),
+            TimerKind::Expired => Poll::Ready(()),
         }
     }
 }
@@ -133,8 +139,8 @@ pub fn timeout<F: Future>(duration: Duration, future: F) -> Timeout<F> {
 }
 
 pin_project! {
-    /// The future of [`timeout`]. An `async fn` would store the inner future twice: as an argument,
-    /// and while awaiting it.
+    /// The future of [`timeout`]. It is a struct because an `async fn` would store the inner
+    /// future twice: as an argument, and while awaiting it.
     #[derive(Debug)]
     pub struct Timeout<F> {
         #[pin]

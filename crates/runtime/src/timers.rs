@@ -1,16 +1,17 @@
-//! The timers of a core: a hierarchical timing wheel (Varghese and Lauck, 1987).
+//! The timers of a data core: a hierarchical timing wheel (Varghese and Lauck, 1987). `time.rs`
+//! builds its sleeps on [`Timer`], and the core's event loop calls [`advance`].
 //!
-//! ```text
-//!   level 0: 64 slots of 1 ms | level 1: 64 of 64 ms | ... | level 5: 64 of 12 days
-//!            '--- a slot whose time has come is spread over the level below ---'
-//! ```
+//! The wheel has six levels of 64 slots. A slot spans 1 ms on level 0, 64 ms on level 1, and so on
+//! up to 12 days on level 5. When the time of a slot comes, its timers that are due are woken, and
+//! the others move to finer levels.
 //!
-//! Setting and cancelling a timer takes a fixed number of steps, however many timers there are;
-//! most are cancelled. The kernel is told one timeout at a time: the wait for completions ends with
-//! the next slot that holds a timer.
+//! Setting or cancelling a timer takes a fixed number of steps, however many timers there are. Most
+//! timers are cancelled before they are due. The kernel gets no timer of its own: the core's wait
+//! for I/O has a timeout, which ends at the next slot that holds a timer.
 //!
-//! A [`Timer`] may be polled on another core than the one that set it, as those of links are when
-//! their reactor moves: it is then set on that core, and the old core is told to drop its entry.
+//! A [`Timer`] may be polled on another core than the one that set it, for example when arti's
+//! reactor of a link moves. The timer is then set on the new core, and the old core is told to
+//! remove its entry.
 
 use std::cell::RefCell;
 use std::pin::Pin;
@@ -25,17 +26,22 @@ use crate::time;
 
 const LEVELS: usize = 6;
 
+/// The index that marks the end of a slot's linked list.
 const NONE: usize = usize::MAX;
+
+/// Identifies an entry of a wheel: its index in `Wheel::entries`, and its serial number.
+type EntryKey = (usize, u64);
 
 #[derive(Debug)]
 struct TimerEntry {
     /// Distinguishes the timer from an earlier one at the same index.
     serial: u64,
-    /// When it is due, in milliseconds of the wheel.
+    /// When the timer is due, in milliseconds since the wheel's `epoch`.
     due: u64,
     waker: Waker,
-    /// Which slot it is in: level and number.
+    /// The timer's slot: its level, and its number on that level.
     slot: (usize, usize),
+    /// The indices of the timer's neighbours in the slot's list.
     previous: usize,
     next: usize,
 }
@@ -43,38 +49,40 @@ struct TimerEntry {
 #[derive(Debug)]
 struct WheelLevel {
     /// A bit for each slot that holds timers.
-    used: u64,
-    /// The first timer of each slot.
+    occupied: u64,
+    /// For each slot, the index of the first entry of its list.
     first: [usize; 64],
 }
 
 /// The timers that are set, in a linked list for each slot.
 #[derive(Debug)]
 struct Wheel {
-    /// Millisecond 0.
+    /// The instant from which the wheel counts milliseconds.
     epoch: Instant,
-    /// All timers that were due until this millisecond have been woken.
+    /// The millisecond up to which the wheel has advanced. All timers due by then have been woken.
     now: u64,
     /// The levels, finest first.
     levels: [WheelLevel; LEVELS],
     entries: Slab<TimerEntry>,
+    /// The serial number of the newest entry.
     serial: u64,
 }
 
 impl Wheel {
     fn new(epoch: Instant) -> Wheel {
-        let levels = std::array::from_fn(|_| WheelLevel { used: 0, first: [NONE; 64] });
+        let levels = std::array::from_fn(|_| WheelLevel { occupied: 0, first: [NONE; 64] });
         Wheel { epoch, now: 0, levels, entries: Slab::new(), serial: 0 }
     }
 
-    /// The millisecond at which `at` has passed.
-    fn due(&self, at: Instant) -> u64 {
+    /// Converts `at` to milliseconds since `epoch`, rounded up.
+    fn due_ms(&self, at: Instant) -> u64 {
         let nanoseconds = at.saturating_duration_since(self.epoch).as_nanos();
         u64::try_from(nanoseconds.div_ceil(1_000_000)).unwrap_or(u64::MAX)
     }
 
-    fn set(&mut self, at: Instant, waker: Waker) -> (usize, u64) {
-        let due = self.due(at).max(self.now + 1);
+    /// Add a timer that wakes `waker` at `at`.
+    fn set(&mut self, at: Instant, waker: Waker) -> EntryKey {
+        let due = self.due_ms(at).max(self.now + 1);
         self.serial += 1;
         let serial = self.serial;
         let index = self.entries.insert(TimerEntry {
@@ -92,12 +100,13 @@ impl Wheel {
     /// Put an entry into the slot for its time.
     fn link(&mut self, index: usize) {
         let due = self.entries[index].due;
-        // The level is that of the highest bit in which the two times differ.
-        let differ = (self.now ^ due) | 63;
-        let level = ((63 - differ.leading_zeros() as usize) / 6).min(LEVELS - 1);
+        // Each level covers 6 bits. Use the level of the highest bit in which `now` and `due`
+        // differ.
+        let differing_bits = (self.now ^ due) | 63;
+        let level = ((63 - differing_bits.leading_zeros() as usize) / 6).min(LEVELS - 1);
         let slot = (due >> (6 * level) & 63) as usize;
         let next = std::mem::replace(&mut self.levels[level].first[slot], index);
-        self.levels[level].used |= 1 << slot;
+        self.levels[level].occupied |= 1 << slot;
         if let Some(next) = self.entries.get_mut(next) {
             next.previous = index;
         }
@@ -105,15 +114,15 @@ impl Wheel {
         (entry.slot, entry.previous, entry.next) = ((level, slot), NONE, next);
     }
 
-    /// The entry, if it is still the one of this serial number.
-    fn entry(&mut self, (index, serial): (usize, u64)) -> Option<&mut TimerEntry> {
+    /// Returns the entry with this key, unless its timer has fired or was cancelled.
+    fn entry(&mut self, (index, serial): EntryKey) -> Option<&mut TimerEntry> {
         self.entries.get_mut(index).filter(|entry| entry.serial == serial)
     }
 
-    /// Cancel a timer, unless it is over.
-    fn cancel(&mut self, place: (usize, u64)) -> Option<Waker> {
-        self.entry(place)?;
-        let entry = self.entries.remove(place.0);
+    /// Remove a timer and return its waker; `None` if it has already fired or was cancelled.
+    fn cancel(&mut self, key: EntryKey) -> Option<Waker> {
+        self.entry(key)?;
+        let entry = self.entries.remove(key.0);
         if let Some(next) = self.entries.get_mut(entry.next) {
             next.previous = entry.previous;
         }
@@ -123,44 +132,46 @@ impl Wheel {
                 let level = &mut self.levels[entry.slot.0];
                 level.first[entry.slot.1] = entry.next;
                 if entry.next == NONE {
-                    level.used &= !(1 << entry.slot.1);
+                    level.occupied &= !(1 << entry.slot.1);
                 }
             }
         }
         Some(entry.waker)
     }
 
-    /// When the next slot that holds a timer is due, its level and its number.
+    /// Finds the next slot that holds a timer. Returns the millisecond at which the slot is due,
+    /// its level, and its number on that level.
     fn next_slot(&self) -> Option<(u64, usize, usize)> {
         // A finer level's slots all come before those of a coarser one.
-        self.levels.iter().enumerate().find(|(_, level)| level.used != 0).map(|(number, level)| {
-            let width = 6 * number as u32;
-            let here = (self.now >> width & 63) as u32;
-            // On the coarsest level the current slot comes last: it is due one round later.
-            let first = here + u32::from(number == LEVELS - 1);
-            let slot = (first + level.used.rotate_right(first).trailing_zeros()) & 63;
-            let round = 1_u64 << (width + 6);
-            let mut due = (self.now & !(round - 1)) + (u64::from(slot) << width);
+        let finest = self.levels.iter().enumerate().find(|(_, level)| level.occupied != 0);
+        finest.map(|(number, level)| {
+            let slot_bits = 6 * number as u32;
+            let current_slot = (self.now >> slot_bits & 63) as u32;
+            // On the coarsest level the current slot comes last: it is due one rotation later.
+            let first = current_slot + u32::from(number == LEVELS - 1);
+            let slot = (first + level.occupied.rotate_right(first).trailing_zeros()) & 63;
+            let rotation_ms = 1_u64 << (slot_bits + 6);
+            let mut due = (self.now & !(rotation_ms - 1)) + (u64::from(slot) << slot_bits);
             if due <= self.now {
                 // Only the coarsest level wraps around.
-                due += round;
+                due += rotation_ms;
             }
             (due, number, slot as usize)
         })
     }
 
-    /// Wake the timers that are due at `at`.
-    fn advance(&mut self, at: Instant, wake: &mut Vec<Waker>) {
+    /// Advance the wheel to `at`, and append the wakers of the timers that are due to `wakers`.
+    fn advance(&mut self, at: Instant, wakers: &mut Vec<Waker>) {
         let elapsed = at.saturating_duration_since(self.epoch).as_millis();
         let until = u64::try_from(elapsed).unwrap_or(u64::MAX);
         while let Some((due, level, slot)) = self.next_slot().filter(|(due, ..)| *due <= until) {
             self.now = due;
-            self.levels[level].used &= !(1 << slot);
+            self.levels[level].occupied &= !(1 << slot);
             let mut index = std::mem::replace(&mut self.levels[level].first[slot], NONE);
             while let Some(entry) = self.entries.get(index) {
                 let next = entry.next;
                 if entry.due <= due {
-                    wake.push(self.entries.remove(index).waker);
+                    wakers.push(self.entries.remove(index).waker);
                 } else {
                     self.link(index);
                 }
@@ -170,34 +181,36 @@ impl Wheel {
         self.now = self.now.max(until);
     }
 
-    /// How long from `at` until the next slot that holds a timer.
-    fn wait(&self, at: Instant) -> Option<Duration> {
+    /// Returns the time from `at` until the next slot that holds a timer.
+    fn time_to_next_slot(&self, at: Instant) -> Option<Duration> {
         let (due, ..) = self.next_slot()?;
         Some((self.epoch + Duration::from_millis(due)).saturating_duration_since(at))
     }
 }
 
-/// Places of timers that were dropped, or set again on another core.
-type Dropped = SegQueue<(usize, u64)>;
+/// The entries that a wheel must remove, because another thread has dropped or taken over their
+/// timers.
+type CancelQueue = SegQueue<EntryKey>;
 
 struct ThreadTimers {
     wheel: Wheel,
-    /// Timers that other threads have dropped.
-    dropped: Arc<Dropped>,
+    /// Other threads write to this queue, and [`advance`] empties it.
+    cancel_queue: Arc<CancelQueue>,
 }
 
 thread_local! {
-    /// Set while this thread has timers.
+    /// This thread's wheel, while its [`Timers`] guard lives.
     static LOCAL: RefCell<Option<ThreadTimers>> = const { RefCell::new(None) };
 }
 
-/// The timers of the calling thread, for as long as this lives.
+/// A guard that gives the calling thread a timing wheel. Dropping it removes the wheel.
 pub(crate) struct Timers(());
 
 impl Timers {
     pub(crate) fn start() -> Timers {
-        let local = ThreadTimers { wheel: Wheel::new(Instant::now()), dropped: Arc::default() };
-        LOCAL.with_borrow_mut(|place| *place = Some(local));
+        let local =
+            ThreadTimers { wheel: Wheel::new(Instant::now()), cancel_queue: Arc::default() };
+        LOCAL.with_borrow_mut(|current| *current = Some(local));
         Timers(())
     }
 }
@@ -209,40 +222,44 @@ impl Drop for Timers {
     }
 }
 
-pub(crate) fn are_here() -> bool {
+/// Whether the calling thread has a timing wheel.
+pub(crate) fn exist_on_this_thread() -> bool {
     LOCAL.try_with(|local| local.try_borrow().is_ok_and(|local| local.is_some())).unwrap_or(false)
 }
 
-/// Wake the timers that are due at `now`, and return the time to the next one.
-pub(crate) fn advance(now: Instant, wake: &mut Vec<Waker>) -> Option<Duration> {
-    let mut gone = Vec::new();
+/// Append the wakers of the timers that are due at `now` to `wakers`. Returns how long the core may
+/// sleep before the next call, or `None` if no timer is set.
+pub(crate) fn advance(now: Instant, wakers: &mut Vec<Waker>) -> Option<Duration> {
+    let mut cancelled_wakers = Vec::new();
     let wait = LOCAL.with_borrow_mut(|local| {
-        let ThreadTimers { wheel, dropped } = local.as_mut()?;
-        while let Some(place) = dropped.pop() {
-            gone.extend(wheel.cancel(place));
+        let ThreadTimers { wheel, cancel_queue } = local.as_mut()?;
+        while let Some(key) = cancel_queue.pop() {
+            cancelled_wakers.extend(wheel.cancel(key));
         }
-        wheel.advance(now, wake);
-        wheel.wait(now)
+        wheel.advance(now, wakers);
+        wheel.time_to_next_slot(now)
     });
-    // Outside of the borrow: a waker can hold the last reference to a task.
-    drop(gone);
+    // Drop the wakers after the borrow of `LOCAL`: a waker can hold the last reference to a task,
+    // and dropping a task cancels its timers.
+    drop(cancelled_wakers);
     wait
 }
 
-/// A timer that is set: what cancels it, from any thread.
+/// Identifies a timer that is set, so that any thread can cancel it.
 #[derive(Debug)]
 struct TimerId {
-    /// The queue of the thread that set it.
-    home: Arc<Dropped>,
-    /// Its place in that thread's wheel.
-    entry: (usize, u64),
+    /// The cancel queue of the thread that set the timer.
+    owner_queue: Arc<CancelQueue>,
+    /// The timer's entry in that thread's wheel.
+    entry: EntryKey,
 }
 
-/// A future that is ready at a time. Set at the first poll; dropping it cancels the timer.
+/// A future that is ready at the time `at`. Its first poll sets a timer in the calling thread's
+/// wheel, and dropping it cancels that timer.
 #[derive(Debug)]
 pub(crate) struct Timer {
     at: Instant,
-    /// `None` while it is not set.
+    /// `None` while the timer is in no wheel.
     id: Option<TimerId>,
 }
 
@@ -262,29 +279,29 @@ impl Timer {
 
     fn cancel(&mut self) {
         let Some(id) = self.id.take() else { return };
-        let mut gone = None;
-        let mut here = false;
+        let mut waker = None;
+        let mut is_local = false;
         let _ = LOCAL.try_with(|local| {
             let Ok(mut local) = local.try_borrow_mut() else { return };
             if let Some(local) = &mut *local
-                && Arc::ptr_eq(&local.dropped, &id.home)
+                && Arc::ptr_eq(&local.cancel_queue, &id.owner_queue)
             {
-                here = true;
-                gone = local.wheel.cancel(id.entry);
+                is_local = true;
+                waker = local.wheel.cancel(id.entry);
             }
         });
-        drop(gone);
-        if !here {
-            id.home.push(id.entry);
+        drop(waker);
+        if !is_local {
+            id.owner_queue.push(id.entry);
         }
     }
 
-    /// Have `waker` woken at the time, if the timer is set on this thread.
-    fn rewake(&mut self, waker: &Waker) -> bool {
+    /// Replace the timer's waker. Returns `false` if the timer is not in this thread's wheel.
+    fn update_waker(&mut self, waker: &Waker) -> bool {
         let Some(id) = &self.id else { return false };
         LOCAL.with_borrow_mut(|local| {
             let Some(local) = local else { return false };
-            if !Arc::ptr_eq(&local.dropped, &id.home) {
+            if !Arc::ptr_eq(&local.cancel_queue, &id.owner_queue) {
                 return false;
             }
             match local.wheel.entry(id.entry) {
@@ -302,13 +319,14 @@ impl Future for Timer {
     type Output = ();
 
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<()> {
-        // The batch's clock: otherwise a task that waits in a loop for that clock to reach `at`
-        // would find the timer ready, and the clock not yet there, again and again in one batch.
+        // Compare with the cached `time::now`, which stands still while a batch of tasks runs. With
+        // the system's clock, a task that sleeps in a loop until `time::now` reaches `at` would
+        // never yield: its timer would be ready each time, and the cached time would not advance.
         if time::now() >= self.at {
             self.cancel();
             return Poll::Ready(());
         }
-        if self.rewake(cx.waker()) {
+        if self.update_waker(cx.waker()) {
             return Poll::Pending;
         }
         self.cancel();
@@ -316,7 +334,7 @@ impl Future for Timer {
         self.id = LOCAL.with_borrow_mut(|local| {
             let local = local.as_mut()?;
             let entry = local.wheel.set(at, cx.waker().clone());
-            Some(TimerId { home: Arc::clone(&local.dropped), entry })
+            Some(TimerId { owner_queue: Arc::clone(&local.cancel_queue), entry })
         });
         assert!(self.id.is_some(), "a timer is polled on a thread that has timers");
         Poll::Pending

@@ -1,7 +1,9 @@
-//! While another process has links to the same guards, this module stops arti from building
-//! circuits in advance: the spare circuits of every pool, and those that measure arti's timeouts.
+//! Suspends the arti tasks that build circuits before any is requested: the spare circuits of each
+//! circuit pool, and the test circuits with which arti measures build times.
 //!
-//! Existing spare circuits stay: using one saves the guard a CREATE.
+//! A guard limits the rate of new circuits from one address. So `TorStack` suspends these tasks
+//! while another process has links to the same guards, as in an upgrade. Spare circuits that are
+//! already built stay open, because using one saves the guard a CREATE.
 
 use std::sync::{Arc, Mutex, PoisonError, Weak};
 
@@ -9,16 +11,18 @@ use tor_rtcompat::scheduler::TaskHandle;
 
 use crate::turns::GuardShare;
 
-/// The task schedules of each pool of a stack. A `Weak` is dead once its pool is dropped.
+/// For each circuit pool, the schedules of its background tasks. The pool owns them, so a `Weak`
+/// is dead once its pool is dropped.
 type PoolSchedules = Vec<Weak<Vec<TaskHandle>>>;
 
-/// Suspends and resumes the schedules by which arti builds circuits in advance.
+/// Suspends and resumes the tasks that build circuits in advance. A *schedule* is arti's
+/// `TaskHandle`, which controls when one such task runs.
 #[derive(Debug)]
 pub(crate) struct AdvanceBuilds {
-    /// Schedules of the circuit manager. Also kept because dropping them ends the manager's tasks.
-    manager: Vec<TaskHandle>,
-    /// How the guards are shared with another process (`None` if they are not), and the pools'
-    /// schedules.
+    /// The schedules of arti's circuit manager. Dropping them would end the manager's tasks.
+    manager_schedules: Vec<TaskHandle>,
+    /// This process's share of the guards' rate limit (`None` if no other process uses them), and
+    /// the pools' schedules.
     state: Mutex<(Option<GuardShare>, PoolSchedules)>,
 }
 
@@ -31,16 +35,18 @@ fn set_suspended(schedules: &[TaskHandle], is_suspended: bool) {
 }
 
 impl AdvanceBuilds {
-    /// Takes the schedules of the circuit manager, whose tasks must not have been polled yet.
-    pub(crate) fn new(manager: Vec<TaskHandle>, share: Option<GuardShare>) -> AdvanceBuilds {
+    /// Takes the schedules of the circuit manager, and suspends them if the guards are shared. The
+    /// manager's tasks must not have been polled yet.
+    pub(crate) fn new(schedules: Vec<TaskHandle>, share: Option<GuardShare>) -> AdvanceBuilds {
         if share.is_some() {
-            set_suspended(&manager, true);
+            set_suspended(&schedules, true);
         }
-        AdvanceBuilds { manager, state: Mutex::new((share, Vec::new())) }
+        AdvanceBuilds { manager_schedules: schedules, state: Mutex::new((share, Vec::new())) }
     }
 
-    /// Add the schedules of a pool, whose tasks must not have been polled yet.
-    pub(crate) fn add(&self, schedules: &Arc<Vec<TaskHandle>>) {
+    /// Add the schedules of a circuit pool, and suspend them if the guards are shared. The pool's
+    /// tasks must not have been polled yet.
+    pub(crate) fn add_pool(&self, schedules: &Arc<Vec<TaskHandle>>) {
         let mut state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
         let (share, pools) = &mut *state;
         if share.is_some() {
@@ -50,13 +56,13 @@ impl AdvanceBuilds {
         pools.push(Arc::downgrade(schedules));
     }
 
-    /// Set how the guards are shared; builds are suspended unless `share` is `None`. Returns
-    /// whether the value has changed.
-    pub(crate) fn set(&self, share: Option<GuardShare>) -> bool {
+    /// Record this process's share of the guards' rate limit. `Some` suspends all schedules, and
+    /// `None` resumes them. Returns whether the share has changed.
+    pub(crate) fn set_guard_share(&self, share: Option<GuardShare>) -> bool {
         let mut state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
         let before = std::mem::replace(&mut state.0, share);
         if before.is_some() != share.is_some() {
-            set_suspended(&self.manager, share.is_some());
+            set_suspended(&self.manager_schedules, share.is_some());
             let pools = state.1.iter().filter_map(Weak::upgrade);
             pools.for_each(|schedules| set_suspended(&schedules, share.is_some()));
         }

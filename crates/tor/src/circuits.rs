@@ -1,13 +1,15 @@
-//! The circuits that `rustbalance_onion` asks for and that carry no client's streams:
+//! Builds and uses the circuits of an onion service that carry no client's streams.
+//! `rustbalance_onion` calls these methods:
 //!
-//! * [`CircuitPool::build_point_circuit`]: the circuit of an introduction point; once the point is
-//!   established, the circuit passes the relay's messages to the caller;
-//! * [`CircuitPool::introduce`]: INTRODUCE1 to a point of another instance;
-//! * [`CircuitPool::ask_hsdir`]: one directory request.
+//! * [`CircuitPool::build_point_circuit`] builds the circuit of an introduction point. Once the
+//!   point is established, the circuit passes each INTRODUCE2 to the caller.
+//! * [`CircuitPool::introduce`] sends INTRODUCE1 to an introduction point of another instance of
+//!   the service, to check that the point still exists.
+//! * [`CircuitPool::ask_hsdir`] sends one request to an HSDir.
 //!
-//! Callers see no tor-proto type, except as the source of [`RequestError::Closed`].
-//! Dropping a returned circuit closes it. Client circuits, which carry the bytes, are built by
-//! `rustbalance_onion::rendezvous`, mostly on [`crate::engine`].
+//! Callers see no tor-proto type, except as the source of [`RequestError::Closed`]. Dropping a
+//! returned circuit closes it. The rendezvous circuits, which carry clients' streams, are built by
+//! `rustbalance_onion::rendezvous`, mostly on RustBalance's own circuit [`crate::engine`].
 
 mod directory;
 mod point;
@@ -60,10 +62,10 @@ pub enum CircuitError {
         /// arti's description of the error.
         problem: String,
     },
-    /// The relay did not answer in time.
+    /// The relay did not answer in time. The string names the awaited answer.
     #[error("no {0} in time")]
     NoAnswer(&'static str),
-    /// The circuit closed before the answer.
+    /// The circuit closed too early. The string names the step that was not reached.
     #[error("the circuit closed before {0}")]
     Closed(&'static str),
 }
@@ -75,12 +77,14 @@ impl From<CircuitLaunchError> for CircuitError {
 }
 
 impl CircuitError {
-    /// Returns a function that wraps arti's error from `action` in a [`CircuitError`].
+    /// Returns a function for `map_err` that turns arti's error into [`CircuitError::Failed`].
+    /// `action` names the step that has failed.
     pub fn after(action: &'static str) -> impl FnOnce(tor_circmgr::Error) -> CircuitError {
         move |error| CircuitError::Failed { action, error: Box::new(error) }
     }
 
-    /// Whether the cause is local or at the guard, so that the target relay was never contacted.
+    /// Whether the cause is on our side: in this process or at its guard. The target relay was then
+    /// never contacted.
     pub fn is_ours(&self) -> bool {
         let has_ended_at_guard = self.lacks_guard() || self.is_refused();
         has_ended_at_guard || self.is_braked() || matches!(self, CircuitError::Directory(_))
@@ -96,12 +100,13 @@ impl CircuitError {
         )
     }
 
-    /// Whether the request was throttled ("braked"), because too many requests wait.
+    /// Whether the request was throttled ("braked"), so that no build was started: no guard is
+    /// reachable, or too many requests already wait for the rate limit on new circuits.
     pub fn is_braked(&self) -> bool {
         matches!(self, CircuitError::Launch(error) if matches!(**error, CircuitLaunchError::Braked))
     }
 
-    /// Whether the guard has refused the circuit, so that no other relay has seen it.
+    /// Whether the guard has refused to create the circuit. No other relay has then seen it.
     pub fn is_refused(&self) -> bool {
         let CircuitError::Launch(error) = self else { return false };
         matches!(&**error, CircuitLaunchError::Circuit(error) if crate::load::is_refusal(error))

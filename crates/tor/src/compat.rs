@@ -1,5 +1,6 @@
-//! Released methods that the program no longer calls. They are here because a method must be
-//! defined in its type's crate.
+//! Methods that earlier releases of the library made public, and that RustBalance itself no longer
+//! calls. The other such names are in the top crate's `compat` module; these are here because Rust
+//! requires a method to be defined in the crate of its type.
 
 use tor_cell::relaycell::hs::est_intro::DosParams;
 use tor_cell::relaycell::msg::Introduce2;
@@ -11,9 +12,10 @@ use crate::stack::CircuitPool;
 use crate::turns::Purpose;
 
 impl CircuitPool {
-    /// Establish an introduction point at `relay` under `session_id`, once the rate limit allows a
-    /// circuit. `on_introduce` is called with each INTRODUCE2, on the circuit's core, and must not
-    /// block. `dos` is sent to relays that support it.
+    /// Wait until the rate limit allows a new circuit, build one to `relay`, and establish an
+    /// introduction point there. `session_id` is the point's authentication key. `on_introduce` is
+    /// called with each INTRODUCE2, on the circuit's core, and must not block. The rate limits in
+    /// `dos` are sent only if `relay` supports that extension.
     ///
     /// # Errors
     /// [`CircuitError`]; the circuit is closed then.
@@ -27,7 +29,8 @@ impl CircuitPool {
         self.establish_point_as(Purpose::Point, relay, session_id, dos, on_introduce).await
     }
 
-    /// [`Self::establish_point`], rate-limited as `purpose`.
+    /// Like [`Self::establish_point`], but `purpose` sets the circuit's priority while new circuits
+    /// are rate-limited.
     ///
     /// # Errors
     /// [`CircuitError`]; the circuit is closed then.
@@ -44,7 +47,7 @@ impl CircuitPool {
         circuit.establish(relay, session_id, dos, on_introduce).await
     }
 
-    /// [`Self::establish_point_as`] in single onion mode.
+    /// Like [`Self::establish_point_as`], but tries a circuit of one hop first (single onion mode).
     ///
     /// # Errors
     /// [`CircuitError`]; the circuit is closed then.

@@ -1,15 +1,17 @@
-//! arti's configuration: the `[arti]` tables of our file, checked, with our own defaults added.
+//! Builds arti's configuration from the `[arti]` tables of RustBalance's configuration file:
+//! [`ArtiSettings::check`] validates the tables, and adds RustBalance's defaults.
 //!
-//! Our defaults:
+//! These differ from arti's own defaults:
 //!
-//! * arti's state is in our state directory, so `storage.*` is refused.
+//! * arti's state is in RustBalance's state directory, so `storage.*` is refused.
 //! * Vanguards are `full` unless another mode is set: arti's `auto` means lite even for services.
-//! * No circuits are built preemptively, since there is no local client.
-//! * The attempts to get a directory are not limited.
-//! * arti learns no circuit timeout, which would make it give up guards under load.
+//! * No exit circuits are built preemptively, since there is no local client.
+//! * arti keeps trying to download a directory, however often that fails.
+//! * The circuit build timeout is fixed. With a learned one, arti would give up guards under load.
 //! * Directory authorities whose keys were withdrawn are left out.
 //!
-//! Keys that only arti's SOCKS client reads are accepted, and listed by `without_effect`.
+//! Keys that only arti's SOCKS client reads are accepted. `without_effect` returns a message for
+//! each of them.
 
 mod authorities;
 pub(crate) mod queues;
@@ -29,8 +31,8 @@ use tor_netdoc::types::policy::AddrPortPattern;
 
 use crate::limits;
 
-/// Keys and tables for streams to exits, which a service does not open.
-const WITHOUT_EFFECT: [&str; 4] = [
+/// The keys and tables that apply only to streams to exit relays, which a service never opens.
+const EXIT_STREAM_KEYS: [&str; 4] = [
     "stream_timeouts",
     "address_filter.allow_onion_addrs",
     "address_filter.allow_resolving_local_addrs",
@@ -40,7 +42,7 @@ const WITHOUT_EFFECT: [&str; 4] = [
 /// An error in the `[arti]` tables.
 #[derive(Debug, thiserror::Error)]
 pub enum ArtiSettingsError {
-    /// A key that only RustBalance sets.
+    /// The user has set a key that only RustBalance may set.
     #[error("[arti] {key}: RustBalance keeps this in its state_dir; remove the key")]
     Ours {
         /// The key below `[arti]`.
@@ -77,31 +79,32 @@ pub enum ArtiSettingsError {
 /// A checked arti configuration.
 #[derive(Clone, Debug)]
 pub struct ArtiSettings {
-    /// The configuration that all managers of the stack read.
+    /// The configuration that arti's link, guard, circuit and directory managers read.
     config: TorClientConfig,
-    /// Parameters that override the consensus's (testing networks).
+    /// Network parameters that override those of the consensus.
     override_net_params: NetParams<i32>,
-    /// Padding and proxy of links (`channel`).
+    /// The padding and the outbound proxy for links to relays (`channel`).
     channel: ChannelConfig,
     /// Whether circuits may end at private addresses (`address_filter.allow_local_addrs`).
     allows_local_addrs: bool,
     /// Addresses that guards may have (`path_rules.reachable_addrs`).
     reachable: Vec<AddrPortPattern>,
-    /// How much the queues of circuits and streams may hold (`system.memory`).
+    /// The memory quota for arti's queues of circuits and streams (`system.memory`).
     memory: tor_memquota::Config,
     /// Whether the user has set `system.memory`.
     memory_is_set: bool,
-    /// The limit in bytes from which [`ArtiSettings::bounded`] has computed `memory`.
-    queued_bytes_max: Option<u64>,
+    /// The queues' part of the process's memory budget, if [`ArtiSettings::bounded`] has computed
+    /// `memory` from it.
+    budget_bytes_max: Option<u64>,
     /// Whether another process may hold the lock on arti's state.
     shares_state: bool,
     /// The value of `system.memory.max`, if it is a number of bytes.
-    memory_bytes_max: Option<u64>,
+    configured_bytes_max: Option<u64>,
     /// Whether `channel.padding` is `reduced`.
     has_reduced_padding: bool,
-    /// Whether clients' circuits run on [`crate::engine`].
+    /// Whether clients' circuits run on RustBalance's own [`crate::engine`] instead of arti.
     has_native_circuits: bool,
-    /// Whether circuits of one hop may be built.
+    /// Whether single onion mode, which allows circuits of one hop, is switched on.
     is_single_onion: bool,
 }
 
@@ -123,7 +126,7 @@ impl ArtiSettings {
                 errors.push(ArtiSettingsError::Ours { key: key.to_owned() });
             }
         }
-        // arti would repeat the value in its error, with the password.
+        // Check the proxy's URL here, because arti's error would print it with its password.
         let proxy = value_at(tables, "channel.outbound_proxy").and_then(toml::Value::as_str);
         if proxy.is_some_and(|url| !url.trim().is_empty() && url.parse::<ProxyProtocol>().is_err())
         {
@@ -167,7 +170,7 @@ impl ArtiSettings {
         self.shares_state
     }
 
-    /// How much the queues of circuits and streams may hold.
+    /// Returns the memory quota for arti's queues of circuits and streams.
     pub fn memory(&self) -> &tor_memquota::Config {
         &self.memory
     }
@@ -179,39 +182,41 @@ impl ArtiSettings {
         if !self.memory_is_set
             && let Some(memory) = queues::quota(bytes, 0)
         {
-            (self.memory, self.queued_bytes_max) = (memory, Some(bytes));
+            (self.memory, self.budget_bytes_max) = (memory, Some(bytes));
         }
         self
     }
 
-    /// Returns the limit of [`Self::bounded`] in bytes, if it is in force.
-    pub(crate) fn queued_bytes_max(&self) -> Option<u64> {
-        self.queued_bytes_max
+    /// Returns the bytes that were passed to [`Self::bounded`], if that limit is in force.
+    pub(crate) fn budget_bytes_max(&self) -> Option<u64> {
+        self.budget_bytes_max
     }
 
-    /// Bytes that the queues of circuits may hold, if the user or the memory budget sets a limit.
+    /// Returns how many bytes the queues of circuits may hold: the limit from [`Self::bounded`], or
+    /// else the user's `system.memory.max`.
     pub(crate) fn data_bytes_max(&self) -> Option<u64> {
-        self.queued_bytes_max.or(self.memory_bytes_max)
+        self.budget_bytes_max.or(self.configured_bytes_max)
     }
 
     pub(crate) fn has_reduced_padding(&self) -> bool {
         self.has_reduced_padding
     }
 
-    /// Sets whether clients' circuits run on the circuit engine or on arti.
+    /// Sets whether clients' circuits run on RustBalance's own (*native*) circuit engine, or on
+    /// arti.
     #[doc(hidden)]
     #[must_use]
     pub fn with_native_circuits(self, has_native_circuits: bool) -> ArtiSettings {
         ArtiSettings { has_native_circuits, ..self }
     }
 
-    /// Whether clients' circuits are on the circuit engine.
+    /// Whether clients' circuits run on RustBalance's own circuit engine.
     #[doc(hidden)]
     pub fn has_native_circuits(&self) -> bool {
         self.has_native_circuits
     }
 
-    /// Switches single onion mode on or off. The mode needs the circuit engine.
+    /// Switches single onion mode on or off. It takes effect only with the native circuit engine.
     #[doc(hidden)]
     #[must_use]
     pub fn with_single_onion(self, is_single_onion: bool) -> ArtiSettings {
@@ -255,8 +260,10 @@ impl ArtiSettings {
 /// Returns a message for each key that arti accepts but that has no effect.
 #[doc(hidden)]
 pub fn without_effect(table: &toml::Table) -> impl Iterator<Item = String> {
-    let for_streams = WITHOUT_EFFECT.into_iter().filter(|key| value_at(table, key).is_some());
-    // arti ignores a parameter that it does not know, and has no list of those that it knows.
+    let exit_stream_keys =
+        EXIT_STREAM_KEYS.into_iter().filter(|key| value_at(table, key).is_some());
+    // arti ignores an unknown network parameter, and offers no list of the known ones. So a name
+    // counts as unknown if its lowest and its highest value give the same parameters.
     let params_with = |name: &str, value: i32| {
         let params: NetParams<i32> = [(name, value)].into_iter().collect();
         format!("{:?}", NetParameters::from_map(&params))
@@ -265,7 +272,7 @@ pub fn without_effect(table: &toml::Table) -> impl Iterator<Item = String> {
     let params = params.into_iter().flat_map(toml::Table::keys);
     let unknown =
         params.filter(move |name| params_with(name, i32::MIN) == params_with(name, i32::MAX));
-    for_streams
+    exit_stream_keys
         .map(|key| format!("{key} is for a Tor client's streams, and has no effect here"))
         .chain(unknown.map(|name| format!("override_net_params has {name:?}, which arti ignores")))
 }
@@ -279,16 +286,16 @@ fn value_at<'table>(table: &'table toml::Table, key: &str) -> Option<&'table tom
 
 /// Set `table[path] = value` unless the user has set it.
 fn put_default(table: &mut toml::Table, path: &[&str], value: toml::Value) {
-    let Some((key, above)) = path.split_last() else { return };
-    let mut place = table;
-    for step in above {
-        let below = place
+    let Some((key, parents)) = path.split_last() else { return };
+    let mut current = table;
+    for step in parents {
+        let child = current
             .entry((*step).to_owned())
             .or_insert_with(|| toml::Value::Table(toml::Table::new()));
-        let toml::Value::Table(below) = below else { return };
-        place = below;
+        let toml::Value::Table(child) = child else { return };
+        current = child;
     }
-    place.entry((*key).to_owned()).or_insert(value);
+    current.entry((*key).to_owned()).or_insert(value);
 }
 
 fn put_defaults(table: &mut toml::Table, state_dir: &Path) {
@@ -302,18 +309,19 @@ fn put_defaults(table: &mut toml::Table, state_dir: &Path) {
     put_default(table, &["storage", "state_dir"], literal(&arti_dir.join("state")));
     put_default(table, &["storage", "cache_dir"], literal(&arti_dir.join("cache")));
     put_default(table, &["vanguards", "mode"], "full".into());
-    // Without a network the process waits, so attempts are not limited.
+    // While the network is down the process should wait, so allow practically unlimited attempts.
     let attempts = i64::from(limits::DIRECTORY_ATTEMPTS_MAX).into();
     put_default(table, &["download_schedule", "retry_bootstrap", "attempts"], attempts);
     // No local client asks for exits: build no circuits in advance.
     put_default(table, &["preemptive_circuits", "disable_at_threshold"], 0.into());
     let no_ports = toml::Value::Array(Vec::new());
     put_default(table, &["preemptive_circuits", "initial_predicted_ports"], no_ports);
-    // Callers have their own timeouts, which do not count against a guard: see `super::guards`.
+    // Use a long, fixed circuit build timeout (`cbt`), because arti blames the guard when it
+    // expires. Code that requests a circuit has its own timeout. See `super::guards`.
     let timeout = i64::try_from(limits::GUARD_ANSWER_MS_MAX).unwrap_or(i64::MAX);
     put_default(table, &["override_net_params", "cbtdisabled"], 1.into());
     put_default(table, &["override_net_params", "cbtinitialtimeout"], timeout.into());
-    // arti takes a list of authorities only together with one of fallback directories.
+    // arti accepts a list of authorities only if a list of fallback directories is set too.
     if value_at(table, "tor_network.authorities.v3idents").is_none() {
         put_default(table, &["tor_network", "authorities", "v3idents"], authorities::identities());
         put_default(table, &["tor_network", "fallback_caches"], authorities::fallback_caches());
@@ -360,26 +368,27 @@ fn resolve(table: &toml::Table) -> Result<ArtiSettings, Vec<ArtiSettingsError>> 
         reachable,
         memory,
         memory_is_set,
-        queued_bytes_max: None,
+        budget_bytes_max: None,
         shares_state: false,
-        memory_bytes_max: memory_max.map(|bytes| bytes.as_usize() as u64),
+        configured_bytes_max: memory_max.map(|bytes| bytes.as_usize() as u64),
         has_reduced_padding: padding == Some("reduced"),
         has_native_circuits: false,
         is_single_onion: false,
     })
 }
 
-/// Returns the quota of `system.memory`, and whether the user has set it. arti checks this table
-/// but does not expose it. The default is C tor's `MaxMemInQueues` for this machine.
+/// Returns the quota of `system.memory`, and whether the user has set it. The default is C tor's
+/// `MaxMemInQueues` for this machine. The table is parsed again here, because arti checks it but
+/// does not expose the result.
 fn queue_memory(table: &toml::Table) -> Result<(tor_memquota::Config, bool), ArtiSettingsError> {
     let refused = |problem| ArtiSettingsError::Refused { problem };
-    let written = value_at(table, "system.memory");
-    let builder = match written {
+    let configured = value_at(table, "system.memory");
+    let builder = match configured {
         Some(memory) => memory.clone().try_into().map_err(|error| refused(error.to_string()))?,
         None => tor_memquota::ConfigBuilder::default(),
     };
     let memory = builder.build().map_err(|error| refused(report(&error)))?;
-    Ok((memory, written.is_some()))
+    Ok((memory, configured.is_some()))
 }
 
 /// Returns the user's `path_rules.reachable_addrs`, which arti checks but does not expose.

@@ -1,9 +1,11 @@
-//! Direct links, for single onion mode: links to the relays at which circuits of one hop end.
+//! Opens the *direct links* of single onion mode, and limits their number. In that mode a circuit
+//! has one hop, so its link goes straight to the rendezvous or introduction point, not to a guard.
 //!
-//! arti's link manager opens and verifies these links, so there is only one to each relay. It
-//! closes a link that has had no circuit for 180 to 270 s. The core that first requests a link owns
-//! it. Clients choose these relays, so no such link counts as a guard's or is used to measure clock
-//! skew. As in C tor, circuits of one hop do not cause a link to be padded.
+//! arti's link manager opens and verifies these links, so there is only one to each relay. The
+//! manager closes a link that has had no circuit for 180 to 270 s. The core that first requests a
+//! link owns it. Because clients choose these relays, a direct link is never treated as a link to a
+//! guard, and is not used to measure clock skew. As in C tor, circuits of one hop do not cause a
+//! link to be padded.
 
 mod keepalive;
 
@@ -27,23 +29,25 @@ use tor_proto::client::circuit::{PendingClientTunnel, TimeoutEstimator};
 use self::keepalive::Keepalives;
 use crate::limits;
 
-/// A fixed timeout for circuits that arti's manager does not build: their callers have deadlines.
-pub(crate) struct NoTimeouts;
+/// A timeout estimator that always returns the same value. arti requires an estimator for each
+/// circuit that is created outside its circuit manager; our callers apply their own deadlines.
+pub(crate) struct FixedTimeout;
 
-impl TimeoutEstimator for NoTimeouts {
+impl TimeoutEstimator for FixedTimeout {
     fn circuit_build_timeout(&self, _: usize) -> Duration {
         Duration::from_millis(limits::GUARD_ANSWER_MS_MAX)
     }
 }
 
 pub(crate) struct DirectLinks {
-    /// The stack's link manager.
+    /// arti's link manager, which also opens the links to guards.
     manager: Arc<ChanMgr<CoreRuntime>>,
     /// Addresses that may be dialled.
     reachable: Vec<AddrPortPattern>,
-    /// The maximum number of direct links: backends and state files need file descriptors too.
+    /// The maximum number of direct links. They may use at most a quarter of the process's file
+    /// descriptors, because backends and state files need some too.
     links_max: usize,
-    /// The direct links. Locked only to add a link, never to use an open one.
+    /// The links that count towards `links_max`. Locked only to add a link, never to use one.
     open: Mutex<Vec<Weak<Channel>>>,
     keepalives: Keepalives,
 }
@@ -53,9 +57,9 @@ impl DirectLinks {
         manager: Arc<ChanMgr<CoreRuntime>>,
         reachable: Vec<AddrPortPattern>,
     ) -> DirectLinks {
-        let files = getrlimit(Resource::RLIMIT_NOFILE).map_or(u64::MAX, |(soft, _)| soft);
+        let fd_limit = getrlimit(Resource::RLIMIT_NOFILE).map_or(u64::MAX, |(soft, _)| soft);
         let links_max =
-            usize::try_from(files / 4).unwrap_or(usize::MAX).min(limits::DIRECT_LINKS_MAX);
+            usize::try_from(fd_limit / 4).unwrap_or(usize::MAX).min(limits::DIRECT_LINKS_MAX);
         DirectLinks {
             manager,
             reachable,
@@ -65,7 +69,7 @@ impl DirectLinks {
         }
     }
 
-    /// Count the direct links inherited in an upgrade towards the limit.
+    /// Count towards `links_max` the direct links that the old process handed over in an upgrade.
     pub(crate) fn count_inherited(&self, links: &[Weak<Channel>]) {
         self.open.lock().unwrap_or_else(PoisonError::into_inner).extend_from_slice(links);
     }
@@ -77,7 +81,8 @@ impl DirectLinks {
         let may_dial =
             |address: &_| self.reachable.iter().any(|pattern| pattern.matches_sockaddr(address));
         target.chan_method_mut().retain_addrs(may_dial).ok()?;
-        // The usage decides only whether arti pads the link.
+        // The usage decides only whether arti pads the link, and `Dir` means no padding.
+        // `as_direct` makes the calling core the owner of a new link.
         let open = as_direct(self.manager.get_or_launch(&target, ChannelUsage::Dir));
         let opened = open.await.inspect_err(|error| tracing::debug!("no direct link: {error}"));
         let (channel, provenance) = opened.ok()?;
@@ -88,11 +93,12 @@ impl DirectLinks {
         Some(channel)
     }
 
-    /// Count a new link. At the limit, close the link that has been idle longest; returns `false`
-    /// if no link is idle.
+    /// Add a new link to `open`. If `links_max` is reached, first close the link that has been idle
+    /// longest. Returns `false`, and does not add the link, if none is idle.
     fn admit(&self, channel: &Arc<Channel>) -> bool {
         let mut open = self.open.lock().unwrap_or_else(PoisonError::into_inner);
-        // arti reports `NewlyCreated` to every caller that has waited for the link.
+        // The link may be listed already: arti reports `NewlyCreated` to every caller that has
+        // waited for it.
         if open.iter().rev().any(|link| std::ptr::eq(link.as_ptr(), Arc::as_ptr(channel))) {
             return true;
         }
@@ -100,19 +106,20 @@ impl DirectLinks {
             open.retain(|link| link.upgrade().is_some_and(|link| !link.is_closing()));
         }
         if open.len() >= self.links_max {
-            let idle =
-                |(at, link): (_, &Weak<Channel>)| Some((link.upgrade()?.duration_unused()?, at));
-            let Some((_, at)) = open.iter().enumerate().filter_map(idle).max() else {
+            let idle_time = |(index, link): (_, &Weak<Channel>)| {
+                Some((link.upgrade()?.duration_unused()?, index))
+            };
+            let Some((_, index)) = open.iter().enumerate().filter_map(idle_time).max() else {
                 return false;
             };
-            open.swap_remove(at).upgrade().inspect(|oldest| oldest.terminate());
+            open.swap_remove(index).upgrade().inspect(|oldest| oldest.terminate());
         }
         open.push(Arc::downgrade(channel));
         true
     }
 
     /// Send keepalives on `channel` until `closed` resolves, so that the relay keeps an idle
-    /// one-hop circuit open.
+    /// one-hop circuit open. Returns `None` if the consensus's circuit parameters are invalid.
     pub(crate) fn keep_alive(
         &self,
         netdir: &NetDir,
@@ -120,13 +127,17 @@ impl DirectLinks {
         closed: impl Future<Output = ()> + Send + 'static,
     ) -> Option<()> {
         let params = exit_circparams_from_netparams(netdir.params()).ok()?;
-        runtime::spawn(self.keepalives.until(closed, Arc::clone(channel), params));
+        runtime::spawn(self.keepalives.send_until(closed, Arc::clone(channel), params));
         Some(())
     }
 
     /// Build an arti circuit with this relay as its only hop, on the calling core. A [`keepalive`]
     /// task stops the relay from closing the circuit while it is idle.
-    pub(crate) async fn tunnel(&self, netdir: &NetDir, relay: &Relay<'_>) -> Option<ClientTunnel> {
+    pub(crate) async fn one_hop_tunnel(
+        &self,
+        netdir: &NetDir,
+        relay: &Relay<'_>,
+    ) -> Option<ClientTunnel> {
         let params = exit_circparams_from_netparams(netdir.params()).ok()?;
         let channel = self.channel(relay).await?;
         let pending = pending_tunnel(&channel).await?;
@@ -137,9 +148,10 @@ impl DirectLinks {
     }
 }
 
-/// Returns a circuit without a hop, whose reactor runs on the calling core.
+/// Allocates an arti circuit on `channel`, and spawns its reactor on the calling core. No CREATE is
+/// sent yet.
 async fn pending_tunnel(channel: &Arc<Channel>) -> Option<PendingClientTunnel> {
-    let (pending, reactor) = channel.new_tunnel(Arc::new(NoTimeouts)).await.ok()?;
+    let (pending, reactor) = channel.new_tunnel(Arc::new(FixedTimeout)).await.ok()?;
     runtime::spawn(Box::pin(reactor.run()).map(drop));
     Some(pending)
 }

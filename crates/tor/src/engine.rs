@@ -1,15 +1,17 @@
-//! The driver of the circuit engine (`rustbalance_circuit`): rendezvous and introduction circuits
-//! on the links and guards of a stack, without tor-proto's reactors.
+//! Runs RustBalance's own circuit engine, `rustbalance_circuit`, which does no I/O itself. The
+//! engine carries rendezvous and introduction circuits in place of tor-proto's reactors. It uses
+//! the links and guards of a *stack*: one set of arti's link, guard and circuit managers.
+//!
+//! A *stem* is a circuit that is built up to the hop before its rendezvous or introduction point.
 //!
 //! | type | one for each | job |
 //! |---|---|---|
 //! | `StackPaths` | stack | has the guards, vanguards and middle relays to choose from |
-//! | [`CoreEngine`] | data core | builds stems, and extends them to circuits |
-//! | `EngineDriver` | data core | runs the `Engine`, and moves cells between it and the links |
-//! | [`NativeCircuit`], [`NativeStream`] | circuit, stream | the handles that other tasks use |
+//! | [`CoreEngine`] | data core | builds stems, and extends them to their last hop |
+//! | `EngineDriver` | data core | runs the engine, and moves cells between it and the links |
+//! | [`NativeCircuit`], [`NativeStream`] | circuit, stream | are the handles that other tasks use |
 //!
-//! A stem is a circuit up to the hop before its rendezvous or introduction point. This module is
-//! not part of the library's interface.
+//! This module is not part of the library's public interface.
 
 mod build;
 mod circuit;

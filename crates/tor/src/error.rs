@@ -1,4 +1,5 @@
-//! The error of a Tor stack, which its directory, managers and engine all return.
+//! The error type for creating and starting a Tor stack: arti's link, guard and circuit managers,
+//! the Tor directory, and the circuit engine.
 
 use std::path::PathBuf;
 
@@ -10,7 +11,7 @@ pub enum StackError {
     /// arti's state below the state directory cannot be used.
     #[error("cannot use the Tor state in {path}: {problem}")]
     State {
-        /// The directory.
+        /// The path of arti's state directory.
         path: PathBuf,
         /// arti's error message.
         problem: String,
@@ -18,10 +19,10 @@ pub enum StackError {
     /// Another process holds the lock on arti's state.
     #[error("another process uses the Tor state in {path}")]
     Locked {
-        /// The directory.
+        /// The path of arti's state directory.
         path: PathBuf,
     },
-    /// A manager could not be made.
+    /// A step of setting up the stack has failed, such as starting one of arti's managers.
     #[error("cannot {action}: {problem}")]
     Manager {
         /// The action that failed.
@@ -29,7 +30,7 @@ pub enum StackError {
         /// arti's error message.
         problem: String,
     },
-    /// The directory cannot be fetched at all.
+    /// The Tor directory cannot be fetched, for a reason that retrying would not fix.
     #[error("cannot get a Tor directory: {problem}")]
     Bootstrap {
         /// arti's error message.

@@ -1,23 +1,27 @@
 //! Stops arti from giving up a guard that is still reachable.
 //!
-//! arti marks a guard unreachable when a CREATE gets no CREATED, and then dials another one.
-//! Clients can cause that by load, and repeat it until the guard is a relay of theirs.
+//! arti marks a guard unreachable when a CREATE gets no CREATED, and then dials another guard.
+//! Clients can cause that by overloading the service, and can repeat it until arti picks a relay
+//! that they run.
 //!
-//! | if the CREATE | arti marks the guard unreachable | this module |
+//! | what happens to a CREATE | when arti marks the guard unreachable | this module |
 //! |---|---|---|
-//! | is answered late, or never | after a learned time, about 1 s | undoes that |
-//! | is answered with DESTROY | at once | undoes that |
-//! | is lost with its link | at once | undoes that |
-//! | cannot be sent: no link opens | at once | accepts that |
+//! | it is answered late, or never | after a learned timeout, about 1 s | undoes the mark |
+//! | it is answered with DESTROY | at once | undoes the mark |
+//! | its link closes | at once | undoes the mark |
+//! | no link opens to send it on | at once | leaves the mark |
 //!
-//! A *verdict* is arti's decision that a guard is unreachable; arti makes them all in one task.
-//! While verdicts would be wrong, each poll of that task is followed by
-//! `mark_all_guards_retriable`, and no task that chooses guards runs in between. That call resets
-//! all guards, so a guard that is really down is dialled again. Once that dial has failed, verdicts
-//! are not undone for [`crate::limits::GUARD_DOWN_MS`], so that another guard takes its place.
+//! arti sets all these *marks* in one task of its guard manager. Whenever a mark would be wrong,
+//! [`GuardSupervisor`] calls `mark_all_guards_retriable` right after each poll of that task. A lock
+//! keeps other tasks from choosing a guard between the poll and the call.
 //!
-//! A link that has fallen silent is closed, so a relay that hangs is tested by the next connection
-//! attempt. While no link to a primary guard is open, requests for circuits wait for a [`probe`].
+//! The call clears the marks of all guards, so a guard that is really down is dialled again. Once
+//! that dial has failed, marks are left in place for 30 s (the runtime's `GUARD_DOWN_MS`), so that
+//! another guard takes the failed guard's place.
+//!
+//! This module also closes a link on which the relay has stopped answering. The next attempt to
+//! connect then shows whether the relay is down. While no link to a primary guard is open, requests
+//! for circuits wait until a [`probe`] has found a reachable guard.
 
 mod pool_task_directory;
 mod probe;
@@ -31,7 +35,7 @@ use std::time::{Duration, Instant};
 
 use futures::task::FutureObj;
 use rustbalance_link::CoreRuntime;
-use rustbalance_runtime::core::link_ends;
+use rustbalance_runtime::core::ended_links;
 use rustbalance_runtime::first_hop::{FirstHop, RelayIdentity};
 use rustbalance_runtime::{self as runtime, open_links};
 use tokio::sync::{Mutex, watch};
@@ -46,32 +50,36 @@ use self::probe::Reachability;
 pub(crate) use self::probe::{GuardAccess, is_primary};
 use crate::limits;
 
-/// Returns the state of the relay on each of a stack's open links, except for direct links.
+/// Returns, for each open link of a stack, how its relay has answered our CREATEs. Skips the direct
+/// links of single onion mode, which do not lead to guards.
 pub(crate) fn first_hops(stack: u16) -> impl Iterator<Item = FirstHop> {
     let links = open_links().into_iter();
     links.filter(move |link| link.stack == stack && !link.is_direct()).map(|link| link.first_hop())
 }
 
-/// arti's guard manager, with its wrong verdicts undone.
+/// Wraps arti's guard manager, and undoes its wrong marks of guards as unreachable.
 pub(crate) struct GuardSupervisor {
     pub(crate) manager: GuardMgr<CoreRuntime>,
-    /// The directory, once there is one: it has the addresses of relays.
+    /// The Tor directory, which has the addresses of relays. Set when the stack's tasks start.
     pub(crate) directory: OnceLock<Weak<dyn NetDirProvider>>,
     links: Arc<ChanMgr<CoreRuntime>>,
     stack: u16,
-    /// Written by the probe, and by the request that starts it; read by all requests.
+    /// Whether a guard can be reached. Written by the probe and by the request that starts the
+    /// probe; read by all requests for circuits.
     reachability: watch::Sender<Reachability>,
-    /// Set by the probe while the network may be down: all verdicts are undone then.
+    /// Set by the probe while our own network may be down. All marks are undone meanwhile.
     is_network_in_doubt: AtomicBool,
-    /// Held by the single arti circuit build that may run while no primary guard is reachable.
+    /// While no primary guard is reachable, arti may build only one circuit at a time. That build
+    /// holds this lock.
     single_build: Mutex<()>,
-    /// Read-locked during each poll that may choose a guard; write-locked while a verdict is made
-    /// and undone.
-    choice: RwLock<()>,
+    /// Read-locked during each poll of a future that may choose a guard. Write-locked from before
+    /// arti sets a wrong mark until the mark is undone.
+    choice_lock: RwLock<()>,
 }
 
 impl GuardSupervisor {
-    /// Spawn the `tasks` of a stack's new guard `manager` on the calling core.
+    /// Wrap the new guard `manager` of a stack, and spawn the manager's background `tasks` on the
+    /// calling core.
     pub(crate) fn start(
         manager: GuardMgr<CoreRuntime>,
         tasks: Vec<FutureObj<'static, ()>>,
@@ -86,32 +94,32 @@ impl GuardSupervisor {
             reachability: watch::Sender::new(Reachability::Unknown),
             is_network_in_doubt: AtomicBool::new(false),
             single_build: Mutex::new(()),
-            choice: RwLock::new(()),
+            choice_lock: RwLock::new(()),
         });
         for mut task in tasks {
             // The tasks end with the manager, so they must not keep it alive.
             let guards = Arc::downgrade(&guards);
             runtime::spawn(poll_fn(move |cx| match guards.upgrade() {
-                Some(guards) => guards.undoing_verdicts(|| Pin::new(&mut task).poll(cx)),
+                Some(guards) => guards.poll_and_undo_marks(|| Pin::new(&mut task).poll(cx)),
                 None => Pin::new(&mut task).poll(cx),
             }));
         }
         guards
     }
 
-    /// Run a future that may choose guards. Each poll holds the `choice` lock, so the future never
-    /// sees a verdict that is about to be undone.
-    pub(crate) async fn choosing<F: Future>(&self, future: F) -> F::Output {
+    /// Run a future that may choose guards. Each poll holds `choice_lock`, so the future never sees
+    /// a mark that is about to be undone.
+    pub(crate) async fn with_choice_lock<F: Future>(&self, future: F) -> F::Output {
         let mut future = pin!(future);
         poll_fn(|cx| {
-            let _choice = self.choice.read().unwrap_or_else(PoisonError::into_inner);
+            let _choice = self.choice_lock.read().unwrap_or_else(PoisonError::into_inner);
             future.as_mut().poll(cx)
         })
         .await
     }
 
-    /// Close the links whose relay has sent nothing for a minute after a CREATE. The kernel of a
-    /// relay that hangs keeps such a link open.
+    /// Close the links whose relay has sent nothing for a minute after a CREATE. If a relay's
+    /// process hangs, its kernel keeps the connection open, so the link would not close by itself.
     pub(crate) async fn close_silent_links(&self, netdir: &NetDir) {
         let silent = first_hops(self.stack).filter(|hop| hop.is_silent(runtime::time::now()));
         let silent = silent.filter_map(|hop| netdir.by_id(&Ed25519Identity::new(hop.relay?)));
@@ -130,35 +138,37 @@ impl GuardSupervisor {
 
     /// Whether a link to a guard has closed shortly before `at`, or since.
     pub(crate) fn has_lost_link_around(&self, at: Instant) -> bool {
-        link_ends(self.stack).has_closed_around(at)
+        ended_links(self.stack).has_closed_around(at)
     }
 
     fn netdir(&self, timeliness: Timeliness) -> Option<Arc<NetDir>> {
         self.directory.get()?.upgrade()?.netdir(timeliness).ok()
     }
 
-    /// Whether the directory lists this address for a relay.
+    /// Whether the directory lists `address` for `relay`; `None` if there is no directory, or it
+    /// does not list the relay.
     fn has_address(&self, relay: &RelayIdentity, address: SocketAddr) -> Option<bool> {
         let netdir = self.netdir(Timeliness::Unchecked)?;
-        Some(netdir.by_id(&Ed25519Identity::new(*relay))?.addrs().any(|own| own == address))
+        Some(netdir.by_id(&Ed25519Identity::new(*relay))?.addrs().any(|listed| listed == address))
     }
 
-    /// Call `poll`, which polls a task of the guard manager, and undo that task's verdicts if they
-    /// are wrong.
-    fn undoing_verdicts<T>(&self, poll: impl FnOnce() -> T) -> T {
-        let are_wrong = || {
+    /// Call `poll`, which polls a task of the guard manager. Then undo the marks that the task has
+    /// set, if they are wrong.
+    fn poll_and_undo_marks<T>(&self, poll: impl FnOnce() -> T) -> T {
+        let are_marks_wrong = || {
             if self.is_network_in_doubt.load(Ordering::Relaxed) {
                 return true;
             }
             let open: Vec<FirstHop> = first_hops(self.stack).collect();
             let has_address = |relay: &_, address| self.has_address(relay, address) == Some(true);
-            link_ends(self.stack).should_undo_failures(&open, has_address, runtime::time::now())
+            ended_links(self.stack).should_undo_failures(&open, has_address, runtime::time::now())
         };
-        let lock = || self.choice.write().unwrap_or_else(PoisonError::into_inner);
-        let _choice = are_wrong().then(lock);
+        let lock = || self.choice_lock.write().unwrap_or_else(PoisonError::into_inner);
+        let _choice = are_marks_wrong().then(lock);
         let polled = poll();
-        // A link may have closed during the poll: its verdict is undone too, without the lock.
-        if are_wrong() {
+        // Check again, because a link may have closed during the poll. The resulting mark is undone
+        // too, even though the lock was not taken.
+        if are_marks_wrong() {
             self.manager.mark_all_guards_retriable();
         }
         polled

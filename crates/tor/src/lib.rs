@@ -1,10 +1,13 @@
-//! The Tor stack: directory, guards and vanguards, links, circuit pools, and arti's configuration.
+//! Connects to the Tor network. A *stack* ([`TorStack`]) is arti's link, guard and circuit managers
+//! with a directory. This crate also has the circuit pools, the vanguards and arti's configuration.
 //!
-//! `rustbalance_node` builds the first stack on the control core; by default every core of the
-//! process shares it: one guard set, one vanguard set, one link to a guard. Further stacks, if
-//! configured, are built on data cores ([`stack`]). `rustbalance_onion` asks for circuits
-//! ([`circuits`]), and gets clients' circuits from the circuit [`engine`]. Nothing here depends on
-//! our onion services.
+//! `rustbalance_node` builds the first stack on the control core. By default every core of the
+//! process shares that stack, so the process has one guard set, one vanguard set, and one link to
+//! each guard. Further stacks, if configured, are built on data cores ([`stack`]).
+//!
+//! `rustbalance_onion` gets its circuits to introduction points and HSDirs from [`circuits`], and
+//! its rendezvous circuits from the circuit [`engine`]. Nothing here depends on the code of our
+//! onion services.
 
 mod advance_builds;
 pub mod circuits;

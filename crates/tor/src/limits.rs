@@ -1,54 +1,68 @@
-//! The bounds of this crate, and the relations between them.
+//! The limits and timeouts of this crate, and compile-time checks of the relations between them.
+//!
+//! * A *stack* is arti's link, guard and circuit managers with a directory.
+//! * A *stem* is a circuit up to the hop before its rendezvous or introduction point. Each data
+//!   core's circuit engine builds stems in advance.
+//! * A *turn* is the permission to start one circuit. While circuits are rate-limited, requests
+//!   wait in queues for their turns.
+//! * In an *upgrade* a new process takes over from the old one. For a while both use the same
+//!   guards, and so must share the guards' rate limit.
 
 pub(crate) use rustbalance_runtime::limits::*;
 pub(crate) use rustbalance_types::limits::*;
 
 pub(crate) mod guards;
 
-/// Direct links of a stack in single onion mode. At the limit the link that has been idle longest
-/// closes; if none is idle, the client gets a three-hop circuit.
+/// The most links that a stack in single onion mode opens directly to rendezvous and introduction
+/// points. At the limit, the link that has been idle longest is closed. If none is idle, the client
+/// gets a three-hop circuit.
 pub(crate) const DIRECT_LINKS_MAX: usize = 5000;
 
-/// How long the one-hop build to an introduction point may take, before three hops are built.
+/// Timeout for building a one-hop circuit to an introduction point. After it, a three-hop circuit
+/// is built instead.
 pub(crate) const DIRECT_POINT_MS_MAX: u64 = 10_000;
 
-/// A relay closes an idle circuit of one hop once it has sent no cell on the link for this time
-/// (`IDLE_ONE_HOP_CIRC_TIMEOUT` of C tor).
+/// A relay closes an idle one-hop circuit when the relay has sent no cell on the circuit's link for
+/// this long (`IDLE_ONE_HOP_CIRC_TIMEOUT` of C tor).
 const RELAY_IDLE_ONE_HOP_SECONDS: u64 = 60;
 
-/// Time between two keepalives on a link with introduction points of one hop.
+/// Time between two keepalives on a link that carries one-hop circuits to introduction points.
 pub(crate) const DIRECT_KEEPALIVE_SECONDS: u64 = 20;
 
-// One keepalive may fail.
+// The circuit must survive one failed keepalive.
 const _: () = assert!(2 * DIRECT_KEEPALIVE_SECONDS < RELAY_IDLE_ONE_HOP_SECONDS);
 
-/// Bytes in the buffers of all engines together, if no memory limit is set.
+/// The most bytes that all circuit engines together may buffer, if no memory limit is set.
 pub(crate) const ENGINE_MEMORY_BYTES_DEFAULT: u64 = 1 << 30;
 
 /// A core counts as busy, and hands new clients to other cores, once its engine holds more than its
 /// memory limit divided by this number.
 pub(crate) const BUSY_MEMORY_DIVISOR: usize = 4;
 
-/// Stems that a core has ready without any client.
+/// The number of stems that a core keeps ready even if no client arrives.
 pub(crate) const STEMS_MIN: usize = 2;
 
-/// Stems that a core builds in advance at most; further clients wait for a whole build.
+/// The most stems that a core keeps ready. A client that finds none waits for a whole circuit to be
+/// built.
 pub(crate) const STEMS_MAX: usize = 128;
 
-/// A core refills its stems only once a quarter of them, or this many, are missing: builds that
-/// start together share writes and wake-ups.
-pub(crate) const STEMS_TOGETHER_MAX: usize = 16;
+/// A core builds new stems only once a quarter of its stems are missing, or this many if that is
+/// fewer. Builds that start together share writes and wake-ups.
+pub(crate) const STEM_REFILL_THRESHOLD_MAX: usize = 16;
 
-/// Stems that a core builds at a time; at the limit a rendezvous starts no build.
+/// The most stems that a core builds at a time. At the limit, a rendezvous that finds no stem
+/// fails.
 pub(crate) const STEMS_BUILDING_MAX: usize = 2048;
 
-/// After a burst of clients, the demand for stems falls by a factor of e in this time.
+/// After a burst of clients, the number of stems that a core keeps ready falls by a factor of e in
+/// this time.
 pub(crate) const STEM_PEAK_SECONDS: f64 = 300.0;
 
-/// A surplus stem closes at this age.
-pub(crate) const STEM_SPARE_SECONDS: u64 = 120;
+/// If a core has more stems ready than it needs, it closes the surplus ones at this age.
+pub(crate) const STEM_SURPLUS_SECONDS: u64 = 120;
 
-/// Any stem closes at a random age in this range, since its vanguards may have been replaced.
+/// An unused stem is closed at a random age in this range, because its vanguards may have been
+/// replaced by then.
 pub(crate) const STEM_AGE_SECONDS: std::ops::Range<u64> = 1800..3600;
 
 /// Minimum and maximum time from one check of a core's stems to the next.
@@ -60,83 +74,93 @@ pub(crate) const VANGUARD_FAILURES_MAX: u32 = 3;
 /// How long a failing vanguard is skipped.
 pub(crate) const VANGUARD_SKIPPED_SECONDS: u64 = 60;
 
-/// Circuits that arti builds at a time in one process; at the limit a rendezvous starts no build.
-/// arti continues each build for up to `GUARD_ANSWER_MS_MAX` after its client has left, and each
-/// takes 42 kB. At 100 kB/s a link sends all their CREATEs in a third of that time.
+/// The most circuits that arti builds at a time in one process; at the limit a rendezvous starts no
+/// build. A limit is needed because each build takes 42 kB, and arti continues it for up to
+/// `GUARD_ANSWER_MS_MAX` after its client has left. A link of 100 kB/s can send this many CREATEs
+/// in a third of that time.
 pub(crate) const CIRCUIT_BUILDS_MAX: usize = 4096;
 
-/// The circuit to an introduction point is given up after this time: a relay on its path is silent.
+/// Timeout for building the circuit to an introduction point. A build that takes longer has a
+/// silent relay on its path.
 pub(crate) const POINT_BUILD_MS_MAX: u64 = 15_000;
 
-/// Introduction points that may wait for a turn, the permission to start a circuit (`turns`).
+/// The most introduction points that may wait for a turn (the permission to start a circuit).
 pub const POINT_TURNS_MAX: usize = 8192;
 
-/// Uploads and polls of HSDirs that wait for their turn: as many as all services start at once.
+/// The most descriptor uploads that may wait for a turn, and separately the most polls of HSDirs.
+/// It is large enough for all that the services can start at once.
 pub const DESCRIPTOR_TURNS_MAX: usize = 2 * UPLOADS_AT_ONCE_MAX * SERVICES_MAX;
 
-/// Minimum time between the starts of two uploads, or of two polls, of all services together.
-/// Hundreds of circuits that begin together delay each other, and clients' circuits.
+/// Minimum time between the starts of two descriptor uploads, across all services; the same holds
+/// for two polls of HSDirs. Without it, hundreds of circuits would begin together, and would delay
+/// each other and clients' circuits.
 pub const DESCRIPTOR_TURNS_APART_MS: u64 = 2;
 
-/// Polls (of HSDirs, and of other instances' points) wait behind all other requests, but one poll
-/// is served after this many turns.
+/// Polls (of HSDirs, and of other instances' introduction points) have the lowest priority. So that
+/// they do not starve, one poll gets a turn after this many turns have gone to other requests.
 pub const TURNS_PER_POLL: u32 = 8;
 
-/// While more than this many uploads wait in an upgrade, uploads precede all clients. So clients
-/// delay the upgrade by at most this many turns.
-pub(crate) const UPLOADS_BESIDE_CLIENTS_MAX: usize = 64;
+/// In an upgrade, clients and descriptor uploads get turns alternately, but only while at most this
+/// many uploads wait. With more, the uploads go first. So clients delay the upgrade by at most this
+/// many turns.
+pub(crate) const UPLOADS_YIELDING_TO_CLIENTS_MAX: usize = 64;
 
-/// Rendezvous that may wait for their turn; at the limit the oldest is dropped.
+/// The most rendezvous requests that may wait for a turn; at the limit the oldest is dropped.
 pub const RENDEZVOUS_TURNS_MAX: usize = 40;
 
-/// Circuits that a guard accepts each second for an address with two links or more
-/// (`DoSCircuitCreationRate` of the public network; arti does not expose the consensus's value).
+/// Circuits per second that a guard accepts from an IP address that has two or more links to it.
+/// This is `DoSCircuitCreationRate` of the public network; it is a constant because arti does not
+/// expose the consensus's value.
 pub const GUARD_CREATES_PER_SECOND: u64 = 2;
 
 /// Circuits that a guard accepts in a burst (`DoSCircuitCreationBurst` of the public network).
 pub const GUARD_CREATES_BURST: u64 = 60;
 
-/// The part of the burst that both processes of an upgrade leave unused: for circuits that were
-/// already being built, and for circuits that arti builds on its own.
+/// The part of [`GUARD_CREATES_BURST`] that both processes of an upgrade leave unused. It covers
+/// circuits that were already being built, and circuits that arti builds on its own.
 pub const GUARD_CREATES_RESERVE: u64 = 10;
 
 /// Pause between two circuits of the old process of an upgrade, while it still gets new clients.
 pub const SHARE_PAUSE_MS_OLD: u64 = 850;
 
-/// Pause between two circuits of the new process, while it builds circuits for its points, its
-/// uploads and its first clients.
+/// Pause between two circuits of the new process of an upgrade, while it builds circuits for its
+/// introduction points, its uploads and its first clients.
 pub const SHARE_PAUSE_MS_NEW: u64 = 1_400;
 
-/// Pause between two circuits of the process that gets all new clients while the other drains.
+/// Pause between two circuits of the process that gets all new clients at the end of an upgrade,
+/// while the other process drains.
 pub const SHARE_PAUSE_MS_SERVING: u64 = 700;
 
-/// Pause between two circuits of the process that drains.
+/// Pause between two circuits of the process that drains at the end of an upgrade.
 pub const SHARE_PAUSE_MS_LEAVING: u64 = 3_000;
 
 /// While there is no directory, a download is retried at least this often. On its own arti waits
 /// longer before it retries a relay that has failed: 150 s and more.
 pub const NETWORK_RETRY_SECONDS: u64 = 30;
 
-/// How often to check whether a directory has become timely: the system time may have been changed.
+/// How often to check whether an untimely directory (expired, or not yet valid) has become valid.
+/// That can happen when the system time is changed.
 pub const DIRECTORY_POLL_SECONDS: u64 = 5;
 
-/// Directory events queued for one receiver; there are a few each hour.
+/// The most directory events that are queued for one receiver. Only a few occur each hour.
 pub const DIRECTORY_EVENTS_MAX: usize = 16;
 
-/// Free disk space needed for the directory of a small network.
+/// Free disk space that is required for the directory cache, however few relays the network has.
 pub const DIRECTORY_BYTES_MAX: i64 = 32 << 20;
 
-/// Free disk space needed for each relay of a larger network. arti's cache takes 5 kB for a relay
-/// of the public network; most of that is the family in its microdescriptor.
+/// Free disk space that is required for each relay, if that comes to more than
+/// [`DIRECTORY_BYTES_MAX`]. arti's cache takes 5 kB for a relay of the public network; most of that
+/// is the family list in the relay's microdescriptor.
 pub(crate) const DIRECTORY_BYTES_PER_RELAY: i64 = 8 << 10;
 
-/// How long a consensus's lists of subprotocols are obeyed: longer than arti uses the consensus.
-/// Afterwards a process may fetch another consensus, whose lists may differ.
+/// How long a consensus's lists of required subprotocols are obeyed. This is longer than arti uses
+/// the consensus. After this time, a process that lacks a required subprotocol may start again and
+/// fetch a newer consensus, whose lists may differ.
 pub(crate) const PROTOCOLS_OBEYED_SECONDS: u64 = 4 * 24 * 3600;
 
-/// How often a new consensus is asked for while the last one has expired and is still usable (arti
-/// allows three days). After three times as long arti's directory manager is replaced; that wait
-/// doubles with each replacement.
+/// How often a new consensus is requested while the last one has expired but is still usable (arti
+/// uses it for three more days). If three such intervals bring no consensus, arti's directory
+/// manager is replaced. The wait before a replacement doubles each time.
 pub const DIRECTORY_RENEW_SECONDS: u64 = 300;
 /// The longest wait before the directory manager is replaced. The manager may have ended, for
 /// example on a full disk, and then only a new one helps.
@@ -149,11 +173,13 @@ pub const NETWORK_POLL_MS: u64 = 1_000;
 /// down for months.
 pub const DIRECTORY_ATTEMPTS_MAX: u32 = u32::MAX;
 
-/// How often a Tor stack without a publisher checks for new links. A check is quick.
+/// How often a stack checks for new links, if no descriptor publisher does that for it. A check is
+/// cheap.
 pub const LINKS_POLL_SECONDS: u64 = 5;
 
-/// Circuits that a guard refuses within `REFUSED_WINDOW_MS` before requests are slowed down. A busy
-/// relay refuses one now and then.
+/// Requests for circuits are slowed down once guards have refused this many circuits within
+/// `REFUSED_WINDOW_MS`. One refusal is not enough, because a busy relay refuses a circuit now and
+/// then.
 pub const REFUSED_MAX: usize = 3;
 
 /// Initial pause between two circuits once a guard refuses circuits: the rate that the public
@@ -163,14 +189,15 @@ pub const REFUSED_PAUSE_MS_MIN: u64 = 500;
 /// The longest pause between two circuits, reached after many refusals.
 pub const REFUSED_PAUSE_MS_MAX: u64 = 4_000;
 
-/// A client gets no turn to ask for a circuit once its introduction is this old. On the public
-/// network a C tor client leaves its rendezvous point after about 4 s, and the circuit takes 1 s.
+/// While circuits are rate-limited, a client gets no turn once its introduction is this old. On the
+/// public network a C tor client leaves its rendezvous point after about 4 s, and our circuit to
+/// that point takes 1 s to build.
 pub const REFUSED_WAIT_MS_MAX: u64 = 3_000;
 
 /// Timeout for INTRO_ESTABLISHED, in addition to the circuit timeouts.
 pub const POINT_ESTABLISH_MS_MAX: u64 = 30_000;
 
-/// Uploads that run at the same time.
+/// The most descriptor uploads that one service runs at the same time.
 pub const UPLOADS_AT_ONCE_MAX: usize = 16;
 
 /// Timeout of one attempt to upload one descriptor to one HSDir.
@@ -183,23 +210,23 @@ pub const CLOCK_SKEW_ASK_MS_MAX: u64 = 5_000;
 /// revision counter from the future would block the next publisher.
 pub const CLOCK_SKEW_PUBLISH_MS_MAX: u64 = 300_000;
 
-/// Relays that must report a clock skew before their median counts as proof: with this many, one
-/// relay that lies changes nothing.
+/// The number of relays that must report a clock skew before the median of their reports counts as
+/// proof. With this many, a single lying relay cannot fake a skew.
 pub const CLOCK_RELAYS_MIN: usize = 3;
 
-/// The most that arti's quota reserves in advance for a circuit or a stream with empty queues: 16
-/// KiB for each end of a queue (`MAX_CACHE` in tor-memquota). A stream has two queues; a circuit
-/// has two, and one end of its link's queue.
+/// The most bytes that arti's memory quota reserves in advance for one circuit or stream whose
+/// queues are empty. It reserves 16 KiB for each end of a queue (`MAX_CACHE` in tor-memquota). A
+/// stream has two queues, so four ends. A circuit also has one end of its link's queue, so five.
 pub const QUEUE_ADVANCES_BYTES_MAX: u64 = 5 * 16 * 1024;
 
-/// The bytes reserved for a new circuit or stream: only one end of each of its two queues has a
-/// reservation.
+/// The bytes that arti's memory quota reserves for a new circuit or stream. At that time only one
+/// end of each of its two queues has a reservation.
 pub const QUEUE_ADVANCES_BYTES_NEW: u64 = 2 * 16 * 1024;
 
 const _: () = assert!(POINT_BUILD_MS_MAX < GUARD_ANSWER_MS_MAX);
 const _: () = assert!(RENDEZVOUS_TURNS_MAX as u64 * REFUSED_PAUSE_MS_MIN >= REFUSED_WAIT_MS_MAX);
 const _: () = assert!(2 * GUARD_CREATES_RESERVE <= GUARD_CREATES_BURST);
-// Both processes together ask for less than the guard allows.
+// The two processes of an upgrade together start fewer circuits per second than a guard allows.
 const _: () = assert!(
     1_000 * (SHARE_PAUSE_MS_OLD + SHARE_PAUSE_MS_NEW)
         < GUARD_CREATES_PER_SECOND * SHARE_PAUSE_MS_OLD * SHARE_PAUSE_MS_NEW

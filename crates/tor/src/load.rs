@@ -1,16 +1,21 @@
-//! Counts, for each link, our open circuits and the circuits that its relay has refused. While all
-//! guards refuse circuits, or another process has a link to the guard, requests for circuits are
-//! rate-limited: each waits for a *turn* from [`crate::turns`]. Even without a rate limit, uploads
-//! and HSDir polls start one after another, because all services may want them at the same moment.
+//! Counts the circuits on each link of a Tor stack, and makes requests for circuits wait while they
+//! are rate-limited. The stack's circuit pools and circuit engines all share one `Load`.
 //!
-//! A guard's defence against denial of service refuses a circuit with DESTROY instead of CREATED
-//! (dos-spec, `DoSCircuitCreation*`), and further requests at full speed keep that defence active.
-//! Only the first hop can answer this way: refusals by later relays look different, and cause no
-//! slowdown. Nor does one guard that refuses while another accepts circuits.
+//! Circuits are rate-limited while all guards refuse circuits, or while another process (in an
+//! upgrade) has a link to the same guard. Each request then waits for a *turn*, the permission to
+//! start one circuit; [`crate::turns`] decides the order. Even without a rate limit, descriptor
+//! uploads and polls of HSDirs start one after another, because all services may want them at the
+//! same moment.
 //!
-//! The circuit pools of one stack share one `Load`, as they share the links. Circuits that arti
-//! builds in advance are counted when we use them, and their refusals are not seen here. arti
-//! builds them one at a time, and pauses for half a minute when several have failed.
+//! A guard's defence against denial of service refuses a circuit by answering with DESTROY instead
+//! of CREATED (dos-spec, `DoSCircuitCreation*`). Further requests at full speed would keep that
+//! defence active. Only the first hop can answer this way; refusals by later relays look different,
+//! and do not start the rate limit. Nor does a guard's refusal start it while another guard accepts
+//! circuits.
+//!
+//! A circuit that arti builds in advance is counted only once we use it, and if it is refused this
+//! module does not learn of that. arti limits those builds itself: it runs one at a time, and
+//! pauses for half a minute when several have failed.
 
 use std::collections::BTreeMap;
 use std::future::Future;
@@ -32,12 +37,12 @@ use crate::turns::{GuardAllowance, GuardShare, Purpose, Turn, Turns};
 #[deprecated = "use `CircuitLaunchError` and `CountedCircuit`"]
 pub use self::{CircuitLaunchError as LaunchError, CountedCircuit as OpenCircuit};
 
-/// Why there is no circuit.
+/// Why a request for a circuit has failed.
 #[derive(Debug, thiserror::Error)]
 pub enum CircuitLaunchError {
-    /// No build was started. Either no guard is reachable, or too many requests wait while circuits
-    /// are rate-limited: guards refuse circuits or do not answer, or another process has a link to
-    /// them.
+    /// The request was held back, and no build was started. Either no guard is reachable, or
+    /// circuits are rate-limited and too many requests wait. Circuits are rate-limited while guards
+    /// refuse them or do not answer, or while another process has a link to the same guards.
     #[error("no guard is reachable, or circuits are rate-limited and too many requests wait")]
     Braked,
     /// The build has failed.
@@ -45,6 +50,7 @@ pub enum CircuitLaunchError {
     Circuit(#[from] ArtiError),
 }
 
+/// The circuit counts of one link.
 #[derive(Debug, Default)]
 struct LinkLoad {
     /// Our open circuits on the link.
@@ -87,10 +93,11 @@ pub(crate) struct Load {
     links: Mutex<Links>,
     /// Decides when requests have to wait.
     turns: Mutex<Turns>,
-    /// Held by the upload that begins next, for [`limits::DESCRIPTOR_TURNS_APART_MS`].
-    next_upload: tokio::sync::Mutex<()>,
-    /// Held by the poll that begins next, for the same time.
-    next_poll: tokio::sync::Mutex<()>,
+    /// Spaces uploads out: each upload holds this lock for [`limits::DESCRIPTOR_TURNS_APART_MS`]
+    /// before it begins.
+    upload_spacing: tokio::sync::Mutex<()>,
+    /// Spaces polls out in the same way.
+    poll_spacing: tokio::sync::Mutex<()>,
     /// Estimates how many more circuits the guards would accept.
     allowance: Mutex<GuardAllowance>,
     /// Circuits that relays have refused, also on links that have since closed.
@@ -98,7 +105,8 @@ pub(crate) struct Load {
 }
 
 impl Load {
-    /// Create empty counts. `share` is this process's part of the guards' rate limit.
+    /// Create empty counts. `share` is this process's part of the guards' rate limit, if another
+    /// process uses the same guards.
     pub(crate) fn new(stack: u16, share: Option<GuardShare>) -> Load {
         let now = Instant::now();
         let mut turns = Turns::default();
@@ -106,9 +114,9 @@ impl Load {
         let allowance = Mutex::new(GuardAllowance::new(now));
         let links = Mutex::default();
         let refused_total = AtomicU64::new(0);
-        let (next_upload, next_poll) = Default::default();
+        let (upload_spacing, poll_spacing) = Default::default();
         let turns = Mutex::new(turns);
-        Load { stack, links, turns, next_upload, next_poll, allowance, refused_total }
+        Load { stack, links, turns, upload_spacing, poll_spacing, allowance, refused_total }
     }
 
     fn links(&self) -> MutexGuard<'_, Links> {
@@ -131,7 +139,7 @@ impl Load {
     }
 
     /// Forget the links that are not in `open`.
-    pub(crate) fn keep_only(&self, open: &[u64]) {
+    pub(crate) fn retain_links(&self, open: &[u64]) {
         let mut links = self.links();
         links.channels.retain(|link, _| open.contains(link));
         let Links { by_channel, channels } = &mut *links;
@@ -141,8 +149,9 @@ impl Load {
         });
     }
 
-    /// The counts of the channel that a circuit is on.
-    fn link_of(&self, circuit: &UniqId) -> Option<Arc<LinkLoad>> {
+    /// Returns the counts of the link that `circuit` is on. The channel's number is parsed from the
+    /// text of the circuit's ID.
+    fn load_of_circuit(&self, circuit: &UniqId) -> Option<Arc<LinkLoad>> {
         let text = circuit.display_chan_circ().to_string();
         let channel = number_after(text.split_once('.')?.0, "")?;
         Some(Arc::clone(self.links().by_channel.entry(channel).or_default()))
@@ -158,16 +167,16 @@ impl Load {
     }
 
     /// Count a circuit as open until the returned value is dropped.
-    pub(crate) fn open(&self, circuit: &UniqId) -> CountedCircuit {
-        CountedCircuit::on(self.link_of(circuit))
+    pub(crate) fn count_open(&self, circuit: &UniqId) -> CountedCircuit {
+        CountedCircuit::on(self.load_of_circuit(circuit))
     }
 
-    /// Like [`Self::open`], for a circuit of the engine on `channel`.
-    pub(crate) fn open_on(&self, channel: &Channel) -> CountedCircuit {
-        CountedCircuit::on(self.of_channel(channel))
+    /// Like [`Self::count_open`], for a circuit on `channel` that arti has no ID for.
+    pub(crate) fn count_open_on(&self, channel: &Channel) -> CountedCircuit {
+        CountedCircuit::on(self.load_of_channel(channel))
     }
 
-    fn of_channel(&self, channel: &Channel) -> Option<Arc<LinkLoad>> {
+    fn load_of_channel(&self, channel: &Channel) -> Option<Arc<LinkLoad>> {
         Some(Arc::clone(self.links().by_channel.entry(channel_number(channel)?).or_default()))
     }
 
@@ -176,21 +185,24 @@ impl Load {
         self.turns().is_rate_limited(Instant::now())
     }
 
+    /// Returns how many more clients would soon get a turn.
     pub(crate) fn client_turns_free(&self) -> usize {
         self.turns().client_turns_free(Instant::now())
     }
 
+    /// Record that a circuit was built, which shortens the pause after refusals.
     pub(crate) fn note_built(&self) {
         self.turns().back_off.note_built(Instant::now());
     }
 
-    /// Whether points or uploads wait for their turn.
-    pub(crate) fn is_behind(&self) -> bool {
-        self.turns().is_behind()
+    /// Whether an introduction point or a descriptor upload is waiting for its turn.
+    pub(crate) fn has_waiting_point_or_upload(&self) -> bool {
+        self.turns().has_waiting_point_or_upload()
     }
 
-    /// Await a build that has had its turn, and record its outcome.
-    pub(crate) async fn build<T>(
+    /// Await a circuit build, and record whether it succeeded or was refused. The caller must
+    /// already have waited for a turn.
+    pub(crate) async fn run_and_record<T>(
         &self,
         circuit: impl Future<Output = Result<T, ArtiError>>,
     ) -> Result<T, CircuitLaunchError> {
@@ -202,22 +214,23 @@ impl Load {
         Ok(built?)
     }
 
-    /// Wait for a turn. An upload also waits for earlier uploads to begin, and a poll for polls.
-    pub(crate) async fn turn(&self, purpose: Purpose) -> Result<(), CircuitLaunchError> {
+    /// Wait for a turn. An upload also waits until earlier uploads have begun, and a poll until
+    /// earlier polls have begun.
+    pub(crate) async fn wait_for_turn(&self, purpose: Purpose) -> Result<(), CircuitLaunchError> {
         let spacing = match purpose {
-            Purpose::Upload => &self.next_upload,
-            // `Look` is a poll.
-            Purpose::Look => &self.next_poll,
-            Purpose::Point => return self.queue(purpose, Instant::now()).await,
-            Purpose::Rendezvous => return self.client_turn(Instant::now()).await,
+            Purpose::Upload => &self.upload_spacing,
+            // `Look` is the purpose of polls.
+            Purpose::Look => &self.poll_spacing,
+            Purpose::Point => return self.wait_in_queue(purpose, Instant::now()).await,
+            Purpose::Rendezvous => return self.wait_for_client_turn(Instant::now()).await,
         };
         loop {
             let was_rate_limited = self.turns().is_rate_limited(Instant::now());
-            self.queue(purpose, Instant::now()).await?;
+            self.wait_in_queue(purpose, Instant::now()).await?;
             // A busy core ends this sleep late, so circuits begin no faster than the core can build
             // them. A limit on concurrent builds would do that too, but would also slow builds down
             // when the relays are merely far away.
-            let _next = spacing.lock().await;
+            let _spacing = spacing.lock().await;
             runtime::sleep(Duration::from_millis(limits::DESCRIPTOR_TURNS_APART_MS)).await;
             // If the rate limit has begun during this wait, queue again.
             if was_rate_limited || !self.turns().is_rate_limited(Instant::now()) {
@@ -227,36 +240,44 @@ impl Load {
     }
 
     /// Wait for the turn of a client whose introduction was received at `arrived`.
-    pub(crate) async fn client_turn(&self, arrived: Instant) -> Result<(), CircuitLaunchError> {
+    pub(crate) async fn wait_for_client_turn(
+        &self,
+        arrived: Instant,
+    ) -> Result<(), CircuitLaunchError> {
         if rustbalance_link::rtcompat::circuit_builds() >= limits::CIRCUIT_BUILDS_MAX {
             return Err(CircuitLaunchError::Braked);
         }
-        self.queue(Purpose::Rendezvous, arrived).await
+        self.wait_in_queue(Purpose::Rendezvous, arrived).await
     }
 
-    /// Wait in the queue of [`Turns`]. Each waiting task, when it wakes, also grants the turns that
-    /// are due, to whichever requests are next.
-    async fn queue(&self, purpose: Purpose, since: Instant) -> Result<(), CircuitLaunchError> {
+    /// Wait in the queue of [`Turns`], for a request that was made at `since`. No separate task
+    /// grants the turns: each waiting task, when its timer fires, grants all turns that are due,
+    /// also those of other requests.
+    async fn wait_in_queue(
+        &self,
+        purpose: Purpose,
+        since: Instant,
+    ) -> Result<(), CircuitLaunchError> {
         let mut granted = match self.turns().ask(purpose, since, Instant::now()) {
             Turn::Now => return Ok(()),
             Turn::Later(granted) => granted,
             Turn::Never => return Err(CircuitLaunchError::Braked),
         };
-        let until = purpose.deadline(since);
+        let deadline = purpose.deadline(since);
         loop {
             let next = self.turns().next_turn_at(Instant::now());
-            let wake = until.map_or(next, |until| until.min(next));
+            let wake = deadline.map_or(next, |deadline| deadline.min(next));
             tokio::select! {
                 biased;
                 granted = &mut granted => return granted.map_err(|_| CircuitLaunchError::Braked),
                 () = runtime::sleep_until(wake) => {}
             }
             let now = Instant::now();
-            if until.is_some_and(|until| until <= now) {
+            if deadline.is_some_and(|deadline| deadline <= now) {
                 // A turn that arrived at the last moment is used.
                 return granted.try_recv().map_err(|_| CircuitLaunchError::Braked);
             }
-            self.turns().advance(now);
+            self.turns().grant_due_turns(now);
         }
     }
 
@@ -268,12 +289,12 @@ impl Load {
         }
     }
 
-    /// Record the total of circuits `started` on our links; returns how many more circuits the
-    /// guards would accept now.
-    pub(crate) fn note_started(&self, started: u64) -> u64 {
+    /// Update the estimate of how many more circuits the guards would accept now, and return it.
+    /// `started` is the total number of circuits started on our links so far.
+    pub(crate) fn update_allowance(&self, started: u64) -> u64 {
         let mut allowance = self.allowance();
-        allowance.note(started, Instant::now());
-        allowance.left()
+        allowance.update(started, Instant::now());
+        allowance.circuits_left()
     }
 
     /// Record a failed build, but only if the first relay has refused the circuit.
@@ -281,12 +302,12 @@ impl Load {
         let (true, ArtiError::Protocol { unique_id, .. }) = (is_refusal(error), error) else {
             return;
         };
-        self.note_refused(unique_id.as_ref().and_then(|circuit| self.link_of(circuit)));
+        self.note_refused(unique_id.as_ref().and_then(|circuit| self.load_of_circuit(circuit)));
     }
 
     /// Record that the relay of this channel has refused a circuit of the engine.
     pub(crate) fn note_refused_on(&self, channel: &Channel) {
-        self.note_refused(self.of_channel(channel));
+        self.note_refused(self.load_of_channel(channel));
     }
 
     /// Record that the relay of a link has refused a circuit.
@@ -306,8 +327,8 @@ impl Load {
         self.refused_total.load(Ordering::Relaxed)
     }
 
-    /// Whether a relay refuses circuits now.
-    pub(crate) fn is_refused(&self) -> bool {
+    /// Whether requests are being slowed down because guards have recently refused circuits.
+    pub(crate) fn is_backing_off(&self) -> bool {
         self.turns().back_off.is_on(Instant::now())
     }
 }
@@ -355,14 +376,17 @@ mod tests {
     async fn uploads_and_polls_begin_one_after_another_and_hold_up_nothing_else() {
         let load = Load::new(0, None);
         let begin = async |purpose| {
-            load.turn(purpose).await.expect("no relay refuses");
+            load.wait_for_turn(purpose).await.expect("no relay refuses");
             Instant::now()
         };
         let ten = |purpose| join_all([purpose; 10].map(begin));
         let mut all = pin!(join(ten(Purpose::Look), ten(Purpose::Upload)));
         assert!(poll!(&mut all).is_pending());
         for purpose in [Purpose::Point, Purpose::Rendezvous] {
-            assert!(matches!(load.turn(purpose).now_or_never(), Some(Ok(()))), "{purpose:?}");
+            assert!(
+                matches!(load.wait_for_turn(purpose).now_or_never(), Some(Ok(()))),
+                "{purpose:?}"
+            );
         }
         let (polls, uploads) = all.await;
         assert!(uploads[0] < polls[9], "uploads do not wait for the polls");
@@ -375,7 +399,7 @@ mod tests {
     #[tokio::test]
     async fn an_upload_that_has_not_begun_keeps_to_the_share_of_an_upgrade() {
         let load = Load::new(0, None);
-        let mut upload = pin!(load.turn(Purpose::Upload));
+        let mut upload = pin!(load.wait_for_turn(Purpose::Upload));
         assert!(poll!(&mut upload).is_pending());
         let shared = Instant::now();
         load.set_share(Some(GuardShare::Old(0)));
@@ -389,25 +413,30 @@ mod tests {
         let fail = |error| async { Err::<(), _>(failed(error)) };
         // A failure other than a refusal does not slow requests down.
         for _ in 0..10 {
-            load.build(fail(ProtocolError::CircuitClosed)).await.expect_err("the build fails");
+            load.run_and_record(fail(ProtocolError::CircuitClosed))
+                .await
+                .expect_err("the build fails");
         }
         let patience = Duration::from_millis(limits::REFUSED_WAIT_MS_MAX);
         let long_ago = Instant::now().checked_sub(patience).expect("the machine runs for longer");
         for _ in 0..limits::REFUSED_MAX {
-            assert!(!load.is_refused() && load.client_turns_free() == usize::MAX);
-            load.client_turn(long_ago).await.expect("circuits are not rationed");
-            let error = load.build(fail(ProtocolError::CircRefused("no"))).await;
+            assert!(!load.is_backing_off() && load.client_turns_free() == usize::MAX);
+            load.wait_for_client_turn(long_ago).await.expect("circuits are not rationed");
+            let error = load.run_and_record(fail(ProtocolError::CircRefused("no"))).await;
             assert!(matches!(error, Err(CircuitLaunchError::Circuit(_))));
         }
-        assert!(load.is_refused());
-        assert!(matches!(load.client_turn(long_ago).await, Err(CircuitLaunchError::Braked)));
-        load.turn(Purpose::Rendezvous).await.expect("the first waits for nothing");
+        assert!(load.is_backing_off());
+        assert!(matches!(
+            load.wait_for_client_turn(long_ago).await,
+            Err(CircuitLaunchError::Braked)
+        ));
+        load.wait_for_turn(Purpose::Rendezvous).await.expect("the first waits for nothing");
         assert_eq!(load.client_turns_free(), 1);
-        let mut waiting = pin!(load.turn(Purpose::Rendezvous));
+        let mut waiting = pin!(load.wait_for_turn(Purpose::Rendezvous));
         assert!(poll!(&mut waiting).is_pending());
         assert_eq!(load.client_turns_free(), 0);
         // A point has its turn before the waiting client.
-        load.turn(Purpose::Point).await.expect("a point waits for one pause");
+        load.wait_for_turn(Purpose::Point).await.expect("a point waits for one pause");
         assert!(!matches!(poll!(&mut waiting), std::task::Poll::Ready(Ok(()))), "it came first");
     }
 }

@@ -1,25 +1,28 @@
-//! Why the Tor network cannot be reached, in words: from the failures of connections, and from what
-//! arti reports of handshakes, the directory and our clock.
+//! Writes the message that tells an operator why the Tor network cannot be reached. The cause is
+//! inferred from how connections have failed, and from arti's reports on handshakes, the directory
+//! and our clock.
 //!
-//! [`crate::stack`] asks while there is no directory, and the publisher while no link is open.
-//! Links go to addresses, never to names, so no resolver is involved.
+//! [`crate::stack`] calls this module while it has no directory, and for the descriptor publisher
+//! while no link is open. DNS is never a cause, because links are opened to IP addresses.
 
 use rustbalance_runtime::Failures;
 use tor_chanmgr::ConnBlockage;
 use tor_circmgr::SkewEstimate;
 use tor_dirmgr::DirBlockage;
 
+/// The problems that arti has reported while it fetches the directory.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct DirectoryReport {
-    /// About connections that were established.
+    /// Why links fail, even though their TCP connections were established.
     pub(crate) links: Option<ConnBlockage>,
-    /// About our clock, compared with those of the relays that answered.
+    /// How far our clock is off, compared with those of the relays that answered.
     pub(crate) skew: Option<SkewEstimate>,
+    /// Why the download of the directory does not advance.
     pub(crate) directory: Option<DirBlockage>,
 }
 
-/// Why no relay is reached, by the most frequent failure; `None` when none has failed since a
-/// connection succeeded.
+/// Returns a message that explains why no relay can be reached, based on the most frequent kind of
+/// failure. Returns `None` if no connection has failed since the last one that succeeded.
 pub fn unreachable(failures: Failures) -> Option<String> {
     let Failures { no_route, refused, silent, forbidden, other } = failures;
     let causes = [
@@ -41,21 +44,22 @@ pub fn unreachable(failures: Failures) -> Option<String> {
         ),
         (other, "the connection cannot be made; the log says more at level debug"),
     ];
-    // Of equally frequent failures the first: a nearer cause is more certain.
-    let most = causes.iter().map(|(count, _)| *count).max().filter(|most| *most > 0)?;
-    let (_, cause) = causes.iter().find(|(count, _)| *count == most)?;
+    // On a tie the earlier entry wins: its cause is nearer to this machine, and so more certain.
+    let highest_count =
+        causes.iter().map(|(count, _)| *count).max().filter(|highest_count| *highest_count > 0)?;
+    let (_, cause) = causes.iter().find(|(count, _)| *count == highest_count)?;
     Some(format!("no Tor relay can be reached: {cause}"))
 }
 
-/// Why there is no directory; `None` when no cause is known.
-pub(crate) fn trouble(failures: Failures, reported: &DirectoryReport) -> Option<String> {
+/// Returns a message that explains why there is no directory; `None` if no cause is known.
+pub(crate) fn why_no_directory(failures: Failures, reported: &DirectoryReport) -> Option<String> {
     if let Some(unreachable) = unreachable(failures) {
         return Some(unreachable);
     }
     if let Some(skew) = reported.skew.as_ref().filter(|skew| skew.noteworthy()) {
         return Some(format!("this machine's clock is {skew}: set it, preferably by NTP"));
     }
-    let reached = match &reported.links {
+    let problem = match &reported.links {
         Some(ConnBlockage::CertsExpired) => {
             "their certificates have expired by this machine's clock; set the clock"
         }
@@ -71,7 +75,7 @@ pub(crate) fn trouble(failures: Failures, reported: &DirectoryReport) -> Option<
             None => return None,
         },
     };
-    Some(format!("Tor relays accept connections, and {reached}"))
+    Some(format!("Tor relays accept connections, and {problem}"))
 }
 
 #[cfg(test)]
@@ -80,7 +84,7 @@ mod tests {
     use tor_chanmgr::ConnBlockage;
     use tor_dirmgr::DirBlockage;
 
-    use super::{DirectoryReport, trouble, unreachable};
+    use super::{DirectoryReport, unreachable, why_no_directory};
 
     #[test]
     fn what_happened_most_is_what_is_said() {
@@ -103,9 +107,9 @@ mod tests {
     #[test]
     fn once_relays_are_reached_it_is_the_handshake_the_clock_or_the_directory() {
         let none = Failures::default();
-        assert_eq!(trouble(none, &DirectoryReport::default()), None);
+        assert_eq!(why_no_directory(none, &DirectoryReport::default()), None);
         let says = |reported: &DirectoryReport, word: &str| {
-            let text = trouble(none, reported).expect("something is in the way");
+            let text = why_no_directory(none, reported).expect("something is in the way");
             assert!(text.contains(word), "{text}");
         };
         let directory = Some(DirBlockage::Stalled);
@@ -127,6 +131,6 @@ mod tests {
             "clock",
         );
         let refused = Failures { refused: 1, ..none };
-        assert!(trouble(refused, &filtered).is_some_and(|text| text.contains("refused")));
+        assert!(why_no_directory(refused, &filtered).is_some_and(|text| text.contains("refused")));
     }
 }

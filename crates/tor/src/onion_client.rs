@@ -1,8 +1,10 @@
-//! Opens streams to other onion services from one core, as a Tor client does.
+//! Opens streams to other onion services, as a Tor client does. Each core has its own client, for
+//! example to reach backends that are onion services.
 //!
-//! arti's connector finds the service, caches its descriptor, and keeps a circuit for ten minutes
-//! after the last stream began on it. Circuits to services are built from the core's pool, with the
-//! same vanguards as all other circuits; they are separate from the circuits of our own clients.
+//! arti's `HsClientConnector` finds the service and caches its descriptor. It keeps a circuit for
+//! ten minutes after the last stream began on it. These circuits come from the core's circuit pool,
+//! and use the same vanguards as all other circuits. They are never shared with the clients of our
+//! own services.
 
 use std::io;
 use std::pin::Pin;
@@ -26,9 +28,10 @@ use crate::error::StackError;
 use crate::guards::PoolTaskDirectory;
 use crate::stack::CircuitPool;
 
-/// Opens streams to other onion services. Used on the core of its pool.
+/// Opens streams to other onion services. Use it only on the core that its circuit pool belongs to.
 pub struct OnionClient {
     connector: HsClientConnector<CoreRuntime>,
+    /// The Tor directory, and the flag that lets the pool build circuits in advance.
     task_directory: Arc<PoolTaskDirectory>,
 }
 
@@ -38,7 +41,7 @@ impl std::fmt::Debug for OnionClient {
     }
 }
 
-/// arti's retry limits.
+/// The configuration of arti's connector, which reads its retry limits from `CircuitTiming`.
 struct RetryCounts(CircuitTiming);
 
 impl AsRef<CircuitTiming> for RetryCounts {
@@ -49,7 +52,8 @@ impl AsRef<CircuitTiming> for RetryCounts {
 
 impl HsClientConnectorConfig for RetryCounts {}
 
-/// Streams with equal values share a circuit.
+/// Wraps our stream isolation token (`Apart`) for arti. Only streams with equal tokens share a
+/// circuit.
 #[derive(Clone, Copy, Debug)]
 struct Isolation(Apart);
 
@@ -88,8 +92,8 @@ impl OnionClient {
         Ok(OnionClient { connector, task_directory: Arc::clone(&pool.task_directory) })
     }
 
-    /// Open a stream to this port of `<56 characters>.onion`, however long it takes. Only streams
-    /// with the same `isolation` share a circuit.
+    /// Open a stream to `port` of `host`, which is `<56 characters>.onion`. There is no timeout.
+    /// Only streams with the same `isolation` token share a circuit.
     ///
     /// # Errors
     /// When the service cannot be reached, or refuses.
@@ -106,12 +110,12 @@ impl OnionClient {
         let tunnel = self.connector.get_or_launch_tunnel(&netdir, service, keys, isolation).await;
         let tunnel = tunnel.map_err(|error| io::Error::other(report(&error)))?;
         let mut parameters = StreamParameters::new();
-        // The service gets the port alone, as from every Tor client.
+        // Send only the port in BEGIN, as every Tor client does for an onion service.
         parameters.suppress_hostname().suppress_begin_flags().optimistic(false);
         let stream = tunnel.begin_stream(host, port, Some(parameters)).await;
         let stream = stream.map_err(|error| io::Error::other(report(&error)))?;
         let (read, write) = stream.split();
-        let write = FlushingWriter { inner: write, taken: None };
+        let write = FlushingWriter { inner: write, accepted_bytes: None };
         Ok(OnionStream { read: Box::new(read), write: Box::new(write) })
     }
 }
@@ -121,9 +125,9 @@ impl OnionClient {
 #[derive(Debug)]
 struct FlushingWriter {
     inner: DataWriter,
-    /// Bytes of the current write that arti's writer has taken and is still sending. A caller that
-    /// gets `Pending` calls again with the same bytes.
-    taken: Option<usize>,
+    /// How many bytes of the current write arti's writer has accepted, while their flush is
+    /// pending. This relies on a caller that gets `Pending` calling again with the same bytes.
+    accepted_bytes: Option<usize>,
 }
 
 impl AsyncWrite for FlushingWriter {
@@ -132,14 +136,14 @@ impl AsyncWrite for FlushingWriter {
         cx: &mut Context<'_>,
         bytes: &[u8],
     ) -> Poll<io::Result<usize>> {
-        let taken = match self.taken {
-            Some(taken) => taken,
+        let accepted_bytes = match self.accepted_bytes {
+            Some(accepted_bytes) => accepted_bytes,
             None => ready!(AsyncWrite::poll_write(Pin::new(&mut self.inner), cx, bytes))?,
         };
-        self.taken = Some(taken);
+        self.accepted_bytes = Some(accepted_bytes);
         ready!(AsyncWrite::poll_flush(Pin::new(&mut self.inner), cx))?;
-        self.taken = None;
-        Poll::Ready(Ok(taken))
+        self.accepted_bytes = None;
+        Poll::Ready(Ok(accepted_bytes))
     }
 
     fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {

@@ -1,20 +1,24 @@
-//! Divides the relays that may be guards among the stacks.
+//! Divides the relays among the Tor stacks of a process, so that the stacks choose different
+//! guards. A *stack* is one set of arti's link, guard and circuit managers; by default a process
+//! has only one.
 //!
-//! A hash of its identity assigns every relay to exactly one share, and a stack uses only relays of
-//! its share as guards. Stacks whose links have different source addresses of this machine use the
-//! same share and the same guards: a guard then has one link from each address, and does not
-//! mistake them for one client that exceeds its rate limit. The first of these stacks chooses the
-//! guards and the others follow ([`GuardPlan::leader`]).
+//! The relays are split into disjoint *shares* by a hash of their identities. A stack chooses its
+//! guards only from its own share. That is as safe as choosing from all relays, because the hash
+//! keeps an attacker from choosing a relay's share.
 //!
-//! arti has no option to exclude relays as guards, but it can filter them by address. So a share is
-//! expressed as such a filter, which is rebuilt from every new directory ([`patterns`]). For
-//! choosing one guard, a share of the relays is as good as all of them: an attacker cannot choose a
-//! relay's share, since its identity is hashed.
+//! Stacks that connect from different source addresses of this machine use the same share and the
+//! same guards. A guard then has one link from each address, and does not mistake these links for
+//! one client that exceeds its rate limit. The first of these stacks, the *leader*, chooses the
+//! guards, and the others use its choice ([`GuardPlan::leader`]).
 //!
-//! A guard manager's own tasks check every guard of the directory against the filter once a second.
-//! With several stacks these tasks see no directory ([`GuardPlan::directory`]), and
-//! [`RelayShare::apply`] updates the manager at each change instead. So an idle stack costs almost
-//! nothing, and a manager gets each new directory together with its filter.
+//! arti has no option to exclude relays as guards, but it can filter guards by address. So a share
+//! is expressed as an address filter ([`patterns`]), which is rebuilt from every new directory.
+//!
+//! The background tasks of a guard manager would check every guard in the directory against this
+//! filter once a second. So with several stacks the directory is hidden from these tasks
+//! ([`GuardPlan::directory`]). Instead [`RelayShare::apply`] updates the manager whenever the
+//! directory changes. An idle stack then costs almost no CPU time, and a manager gets each new
+//! directory together with the filter that was built from it.
 
 mod patterns;
 
@@ -59,11 +63,14 @@ impl GuardPlan {
         stack - stack % self.sources
     }
 
-    pub(crate) fn share(self, stack: u16) -> RelayShare {
+    /// Returns the share of the relays from which `stack` gets its guards.
+    pub(crate) fn relay_share(self, stack: u16) -> RelayShare {
         RelayShare { number: stack / self.sources, total: self.stacks.div_ceil(self.sources) }
     }
 
-    /// The directory that the stacks' managers get. They hold it weakly.
+    /// Returns the directory to give to the stacks' managers: with several stacks, a wrapper that
+    /// hides it from the guard managers' tasks. The managers hold only a weak reference, so the
+    /// caller must keep the result.
     pub(crate) fn directory(self, directory: Arc<dyn NetDirProvider>) -> Arc<dyn NetDirProvider> {
         match self.stacks {
             1 => directory,
@@ -72,8 +79,8 @@ impl GuardPlan {
     }
 }
 
-/// A directory that the background tasks of guard managers do not see. A request for a guard does
-/// see it, so a sample that has no usable guard left still grows.
+/// A wrapper that hides the directory from the background tasks of guard managers. A request for a
+/// guard still sees the directory, so arti can still add guards to its sample when none is usable.
 struct HiddenFromGuardTasks(Arc<dyn NetDirProvider>);
 
 impl NetDirProvider for HiddenFromGuardTasks {
@@ -108,7 +115,7 @@ pub(crate) struct RelayShare {
 
 impl RelayShare {
     /// Whether a relay with this identity belongs to this share.
-    fn owns(self, identity: &[u8]) -> bool {
+    fn contains(self, identity: &[u8]) -> bool {
         let hash: [u8; 32] =
             Sha3_256::new().chain_update(b"guard share").chain_update(identity).finalize().into();
         let number = u64::from_be_bytes([
@@ -117,27 +124,28 @@ impl RelayShare {
         number % u64::from(self.total) == u64::from(self.number)
     }
 
-    /// The relays that stacks of this share may use as guards, by this consensus.
+    /// Returns a filter that passes only the guards that belong to this share in `netdir`, and that
+    /// match the configured `reachable` addresses.
     fn filter(self, reachable: &[AddrPortPattern], netdir: &NetDir) -> GuardFilter {
-        let mut own = Vec::new();
-        let mut others = Vec::new();
+        let mut own_addresses = Vec::new();
+        let mut other_guards = Vec::new();
         for relay in netdir.relays() {
-            if self.owns(relay.rsa_id().as_bytes()) {
-                own.extend(relay.addrs());
+            if self.contains(relay.rsa_id().as_bytes()) {
+                own_addresses.extend(relay.addrs());
             } else if relay.rs().is_flagged_guard() {
-                others.push(relay.addrs().collect());
+                other_guards.push(relay.addrs().collect());
             }
         }
         let mut filter = GuardFilter::unfiltered();
         // A guard has to pass all lists.
         filter.push_reachable_addresses(reachable.to_vec());
-        for list in patterns::lists(own, others) {
+        for list in patterns::lists(own_addresses, other_guards) {
             filter.push_reachable_addresses(list);
         }
         filter
     }
 
-    /// Restrict the guards to this share and update the manager, by the newest directory.
+    /// Build this share's filter from the newest directory, and give it to the guard manager.
     pub(crate) fn apply(
         self,
         reachable: &[AddrPortPattern],
@@ -157,8 +165,9 @@ mod tests {
     #[test]
     fn stacks_with_different_source_addresses_have_the_same_guards() {
         let shares = |plan: GuardPlan| -> Vec<(u16, u16, u16)> {
-            let share =
-                |stack| (plan.share(stack).number, plan.share(stack).total, plan.leader(stack));
+            let share = |stack| {
+                (plan.relay_share(stack).number, plan.relay_share(stack).total, plan.leader(stack))
+            };
             (0..plan.stacks()).map(share).collect()
         };
         assert_eq!(shares(GuardPlan::new(0, 0)), [(0, 1, 0)]);
@@ -176,7 +185,7 @@ mod tests {
             for relay in 0..4000_u32 {
                 let identity = relay.to_be_bytes();
                 let owners: Vec<u16> = (0..of)
-                    .filter(|number| RelayShare { number: *number, total: of }.owns(&identity))
+                    .filter(|number| RelayShare { number: *number, total: of }.contains(&identity))
                     .collect();
                 assert_eq!(owners.len(), 1);
                 sizes[usize::from(owners[0])] += 1;

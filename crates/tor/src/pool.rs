@@ -1,6 +1,6 @@
-//! The circuit pool of one core, made by `TorStack::circuit_pool`. It wraps arti's pool: a build
-//! first waits for the stack's rate limit ([`crate::load`]) and for a reachable guard
-//! ([`crate::guards`]).
+//! The circuit pool of one core, made by `TorStack::circuit_pool`. It wraps arti's pool, and makes
+//! each build wait for two things. The first is a *turn*: the permission to start one circuit under
+//! the stack's rate limit ([`crate::load`]). The second is a reachable guard ([`crate::guards`]).
 
 use std::pin::Pin;
 use std::sync::Arc;
@@ -18,7 +18,7 @@ use crate::guards::{GuardSupervisor, PoolTaskDirectory};
 use crate::load::{CircuitLaunchError, CountedCircuit, Load};
 use crate::turns::Purpose;
 
-/// Circuits for one core.
+/// Builds the circuits of one core.
 #[derive(Clone)]
 pub struct CircuitPool {
     pub(crate) pool: Arc<HsCircPool<CoreRuntime>>,
@@ -27,25 +27,29 @@ pub struct CircuitPool {
     /// The stack's circuit counts and its rate limit.
     pub(crate) load: Arc<Load>,
     pub(crate) allows_local_addrs: bool,
-    /// The core's circuit engine, if clients' circuits run on it.
+    /// The core's own circuit engine; `None` if arti carries this core's circuits.
     pub(crate) engine: Option<CoreEngine>,
-    /// The stack's direct links, in single onion mode.
+    /// In single onion mode, the stack's direct links to rendezvous and introduction points.
     pub(crate) direct: Option<Arc<DirectLinks>>,
-    /// Schedules of the pool's tasks.
+    /// The handles of the pool's background tasks. Dropping them would stop the tasks.
     pub(crate) _tasks: Arc<Vec<TaskHandle>>,
-    /// The view of the network's directory that the pool's tasks get. They end when it is dropped.
+    /// The wrapper around the directory that the pool's background tasks get. The tasks end when it
+    /// is dropped.
     pub(crate) task_directory: Arc<PoolTaskDirectory>,
 }
 
 impl CircuitPool {
-    /// arti's pool: for [`crate::circuits`], and for rendezvous circuits that run on arti.
+    /// Returns arti's pool. It is used by [`crate::circuits`], and for rendezvous circuits that run
+    /// on arti.
     pub fn circuits(&self) -> &Arc<HsCircPool<CoreRuntime>> {
         &self.pool
     }
 
-    /// Build a circuit. While a guard refuses circuits or another process has a link to it, first
-    /// wait for a turn. The future is boxed because arti's build futures are large, and the calling
-    /// task outlives the build.
+    /// Wait for a turn, and then run `circuit`, a future of arti that builds a circuit. The wait
+    /// applies while a guard refuses circuits, or while another process has a link to the guard.
+    ///
+    /// The future is boxed because arti's build futures are large. Unboxed, it would take that
+    /// memory for the whole life of the calling task.
     ///
     /// # Errors
     /// [`CircuitLaunchError`].
@@ -58,23 +62,23 @@ impl CircuitPool {
         self.build(circuit).await
     }
 
-    /// Wait for a turn, the permission to call [`Self::build`] once. For callers whose timeout must
-    /// not include this wait.
+    /// Wait for a turn, the permission to call [`Self::build`] once. Use these two functions
+    /// instead of [`Self::launch`] if a timeout must cover the build but not the wait.
     ///
     /// # Errors
     /// [`CircuitLaunchError`].
     pub async fn turn(&self, purpose: Purpose) -> Result<(), CircuitLaunchError> {
-        self.load.turn(purpose).await
+        self.load.wait_for_turn(purpose).await
     }
 
-    /// [`Self::turn`] for a client whose introduction was received at `arrived`. While circuits are
-    /// rate-limited the newest client is first, and a client that has probably given up gets no
-    /// turn.
+    /// Like [`Self::turn`], for the rendezvous circuit of a client whose introduction was received
+    /// at `arrived`. While circuits are rate-limited the newest client is served first, and a
+    /// client that has probably given up gets no turn.
     ///
     /// # Errors
     /// [`CircuitLaunchError`].
     pub async fn client_turn(&self, arrived: Instant) -> Result<(), CircuitLaunchError> {
-        self.load.client_turn(arrived).await
+        self.load.wait_for_client_turn(arrived).await
     }
 
     /// Returns how many more clients would soon get a turn from [`Self::client_turn`].
@@ -83,7 +87,8 @@ impl CircuitPool {
         self.load.client_turns_free()
     }
 
-    /// Build a circuit after [`Self::turn`]. [`Self::launch`] explains the box.
+    /// Build a circuit, after [`Self::turn`] has returned. [`Self::launch`] explains why the future
+    /// is boxed.
     ///
     /// # Errors
     /// [`CircuitLaunchError`].
@@ -91,7 +96,8 @@ impl CircuitPool {
         &self,
         circuit: Pin<Box<impl Future<Output = tor_circmgr::Result<T>>>>,
     ) -> Result<T, CircuitLaunchError> {
-        let built = self.guards.run_build(self.load.build(circuit)).await;
+        let built = self.guards.run_build(self.load.run_and_record(circuit)).await;
+        // `Braked` means that no build was started; here, because no guard could be used.
         built.unwrap_or(Err(CircuitLaunchError::Braked))
     }
 
@@ -110,7 +116,7 @@ impl CircuitPool {
 
     /// Count a circuit as open until the returned value is dropped.
     pub fn count_open(&self, circuit: &UniqId) -> CountedCircuit {
-        self.load.open(circuit)
+        self.load.count_open(circuit)
     }
 
     /// Whether `[arti.address_filter] allow_local_addrs` is set, as on a private network.

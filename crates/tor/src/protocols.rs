@@ -1,5 +1,5 @@
-//! The subprotocols that the consensus requires of clients, or recommends (tor-spec, "Subprotocol
-//! versioning").
+//! Checks that this program supports the subprotocols that the consensus requires of clients, or
+//! recommends (tor-spec, "Subprotocol versioning").
 //!
 //! A program that lacks a required subprotocol must not use the network: no [`crate::stack`] is
 //! created, and `rustbalance_node` ends the process. A missing recommended subprotocol causes a
@@ -29,26 +29,27 @@ fn supported() -> Protocols {
         .union(&tor_hsclient::supported_hsclient_protocols())
 }
 
-/// Returns the subprotocols in a consensus's lists that this program lacks, if the consensus is to
-/// be obeyed at `now`.
-fn lacking(
+/// Returns the required or recommended subprotocols that this program lacks. Returns `None` if it
+/// lacks none, or if the consensus is ignored: because it predates this version of arti, or is too
+/// old at `now`.
+fn missing_protocols(
     (valid_after, lists): &(SystemTime, Arc<ProtoStatuses>),
     now: SystemTime,
 ) -> Option<ProtocolSupportError> {
     let released = SystemTime::UNIX_EPOCH + Duration::from_secs(ARTI_RELEASED_SECONDS);
-    let ends = *valid_after + Duration::from_secs(limits::PROTOCOLS_OBEYED_SECONDS);
-    let is_obeyed = *valid_after >= released && now < ends;
+    let obeyed_until = *valid_after + Duration::from_secs(limits::PROTOCOLS_OBEYED_SECONDS);
+    let is_obeyed = *valid_after >= released && now < obeyed_until;
     lists.client().check_protocols(&supported()).err().filter(|_| is_obeyed)
 }
 
-/// Check the last consensus, which may be that of an earlier run; returns the recommended
-/// subprotocols that this program lacks.
+/// Check the newest consensus, which may come from the cache of an earlier run. Returns the
+/// recommended subprotocols that this program lacks.
 ///
 /// # Errors
-/// When it lacks a required one.
+/// When this program lacks a required subprotocol.
 pub(crate) fn check(directory: &dyn NetDirProvider) -> Result<Option<Protocols>, StackError> {
     let Some(statuses) = directory.protocol_statuses() else { return Ok(None) };
-    match lacking(&statuses, SystemTime::now()) {
+    match missing_protocols(&statuses, SystemTime::now()) {
         Some(ProtocolSupportError::MissingRequired(missing)) => Err(StackError::Manager {
             action: "use the Tor network",
             problem: format!(
@@ -62,22 +63,25 @@ pub(crate) fn check(directory: &dyn NetDirProvider) -> Result<Option<Protocols>,
     }
 }
 
-/// Check every consensus, until one requires a subprotocol that this program lacks.
+/// Check every new consensus, and warn of missing recommended subprotocols. Returns only when a
+/// consensus requires a subprotocol that this program lacks.
 pub(crate) async fn watch(directory: &dyn NetDirProvider) -> StackError {
     let mut events = directory.events();
-    let mut warned_of = None;
+    let mut last_warned_of = None;
     loop {
-        let recommended = match check(directory) {
-            Ok(recommended) => recommended,
+        let missing_recommended = match check(directory) {
+            Ok(missing_recommended) => missing_recommended,
             Err(error) => return error,
         };
-        if let Some(missing) = recommended.as_ref().filter(|_| recommended != warned_of) {
+        if let Some(missing) =
+            missing_recommended.as_ref().filter(|_| missing_recommended != last_warned_of)
+        {
             tracing::warn!(
                 "the consensus recommends the subprotocols {missing}, which this version does not \
                  have: upgrade RustBalance before the Tor network requires them"
             );
         }
-        warned_of = recommended;
+        last_warned_of = missing_recommended;
         if events.next().await.is_none() {
             return std::future::pending().await;
         }

@@ -1,12 +1,15 @@
-//! arti's memory quota for the queues of links, circuits and streams. It limits their data to a
-//! part of the process's memory budget.
+//! Sets arti's memory quota, which limits the data in the queues of links, circuits and streams to
+//! a part of the process's memory budget.
 //!
-//! Above its quota, tor-memquota closes the owners of queues that hold data, the oldest data first,
-//! until its count is below a low-water mark. The count also includes an *advance* for each end of
-//! each queue: quota that is reserved even for an empty queue, and uses no memory. If the advances
-//! alone are above the mark, every queue with a cell in it is closed, even a link's queue with all
-//! of that link's circuits. So the quota and the mark grow and shrink with the number of circuits
-//! and streams.
+//! When the quota is exceeded, tor-memquota closes the links, circuits and streams whose queues
+//! hold data, starting with the oldest data. It stops when the counted usage is below a low-water
+//! mark.
+//!
+//! The counted usage includes an *advance* for each end of each queue: an amount that is reserved
+//! even if the queue is empty, and that takes no real memory. With many circuits, the advances
+//! alone can exceed the low-water mark. Then every queue that holds a cell is closed, even the
+//! queue of a link, and with it all circuits of that link. To prevent this, the quota and the mark
+//! are raised and lowered with the number of circuits and streams.
 
 use std::sync::Arc;
 
@@ -31,14 +34,17 @@ impl QueueQuota {
     /// Create the quota from `settings`. Starts a task on the calling core.
     pub(crate) fn new(settings: &ArtiSettings) -> Result<QueueQuota, StartupError> {
         let tracker = MemoryQuotaTracker::new(&CoreRuntime, settings.memory().clone())?;
-        Ok(QueueQuota { tracker, data_bytes_max: settings.queued_bytes_max() })
+        Ok(QueueQuota { tracker, data_bytes_max: settings.budget_bytes_max() })
     }
 
-    /// Adjust the quota to leave room for the advances of `open` circuits and streams, counted
-    /// together. Data can fill whatever part of that room the advances do not take. So while the
-    /// memory budget `is_overrun`, only the smaller advance of a new queue is allowed for each.
-    pub fn follow(&self, open: u64, is_overrun: bool) {
-        let advances = open.saturating_mul(match is_overrun {
+    /// Adjust the quota to the number of open circuits and streams: add room for the advance of
+    /// each.
+    ///
+    /// Normally the largest possible advance is added. But queued data can fill any part of that
+    /// room that the advances do not take. So while the process exceeds its memory budget
+    /// (`is_overrun`), only the smaller advance of a new circuit or stream is added.
+    pub fn follow(&self, circuits_and_streams: u64, is_overrun: bool) {
+        let advances = circuits_and_streams.saturating_mul(match is_overrun {
             true => limits::QUEUE_ADVANCES_BYTES_NEW,
             false => limits::QUEUE_ADVANCES_BYTES_MAX,
         });

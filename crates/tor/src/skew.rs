@@ -1,33 +1,40 @@
-//! How far our clock is off, as relays report when a link opens (tor-spec, NETINFO), and whether
-//! our clock is proven to be fast.
+//! Estimates how far our clock is off, from the times that relays report when a link opens
+//! (tor-spec, NETINFO). Also decides whether our clock is *proven* to be fast, in which case no
+//! descriptor is published.
 //!
-//! arti's own estimate is meant for clients in trouble: it waits for eight relays and for 15
-//! minutes. A service has a link or two. Status shows the median of what their relays report; a
-//! clock that is off either way gets a warning. No link is opened for this. In a cluster, a node
-//! leaves publishing to others if its clock is slow by the limit below and another node confirms
-//! that.
+//! arti's own estimate is not used, because it needs eight relays and 15 minutes, and a service has
+//! only one or two links. Our estimate is the median of the reports on the links that are open
+//! anyway. The status shows it, and a clock that is off in either direction causes a warning. In a
+//! cluster, a node leaves publishing to the others if its clock is slow by
+//! [`limits::CLOCK_SKEW_PUBLISH_MS_MAX`] and another node confirms that.
 //!
-//! The publisher does not publish with a clock that is *proven* to be fast by
-//! [`limits::CLOCK_SKEW_PUBLISH_MS_MAX`] or more: revision counters from the future would block the
-//! next publisher for as long. A guard stays for months; if one guard's report were enough, the
-//! guard could silence the service without being suspected. So a proof needs more:
+//! A descriptor's revision counter is derived from the clock, and HSDirs accept only higher
+//! counters. Counters from a fast clock would therefore block the next publisher until real time
+//! has caught up. So nothing is published while our clock is proven to be fast by
+//! [`limits::CLOCK_SKEW_PUBLISH_MS_MAX`] or more.
 //!
-//! * three relays or more: their median, unless it puts the time before the beginning of the
-//!   consensus, which the authorities have signed;
-//! * one or two relays: their median, if the consensus is over by our clock and not by theirs.
+//! One guard's report is no proof. A guard is kept for months, and could otherwise silence the
+//! service without being suspected. The median of the reports counts as proof only in these cases:
 //!
-//! A consensus that is over by our clock proves nothing alone: there may be no newer one to fetch.
-//! The consensus cannot show an error that is smaller than the rest of its three hours. So a clock
-//! that is fast by minutes, reported by one or two relays, is only a warning: the counters are
-//! ahead by those minutes, and another publisher would be refused for that long.
+//! * Three or more relays have reported, and the time that they report is not before the start of
+//!   the consensus, whose times the authorities have signed.
+//! * One or two relays have reported, and the consensus has expired by our clock but is valid by
+//!   theirs.
 //!
-//! An HSDir's refusal proves no fast clock. An HSDir refuses a counter *below* the one that it
-//! holds, which at most means that our clock is slow, or was fast before. A slow clock does not
-//! block us: its counters are refused at worst, and the next counter exceeds the one that the HSDir
-//! holds (`rustbalance_onion::publish::revision`).
+//! An expired consensus alone proves nothing, because there may be no newer one to fetch. And the
+//! consensus can confirm only an error that exceeds the remainder of its three-hour lifetime. So if
+//! only one or two relays report that our clock is fast by some minutes, we warn but still publish.
+//! The counters are then ahead by those minutes, and another publisher would be refused for that
+//! long.
 //!
-//! A link reports once. To notice that the wall clock is set later, it is compared with the time
-//! since the machine's start, which cannot be set and which runs on while the machine sleeps.
+//! An HSDir's refusal of a descriptor does not show that our clock is fast. An HSDir refuses a
+//! counter *below* the one that it holds, which at most means that our clock is slow, or was fast
+//! before. A slow clock does not stop us from publishing: at worst an upload is refused, and the
+//! next upload uses a counter above the HSDir's (`rustbalance_onion::publish::revision`).
+//!
+//! A relay reports its time only once for each link, and our wall clock may be set afterwards. To
+//! notice that, the wall clock is compared with the time since boot, which cannot be set and which
+//! keeps running while the machine is suspended.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -42,6 +49,7 @@ use tor_proto::ClockSkew;
 
 use crate::limits;
 
+/// A reading of two clocks at the same moment.
 #[derive(Clone, Copy, Debug)]
 struct Clocks {
     /// The wall clock, which can be set: time since 1970.
@@ -59,18 +67,18 @@ impl Clocks {
 
     /// How far the wall clock was set ahead since `then`, in milliseconds.
     fn set_ahead_since(self, then: Clocks) -> i64 {
-        let whole = |time: Duration| i64::try_from(time.as_millis()).unwrap_or(i64::MAX);
-        let wall = whole(self.wall).saturating_sub(whole(then.wall));
-        wall.saturating_sub(whole(self.boot).saturating_sub(whole(then.boot)))
+        let to_millis = |time: Duration| i64::try_from(time.as_millis()).unwrap_or(i64::MAX);
+        let wall = to_millis(self.wall).saturating_sub(to_millis(then.wall));
+        wall.saturating_sub(to_millis(self.boot).saturating_sub(to_millis(then.boot)))
     }
 }
 
-/// What proves that our clock is fast.
+/// The evidence that our clock is fast.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum FastProof {
-    /// The median of so many relays.
+    /// The median of the reports of this number of relays.
     Relays(usize),
-    /// One or two relays, and the consensus's times.
+    /// The reports of one or two relays, confirmed by the lifetime of the consensus.
     Consensus,
 }
 
@@ -83,37 +91,39 @@ impl fmt::Display for FastProof {
     }
 }
 
+/// The clock skew that one relay has reported.
 #[derive(Clone, Copy, Debug)]
 struct RelaySkew {
     relay: RsaIdentity,
-    /// Our clock's skew in milliseconds, positive when it was behind.
+    /// The skew in milliseconds; positive if our clock was behind the relay's.
     skew_ms: i64,
+    /// Our clocks when the report was recorded.
     at: Clocks,
 }
 
-/// What the relays of open links said.
+/// The clock skews that the relays of a stack's open links have reported.
 #[derive(Debug, Default)]
 pub(crate) struct Skews {
-    /// By the link's number; `None` for a link that cannot be asked.
+    /// The report of each link, by the link's number; `None` if the report could not be read.
     by_link: Mutex<BTreeMap<u64, Option<RelaySkew>>>,
-    /// Whether a consensus has proven that our clock is fast; cleared by another consensus or by
-    /// relays.
-    was_shown: AtomicBool,
+    /// Whether a consensus has confirmed that our clock is fast. Cleared when a consensus is valid
+    /// by our clock, or when the relays no longer report a fast clock.
+    is_proven_by_consensus: AtomicBool,
 }
 
 impl Skews {
-    fn list(&self) -> MutexGuard<'_, BTreeMap<u64, Option<RelaySkew>>> {
+    fn reports(&self) -> MutexGuard<'_, BTreeMap<u64, Option<RelaySkew>>> {
         self.by_link.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Forget links that have closed.
-    pub(crate) fn keep_only(&self, open: &[u64]) {
-        self.list().retain(|number, _| open.contains(number));
+    /// Forget the links whose numbers are not in `open`.
+    pub(crate) fn retain_links(&self, open: &[u64]) {
+        self.reports().retain(|number, _| open.contains(number));
     }
 
-    /// Whether this link's relay was asked.
-    pub(crate) fn knows(&self, link: u64) -> bool {
-        self.list().contains_key(&link)
+    /// Whether `link` has been recorded, with or without a report.
+    pub(crate) fn has_link(&self, link: u64) -> bool {
+        self.reports().contains_key(&link)
     }
 
     pub(crate) fn note(&self, link: u64, relay: RsaIdentity, skew: ClockSkew) {
@@ -121,79 +131,89 @@ impl Skews {
     }
 
     fn note_at(&self, link: u64, relay: RsaIdentity, skew: ClockSkew, at: Clocks) {
-        self.list().insert(link, Some(RelaySkew { relay, skew_ms: milliseconds(skew), at }));
+        self.reports().insert(link, Some(RelaySkew { relay, skew_ms: milliseconds(skew), at }));
     }
 
-    /// A link's relay cannot be asked.
-    pub(crate) fn note_silent(&self, link: u64) {
-        self.list().insert(link, None);
+    /// Record that no report could be read for `link`, so that it is not tried again.
+    pub(crate) fn note_no_report(&self, link: u64) {
+        self.reports().insert(link, None);
     }
 
-    /// The median; of two middle values the smaller skew; `None` while no relay has reported.
+    /// Returns the median of the reported skews, positive if our clock is behind; `None` while no
+    /// relay has reported.
     pub(crate) fn median_ms(&self) -> Option<i64> {
         self.median_ms_at(Clocks::now())
     }
 
     fn median_ms_at(&self, now: Clocks) -> Option<i64> {
-        median(&self.reported_at(now))
+        median(&self.skews_at(now))
     }
 
-    /// What each relay reports now, sorted; of a relay with several links, the newest link's.
-    fn reported_at(&self, now: Clocks) -> Vec<i64> {
+    /// Returns each relay's skew, sorted, and corrected for any setting of the wall clock since the
+    /// report. If a relay has several links, its newest link counts.
+    fn skews_at(&self, now: Clocks) -> Vec<i64> {
         let skew = |reported: &RelaySkew| {
             reported.skew_ms.saturating_sub(now.set_ahead_since(reported.at))
         };
-        let list = self.list();
-        let by_relay = list.values().flatten().map(|reported| (reported.relay, skew(reported)));
+        let reports = self.reports();
+        let by_relay = reports.values().flatten().map(|reported| (reported.relay, skew(reported)));
         let by_relay: BTreeMap<RsaIdentity, i64> = by_relay.collect();
-        let mut all: Vec<i64> = by_relay.into_values().collect();
-        all.sort_unstable();
-        all
+        let mut skews: Vec<i64> = by_relay.into_values().collect();
+        skews.sort_unstable();
+        skews
     }
 
-    /// The proof that our clock is too fast to publish with, if there is one; `consensus` is the
-    /// lifetime of the newest consensus.
-    pub(crate) fn proof_of_fast(&self, consensus: Option<&Lifetime>) -> Option<FastProof> {
-        self.proof_of_fast_at(consensus, Clocks::now())
+    /// Returns the proof that our clock is too fast to publish with, if there is one. `consensus`
+    /// is the lifetime of the newest consensus.
+    pub(crate) fn proof_of_fast_clock(&self, consensus: Option<&Lifetime>) -> Option<FastProof> {
+        self.proof_of_fast_clock_at(consensus, Clocks::now())
     }
 
-    fn proof_of_fast_at(&self, consensus: Option<&Lifetime>, now: Clocks) -> Option<FastProof> {
-        let reported = self.reported_at(now);
+    fn proof_of_fast_clock_at(
+        &self,
+        consensus: Option<&Lifetime>,
+        now: Clocks,
+    ) -> Option<FastProof> {
+        let reported = self.skews_at(now);
         let tolerance = Duration::from_millis(limits::CLOCK_SKEW_PUBLISH_MS_MAX);
-        let fast = median(&reported).filter(|skew| *skew < 0).map(i64::unsigned_abs);
-        let fast = fast.map(Duration::from_millis).filter(|fast| *fast >= tolerance);
-        let Some(fast) = fast else {
-            self.was_shown.store(false, Ordering::Relaxed);
+        let ahead_by = median(&reported).filter(|skew| *skew < 0).map(i64::unsigned_abs);
+        let ahead_by =
+            ahead_by.map(Duration::from_millis).filter(|ahead_by| *ahead_by >= tolerance);
+        let Some(ahead_by) = ahead_by else {
+            self.is_proven_by_consensus.store(false, Ordering::Relaxed);
             return None;
         };
-        let ours = SystemTime::UNIX_EPOCH + now.wall;
-        let theirs = SystemTime::UNIX_EPOCH + now.wall.saturating_sub(fast);
-        let has_begun = |consensus: &Lifetime| theirs + tolerance >= consensus.valid_after();
-        if reported.len() >= limits::CLOCK_RELAYS_MIN && consensus.is_none_or(has_begun) {
+        let our_time = SystemTime::UNIX_EPOCH + now.wall;
+        let relay_time = SystemTime::UNIX_EPOCH + now.wall.saturating_sub(ahead_by);
+        let has_begun_by_relay_time =
+            |consensus: &Lifetime| relay_time + tolerance >= consensus.valid_after();
+        if reported.len() >= limits::CLOCK_RELAYS_MIN
+            && consensus.is_none_or(has_begun_by_relay_time)
+        {
             return Some(FastProof::Relays(reported.len()));
         }
         let consensus = consensus?;
-        if ours <= consensus.valid_until() {
-            self.was_shown.store(false, Ordering::Relaxed);
-        } else if has_begun(consensus) && theirs <= consensus.valid_until() {
-            self.was_shown.store(true, Ordering::Relaxed);
+        if our_time <= consensus.valid_until() {
+            self.is_proven_by_consensus.store(false, Ordering::Relaxed);
+        } else if has_begun_by_relay_time(consensus) && relay_time <= consensus.valid_until() {
+            self.is_proven_by_consensus.store(true, Ordering::Relaxed);
         }
-        self.was_shown.load(Ordering::Relaxed).then_some(FastProof::Consensus)
+        self.is_proven_by_consensus.load(Ordering::Relaxed).then_some(FastProof::Consensus)
     }
 }
 
-/// The median of a sorted list; of two middle values the smaller skew.
-fn median(all: &[i64]) -> Option<i64> {
-    let (low, high) = (*all.get(all.len().checked_sub(1)? / 2)?, *all.get(all.len() / 2)?);
+/// Returns the median of a sorted list. Of two middle values it returns the one closer to zero.
+fn median(skews: &[i64]) -> Option<i64> {
+    let (low, high) = (*skews.get(skews.len().checked_sub(1)? / 2)?, *skews.get(skews.len() / 2)?);
     Some(if low.unsigned_abs() <= high.unsigned_abs() { low } else { high })
 }
 
-/// Positive when our clock is behind.
+/// Converts a skew to milliseconds, positive if our clock is behind.
 fn milliseconds(skew: ClockSkew) -> i64 {
-    let whole = |skew: Duration| i64::try_from(skew.as_millis()).unwrap_or(i64::MAX);
+    let to_millis = |skew: Duration| i64::try_from(skew.as_millis()).unwrap_or(i64::MAX);
     match skew {
-        ClockSkew::Slow(skew) => whole(skew),
-        ClockSkew::Fast(skew) => -whole(skew),
+        ClockSkew::Slow(skew) => to_millis(skew),
+        ClockSkew::Fast(skew) => -to_millis(skew),
         ClockSkew::None => 0,
     }
 }

@@ -1,18 +1,19 @@
-//! A Tor stack: link manager, guard manager, circuit manager and directory, without a TorClient. By
-//! default the whole process has one stack. Further stacks have their own guards, or share another
-//! stack's ([`TorStack::beside`]).
+//! A Tor *stack*: arti's link manager, guard manager, circuit manager and directory, put together
+//! without arti's `TorClient`. `rustbalance_node` creates the stacks, and each core takes a circuit
+//! pool from one. By default the whole process has one stack, as drawn below. Further stacks are
+//! made with [`TorStack::beside`]; each has its own guards, or uses those of another stack.
 //!
 //! ```text
 //!      data core 0         data core 1          control core
 //!     HsCircPool          HsCircPool           HsCircPool, DirMgr
 //!          \                   |                   /
-//!           '--------- CircMgr, GuardMgr, ChanMgr (one, shared) ---- one link to a guard
+//!           '--------- CircMgr, GuardMgr, ChanMgr (shared) ---- one link to each guard
 //! ```
 //!
-//! The first stack is made on the control core *after* the data cores have joined the runtime's
-//! group of cores: the bootstrap opens the link to a guard, and that link's reactor must run on a
-//! data core. Manager tasks run on the core that made the stack; each pool's tasks on the core that
-//! made the pool.
+//! The first stack is made on the control core, but only *after* the data cores have joined the
+//! runtime's group of cores. The reason is that the bootstrap opens a link to a guard, and that
+//! link's reactor must run on a data core. The managers' tasks run on the core that made the stack.
+//! Each pool's tasks run on the core that made the pool.
 
 mod inherited_links;
 mod managers;
@@ -59,23 +60,27 @@ pub struct TorStack {
     fetcher: Option<Arc<Directory>>,
     /// The directory, the same for all stacks.
     directory: Arc<dyn NetDirProvider>,
+    /// How the guards are divided among the stacks of the process.
     plan: GuardPlan,
+    /// This stack's number, from 0.
     number: u16,
-    /// Addresses that guards may have, as the user restricted them.
+    /// The addresses that the configuration allows guards to have.
     reachable: Vec<AddrPortPattern>,
     allows_local_addrs: bool,
     /// The clock skews that relays report.
     skews: Skews,
     /// The circuit counts of the stack's links, and its rate limit.
     load: Arc<Load>,
-    /// The state that the stack's circuit engines need to build circuits.
+    /// The state that the stack's circuit engines need to build circuits; `None` if clients'
+    /// circuits run on arti.
     pub(crate) paths: Option<Arc<StackPaths>>,
+    /// Suspends and resumes arti's building of circuits in advance.
     advance_builds: AdvanceBuilds,
     /// Bounds the queued data of the circuits and streams of all stacks: above
     /// `[arti] system.memory.max` arti closes the circuit whose data has waited longest. Without
     /// the bound a client could make one stream's queue grow to a gigabyte.
-    memory: QueueQuota,
-    /// Schedules of the managers' tasks: dropping one stops it.
+    queue_quota: QueueQuota,
+    /// The handles of the managers' background tasks. Dropping a handle stops its task.
     #[expect(dead_code, reason = "kept for its Drop")]
     tasks: Vec<TaskHandle>,
 }
@@ -89,7 +94,7 @@ pub struct BootstrapProgress {
     pub text: String,
     /// Why the bootstrap does not advance.
     pub trouble: Option<String>,
-    /// The latest time of the next attempt.
+    /// The time by which the download will be tried again.
     pub next_try: SystemTime,
 }
 
@@ -116,8 +121,8 @@ impl TorStack {
     ) -> Result<Arc<TorStack>, StackError> {
         let config = settings.config();
         let directory = config.dir_mgr_config().map_err(cannot("read arti's configuration"))?;
-        let memory = QueueQuota::new(settings).map_err(cannot("account for memory"))?;
-        let managers = Managers::new(settings, plan, 0, &memory)?;
+        let queue_quota = QueueQuota::new(settings).map_err(cannot("account for memory"))?;
+        let managers = Managers::new(settings, plan, 0, &queue_quota)?;
         let fetcher = Directory::new(directory, Arc::clone(&managers.circmgr))?;
         let provider = plan.directory(Arc::clone(&fetcher) as _);
         protocols::check(provider.as_ref())?;
@@ -135,15 +140,18 @@ impl TorStack {
             skews: Skews::default(),
             load,
             advance_builds,
-            memory,
+            queue_quota,
             tasks,
         }))
     }
 
-    /// Make the further stack `number`, which shares the directory and the memory quota of `first`.
-    /// It uses the guards of its leader ([`GuardPlan::leader`]); no two leaders share a guard. Call
-    /// on the data core that the stack belongs to, when `first` has a directory and the leader has
-    /// written its guards ([`TorStack::store_state`]).
+    /// Make an additional stack with the given `number`. It shares the directory and the memory
+    /// quota of the `first` stack.
+    ///
+    /// Its guards are chosen by its *leader*, which is the stack itself or an earlier one
+    /// ([`GuardPlan::leader`]). No two leaders share a guard. Call on the data core that the stack
+    /// belongs to, once `first` has a directory and the leader has written its guards to disk
+    /// ([`TorStack::store_state`]).
     ///
     /// # Errors
     /// [`StackError`]; nothing is running afterwards.
@@ -153,14 +161,14 @@ impl TorStack {
         number: u16,
         share: Option<GuardShare>,
     ) -> Result<Arc<TorStack>, StackError> {
-        let memory = first.memory.clone();
+        let queue_quota = first.queue_quota.clone();
         let plan = first.plan;
-        let managers = Managers::new(settings, plan, number, &memory)?;
+        let managers = Managers::new(settings, plan, number, &queue_quota)?;
         let directory = first.directory();
         let (advance_builds, tasks) = managers.launch(&directory, share)?;
         // Restrict the guards before any task of the managers runs and asks for a guard.
         let reachable = settings.reachable().to_vec();
-        plan.share(number).apply(&reachable, &managers.guards.manager, &directory);
+        plan.relay_share(number).apply(&reachable, &managers.guards.manager, &directory);
         let fetcher = None;
         let skews = Skews::default();
         let load = Arc::new(Load::new(number, share));
@@ -176,34 +184,37 @@ impl TorStack {
             skews,
             load,
             advance_builds,
-            memory,
+            queue_quota,
             tasks,
         }))
     }
 
-    /// Call [`Self::bind_guards`] now and at each change of the directory, for as long as the
-    /// future is polled. If the process has several stacks, each must run this.
+    /// Keep this stack's guards distinct from those of the other stacks: call [`Self::bind_guards`]
+    /// now and at each change of the directory, for as long as the future is polled. If the process
+    /// has several stacks, each must run this.
     pub async fn keep_guards_apart(&self) {
         let mut events = self.directory.events();
         let version = || {
             let netdir = self.directory.netdir(Timeliness::Timely).ok()?;
             Some((netdir.lifetime().valid_after(), netdir.n_missing()))
         };
-        let mut applied = version();
+        let mut applied_version = version();
         self.bind_guards();
         while events.next().await.is_some() {
-            // arti also sends an event for each attempt to fetch a microdescriptor that fails.
-            if std::mem::replace(&mut applied, version()) != applied {
+            // Skip events that change nothing: arti also sends one for each failed attempt to fetch
+            // a microdescriptor.
+            if std::mem::replace(&mut applied_version, version()) != applied_version {
                 self.bind_guards();
             }
         }
     }
 
-    /// Restrict this stack's guards to its share of the relays, by the current directory. Call
-    /// before any circuit is asked for.
+    /// Restrict this stack's guards to the part of the relays that is assigned to it, using the
+    /// current directory. Does nothing if the process has only one stack. Call before any circuit
+    /// is requested.
     pub fn bind_guards(&self) {
         if self.plan.stacks() > 1 {
-            let share = self.plan.share(self.number);
+            let share = self.plan.relay_share(self.number);
             share.apply(&self.reachable, &self.managers.guards.manager, &self.directory);
         }
     }
@@ -260,15 +271,15 @@ impl TorStack {
             let Some(directory) = &directory else { continue };
             reported.directory = directory.blockage(now);
             let failures = runtime::connect_attempts().failures;
-            let trouble = network::trouble(failures, &reported);
+            let trouble = network::why_no_directory(failures, &reported);
             let fraction = directory.frac_at(now);
             let text = directory.to_string();
             on_progress(BootstrapProgress { fraction, text, trouble, next_try });
         }
     }
 
-    /// Make arti retry a directory download now. Its delays double without a bound, so it would
-    /// sleep for hours after the network is back.
+    /// Make arti retry a directory download now. arti's own retry delay doubles without a bound, so
+    /// after a long outage it could sleep for hours although the network is back.
     fn retry_directory(&self) {
         let manager = self.fetcher.as_ref().map(|fetcher| fetcher.manager());
         if let Some(task) = manager.as_ref().and_then(DirProvider::download_task_handle) {
@@ -276,8 +287,9 @@ impl TorStack {
         }
     }
 
-    /// Make arti ask for a directory while the current one has expired, for as long as the future
-    /// is polled; and replace its directory manager if that does not help.
+    /// Keep the directory current, for as long as the future is polled. While the consensus has
+    /// expired, make arti retry the download. If that does not help, replace arti's directory
+    /// manager.
     pub async fn keep_directory(&self) {
         let Some(fetcher) = &self.fetcher else { return std::future::pending().await };
         let netdir = |timeliness| self.directory.netdir(timeliness).ok();
@@ -300,11 +312,14 @@ impl TorStack {
                 asked_at = Some(Instant::now());
                 self.retry_directory();
             }
-            let mut waited = || expired_at.get_or_insert_with(Instant::now).elapsed();
-            let is_overdue = has_expired && (fetcher.is_stuck() || waited() >= renew_after);
+            let mut time_since_expiry = || expired_at.get_or_insert_with(Instant::now).elapsed();
+            let is_overdue = has_expired
+                && (fetcher.has_unwritable_cache() || time_since_expiry() >= renew_after);
             if is_overdue || fetcher.can_return_to_disk() {
                 tracing::debug!("another manager asks for a directory");
-                if let Ok(Err(error)) = runtime::timeout(DIRECTORY_RENEW, fetcher.renew()).await {
+                if let Ok(Err(error)) =
+                    runtime::timeout(DIRECTORY_RENEW, fetcher.replace_manager()).await
+                {
                     tracing::warn!("{error}");
                 }
                 // If the network has no consensus, or the clock is wrong, a new manager does not
@@ -330,7 +345,7 @@ impl TorStack {
 
     /// The quota for the queues of all stacks.
     pub fn queue_quota(&self) -> &QueueQuota {
-        &self.memory
+        &self.queue_quota
     }
 
     /// Create a circuit pool whose circuits run on the calling core.
@@ -354,11 +369,11 @@ impl TorStack {
         let tasks = tasks?;
         for future in futures {
             let guards = Arc::clone(&guards);
-            runtime::spawn(async move { guards.choosing(future).await });
+            runtime::spawn(async move { guards.with_choice_lock(future).await });
         }
         let load = Arc::clone(&self.load);
         let tasks = Arc::new(tasks);
-        self.advance_builds.add(&tasks);
+        self.advance_builds.add_pool(&tasks);
         let allows_local_addrs = self.allows_local_addrs;
         Ok(CircuitPool {
             direct: self.paths.as_ref().and_then(|paths| paths.direct.clone()),
@@ -373,27 +388,29 @@ impl TorStack {
         })
     }
 
-    /// Limit this stack to `share` of the guards' rate limit, and stop arti's builds in advance;
-    /// `None` removes the limit. Use it while another process has links to the same guards.
+    /// Limit this stack to `share` of the guards' rate limit on circuits, and stop arti from
+    /// building circuits in advance. Use it while another process has links to the same guards.
+    /// `None` lifts both restrictions.
     pub fn share_guards(&self, share: Option<GuardShare>) {
-        if self.advance_builds.set(share) {
+        if self.advance_builds.set_guard_share(share) {
             self.load.set_share(share);
         }
     }
 
     /// Whether an introduction point or an upload is waiting for the rate limit on circuits.
     pub fn is_behind(&self) -> bool {
-        self.load.is_behind()
+        self.load.has_waiting_point_or_upload()
     }
 
-    /// Returns how many circuits a guard would still accept in a burst if another link to it opened
-    /// now.
+    /// Returns an estimate of how many circuits a guard would still accept in a burst. A guard
+    /// enforces that limit only while our address has two or more links to it, as in an upgrade.
     pub fn creates_left(&self) -> u64 {
-        self.load.note_started(circuits_started(self.number))
+        self.load.update_allowance(circuits_started(self.number))
     }
 
-    /// Call [`Self::meet_links`] periodically, for as long as the future is polled: for a stack
-    /// without a publisher.
+    /// Check the stack's links with [`Self::meet_links`] periodically, for as long as the future is
+    /// polled. Needed only for a stack that no descriptor publisher uses, because a publisher makes
+    /// that call itself.
     pub async fn keep_meeting_links(&self) {
         loop {
             self.meet_links().await;
@@ -401,28 +418,30 @@ impl TorStack {
         }
     }
 
-    /// Check the stack's links. For each new link, find arti's channel and read the clock skew that
-    /// the relay has reported. Close the links that have fallen silent.
+    /// Register the stack's new links: for each, find arti's channel and read the clock skew that
+    /// the relay has reported. Also forget the links that have closed, and close those whose relay
+    /// has stopped answering.
     pub async fn meet_links(&self) {
-        // Called only to update the estimate.
+        // The result is not needed: the call updates the estimate of what the guards would accept.
         self.creates_left();
         let links = open_links();
         let links: Vec<_> =
             links.iter().filter(|link| link.stack == self.number && !link.is_direct()).collect();
         let numbers: Vec<u64> = links.iter().map(|link| link.number).collect();
-        self.skews.keep_only(&numbers);
-        self.load.keep_only(&numbers);
+        self.skews.retain_links(&numbers);
+        self.load.retain_links(&numbers);
         let Ok(netdir) = self.directory.netdir(Timeliness::Unchecked) else { return };
         self.managers.guards.close_silent_links(&netdir).await;
-        // When arti gets the lock on its state after an upgrade, it starts learning a circuit
-        // timeout. Setting the parameters again stops that.
+        // After an upgrade, arti gets the lock on its state files and starts to learn a circuit
+        // timeout. We use a fixed timeout, and setting the parameters again stops the learning.
         self.managers.circmgr.builder().update_network_parameters(netdir.params());
-        for link in links.into_iter().filter(|link| !self.skews.knows(link.number)) {
+        for link in links.into_iter().filter(|link| !self.skews.has_link(link.number)) {
             let Some(identity) = link.first_hop().relay else { continue };
             let relay = netdir.by_id(&Ed25519Identity::new(identity));
-            // Not in the consensus: a directory cache that was used before there was one.
+            // A relay that the consensus does not list is a directory cache, which was dialled
+            // before we had a consensus.
             let Some(relay) = relay.map(|relay| OwnedChanTarget::from_chan_target(&relay)) else {
-                self.skews.note_silent(link.number);
+                self.skews.note_no_report(link.number);
                 continue;
             };
             // The link is open, so this only looks it up.
@@ -433,21 +452,22 @@ impl TorStack {
                     self.load.set_channel(link.number, &channel);
                     self.skews.note(link.number, *identity, channel.clock_skew());
                 }
-                _ => self.skews.note_silent(link.number),
+                _ => self.skews.note_no_report(link.number),
             }
         }
     }
 
-    /// How far our clock is off, as relays report: positive when it is behind theirs. `None` while
-    /// none has reported.
+    /// Returns how far our clock is off according to the relays: positive if it is behind theirs.
+    /// Returns `None` while no relay has reported its time.
     pub fn clock_skew_ms(&self) -> Option<i64> {
         self.skews.median_ms()
     }
 
-    /// The proof that our clock is too fast to publish with, if there is one.
+    /// Returns the proof, if there is one, that our clock is so far ahead that no descriptor may be
+    /// published.
     pub fn proof_of_fast_clock(&self) -> Option<FastProof> {
         let netdir = self.directory.netdir(Timeliness::Unchecked).ok();
-        self.skews.proof_of_fast(netdir.as_ref().map(|netdir| netdir.lifetime()))
+        self.skews.proof_of_fast_clock(netdir.as_ref().map(|netdir| netdir.lifetime()))
     }
 
     /// Returns the numbers of open and of refused circuits on a link; `None` for a link that was
@@ -463,7 +483,7 @@ impl TorStack {
 
     /// Whether a guard has recently refused several circuits, so that requests are rate-limited.
     pub fn is_refused_circuits(&self) -> bool {
-        self.load.is_refused()
+        self.load.is_backing_off()
     }
 
     /// Write guards and vanguards to disk now.

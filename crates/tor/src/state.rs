@@ -1,10 +1,12 @@
-//! Where guards and vanguards are stored, also while another process still locks the files, and for
-//! a stack that uses another stack's guards.
+//! The storage in which arti's managers keep the guards and vanguards of one Tor stack. It wraps
+//! arti's state files, and handles three cases differently:
 //!
-//! arti's managers end their tasks, and with them the rotation of vanguards, at the first write
-//! that fails. So a failed write is only logged. During a hand-over the old process holds the lock:
-//! the new one reads the same guards and vanguards, keeps changes in memory, and writes as soon as
-//! arti's own task has the lock.
+//! * A failed write is only logged. If arti's managers saw the error they would end their tasks,
+//!   and vanguards would no longer rotate.
+//! * During an upgrade the old process holds the lock on the files. The new process reads the same
+//!   guards and vanguards, and its writes are skipped until one of arti's tasks gets the lock.
+//! * A stack may use the guards of another stack, its *leader*. Such a *follower* reads the guards
+//!   from the leader's files, and writes only its vanguards to its own files.
 
 use std::sync::Arc;
 
@@ -15,46 +17,54 @@ use tor_persist::{Error, FsStateMgr, LockStatus, StateMgr};
 
 use crate::engine::vanguards::StoredVanguards;
 
-/// The key of the state that a following stack keeps for itself: arti reads vanguards only at the
-/// start, so two stacks with the same file would overwrite each other's sets.
+/// The storage key of the vanguards. A follower keeps them in its own files: arti reads vanguards
+/// only at the start, so two stacks with the same file would overwrite each other's sets.
 const VANGUARDS: &str = "vanguards";
 
-/// The key of the circuit timeout that arti has learned. It is never read: without the lock arti
-/// would use that timeout, whatever the parameters say, and give up guards by it.
+/// The storage key of the circuit timeout that arti has learned. Loading it always returns nothing.
+/// Otherwise, while it lacks the lock, arti would use the stored timeout instead of the one that we
+/// set, and would give up guards that miss it.
 const TIMEOUTS: &str = "circuit_timeouts";
 
 /// arti's state files. A write without the lock is skipped.
 #[derive(Clone, Debug)]
 pub(crate) struct StateFiles {
-    own: FsStateMgr,
-    /// The files of the stack whose guards it has.
-    leader: Option<FsStateMgr>,
-    /// Writes that have failed, for the log.
-    unwritten: Arc<Repeats>,
-    /// The vanguards that were stored last, also where the write was skipped.
+    own_files: FsStateMgr,
+    /// For a follower, the files of its leader.
+    leader_files: Option<FsStateMgr>,
+    /// Limits how often a failed write is logged.
+    write_warnings: Arc<Repeats>,
+    /// A copy of the vanguards that arti has stored most recently, even if the write to disk was
+    /// skipped. The circuit engine reads them here.
     pub(crate) vanguards: StoredVanguards,
 }
 
 impl StateFiles {
-    /// A stack with its own guards, or with those of the stack whose files are `leader`. A
-    /// following stack never gets the lock, as far as arti sees, and so reads again every minute
-    /// what its leader has written.
-    pub(crate) fn new(own: FsStateMgr, leader: Option<FsStateMgr>) -> StateFiles {
-        StateFiles { own, leader, unwritten: Arc::default(), vanguards: StoredVanguards::default() }
+    /// Create the storage of a stack; `leader_files` is given for a follower. A follower always
+    /// tells arti that it does not have the lock. arti then reloads the state every minute, and so
+    /// picks up the guards that the leader has written.
+    pub(crate) fn new(own_files: FsStateMgr, leader_files: Option<FsStateMgr>) -> StateFiles {
+        StateFiles {
+            own_files,
+            leader_files,
+            write_warnings: Arc::default(),
+            vanguards: StoredVanguards::default(),
+        }
     }
 
-    /// Whether this stack's own files are locked by us; `try_lock` tries.
-    pub(crate) fn has_own(&self) -> bool {
-        self.own.can_store()
+    /// Whether this process holds the lock on the stack's own files, after `try_lock`. Unlike
+    /// `can_store`, this can be true for a follower.
+    pub(crate) fn holds_own_lock(&self) -> bool {
+        self.own_files.can_store()
     }
 }
 
 impl StateMgr for StateFiles {
     fn load<D: DeserializeOwned>(&self, key: &str) -> Result<Option<D>, Error> {
-        match &self.leader {
+        match &self.leader_files {
             _ if key == TIMEOUTS => Ok(None),
             Some(leader) if key != VANGUARDS => leader.load(key),
-            _ => self.own.load(key),
+            _ => self.own_files.load(key),
         }
     }
 
@@ -62,11 +72,11 @@ impl StateMgr for StateFiles {
         if key == VANGUARDS {
             self.vanguards.note(value);
         }
-        let is_own = self.leader.is_none() || key == VANGUARDS;
-        match is_own && self.own.can_store() {
-            true => match self.own.store(key, value) {
+        let belongs_in_own_files = self.leader_files.is_none() || key == VANGUARDS;
+        match belongs_in_own_files && self.own_files.can_store() {
+            true => match self.own_files.store(key, value) {
                 Err(error) => {
-                    if let Some(more) = self.unwritten.say() {
+                    if let Some(more) = self.write_warnings.say() {
                         tracing::warn!("cannot store arti's {key}: {error}{more}");
                     }
                     Ok(())
@@ -78,19 +88,19 @@ impl StateMgr for StateFiles {
     }
 
     fn can_store(&self) -> bool {
-        self.leader.is_none() && self.own.can_store()
+        self.leader_files.is_none() && self.own_files.can_store()
     }
 
     fn try_lock(&self) -> Result<LockStatus, Error> {
-        let own = self.own.try_lock()?;
-        match self.leader {
-            None => Ok(own),
+        let status = self.own_files.try_lock()?;
+        match self.leader_files {
+            None => Ok(status),
             Some(_) => Ok(LockStatus::NoLock),
         }
     }
 
     fn unlock(&self) -> Result<(), Error> {
-        self.own.unlock()
+        self.own_files.unlock()
     }
 }
 
@@ -115,8 +125,8 @@ mod tests {
         let dir = tempfile::tempdir().expect("a temporary directory can be made");
         let old = StateFiles::new(files(dir.path()), None);
         let new = StateFiles::new(files(dir.path()), None);
-        assert!(old.try_lock().expect("it can be tried").held() && old.has_own());
-        assert!(!new.try_lock().expect("it can be tried").held() && !new.has_own());
+        assert!(old.try_lock().expect("it can be tried").held() && old.holds_own_lock());
+        assert!(!new.try_lock().expect("it can be tried").held() && !new.holds_own_lock());
         old.store("guards", &"the old one's").expect("it is locked");
         new.store("guards", &"the new one's").expect("it is skipped");
         assert_eq!(read(&new, "guards").as_deref(), Some("the old one's"));
@@ -141,7 +151,7 @@ mod tests {
         let state = StateFiles::new(files(dir.path()), None);
         assert!(state.try_lock().expect("it can be tried").held());
         std::fs::create_dir(dir.path().join("state/vanguards.json")).expect("it is writable");
-        assert!(state.own.store("vanguards", &1).is_err(), "it cannot be written");
+        assert!(state.own_files.store("vanguards", &1).is_err(), "it cannot be written");
         state.store("vanguards", &1).expect("arti's task goes on");
     }
 
@@ -153,7 +163,7 @@ mod tests {
         let follower = StateFiles::new(files(&second), Some(files(&first)));
         assert!(leader.try_lock().expect("it can be tried").held());
         assert!(!follower.try_lock().expect("it can be tried").held() && !follower.can_store());
-        assert!(follower.has_own(), "its own files are free");
+        assert!(follower.holds_own_lock(), "its own files are free");
         for (stack, who) in [(&leader, "leader"), (&follower, "follower")] {
             stack.store("guards", &who).expect("it is stored or skipped");
             stack.store("vanguards", &who).expect("it is stored");

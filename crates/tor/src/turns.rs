@@ -1,15 +1,20 @@
-//! Orders requests for circuits while they are rate-limited, because a relay refuses circuits or
-//! another process has a link to the same guard. A *turn* is the permission to start one circuit.
+//! Decides in which order, and how fast, requests for circuits may start while circuits are
+//! rate-limited. They are rate-limited after guards have refused circuits, and during an upgrade,
+//! when the old and the new process have links to the same guards. A *turn* is the permission to
+//! start one circuit.
 //!
-//! Each [`Purpose`] has a queue. In order of priority they hold introduction points, uploads,
-//! rendezvous, and polls ([`Purpose::Look`]). A turn goes to the head of the first queue that is
-//! not empty, but a poll gets one after several other requests. A full queue refuses at once.
+//! Each [`Purpose`] has a queue. In order of priority, the queues hold introduction points,
+//! descriptor uploads, clients' rendezvous, and polls ([`Purpose::Look`]). A turn goes to the head
+//! of the first queue that is not empty. So that polls do not starve, one poll is served after
+//! every few other requests. A request that finds its queue full is refused at once.
 //!
-//! Only the rendezvous queue differs. It serves the newest client first, and drops the oldest when
-//! full: a client waits only a few seconds, so in arrival order every turn would be too late.
-//! During an upgrade every second turn may go to a client: an HSDir sends clients to the new
-//! process as soon as it has accepted an upload, and those clients cannot wait for the remaining
-//! uploads.
+//! The rendezvous queue is different: it serves the newest client first, and drops the oldest when
+//! it is full. A client waits only a few seconds, so in order of arrival every client would have
+//! left before its turn.
+//!
+//! During an upgrade every second turn may go to a client, ahead of the uploads. An HSDir sends
+//! clients to the new process as soon as it has accepted one upload, and those clients cannot wait
+//! for the remaining uploads.
 //!
 //! [`crate::load`] uses this module, and does the waiting. Nothing here waits or reads a clock.
 
@@ -43,16 +48,17 @@ impl Purpose {
         }
     }
 
-    /// Returns when a request made at `since` expires. Points, uploads and polls never expire:
-    /// their own timeouts start with their turns.
-    pub(crate) fn deadline(self, since: Instant) -> Option<Instant> {
+    /// Returns when a request made at `requested_at` expires. Only a rendezvous expires. The other
+    /// requests wait as long as necessary, and their timeouts start when they get their turn.
+    pub(crate) fn deadline(self, requested_at: Instant) -> Option<Instant> {
         let longest = Duration::from_millis(limits::REFUSED_WAIT_MS_MAX);
-        (self == Purpose::Rendezvous).then_some(since + longest)
+        (self == Purpose::Rendezvous).then_some(requested_at + longest)
     }
 }
 
-/// This process's share of a guard's rate limit for one address, while two processes have links
-/// from that address.
+/// The role of this process while two processes have links to the same guards from the same
+/// address. A guard limits the rate of circuits for each address, and the role decides this
+/// process's share of that rate.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum GuardShare {
     /// The old process of an upgrade, which still gets new clients. The number is its burst: the
@@ -81,6 +87,7 @@ impl GuardShare {
 /// The answer to a request for a turn.
 #[derive(Debug)]
 pub(crate) enum Turn {
+    /// The circuit may start at once.
     Now,
     /// The receiver is signalled when the request has its turn.
     Later(oneshot::Receiver<()>),
@@ -91,64 +98,68 @@ pub(crate) enum Turn {
 #[derive(Debug)]
 struct TurnRequest {
     /// When the request was made; for a rendezvous, when the client's introduction arrived.
-    since: Instant,
+    requested_at: Instant,
     /// Signalled when the request has its turn.
     grant: oneshot::Sender<()>,
 }
 
-/// The requests that wait for a circuit, and the two limits on their rate.
+/// The requests that wait for a turn, and the two rate limits that make them wait.
 #[derive(Debug, Default)]
 pub(crate) struct Turns {
     /// Slows requests down after refusals.
     pub(crate) back_off: BackOff,
     /// Slows requests down while another process has links to our guards.
-    pace: Option<CircuitRate>,
+    share_limit: Option<CircuitRate>,
     /// The waiting requests, by [`Purpose`].
     waiting: [VecDeque<TurnRequest>; 4],
-    /// Turns given to other purposes since the last poll's turn.
-    since_poll: u32,
+    /// The number of turns given to other purposes since a poll last had one.
+    turns_since_poll: u32,
     /// Whether the last request taken from the queues was a client's.
-    is_after_client: bool,
+    was_last_turn_for_client: bool,
 }
 
 impl Turns {
-    /// Ask for a turn for a request that was made at `since`.
-    pub(crate) fn ask(&mut self, purpose: Purpose, since: Instant, now: Instant) -> Turn {
-        self.advance(now);
-        if self.is_rate_limited(now) && purpose.deadline(since).is_some_and(|until| until <= now) {
+    /// Ask for a turn for a request that was made at `requested_at`.
+    pub(crate) fn ask(&mut self, purpose: Purpose, requested_at: Instant, now: Instant) -> Turn {
+        self.grant_due_turns(now);
+        if self.is_rate_limited(now)
+            && purpose.deadline(requested_at).is_some_and(|deadline| deadline <= now)
+        {
             return Turn::Never;
         }
         if self.next_turn_at(now) <= now {
-            // `advance` has served all waiting requests.
-            self.take(now);
+            // No other request is waiting, or `grant_due_turns` would have used this turn.
+            self.note_turn(now);
             return Turn::Now;
         }
         let queue = &mut self.waiting[purpose as usize];
         queue.retain(|waiting| !waiting.grant.is_closed());
-        let place = match purpose {
-            Purpose::Rendezvous => queue.partition_point(|waiting| waiting.since > since),
+        let position = match purpose {
+            Purpose::Rendezvous => {
+                queue.partition_point(|waiting| waiting.requested_at > requested_at)
+            }
             Purpose::Point | Purpose::Upload | Purpose::Look => queue.len(),
         };
-        if place >= purpose.waiting_max() {
+        if position >= purpose.waiting_max() {
             return Turn::Never;
         }
         let (grant, granted) = oneshot::channel();
-        queue.insert(place, TurnRequest { since, grant });
+        queue.insert(position, TurnRequest { requested_at, grant });
         queue.truncate(purpose.waiting_max());
         Turn::Later(granted)
     }
 
     /// Give the turns that are due to the waiting requests.
-    pub(crate) fn advance(&mut self, now: Instant) {
+    pub(crate) fn grant_due_turns(&mut self, now: Instant) {
         let clients = &mut self.waiting[Purpose::Rendezvous as usize];
         let is_in_time =
-            |request: &TurnRequest| Purpose::Rendezvous.deadline(request.since) > Some(now);
+            |request: &TurnRequest| Purpose::Rendezvous.deadline(request.requested_at) > Some(now);
         clients.truncate(clients.partition_point(is_in_time));
         while self.next_turn_at(now) <= now {
             let Some(first) = self.pop_next() else { return };
             // A request whose receiver is gone passes its turn on.
             if first.grant.send(()).is_ok() {
-                self.take(now);
+                self.note_turn(now);
             }
         }
     }
@@ -157,28 +168,30 @@ impl Turns {
     /// [`limits::TURNS_PER_POLL`] other requests.
     fn pop_next(&mut self) -> Option<TurnRequest> {
         use Purpose::{Look, Point, Rendezvous, Upload};
-        let is_poll_due = self.since_poll >= limits::TURNS_PER_POLL;
+        let is_poll_due = self.turns_since_poll >= limits::TURNS_PER_POLL;
         let [points, uploads, ..] = &self.waiting;
-        let is_client_due = self.pace.is_some()
-            && !self.is_after_client
+        let is_client_due = self.share_limit.is_some()
+            && !self.was_last_turn_for_client
             && points.is_empty()
-            && uploads.len() <= limits::UPLOADS_BESIDE_CLIENTS_MAX;
+            && uploads.len() <= limits::UPLOADS_YIELDING_TO_CLIENTS_MAX;
         let due = [is_client_due.then_some(Rendezvous), is_poll_due.then_some(Look)];
         let mut order = due.into_iter().flatten().chain([Point, Upload, Rendezvous, Look]);
         let (purpose, first) = order
             .find_map(|purpose| Some((purpose, self.waiting[purpose as usize].pop_front()?)))?;
-        self.is_after_client = purpose == Rendezvous;
-        self.since_poll = if purpose == Look { 0 } else { self.since_poll.saturating_add(1) };
+        self.was_last_turn_for_client = purpose == Rendezvous;
+        self.turns_since_poll =
+            if purpose == Look { 0 } else { self.turns_since_poll.saturating_add(1) };
         Some(first)
     }
 
     /// Whether circuits are rate-limited now.
     pub(crate) fn is_rate_limited(&self, now: Instant) -> bool {
-        self.pace.is_some() || self.back_off.is_on(now)
+        self.share_limit.is_some() || self.back_off.is_on(now)
     }
 
-    /// Returns how many more clients would soon get a turn. While circuits are rate-limited that is
-    /// at most one, because this queue does not sort by proof-of-work effort.
+    /// Returns how many more clients would soon get a turn. While circuits are rate-limited the
+    /// result is at most one. Further clients should wait in the caller's queue, because the queue
+    /// here does not sort them by proof-of-work effort.
     pub(crate) fn client_turns_free(&self, now: Instant) -> usize {
         let mut clients = self.waiting[Purpose::Rendezvous as usize].iter();
         match self.is_rate_limited(now) {
@@ -187,93 +200,102 @@ impl Turns {
         }
     }
 
-    /// Whether a point or an upload waits.
-    pub(crate) fn is_behind(&self) -> bool {
+    /// Whether an introduction point or an upload is waiting for its turn.
+    pub(crate) fn has_waiting_point_or_upload(&self) -> bool {
         let [points, uploads, ..] = &self.waiting;
         points.iter().chain(uploads).any(|waiting| !waiting.grant.is_closed())
     }
 
-    /// When the next circuit may be asked for.
+    /// Returns the earliest time of the next turn.
     pub(crate) fn next_turn_at(&self, now: Instant) -> Instant {
-        let paced = self.pace.as_ref().map_or(now, |pace| pace.next(now));
-        self.back_off.next(now).max(paced)
+        let share_allows_at =
+            self.share_limit.as_ref().map_or(now, |share_limit| share_limit.next_turn_at(now));
+        self.back_off.next_turn_at(now).max(share_allows_at)
     }
 
-    /// Note that a circuit is asked for.
-    fn take(&mut self, now: Instant) {
-        self.back_off.take(now);
-        if let Some(pace) = &mut self.pace {
-            pace.take(now);
+    /// Record that a turn has been granted, which delays the next one.
+    fn note_turn(&mut self, now: Instant) {
+        self.back_off.note_turn(now);
+        if let Some(share_limit) = &mut self.share_limit {
+            share_limit.note_turn(now);
         }
     }
 
     /// Set this process's share of the guards' rate limit; `None` gives it the whole limit.
     pub(crate) fn set_share(&mut self, share: Option<GuardShare>, now: Instant) {
-        self.pace = share.map(|share| match (self.pace.take(), share) {
-            (Some(pace), GuardShare::Serving | GuardShare::Leaving) => pace.with_share(share, now),
-            (_, GuardShare::Old(creates) | GuardShare::New(creates)) => {
-                CircuitRate::new(creates, share, now)
+        self.share_limit = share.map(|share| match (self.share_limit.take(), share) {
+            (Some(share_limit), GuardShare::Serving | GuardShare::Leaving) => {
+                share_limit.with_share(share, now)
+            }
+            (_, GuardShare::Old(burst) | GuardShare::New(burst)) => {
+                CircuitRate::new(burst, share, now)
             }
             (None, _) => CircuitRate::new(0, share, now),
         });
-        self.advance(now);
+        self.grant_due_turns(now);
     }
 }
 
-/// A token bucket: a burst of circuits, and then one after each pause.
+/// A token bucket in which each turn takes one token. It allows a burst of circuits, and then one
+/// circuit after each pause.
 #[derive(Debug)]
 struct CircuitRate {
-    /// Circuits that may be asked for now.
-    left: u64,
-    left_max: u64,
-    /// When a circuit was last added to `left`.
-    since: Instant,
-    /// The time after which one circuit is added to `left`.
+    tokens: u64,
+    tokens_max: u64,
+    /// When a token was last added.
+    refilled_at: Instant,
+    /// The time that it takes to gain one token.
     pause: Duration,
 }
 
 impl CircuitRate {
-    /// Create a bucket with a burst of `creates` circuits.
-    fn new(creates: u64, share: GuardShare, now: Instant) -> CircuitRate {
-        CircuitRate { left: creates, left_max: creates.max(1), since: now, pause: share.pause() }
+    /// Create a bucket that starts with `burst` tokens, and refills at the rate of `share`.
+    fn new(burst: u64, share: GuardShare, now: Instant) -> CircuitRate {
+        CircuitRate {
+            tokens: burst,
+            tokens_max: burst.max(1),
+            refilled_at: now,
+            pause: share.pause(),
+        }
     }
 
+    /// Change the refill rate to that of `share`, and keep the tokens.
     fn with_share(mut self, share: GuardShare, now: Instant) -> CircuitRate {
-        self.fill(now);
+        self.refill(now);
         CircuitRate { pause: share.pause(), ..self }
     }
 
-    /// When the next circuit may be asked for.
-    fn next(&self, now: Instant) -> Instant {
-        if self.left > 0 { now } else { self.since + self.pause }
+    /// Returns the earliest time of the next turn.
+    fn next_turn_at(&self, now: Instant) -> Instant {
+        if self.tokens > 0 { now } else { self.refilled_at + self.pause }
     }
 
-    /// Refill `left` for the time that has passed.
-    fn fill(&mut self, now: Instant) {
-        while self.left < self.left_max && self.since + self.pause <= now {
-            self.left += 1;
-            self.since += self.pause;
+    /// Add the tokens that are due for the time that has passed.
+    fn refill(&mut self, now: Instant) {
+        while self.tokens < self.tokens_max && self.refilled_at + self.pause <= now {
+            self.tokens += 1;
+            self.refilled_at += self.pause;
         }
-        if self.left >= self.left_max {
-            self.since = now;
+        if self.tokens >= self.tokens_max {
+            self.refilled_at = now;
         }
     }
 
-    fn take(&mut self, now: Instant) {
-        self.fill(now);
-        self.left = self.left.saturating_sub(1);
+    fn note_turn(&mut self, now: Instant) {
+        self.refill(now);
+        self.tokens = self.tokens.saturating_sub(1);
     }
 }
 
-/// Estimates how many more circuits a guard would accept from this address. Every started circuit
-/// counts, whether arti or we asked for it, and at whichever guard.
+/// Estimates how many more circuits a guard would accept from this address. The estimate is
+/// cautious: it counts every circuit that arti or we have started, through any guard.
 #[derive(Debug)]
 pub(crate) struct GuardAllowance {
-    /// The remaining allowance, in thousandths of a circuit.
-    left_milli: u64,
-    /// When `left_milli` was computed.
-    at: Instant,
-    /// The total of circuits started until `at`.
+    /// How many more circuits a guard would accept, in thousandths of a circuit.
+    remaining_milli: u64,
+    /// When `remaining_milli` was computed.
+    updated_at: Instant,
+    /// The total number of circuits started until `updated_at`.
     started: u64,
 }
 
@@ -282,80 +304,83 @@ const ALLOWANCE_MILLI: u64 = limits::GUARD_CREATES_BURST * 1_000;
 
 impl GuardAllowance {
     pub(crate) fn new(now: Instant) -> GuardAllowance {
-        GuardAllowance { left_milli: ALLOWANCE_MILLI, at: now, started: 0 }
+        GuardAllowance { remaining_milli: ALLOWANCE_MILLI, updated_at: now, started: 0 }
     }
 
-    /// Update the estimate with the total of circuits `started` until `now`.
-    pub(crate) fn note(&mut self, started: u64, now: Instant) {
-        let elapsed = now.saturating_duration_since(self.at).as_millis();
+    /// Update the estimate. `started` is the total number of circuits started until `now`.
+    pub(crate) fn update(&mut self, started: u64, now: Instant) {
+        let elapsed = now.saturating_duration_since(self.updated_at).as_millis();
         let elapsed = u64::try_from(elapsed).unwrap_or(u64::MAX);
-        let more = elapsed.saturating_mul(limits::GUARD_CREATES_PER_SECOND);
+        let regained = elapsed.saturating_mul(limits::GUARD_CREATES_PER_SECOND);
         let spent = started.saturating_sub(self.started).saturating_mul(1_000);
-        let left = self.left_milli.saturating_add(more).min(ALLOWANCE_MILLI);
-        (self.left_milli, self.at, self.started) = (left.saturating_sub(spent), now, started);
+        let remaining = self.remaining_milli.saturating_add(regained).min(ALLOWANCE_MILLI);
+        (self.remaining_milli, self.updated_at, self.started) =
+            (remaining.saturating_sub(spent), now, started);
     }
 
     /// Record that another process has used a part of the allowance: assume that no more than
     /// [`limits::GUARD_CREATES_RESERVE`] is left.
     pub(crate) fn note_shared(&mut self) {
-        self.left_milli = self.left_milli.min(limits::GUARD_CREATES_RESERVE * 1_000);
+        self.remaining_milli = self.remaining_milli.min(limits::GUARD_CREATES_RESERVE * 1_000);
     }
 
-    pub(crate) fn left(&self) -> u64 {
-        self.left_milli / 1_000
+    pub(crate) fn circuits_left(&self) -> u64 {
+        self.remaining_milli / 1_000
     }
 }
 
-/// Slows requests down. It switches on when a relay has refused several circuits in a short time,
-/// and off when none was refused for a while. While it is on there is a pause between two circuits,
-/// which doubles with each refusal and halves with each circuit that was built.
+/// Slows requests down after guards have refused circuits. The back-off switches on when several
+/// circuits were refused in a short time, and off when none was refused for a while. While it is
+/// on, it enforces a pause between two circuits. The pause doubles with each refusal, and halves
+/// with each circuit that is built.
 #[derive(Debug, Default)]
 pub(crate) struct BackOff {
-    refused: VecDeque<Instant>,
+    /// The times of the latest refusals, the oldest first.
+    refusal_times: VecDeque<Instant>,
     /// The back-off is on until this time.
-    until: Option<Instant>,
+    ends_at: Option<Instant>,
     /// The pause between two circuits.
     pause: Duration,
-    /// When the next circuit may be asked for.
-    next: Option<Instant>,
+    /// The earliest time of the next turn.
+    next_circuit_at: Option<Instant>,
 }
 
 impl BackOff {
     pub(crate) fn is_on(&self, now: Instant) -> bool {
-        self.until.is_some_and(|until| now < until)
+        self.ends_at.is_some_and(|ends_at| now < ends_at)
     }
 
-    /// When the next circuit may be asked for.
-    fn next(&self, now: Instant) -> Instant {
-        match self.next {
+    /// Returns the earliest time of the next turn.
+    fn next_turn_at(&self, now: Instant) -> Instant {
+        match self.next_circuit_at {
             Some(next) if self.is_on(now) => next.max(now),
             _ => now,
         }
     }
 
-    /// Note that a circuit is asked for.
-    fn take(&mut self, now: Instant) {
+    /// Record that a turn has been granted, which delays the next one.
+    fn note_turn(&mut self, now: Instant) {
         if self.is_on(now) {
-            self.next = Some(self.next(now) + self.pause);
+            self.next_circuit_at = Some(self.next_turn_at(now) + self.pause);
         }
     }
 
     /// Record a refused circuit; returns whether that has switched the back-off on.
     pub(crate) fn note_refused(&mut self, now: Instant) -> bool {
         let window = Duration::from_millis(limits::REFUSED_WINDOW_MS);
-        self.refused.retain(|at| now.saturating_duration_since(*at) < window);
-        self.refused.push_back(now);
-        if self.refused.len() > limits::REFUSED_MAX {
-            self.refused.pop_front();
+        self.refusal_times.retain(|at| now.saturating_duration_since(*at) < window);
+        self.refusal_times.push_back(now);
+        if self.refusal_times.len() > limits::REFUSED_MAX {
+            self.refusal_times.pop_front();
         }
         let was_on = self.is_on(now);
-        if !was_on && self.refused.len() < limits::REFUSED_MAX {
+        if !was_on && self.refusal_times.len() < limits::REFUSED_MAX {
             return false;
         }
         let shortest = Duration::from_millis(limits::REFUSED_PAUSE_MS_MIN);
         let longest = Duration::from_millis(limits::REFUSED_PAUSE_MS_MAX);
         self.pause = if was_on { (self.pause * 2).min(longest) } else { shortest };
-        self.until = Some(now + Duration::from_secs(limits::REFUSED_SLOW_SECONDS));
+        self.ends_at = Some(now + Duration::from_secs(limits::REFUSED_SLOW_SECONDS));
         !was_on
     }
 

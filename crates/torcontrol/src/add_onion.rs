@@ -1,5 +1,6 @@
-//! The arguments of `ADD_ONION`, and its reply (control-spec, section 3.27). The checks run in
-//! tor's order, so that a command with two mistakes gets the same error as from tor.
+//! Parses the arguments of `ADD_ONION` and formats its reply (control-spec, section 3.27), for
+//! `session`. The checks run in tor's order, so that a command with two mistakes gets the same
+//! error as from tor.
 
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::str::FromStr;
@@ -15,9 +16,10 @@ const COMMAND: &str = "ADD_ONION";
 
 const KEY_TYPE: &str = "ED25519-V3";
 
-/// Bytes reserved for one line of the reply.
+/// Bytes reserved for each line of the reply, so that a reallocation leaves no copy of the key.
 const REPLY_LINE_BYTES: usize = 128;
 
+/// The `NAME` of a `NAME=VALUE` argument.
 #[derive(Clone, Copy)]
 enum OnionKeyword {
     Port,
@@ -44,33 +46,35 @@ const KEYWORDS: [(&str, OnionKeyword); 7] = [
 pub(crate) struct AddOnion<'line> {
     pub(crate) request: OnionRequest,
     pub(crate) echo: AddOnionEcho<'line>,
+    /// Whether the flag `NonAnonymous` is given.
     is_non_anonymous: bool,
-    has_client_flag: bool,
+    has_v3auth_flag: bool,
 }
 
 /// The arguments of `ADD_ONION` that its reply depends on.
 #[derive(Default)]
 pub(crate) struct AddOnionEcho<'line> {
+    /// Whether the flag `DiscardPK` is given: the reply then omits a newly generated key.
     discards_key: bool,
-    /// The clients' keys as they were written.
+    /// The authorized clients' keys as the controller wrote them; the reply repeats them.
     clients: Vec<&'line str>,
 }
 
 impl<'line> AddOnion<'line> {
     pub(crate) fn parse(words: &[&'line str], is_single_onion: bool) -> Result<Self, ControlReply> {
         let (key, others) = at_least_one(COMMAND, words)?;
-        let arguments = others.iter().copied().map(keyword).collect::<Result<Vec<_>, _>>()?;
+        let arguments = others.iter().copied().map(parse_keyword).collect::<Result<Vec<_>, _>>()?;
         let mut command = AddOnion::default();
         for (name, keyword, value) in arguments {
-            command.set(name, keyword, value)?;
+            command.set_argument(name, keyword, value)?;
         }
         let has_clients = !command.request.clients.is_empty();
         let problem = match () {
             () if command.request.ports.is_empty() => "Missing 'Port' argument",
-            () if has_clients && !command.has_client_flag => "No auth type specified",
-            () if !has_clients && command.has_client_flag => "No auth clients specified",
+            () if has_clients && !command.has_v3auth_flag => "No auth type specified",
+            () if !has_clients && command.has_v3auth_flag => "No auth clients specified",
             () if command.is_non_anonymous == is_single_onion => {
-                command.request.key = secret_key(key)?;
+                command.request.key = parse_secret_key(key)?;
                 return Ok(command);
             }
             () if is_single_onion => "Tor is in non-anonymous hidden service mode",
@@ -79,7 +83,7 @@ impl<'line> AddOnion<'line> {
         Err(ControlReply::line(512, problem))
     }
 
-    fn set(
+    fn set_argument(
         &mut self,
         name: &str,
         keyword: OnionKeyword,
@@ -89,7 +93,7 @@ impl<'line> AddOnion<'line> {
         let request = &mut self.request;
         match keyword {
             OnionKeyword::Port => {
-                request.ports.push(port(value).ok_or_else(|| invalid("VIRTPORT/TARGET"))?);
+                request.ports.push(parse_port(value).ok_or_else(|| invalid("VIRTPORT/TARGET"))?);
             }
             OnionKeyword::Flags => {
                 let mut flags = value.split(',').filter(|flag| !flag.is_empty()).peekable();
@@ -103,8 +107,8 @@ impl<'line> AddOnion<'line> {
                 // `ClientKey` also parses the form in a `.auth` file, which has colons; reject that
                 // here.
                 let client = value.parse().ok().filter(|_| !value.contains(':'));
-                let wrong = || ControlReply::line(512, "Cannot decode v3 client auth key");
-                request.clients.push(client.ok_or_else(wrong)?);
+                let undecodable = || ControlReply::line(512, "Cannot decode v3 client auth key");
+                request.clients.push(client.ok_or_else(undecodable)?);
                 self.echo.clients.push(value);
             }
             OnionKeyword::Pow => {
@@ -127,9 +131,9 @@ impl<'line> AddOnion<'line> {
             "discardpk" => &mut self.echo.discards_key,
             "maxstreamsclosecircuit" => &mut self.request.closes_circuit,
             "nonanonymous" => &mut self.is_non_anonymous,
-            "v3auth" => &mut self.has_client_flag,
-            // tor has no such flag. The controller Fortify sends it, and runs without proof of work
-            // if it is refused.
+            "v3auth" => &mut self.has_v3auth_flag,
+            // tor has no such flag, but Fortify, a third-party controller, sends it. If we refused
+            // the flag, Fortify would run its service without proof of work.
             "powdefensesenabled" => &mut self.request.has_pow,
             _ => {
                 return Err(ControlReply::line(
@@ -156,7 +160,7 @@ impl AddOnionEcho<'_> {
 }
 
 /// Parse `NAME=VALUE` into the name as tor spells it, the keyword, and the value.
-fn keyword(word: &str) -> Result<(&'static str, OnionKeyword, &str), ControlReply> {
+fn parse_keyword(word: &str) -> Result<(&'static str, OnionKeyword, &str), ControlReply> {
     let pair = word.split_once('=').filter(|(name, _)| !name.is_empty() && !word.contains('"'));
     let (name, value) = pair.ok_or_else(|| bad_arguments(COMMAND, UNPARSABLE))?;
     match KEYWORDS.into_iter().find(|(known, _)| known.eq_ignore_ascii_case(name)) {
@@ -165,29 +169,29 @@ fn keyword(word: &str) -> Result<(&'static str, OnionKeyword, &str), ControlRepl
     }
 }
 
-/// Parse `VIRTPORT[,TARGET]`. A target without an address is on 127.0.0.1, and one without a port
-/// has the virtual port. No host name is looked up.
-fn port(value: &str) -> Option<(u16, OnionTarget)> {
+/// Parse `VIRTPORT[,TARGET]`. The target's address defaults to 127.0.0.1, and its port to the
+/// virtual port. No host name is looked up.
+fn parse_port(value: &str) -> Option<(u16, OnionTarget)> {
     let number = |text: &str| text.parse::<u16>().ok().filter(|port| *port > 0);
     let (virtual_port, target) = value.split_once(',').unwrap_or((value, ""));
     let virtual_port = number(virtual_port)?;
     if let Some(path) = target.strip_prefix("unix:") {
         return (!path.is_empty()).then(|| (virtual_port, OnionTarget::Unix(path.into())));
     }
-    let address = match (host(target), number(target)) {
+    let address = match (parse_host(target), number(target)) {
         _ if target.is_empty() => (Ipv4Addr::LOCALHOST, virtual_port).into(),
         (_, Some(port)) => (Ipv4Addr::LOCALHOST, port).into(),
         (Some(ip), None) => SocketAddr::new(ip, virtual_port),
         (None, None) => {
             let (ip, port) = target.rsplit_once(':')?;
-            SocketAddr::new(host(ip)?, number(port)?)
+            SocketAddr::new(parse_host(ip)?, number(port)?)
         }
     };
     Some((virtual_port, OnionTarget::Tcp(address)))
 }
 
 /// Parse an IP address, with or without brackets, or `localhost`.
-fn host(text: &str) -> Option<IpAddr> {
+fn parse_host(text: &str) -> Option<IpAddr> {
     if text.eq_ignore_ascii_case("localhost") {
         return Some(Ipv4Addr::LOCALHOST.into());
     }
@@ -196,7 +200,7 @@ fn host(text: &str) -> Option<IpAddr> {
 }
 
 /// Parse `TYPE:KEY`; returns `None` if the word asks for a new key.
-fn secret_key(word: &str) -> Result<Option<MasterKey>, ControlReply> {
+fn parse_secret_key(word: &str) -> Result<Option<MasterKey>, ControlReply> {
     let parts: Vec<&str> = word.split(':').filter(|part| !part.is_empty()).collect();
     let [kind, blob] = parts[..] else {
         return Err(ControlReply::line(512, "Invalid key type/blob"));

@@ -1,5 +1,5 @@
-//! Splits a command line into arguments (control-spec, section 2.2), with tor's error replies for
-//! bad syntax.
+//! Splits the line of a control-port command into arguments (control-spec, section 2.2). Bad syntax
+//! gets the same error replies as from tor.
 
 use std::fmt::Display;
 
@@ -11,13 +11,13 @@ use crate::reply::ControlReply;
 /// tor's error text for arguments that are neither `KEY=VALUE` pairs nor plain values.
 pub(crate) const UNPARSABLE: &str = "Cannot parse keyword argument(s)";
 
-/// An argument of a login, which may be a secret.
+/// An argument of `AUTHENTICATE` or `AUTHCHALLENGE`. It may be a password or a cookie.
 pub(crate) enum LoginArgument {
     /// The bytes of a quoted string.
     Quoted(Zeroizing<Vec<u8>>),
-    /// The bytes of a word in hexadecimal.
+    /// The bytes decoded from a hexadecimal word.
     Hexadecimal(Zeroizing<Vec<u8>>),
-    /// A word with `=`.
+    /// A word that contains `=`, as in `KEY=VALUE`.
     Keyword,
     /// Any other word.
     Unreadable,
@@ -50,7 +50,7 @@ pub(crate) fn exactly_one<'w>(command: &str, words: &[&'w str]) -> Result<&'w st
     }
 }
 
-/// Parse the arguments of `AUTHENTICATE`, or those after the method of `AUTHCHALLENGE`.
+/// Parse the arguments of `AUTHENTICATE`, or the arguments that follow `AUTHCHALLENGE SAFECOOKIE`.
 pub(crate) fn login_arguments(
     command: &str,
     text: &[u8],
@@ -60,8 +60,10 @@ pub(crate) fn login_arguments(
     // Two arguments are already too many for both commands, so further ones are not read.
     while !rest.is_empty() && arguments.len() < 2 {
         let (argument, after) = match rest.strip_prefix(b"\"") {
-            Some(inside) => quoted(inside).ok_or_else(|| bad_arguments(command, UNPARSABLE))?,
-            None => bare(rest),
+            Some(inside) => {
+                parse_quoted(inside).ok_or_else(|| bad_arguments(command, UNPARSABLE))?
+            }
+            None => parse_unquoted(rest),
         };
         arguments.push(argument);
         rest = after.trim_ascii_start();
@@ -69,9 +71,9 @@ pub(crate) fn login_arguments(
     Ok(arguments)
 }
 
-/// Parse a string up to its closing quote, and return it with the rest. A backslash escapes the
-/// next byte.
-fn quoted(text: &[u8]) -> Option<(LoginArgument, &[u8])> {
+/// Parse a quoted string; `text` begins after the opening quote. Returns the argument and the text
+/// after the closing quote. A backslash escapes the next byte.
+fn parse_quoted(text: &[u8]) -> Option<(LoginArgument, &[u8])> {
     let mut value = Zeroizing::new(Vec::with_capacity(text.len()));
     let mut bytes = text.iter();
     loop {
@@ -83,8 +85,8 @@ fn quoted(text: &[u8]) -> Option<(LoginArgument, &[u8])> {
     }
 }
 
-/// Parse an unquoted word, and return it with the rest.
-fn bare(text: &[u8]) -> (LoginArgument, &[u8]) {
+/// Parse an unquoted word. Returns the argument and the text after it.
+fn parse_unquoted(text: &[u8]) -> (LoginArgument, &[u8]) {
     let (word, rest) = first_word(text);
     let mut value = Zeroizing::new(vec![0; word.len() / 2]);
     let argument = if word.contains(&b'=') {

@@ -1,5 +1,6 @@
-//! The interface through which the control port acts on the process. No method returns the key of a
-//! service that exists, and none changes a configured service.
+//! [`Controlled`], the trait through which control-port commands act on the running process. The
+//! crate `node` implements it. No method returns the key of an existing service, and none changes a
+//! service from the configuration file.
 
 use std::net::SocketAddr;
 use std::path::PathBuf;
@@ -10,7 +11,8 @@ use tokio::sync::broadcast;
 
 use crate::event::UploadEvent;
 
-/// The process behind a control port. An error's text is for the controller, and holds no secret.
+/// The process behind a control port. The text of an error is sent to the controller, so it must
+/// hold no secret.
 pub trait Controlled: Send + Sync {
     /// Why a command was not carried out.
     type Error: std::error::Error + Send;
@@ -32,7 +34,8 @@ pub trait Controlled: Send + Sync {
     fn remove(&self, address: OnionAddress)
     -> impl Future<Output = Result<(), Self::Error>> + Send;
 
-    /// Close the circuit with this number, as a PROXY line gives it; returns whether it was open.
+    /// Close the client circuit with this number, and return whether it was open. A backend learns
+    /// the number from the PROXY protocol header of a stream.
     fn close_circuit(&self, number: u32) -> impl Future<Output = Result<bool, Self::Error>> + Send;
 
     /// Whether the process has a configuration file to read again.
@@ -48,13 +51,13 @@ pub trait Controlled: Send + Sync {
 /// The arguments of `ADD_ONION`.
 #[derive(Debug, Default)]
 pub struct OnionRequest {
-    /// The key; `None` asks for a new one.
+    /// The service's master key; `None` asks for a new one.
     pub key: Option<MasterKey>,
     /// Virtual ports with a backend each; a port may appear several times. Never empty.
     pub ports: Vec<(u16, OnionTarget)>,
     /// The authorized clients; empty for a public service.
     pub clients: Vec<ClientKey>,
-    /// Whether the service outlives the connection.
+    /// Whether the service outlives the controller's connection.
     pub is_detached: bool,
     /// The limit of open streams on one circuit; 0 if the command sets none.
     pub streams_max: u16,
@@ -82,7 +85,7 @@ pub enum OnionTarget {
 pub struct AddedOnion {
     /// Its address.
     pub address: OnionAddress,
-    /// Its key, if the request had none.
+    /// The newly generated master key, if the request had none.
     pub new_key: Option<MasterKey>,
 }
 

@@ -1,4 +1,5 @@
-//! The event `HS_DESC`, for uploads (control-spec, section 4.1.25).
+//! The `HS_DESC` event, which reports descriptor uploads to a controller (control-spec, section
+//! 4.1.25). The process produces [`UploadEvent`]s, and `server` sends them.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD_NO_PAD;
@@ -7,7 +8,7 @@ use rustbalance_vault::OnionAddress;
 
 use crate::reply::ControlReply;
 
-/// A step of one upload of a descriptor to one HSDir.
+/// Reports that the upload of a descriptor to one HSDir has reached a stage.
 #[derive(Clone, Copy, Debug)]
 pub struct UploadEvent {
     /// The service.
@@ -16,7 +17,7 @@ pub struct UploadEvent {
     pub hsdir: [u8; 20],
     /// The blinded key of the descriptor's time period.
     pub blinded_key: [u8; 32],
-    /// The step.
+    /// The stage that the upload has reached.
     pub stage: UploadStage,
 }
 
@@ -25,8 +26,8 @@ pub struct UploadEvent {
 pub enum UploadStage {
     /// The upload has begun.
     Begun,
-    /// The HSDir has the descriptor.
-    Taken,
+    /// The HSDir has accepted the descriptor.
+    Accepted,
     /// The HSDir has refused the descriptor.
     Refused,
     /// The HSDir was not reached, or has not answered.
@@ -44,7 +45,7 @@ impl UploadEvent {
             UploadStage::Begun => {
                 ("UPLOAD", format!(" {}", STANDARD_NO_PAD.encode(self.blinded_key)))
             }
-            UploadStage::Taken => ("UPLOADED", String::new()),
+            UploadStage::Accepted => ("UPLOADED", String::new()),
             UploadStage::Refused => ("FAILED", " REASON=UPLOAD_REJECTED".to_owned()),
             UploadStage::Failed => ("FAILED", " REASON=UNEXPECTED".to_owned()),
         };

@@ -1,8 +1,8 @@
-//! The entry of the fuzz target for a controller's input to the control port, and a mock process
-//! that the unit tests also use.
+//! The fuzz entry point [`control_command`], which treats its input as commands to the control
+//! port. Also a mock process, which the unit tests share.
 //!
-//! Called by `fuzz/` and by the test that replays its corpus. The entry panics when an invariant is
-//! broken, and returns whether a login has succeeded. It opens no socket and no file.
+//! The entry point is called by `fuzz/` and by the test that replays the corpus. It panics when an
+//! invariant is broken, and returns whether a login has succeeded. It opens no socket and no file.
 
 use std::io;
 use std::sync::{Mutex, MutexGuard};
@@ -20,7 +20,7 @@ use crate::login::{COOKIE_BYTES, ControlCookie, ControlSecrets};
 use crate::session::{ControlSession, OnionOwners};
 
 /// The output of `tor --hash-password pw`.
-const HASH: &str = "16:D0804BF81D1EDF8760F39503556721D23C5AA9887793EA98B19476ADA1";
+const PASSWORD_HASH: &str = "16:D0804BF81D1EDF8760F39503556721D23C5AA9887793EA98B19476ADA1";
 
 /// The key that the mock process returns for every new service.
 const KEY: &str = "ED25519-V3:GED8ktokFpR1CXnubPWC8tXX0o4YM13gWrxU0FYOD1MChgxlK/CNVgJSql50IQVG82n7\
@@ -32,36 +32,36 @@ pub(crate) const SERVICE_IDS: [&str; 2] = [
     "sltib6sxkuxh2scmtuvd5w2g7pahnzkovefxpo4e4ptnkzl5kkq5h2ad",
 ];
 
-/// Lines of an input that are answered; each login hashes 64 KiB.
+/// At most this many lines of an input are answered, because each password login hashes 64 KiB.
 const LINES_MAX: usize = 64;
 
 /// A mock process with room for two services, and one open circuit, number 7.
-pub(crate) struct ModelProcess {
+pub(crate) struct MockProcess {
     pub(crate) events: broadcast::Sender<UploadEvent>,
-    state: Mutex<ModelState>,
+    state: Mutex<MockProcessState>,
 }
 
 #[derive(Default)]
-pub(crate) struct ModelState {
+pub(crate) struct MockProcessState {
     pub(crate) is_single_onion: bool,
-    /// Removals that are refused before one succeeds.
-    pub(crate) refusals: usize,
+    /// How many further calls of `remove` fail.
+    pub(crate) removals_to_refuse: usize,
     pub(crate) services: Vec<ListedOnion>,
     /// A log of every call that changes state.
     pub(crate) calls: Vec<String>,
 }
 
-impl ModelProcess {
-    pub(crate) fn new() -> ModelProcess {
-        ModelProcess { events: broadcast::Sender::new(CONTROL_EVENTS_MAX), state: Mutex::default() }
+impl MockProcess {
+    pub(crate) fn new() -> MockProcess {
+        MockProcess { events: broadcast::Sender::new(CONTROL_EVENTS_MAX), state: Mutex::default() }
     }
 
-    pub(crate) fn state(&self) -> MutexGuard<'_, ModelState> {
+    pub(crate) fn state(&self) -> MutexGuard<'_, MockProcessState> {
         self.state.lock().expect("no holder of the lock has panicked")
     }
 }
 
-impl Controlled for &ModelProcess {
+impl Controlled for &MockProcess {
     type Error = io::Error;
 
     fn is_single_onion(&self) -> bool {
@@ -87,12 +87,12 @@ impl Controlled for &ModelProcess {
     async fn remove(&self, address: OnionAddress) -> Result<(), io::Error> {
         let mut state = self.state();
         state.calls.push(format!("remove {address}"));
-        if state.refusals > 0 {
-            state.refusals -= 1;
+        if state.removals_to_refuse > 0 {
+            state.removals_to_refuse -= 1;
             return Err(io::Error::other("not now"));
         }
-        let place = state.services.iter().position(|service| service.address == address);
-        state.services.remove(place.expect("only a listed service is removed"));
+        let index = state.services.iter().position(|service| service.address == address);
+        state.services.remove(index.expect("only a listed service is removed"));
         Ok(())
     }
 
@@ -123,57 +123,59 @@ pub(crate) fn address(service_id: &str) -> OnionAddress {
     format!("{service_id}.onion").parse().expect("the address has its checksum")
 }
 
-/// The password `pw`, and a cookie of the letter `c`.
+/// Returns the login secrets: the password `pw`, and a cookie in which every byte is `c`.
 pub(crate) fn secrets() -> ControlSecrets {
     let bytes = SecretBytes::copied_from(&[b'c'; COOKIE_BYTES]);
     let cookie = ControlCookie { file: "/run/a \"é\"".into(), bytes };
-    ControlSecrets { cookie: Some(cookie), password: HASH.parse().ok() }
+    ControlSecrets { cookie: Some(cookie), password: PASSWORD_HASH.parse().ok() }
 }
 
 /// Fuzz entry: runs `data` as a controller's commands, once whole and once in small pieces.
 pub fn control_command(data: &[u8]) -> bool {
-    let [whole, cut] = [data.len().max(1), 1 + data.len() % 7].map(|size| converse(data, size));
-    assert_eq!(whole, cut, "the split changes the replies");
+    let [whole, in_pieces] =
+        [data.len().max(1), 1 + data.len() % 7].map(|size| run_session(data, size));
+    assert_eq!(whole, in_pieces, "the split changes the replies");
     whole.0
 }
 
 /// Feed `data` to a session in pieces of `piece_bytes`. Returns whether the login has succeeded,
 /// and the replies.
-fn converse(mut data: &[u8], piece_bytes: usize) -> (bool, Vec<String>) {
-    let process = &ModelProcess::new();
+fn run_session(mut data: &[u8], piece_bytes: usize) -> (bool, Vec<String>) {
+    let process = &MockProcess::new();
     let secrets = secrets();
     let owners = OnionOwners::default();
     let mut session = ControlSession::new(&process, &secrets, &owners, 0);
     let mut lines = LineBuffer::new();
     let mut replies = Vec::new();
     while replies.len() < LINES_MAX {
-        let Some(line) = lines.first() else {
-            let count = piece_bytes.min(data.len()).min(lines.room().len());
+        let Some(line) = lines.first_line() else {
+            let count = piece_bytes.min(data.len()).min(lines.free_space().len());
             let Some(piece) = data.split_off(..count).filter(|_| count > 0) else { break };
-            lines.room()[..count].copy_from_slice(piece);
-            lines.filled(count);
+            lines.free_space()[..count].copy_from_slice(piece);
+            lines.mark_filled(count);
             continue;
         };
-        let reply = at_once(session.answer(line));
-        lines.remove_first();
-        check_form(&reply.text);
+        let reply = expect_ready(session.answer(line));
+        lines.remove_first_line();
+        assert_single_reply(&reply.text);
         assert!(
             session.is_logged_in() || process.state().calls.is_empty() && session.uploads.is_none()
         );
-        // The nonce of a challenge is random.
+        // Cut off the random part of the reply to `AUTHCHALLENGE`, so that two runs can be
+        // compared.
         replies.extend(reply.text.split("SERVERHASH=").next().map(str::to_owned));
-        if reply.is_last {
+        if reply.closes_connection {
             break;
         }
     }
-    assert!(at_once(session.remove_own()));
+    assert!(expect_ready(session.remove_owned_services()));
     assert!(process.state().services.iter().all(|service| service.is_detached));
     (session.is_logged_in(), replies)
 }
 
-/// Assert that a reply has one code and one last line, so no input makes a controller see a second
-/// reply.
-fn check_form(reply: &str) {
+/// Assert that all lines of `reply` have the same status code, and that only the last is an end
+/// line. Otherwise an input could make a controller see two replies.
+fn assert_single_reply(reply: &str) {
     let mut lines = reply.split_terminator("\r\n").peekable();
     while let Some(line) = lines.next() {
         assert!(reply.ends_with("\r\n") && !line.contains(char::is_control), "{reply:?}");
@@ -185,7 +187,8 @@ fn check_form(reply: &str) {
     }
 }
 
-fn at_once<T>(future: impl Future<Output = T>) -> T {
+/// Poll `future` once, and return its output.
+fn expect_ready<T>(future: impl Future<Output = T>) -> T {
     match std::pin::pin!(future).poll(&mut Context::from_waker(Waker::noop())) {
         Poll::Ready(value) => value,
         Poll::Pending => panic!("the process in memory never waits"),

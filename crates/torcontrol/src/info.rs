@@ -1,5 +1,6 @@
-//! `GETINFO`, `GETCONF` and `USEFEATURE`, with the keys that the controller libraries stem and
-//! txtorcon ask for before they add a service (control-spec, sections 3.9, 3.3 and 3.19).
+//! Answers `GETINFO`, `GETCONF` and `USEFEATURE` (control-spec, sections 3.9, 3.3 and 3.19), for
+//! `session`. The supported keys are those that the Python controller libraries Stem and txtorcon
+//! ask for before they add a service.
 
 use rustbalance_vault::OnionAddress;
 
@@ -9,8 +10,9 @@ use crate::event::service_id;
 use crate::limits::CONTROL_KEYS_MAX;
 use crate::reply::ControlReply;
 
-/// Controllers choose their commands by tor's version, so this is the tor version against which our
-/// replies are tested. The tag has no dot, since some controllers split the text at dots.
+/// The version that the control port reports. Controllers choose their commands by it, so it is the
+/// tor version against which our replies are tested. The suffix has no dot, since some controllers
+/// split the text at dots.
 pub(crate) const VERSION: &str = "0.4.9.11-rustbalance";
 
 /// The only event that controllers can subscribe to.
@@ -19,16 +21,16 @@ pub(crate) const UPLOADS_EVENT: &str = "HS_DESC";
 /// The two names of the only supported signal.
 pub(crate) const RELOAD_SIGNALS: [&str; 2] = ["RELOAD", "HUP"];
 
-/// The options that are 1 in single onion mode.
+/// The torrc options that `GETCONF` reports as 1 in single onion mode, and as 0 otherwise.
 const MODE_OPTIONS: [&str; 2] = ["HiddenServiceNonAnonymousMode", "HiddenServiceSingleHopMode"];
 
-/// stem reads this option after each login. It is never set.
+/// Stem reads this option after each login. We always report it as unset.
 const OWNER_OPTION: &str = "__OwningControllerProcess";
 
-/// Answer `GETINFO`. `own` are the services that end with the connection.
+/// Answer `GETINFO`. `owned_services` are the services that end with this controller's connection.
 pub(crate) fn get_info(
     process: &impl Controlled,
-    own: &[OnionAddress],
+    owned_services: &[OnionAddress],
     keys: &[&str],
 ) -> ControlReply {
     if keys.len() > CONTROL_KEYS_MAX {
@@ -42,7 +44,7 @@ pub(crate) fn get_info(
             "signal/names" if process.can_reload() => vec![RELOAD_SIGNALS.join(" ")],
             "signal/names" => Vec::new(),
             "config/names" => MODE_OPTIONS.map(|option| format!("{option} Boolean")).to_vec(),
-            "onions/current" => own.iter().copied().map(service_id).collect(),
+            "onions/current" => owned_services.iter().copied().map(service_id).collect(),
             "onions/detached" => {
                 let detached = process.added().into_iter().filter(|service| service.is_detached);
                 detached.map(|service| service_id(service.address)).collect()
@@ -78,7 +80,7 @@ pub(crate) fn get_conf(process: &impl Controlled, keys: &[&str]) -> ControlReply
     }
 }
 
-/// Answer `USEFEATURE`. Both features are always on, as in tor.
+/// Answer `USEFEATURE`. The two known features are always on, as in tor, so nothing changes.
 pub(crate) fn use_feature(features: &[&str]) -> ControlReply {
     let is_known = |feature: &str| {
         ["EXTENDED_EVENTS", "VERBOSE_NAMES"].iter().any(|name| name.eq_ignore_ascii_case(feature))

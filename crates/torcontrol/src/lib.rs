@@ -1,11 +1,11 @@
-//! The part of tor's control protocol (control-spec) that operators of onion services use, as a
-//! server.
+//! A control port: the server side of tor's control protocol (control-spec), limited to the
+//! commands that operators of onion services use.
 //!
 //! | module | job |
 //! |---|---|
 //! | `server` | limits the connections and the time for a login; reads and writes each connection |
 //! | `lines`, `arguments` | split the bytes into lines, and a line into arguments |
-//! | `session` | carries out each command, with `login`, `password`, `add_onion` and `info` |
+//! | `session` | carries out each command, using `login`, `password`, `add_onion` and `info` |
 //! | `controlled` | the trait through which commands act on the process |
 //! | `reply`, `event` | format what is sent to the controller |
 //!
@@ -13,7 +13,7 @@
 //! or a file, or logs any part of a controller's input. `ctor::control` is the client's side of the
 //! protocol.
 //!
-//! Codes and texts of replies are those of tor 0.4.9, with which a test compares them.
+//! Replies have the same status codes and texts as in tor 0.4.9. A test compares them with tor's.
 
 mod add_onion;
 mod arguments;

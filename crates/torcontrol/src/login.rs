@@ -1,8 +1,9 @@
-//! `PROTOCOLINFO`, `AUTHCHALLENGE` and `AUTHENTICATE` (control-spec, sections 3.21, 3.24 and 3.5).
+//! A controller's login: answers `PROTOCOLINFO`, `AUTHCHALLENGE` and `AUTHENTICATE` (control-spec,
+//! sections 3.21, 3.24 and 3.5), for `session`.
 //!
-//! A controller may first send `PROTOCOLINFO`, once. It then logs in either with `AUTHENTICATE` and
-//! the cookie or the password, or with `AUTHCHALLENGE` and then `AUTHENTICATE` with the cookie's
-//! HMAC.
+//! A controller may first send `PROTOCOLINFO`, once. It then logs in in one of two ways. It sends
+//! the cookie or the password in `AUTHENTICATE`. Or it sends `AUTHCHALLENGE`, and then an HMAC of
+//! the cookie in `AUTHENTICATE` (the method `SAFECOOKIE`).
 //!
 //! Any other command before the login, and any wrong secret, closes the connection. So an HTTP
 //! request that a web page sends to a loopback port fails at its first line.
@@ -30,7 +31,7 @@ const SERVER_KEY: &[u8] = b"Tor safe cookie authentication server-to-controller 
 const CONTROLLER_KEY: &[u8] = b"Tor safe cookie authentication controller-to-server hash";
 
 /// The hint that tor adds to an error if a password may lack its quotes.
-const QUOTES: &str = "If so, the standard requires that you put it in double quotes.";
+const HINT: &str = "If so, the standard requires that you put it in double quotes.";
 
 /// The secret that a controller reads from a file.
 pub struct ControlCookie {
@@ -60,9 +61,9 @@ pub(crate) enum LoginMethod {
 pub(crate) struct LoginState {
     /// `Some` once the controller has logged in.
     pub(crate) method: Option<LoginMethod>,
-    has_protocol_info: bool,
-    /// The expected answer to the last challenge.
-    expected: Option<SecretBytes<COOKIE_BYTES>>,
+    has_sent_protocol_info: bool,
+    /// The HMAC with which the controller must answer the last `AUTHCHALLENGE`.
+    expected_hmac: Option<SecretBytes<COOKIE_BYTES>>,
 }
 
 impl ControlCookie {
@@ -81,7 +82,7 @@ impl ControlCookie {
     }
 
     /// The file's path with C's escapes, for a quoted string.
-    fn escaped_file(&self) -> String {
+    fn escaped_path(&self) -> String {
         let escape = |byte: &u8| match *byte {
             b'"' | b'\\' => format!("\\{}", char::from(*byte)),
             b' '..=b'~' => char::from(*byte).to_string(),
@@ -97,8 +98,8 @@ impl LoginState {
         match command {
             _ if self.method.is_some() => true,
             "AUTHENTICATE" | "QUIT" => true,
-            "AUTHCHALLENGE" => self.expected.is_none(),
-            "PROTOCOLINFO" => self.expected.is_none() && !self.has_protocol_info,
+            "AUTHCHALLENGE" => self.expected_hmac.is_none(),
+            "PROTOCOLINFO" => self.expected_hmac.is_none() && !self.has_sent_protocol_info,
             _ => false,
         }
     }
@@ -108,7 +109,7 @@ impl LoginState {
         secrets: &ControlSecrets,
         versions: &[&str],
     ) -> ControlReply {
-        self.has_protocol_info = true;
+        self.has_sent_protocol_info = true;
         if let Some(wrong) = versions.iter().find(|version| version.parse::<u64>().is_err()) {
             let reply = ControlReply::line(513, format_args!("No such version \"{wrong}\""));
             return if self.method.is_some() { reply } else { reply.and_close() };
@@ -117,7 +118,7 @@ impl LoginState {
         let methods = cookie.map(|_| "COOKIE,SAFECOOKIE").into_iter();
         let methods =
             Vec::from_iter(methods.chain(secrets.password.as_ref().map(|_| "HASHEDPASSWORD")));
-        let file = cookie.map(|cookie| format!(" COOKIEFILE=\"{}\"", cookie.escaped_file()));
+        let file = cookie.map(|cookie| format!(" COOKIEFILE=\"{}\"", cookie.escaped_path()));
         let mut reply = ControlReply::empty();
         reply.add("PROTOCOLINFO 1");
         reply.add(format_args!("AUTH METHODS={}{}", methods.join(","), file.unwrap_or_default()));
@@ -125,6 +126,7 @@ impl LoginState {
         reply.end(250, "OK")
     }
 
+    /// Answer `AUTHCHALLENGE`; `text` is the rest of the line.
     pub(crate) fn challenge(
         &mut self,
         secrets: &ControlSecrets,
@@ -152,7 +154,7 @@ impl LoginState {
         };
         let server_nonce: [u8; COOKIE_BYTES] = rand::random();
         let nonces = [&controller_nonce[..], &server_nonce];
-        self.expected = Some(cookie.hmac(CONTROLLER_KEY, nonces));
+        self.expected_hmac = Some(cookie.hmac(CONTROLLER_KEY, nonces));
         let hash = HEXUPPER.encode(cookie.hmac(SERVER_KEY, nonces).expose());
         let nonce = HEXUPPER.encode(&server_nonce);
         Ok(ControlReply::line(
@@ -161,6 +163,7 @@ impl LoginState {
         ))
     }
 
+    /// Answer `AUTHENTICATE`; `text` is the rest of the line.
     pub(crate) fn authenticate(
         &mut self,
         secrets: &ControlSecrets,
@@ -177,37 +180,37 @@ impl LoginState {
             }
             [LoginArgument::Unreadable] => {
                 let text = "Invalid hexadecimal encoding.  Maybe you tried a plain text password?";
-                return Err(refusal(551, &format!("{text}  {QUOTES}")));
+                return Err(refusal(551, &format!("{text}  {HINT}")));
             }
             _ => return Err(refusal(512, "Too many arguments to AUTHENTICATE.")),
         };
-        self.method = Some(match self.expected.take() {
-            Some(expected) => check_answer(&expected, given)?,
+        self.method = Some(match self.expected_hmac.take() {
+            Some(expected) => check_safe_cookie(&expected, given)?,
             None => check_secret(secrets, given, is_quoted)?,
         });
         Ok(ControlReply::ok())
     }
 }
 
-fn failed(reason: &str) -> ControlReply {
+fn login_failure(reason: &str) -> ControlReply {
     ControlReply::line(515, format_args!("Authentication failed: {reason}")).and_close()
 }
 
-/// Check the answer to a challenge.
-fn check_answer(
+/// Check the HMAC with which the controller answers an `AUTHCHALLENGE`.
+fn check_safe_cookie(
     expected: &SecretBytes<COOKIE_BYTES>,
     given: &[u8],
 ) -> Result<LoginMethod, ControlReply> {
     match bool::from(given.ct_eq(expected.expose())) {
         true => Ok(LoginMethod::Cookie),
         false if given.len() != COOKIE_BYTES => {
-            Err(failed("Wrong length for safe cookie response."))
+            Err(login_failure("Wrong length for safe cookie response."))
         }
-        false => Err(failed("Safe cookie response did not match expected value.")),
+        false => Err(login_failure("Safe cookie response did not match expected value.")),
     }
 }
 
-/// Check a cookie or a password.
+/// Check whether `given` is the cookie or the password. `is_quoted` only selects the error's text.
 fn check_secret(
     secrets: &ControlSecrets,
     given: &[u8],
@@ -222,12 +225,12 @@ fn check_secret(
         (Some(_), Some(_)) => format!("{MISMATCH} *or* authentication cookie."),
         (None, _) if is_quoted => format!("{MISMATCH} value from configuration"),
         (None, _) => format!(
-            "{MISMATCH} value from configuration. Maybe you tried a plain text password? {QUOTES}"
+            "{MISMATCH} value from configuration. Maybe you tried a plain text password? {HINT}"
         ),
         (Some(_), None) if given.len() == COOKIE_BYTES => {
             "Authentication cookie did not match expected value.".to_owned()
         }
         (Some(_), None) => "Wrong length on authentication cookie.".to_owned(),
     };
-    Err(failed(&reason))
+    Err(login_failure(&reason))
 }

@@ -1,6 +1,8 @@
-//! A password's hash as `tor --hash-password` prints it (control-spec, section 5.1): `16:`, and in
-//! hexadecimal the salt, the count and the digest of OpenPGP's iterated and salted S2K with SHA-1
-//! (RFC 2440, section 3.6.1.3).
+//! Parses the hash of the control port's password, and checks passwords against it.
+//!
+//! The format is that of `tor --hash-password` (control-spec, section 5.1): `16:`, followed by a
+//! salt, an iteration count and a digest in hexadecimal. The digest is OpenPGP's iterated and
+//! salted S2K (string-to-key) with SHA-1 (RFC 2440, section 3.6.1.3).
 
 use std::fmt;
 use std::str::FromStr;
@@ -13,14 +15,15 @@ use zeroize::{ZeroizeOnDrop, Zeroizing};
 
 const SALT_BYTES: usize = 8;
 
-/// The only iteration count that tor writes, in S2K's encoding. A higher one would let each guess
-/// stall the control core.
+/// The only iteration count that tor writes, in S2K's encoding. No other is accepted: with a higher
+/// one, each login attempt would stall the thread that serves the control port.
 const COUNT: u8 = 0x60;
 
-/// The number of hashed bytes that [`COUNT`] encodes.
+/// The decoded value of [`COUNT`]: how many bytes are hashed.
 const HASHED_BYTES: usize = 65_536;
 
-/// The hash of the control port's password. Prints as `[redacted]`: it allows guessing offline.
+/// The hash of the control port's password. Prints as `[redacted]`, because anyone who has the hash
+/// can guess the password offline.
 #[derive(Clone, PartialEq, Eq, ZeroizeOnDrop)]
 pub struct HashedPassword {
     salt: [u8; SALT_BYTES],
@@ -50,10 +53,10 @@ impl FromStr for HashedPassword {
 impl HashedPassword {
     /// Whether this is the hash of `password`; the digests are compared in constant time.
     pub(crate) fn matches(&self, password: &[u8]) -> bool {
-        let unit = Zeroizing::new([&self.salt, password].concat());
+        let salted = Zeroizing::new([&self.salt, password].concat());
         let mut hash = Sha1::new();
-        (0..HASHED_BYTES / unit.len()).for_each(|_| hash.update(&*unit));
-        hash.update(&unit[..HASHED_BYTES % unit.len()]);
+        (0..HASHED_BYTES / salted.len()).for_each(|_| hash.update(&*salted));
+        hash.update(&salted[..HASHED_BYTES % salted.len()]);
         hash.finalize().ct_eq(&self.digest).into()
     }
 }

@@ -1,4 +1,4 @@
-//! A reply as it goes on the wire (control-spec, section 2.3).
+//! Builds the control port's replies in their wire format (control-spec, section 2.3).
 
 use std::fmt::{Display, Write as _};
 
@@ -8,13 +8,15 @@ use zeroize::Zeroizing;
 pub(crate) struct ControlReply {
     pub(crate) text: Zeroizing<String>,
     /// Whether the connection is closed after the reply.
-    pub(crate) is_last: bool,
+    pub(crate) closes_connection: bool,
 }
 
 impl ControlReply {
-    /// An empty reply. The text is not reallocated while it stays within `capacity` bytes.
+    /// An empty reply. Reserve enough `capacity` for a reply that holds a key: a reallocation would
+    /// leave a copy that is not wiped.
     pub(crate) fn with_capacity(capacity: usize) -> ControlReply {
-        ControlReply { text: Zeroizing::new(String::with_capacity(capacity)), is_last: false }
+        let text = Zeroizing::new(String::with_capacity(capacity));
+        ControlReply { text, closes_connection: false }
     }
 
     pub(crate) fn empty() -> ControlReply {
@@ -38,12 +40,13 @@ impl ControlReply {
         reply.end(code, last)
     }
 
-    /// Add a line of a successful reply that is not its last.
+    /// Add a `250-` line, which is any line of a successful reply except the last.
     pub(crate) fn add(&mut self, text: impl Display) {
         self.push(250, '-', text);
     }
 
-    /// Add `key=value`; several values follow in a line each. No value may begin with a dot.
+    /// Add `key=value`. Several values are written as a data block, one value on each line. No
+    /// value may begin with a dot, because dots are not escaped.
     pub(crate) fn add_values(&mut self, key: &str, values: &[String]) {
         if values.len() < 2 {
             return self.add(format_args!("{key}={}", values.concat()));
@@ -61,10 +64,11 @@ impl ControlReply {
 
     /// Close the connection after this reply.
     pub(crate) fn and_close(self) -> ControlReply {
-        ControlReply { is_last: true, ..self }
+        ControlReply { closes_connection: true, ..self }
     }
 
-    /// Add a line. A text may quote the command or an error, so control characters become spaces.
+    /// Add a line. `text` may quote the controller's command or an error, so its control characters
+    /// are replaced with spaces.
     fn push(&mut self, code: u16, separator: char, text: impl Display) {
         let start = self.text.len();
         write!(self.text, "{code}{separator}{text}").expect("a String takes every text");

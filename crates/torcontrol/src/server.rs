@@ -1,5 +1,6 @@
-//! Serves connections: bounds their number and the time for a login, passes lines to a session, and
-//! writes replies and events. Runs on the control core.
+//! Serves the control port's connections, which the crate `node` accepts. Limits their number and
+//! the time for a login, passes each line to the connection's [`ControlSession`], and writes
+//! replies and events. Runs on the control core, the thread that carries no client traffic.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -14,7 +15,8 @@ use tokio::time::{Instant, sleep, sleep_until};
 use crate::controlled::Controlled;
 use crate::event::UploadEvent;
 use crate::limits::{
-    CONTROL_CONNECTIONS_MAX, CONTROL_LOGIN_SECONDS_MAX, CONTROL_REFUSED_MS, CONTROL_REMOVE_RETRY_MS,
+    CONTROL_CONNECTIONS_MAX, CONTROL_FAILED_LOGIN_MS, CONTROL_LOGIN_SECONDS_MAX,
+    CONTROL_REMOVE_RETRY_MS,
 };
 use crate::lines::LineBuffer;
 use crate::login::ControlSecrets;
@@ -24,11 +26,13 @@ use crate::session::{ControlSession, OnionOwners};
 /// The state that the connections of a control port share.
 pub struct ControlServer<P> {
     process: P,
+    /// Records which connection owns each added service.
     owners: OnionOwners,
     slots: Arc<Semaphore>,
+    /// Connections so far; gives each connection its number.
     connections_total: AtomicU64,
     is_closed: watch::Sender<bool>,
-    /// Limit how often each of three warnings is logged.
+    /// Rate limits for three warnings in the log; `say` returns `None` while one is suppressed.
     no_slot_warning: Repeats,
     failed_login_warning: Repeats,
     lost_events_warning: Repeats,
@@ -57,17 +61,17 @@ impl<P: Controlled> ControlServer<P> {
     /// Wait until there is room for another connection.
     pub async fn slot(&self) -> ConnectionSlot {
         if self.slots.available_permits() == 0
-            && let Some(left_out) = self.no_slot_warning.say()
+            && let Some(repeats) = self.no_slot_warning.say()
         {
             tracing::warn!(
-                "the control port has {CONTROL_CONNECTIONS_MAX} connections: others wait{left_out}"
+                "the control port has {CONTROL_CONNECTIONS_MAX} connections: others wait{repeats}"
             );
         }
         let permit = Arc::clone(&self.slots).acquire_owned().await;
         ConnectionSlot { _permit: permit.expect("the semaphore is never closed") }
     }
 
-    /// Serve a connection to its end, and then remove the services that end with it.
+    /// Serve a connection until it ends. Then remove the services that it added without `Detach`.
     pub async fn serve(
         &self,
         slot: ConnectionSlot,
@@ -76,16 +80,16 @@ impl<P: Controlled> ControlServer<P> {
     ) {
         let number = self.connections_total.fetch_add(1, Ordering::Relaxed);
         let mut session = ControlSession::new(&self.process, secrets, &self.owners, number);
-        let last = self.converse(&mut session, stream).await;
-        while !session.remove_own().await {
+        let last_reply = self.answer_lines(&mut session, stream).await;
+        while !session.remove_owned_services().await {
             sleep(Duration::from_millis(CONTROL_REMOVE_RETRY_MS)).await;
         }
         // 515 is the code of a failed login.
-        if last.is_some_and(|reply| reply.text.starts_with("515")) {
-            if let Some(left_out) = self.failed_login_warning.say() {
-                tracing::warn!("a login at the control port has failed{left_out}");
+        if last_reply.is_some_and(|reply| reply.text.starts_with("515")) {
+            if let Some(repeats) = self.failed_login_warning.say() {
+                tracing::warn!("a login at the control port has failed{repeats}");
             }
-            sleep(Duration::from_millis(CONTROL_REFUSED_MS)).await;
+            sleep(Duration::from_millis(CONTROL_FAILED_LOGIN_MS)).await;
         }
         drop(slot);
     }
@@ -95,30 +99,31 @@ impl<P: Controlled> ControlServer<P> {
         self.is_closed.send_replace(true);
     }
 
-    /// Answer lines until the connection ends; returns the reply that has ended it, if one has.
-    async fn converse(
+    /// Answer lines until the connection ends. If we close it after a reply, returns that reply.
+    async fn answer_lines(
         &self,
         session: &mut ControlSession<'_, P>,
         mut stream: impl AsyncRead + AsyncWrite + Unpin,
     ) -> Option<ControlReply> {
-        let login_by = Instant::now() + Duration::from_secs(CONTROL_LOGIN_SECONDS_MAX);
+        let login_deadline = Instant::now() + Duration::from_secs(CONTROL_LOGIN_SECONDS_MAX);
         let mut lines = LineBuffer::new();
         loop {
-            let deadline = Some(login_by).filter(|_| !session.is_logged_in());
-            let reply = if let Some(line) = lines.first() {
+            let deadline = Some(login_deadline).filter(|_| !session.is_logged_in());
+            let reply = if let Some(line) = lines.first_line() {
                 let reply = session.answer(line).await;
-                lines.remove_first();
-                // One read may have brought thousands of commands.
+                lines.remove_first_line();
+                // One read may have brought thousands of commands: let other tasks run between
+                // them.
                 tokio::task::yield_now().await;
                 reply
-            } else if lines.room().is_empty() {
+            } else if lines.free_space().is_empty() {
                 ControlReply::line(500, "Line too long.").and_close()
             } else {
                 tokio::select! {
                     () = self.until_closed(deadline) => return None,
                     event = self.next_event(session.uploads.as_mut()) => event.to_reply(),
-                    read = stream.read(lines.room()) => {
-                        lines.filled(read.ok().filter(|count| *count > 0)?);
+                    read = stream.read(lines.free_space()) => {
+                        lines.mark_filled(read.ok().filter(|count| *count > 0)?);
                         continue;
                     }
                 }
@@ -130,7 +135,7 @@ impl<P: Controlled> ControlServer<P> {
                 _ = stream.write_all(reply.text.as_bytes()) => {}
                 () = self.until_closed(deadline) => return None,
             }
-            if reply.is_last {
+            if reply.closes_connection {
                 return Some(reply);
             }
         }
@@ -145,6 +150,7 @@ impl<P: Controlled> ControlServer<P> {
         }
     }
 
+    /// Wait for the next upload event; never resolves if the controller has not subscribed.
     async fn next_event(
         &self,
         mut uploads: Option<&mut broadcast::Receiver<UploadEvent>>,
@@ -153,8 +159,8 @@ impl<P: Controlled> ControlServer<P> {
             match uploads.recv().await {
                 Ok(event) => return event,
                 Err(RecvError::Lagged(lost)) => {
-                    if let Some(left_out) = self.lost_events_warning.say() {
-                        tracing::warn!("a slow controller has lost {lost} events{left_out}");
+                    if let Some(repeats) = self.lost_events_warning.say() {
+                        tracing::warn!("a slow controller has lost {lost} events{repeats}");
                     }
                 }
                 Err(RecvError::Closed) => break,

@@ -1,5 +1,5 @@
-//! Carries out one connection's commands: takes a line and returns a reply. A session reads no
-//! socket and no clock.
+//! Carries out the commands of one control-port connection. `server` passes in each line and gets
+//! back the reply. A session reads no socket and no clock.
 
 use std::collections::HashMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -16,11 +16,11 @@ use crate::info::{self, RELOAD_SIGNALS, UPLOADS_EVENT};
 use crate::login::{ControlSecrets, LoginMethod, LoginState};
 use crate::reply::ControlReply;
 
-/// Longer than the name of any command. Only this many bytes of a line's first word are copied and
-/// quoted.
+/// Only this many bytes of a line's first word are copied, and quoted in an error. Every command's
+/// name is shorter.
 const NAME_BYTES_MAX: usize = 32;
 
-/// Maps each service to the number of the connection that owns it; the service ends with that
+/// Maps each service to the ID of the connection that owns it; the service ends with that
 /// connection. All sessions share one map, because an address can change owner: the operator may
 /// remove a service, and another connection add it again.
 #[derive(Default)]
@@ -31,13 +31,14 @@ pub(crate) struct ControlSession<'a, P> {
     process: &'a P,
     secrets: &'a ControlSecrets,
     owners: &'a OnionOwners,
-    /// The connection's number in `owners`.
-    number: u64,
+    /// Identifies this connection in `owners`.
+    id: u64,
     login: LoginState,
-    /// `Some` while the controller wants `HS_DESC`.
+    /// The subscription to descriptor uploads; `Some` while the controller wants `HS_DESC` events.
     pub(crate) uploads: Option<broadcast::Receiver<UploadEvent>>,
-    /// While the body of a multi-line command (`+NAME`) is skipped: the refusal to send after it.
-    after_body: Option<ControlReply>,
+    /// No multi-line command (`+NAME`) is supported. While the body of one is being skipped, this
+    /// holds the refusal to send at the end of the body.
+    held_reply: Option<ControlReply>,
 }
 
 impl OnionOwners {
@@ -51,20 +52,21 @@ impl<'a, P: Controlled> ControlSession<'a, P> {
         process: &'a P,
         secrets: &'a ControlSecrets,
         owners: &'a OnionOwners,
-        number: u64,
+        id: u64,
     ) -> Self {
         let login = LoginState::default();
-        ControlSession { process, secrets, owners, number, login, uploads: None, after_body: None }
+        ControlSession { process, secrets, owners, id, login, uploads: None, held_reply: None }
     }
 
     pub(crate) fn is_logged_in(&self) -> bool {
         self.login.method.is_some()
     }
 
-    /// Carry out a line. The reply is empty inside the body of a command.
+    /// Carry out the command in `line`. A line of a multi-line command gets an empty reply, unless
+    /// it is the last.
     pub(crate) async fn answer(&mut self, line: &[u8]) -> ControlReply {
-        if self.after_body.is_some() {
-            return self.after_body.take_if(|_| line == b".").unwrap_or_else(ControlReply::empty);
+        if self.held_reply.is_some() {
+            return self.held_reply.take_if(|_| line == b".").unwrap_or_else(ControlReply::empty);
         }
         let (name, text) = first_word(line);
         let name = String::from_utf8_lossy(&name[..name.len().min(NAME_BYTES_MAX)]);
@@ -73,21 +75,21 @@ impl<'a, P: Controlled> ControlSession<'a, P> {
         }
         let reply = self.carry_out(&name, text).await.unwrap_or_else(|refusal| refusal);
         if name.starts_with('+') {
-            self.after_body = Some(reply);
+            self.held_reply = Some(reply);
             return ControlReply::empty();
         }
         reply
     }
 
     /// Remove the services that end with the connection; returns whether all are gone.
-    pub(crate) async fn remove_own(&self) -> bool {
-        for address in self.own_services() {
-            // The check below finds a service that was not removed.
+    pub(crate) async fn remove_owned_services(&self) -> bool {
+        for address in self.owned_services() {
+            // A failed removal leaves the service listed, which the check below notices.
             let _ = self.process.remove(address).await;
         }
-        let is_done = self.own_services().is_empty();
+        let is_done = self.owned_services().is_empty();
         if is_done {
-            self.owners.lock().retain(|_, owner| *owner != self.number);
+            self.owners.lock().retain(|_, owner| *owner != self.id);
         }
         is_done
     }
@@ -100,10 +102,11 @@ impl<'a, P: Controlled> ControlSession<'a, P> {
         };
         match command.as_str() {
             "PROTOCOLINFO" => Ok(self.login.protocol_info(self.secrets, &words()?)),
+            // `wiped` erases the copies of secrets that the call leaves on the stack.
             "AUTHCHALLENGE" => wiped(|| self.login.challenge(self.secrets, text)),
             "AUTHENTICATE" => wiped(|| self.login.authenticate(self.secrets, text)),
             "QUIT" => Ok(ControlReply::line(250, "closing connection").and_close()),
-            "GETINFO" => Ok(info::get_info(self.process, &self.own_services(), &words()?)),
+            "GETINFO" => Ok(info::get_info(self.process, &self.owned_services(), &words()?)),
             "GETCONF" => Ok(info::get_conf(self.process, &words()?)),
             "USEFEATURE" => Ok(info::use_feature(&words()?)),
             "SETEVENTS" => Ok(self.set_events(&words()?)),
@@ -116,27 +119,27 @@ impl<'a, P: Controlled> ControlSession<'a, P> {
     }
 
     /// The services that end with this connection.
-    fn own_services(&self) -> Vec<OnionAddress> {
+    fn owned_services(&self) -> Vec<OnionAddress> {
         // Most connections only close a circuit and own no service: skip listing all services.
-        if !self.owners.lock().values().any(|owner| *owner == self.number) {
+        if !self.owners.lock().values().any(|owner| *owner == self.id) {
             return Vec::new();
         }
         let added = self.process.added().into_iter();
-        added.filter(|service| self.is_own(service)).map(|service| service.address).collect()
+        added.filter(|service| self.owns(service)).map(|service| service.address).collect()
     }
 
-    fn is_own(&self, service: &ListedOnion) -> bool {
-        !service.is_detached && self.owners.lock().get(&service.address) == Some(&self.number)
+    fn owns(&self, service: &ListedOnion) -> bool {
+        !service.is_detached && self.owners.lock().get(&service.address) == Some(&self.id)
     }
 
     fn set_events(&mut self, words: &[&str]) -> ControlReply {
         let mut events = words.iter().filter(|word| !word.eq_ignore_ascii_case("EXTENDED"));
-        let is_wanted = events.clone().next().is_some();
+        let wants_uploads = events.clone().next().is_some();
         if let Some(unknown) = events.find(|event| !event.eq_ignore_ascii_case(UPLOADS_EVENT)) {
             return ControlReply::line(552, format_args!("Unrecognized event \"{unknown}\""));
         }
-        let earlier = self.uploads.take();
-        self.uploads = is_wanted.then(|| earlier.unwrap_or_else(|| self.process.uploads()));
+        let existing = self.uploads.take();
+        self.uploads = wants_uploads.then(|| existing.unwrap_or_else(|| self.process.uploads()));
         ControlReply::ok()
     }
 
@@ -146,15 +149,16 @@ impl<'a, P: Controlled> ControlSession<'a, P> {
         if !is_reload || !self.process.can_reload() {
             return ControlReply::line(552, format_args!("Unrecognized signal code \"{signal}\""));
         }
-        outcome(self.process.reload().await)
+        reply_for(self.process.reload().await)
     }
 
     async fn add_onion(&self, words: &[&str]) -> Result<ControlReply, ControlReply> {
         let AddOnion { request, echo, .. } =
             AddOnion::parse(words, self.process.is_single_onion())?;
-        // The process connects to a backend with its own user's rights, and a unix path (or a
-        // symbolic link put there later) could lead to the admin socket. So a path needs a login
-        // with the cookie, which shows that the controller has those rights too.
+        // The process connects to backends with the rights of its own user. A unix path, or a
+        // symbolic link put there later, could therefore expose the admin socket as a backend. So
+        // only a controller that has logged in with the cookie may give a path: reading the cookie
+        // shows that it has the same rights.
         let has_path = request.ports.iter().any(|(_, to)| matches!(to, OnionTarget::Unix(_)));
         if has_path && self.login.method != Some(LoginMethod::Cookie) {
             let text = "Invalid VIRTPORT/TARGET: a unix socket needs a login with the cookie";
@@ -169,7 +173,7 @@ impl<'a, P: Controlled> ControlSession<'a, P> {
             }
         })?;
         if !is_detached {
-            self.owners.lock().insert(added.address, self.number);
+            self.owners.lock().insert(added.address, self.id);
         }
         Ok(echo.reply(&added))
     }
@@ -182,18 +186,18 @@ impl<'a, P: Controlled> ControlSession<'a, P> {
             return ControlReply::line(512, "Malformed Onion Service id");
         };
         let listed = self.process.added().into_iter().find(|service| service.address == address);
-        if !listed.is_some_and(|service| service.is_detached || self.is_own(&service)) {
+        if !listed.is_some_and(|service| service.is_detached || self.owns(&service)) {
             return ControlReply::line(552, "Unknown Onion Service id");
         }
         let removed = self.process.remove(address).await;
         if removed.is_ok() {
-            self.owners.lock().retain(|owned, owner| (*owned, *owner) != (address, self.number));
+            self.owners.lock().retain(|owned, owner| (*owned, *owner) != (address, self.id));
         }
-        outcome(removed)
+        reply_for(removed)
     }
 
-    /// Answer `CLOSECIRCUIT`. Unknown flags are ignored, as in tor. `IfUnused` is refused, because
-    /// in tor it keeps a circuit with streams open.
+    /// Answer `CLOSECIRCUIT`. Unknown flags are ignored, as in tor. `IfUnused` is refused rather
+    /// than ignored: it asks to spare a circuit that has streams, and we would close that circuit.
     async fn close_circuit(&self, words: &[&str]) -> Result<ControlReply, ControlReply> {
         let (circuit, flags) = at_least_one("CLOSECIRCUIT", words)?;
         if flags.iter().any(|flag| flag.eq_ignore_ascii_case("IfUnused")) {
@@ -202,11 +206,11 @@ impl<'a, P: Controlled> ControlSession<'a, P> {
         let unknown = || ControlReply::line(552, format_args!("Unknown circuit \"{circuit}\""));
         match self.process.close_circuit(circuit.parse().map_err(|_| unknown())?).await {
             Ok(false) => Err(unknown()),
-            closed => Ok(outcome(closed.map(drop))),
+            closed => Ok(reply_for(closed.map(drop))),
         }
     }
 }
 
-fn outcome(result: Result<(), impl std::error::Error>) -> ControlReply {
+fn reply_for(result: Result<(), impl std::error::Error>) -> ControlReply {
     result.map_or_else(|reason| ControlReply::line(551, reason), |()| ControlReply::ok())
 }

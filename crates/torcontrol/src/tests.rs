@@ -6,7 +6,7 @@ use std::task::{Context, Waker};
 
 use tokio::io::{AsyncBufReadExt as _, AsyncReadExt as _, AsyncWriteExt as _, BufReader};
 
-use crate::fuzzing::{ModelProcess, SERVICE_IDS, address, secrets};
+use crate::fuzzing::{MockProcess, SERVICE_IDS, address, secrets};
 use crate::limits::{CONTROL_CONNECTIONS_MAX, CONTROL_EVENTS_MAX, CONTROL_LINE_BYTES_MAX};
 use crate::session::{ControlSession, OnionOwners};
 use crate::{ControlServer, UploadEvent, UploadStage};
@@ -14,7 +14,7 @@ use crate::{ControlServer, UploadEvent, UploadStage};
 const LOGIN: &str = "AUTHENTICATE \"pw\"\n";
 
 /// The replies to a script, after whose end the controller sends nothing more.
-async fn replies(process: &ModelProcess, script: &str) -> String {
+async fn replies(process: &MockProcess, script: &str) -> String {
     let server = ControlServer::new(process);
     let mut written = Vec::new();
     let stream = tokio::io::join(script.as_bytes(), &mut written);
@@ -24,7 +24,7 @@ async fn replies(process: &ModelProcess, script: &str) -> String {
 
 #[tokio::test]
 async fn every_argument_of_add_onion_reaches_the_process() {
-    let process = ModelProcess::new();
+    let process = MockProcess::new();
     let client = "QUQPACMJGCTVI5ELPXOLIPXXLIG36OQNEY4BV5HLUSUY5KU3JZVA";
     let script = format!(
         "AUTHENTICATE {}\nADD_ONION NEW:BEST Port=80 Port=80,81 Port=82,::1 Port=83,[::1]:84 \
@@ -47,7 +47,7 @@ async fn every_argument_of_add_onion_reaches_the_process() {
 
 #[tokio::test]
 async fn what_the_process_would_not_do_as_asked_is_refused() {
-    let process = ModelProcess::new();
+    let process = MockProcess::new();
     process.state().is_single_onion = true;
     let add = "ADD_ONION NEW:BEST Flags=NonAnonymous";
     for (command, refusal) in [
@@ -72,7 +72,7 @@ async fn what_the_process_would_not_do_as_asked_is_refused() {
 
 #[tokio::test]
 async fn commands_count_when_the_controller_has_closed_without_reading() {
-    let process = ModelProcess::new();
+    let process = MockProcess::new();
     let server = ControlServer::new(&process);
     let (mut controller, stream) = tokio::io::duplex(1024);
     controller.write_all(b"authenticate \"pw\"\nclosecircuit 7\n").await.expect("there is room");
@@ -83,8 +83,8 @@ async fn commands_count_when_the_controller_has_closed_without_reading() {
 
 #[tokio::test]
 async fn a_service_ends_with_its_connection_also_after_a_refused_removal() {
-    let process = ModelProcess::new();
-    process.state().refusals = 1;
+    let process = MockProcess::new();
+    process.state().removals_to_refuse = 1;
     let add = "ADD_ONION NEW:BEST Port=80";
     replies(&process, &format!("{LOGIN}{add}\n{add} Flags=Detach\n")).await;
     let left = Vec::from_iter(process.state().services.iter().map(|service| service.address));
@@ -93,7 +93,7 @@ async fn a_service_ends_with_its_connection_also_after_a_refused_removal() {
 
 #[tokio::test]
 async fn an_address_belongs_to_the_connection_that_has_added_it_last() {
-    let process = &ModelProcess::new();
+    let process = &MockProcess::new();
     let secrets = secrets();
     let owners = OnionOwners::default();
     let mut sessions =
@@ -107,14 +107,14 @@ async fn an_address_belongs_to_the_connection_that_has_added_it_last() {
     let refusal = sessions[0].answer(format!("DEL_ONION {}", SERVICE_IDS[0]).as_bytes()).await;
     assert_eq!(*refusal.text, "552 Unknown Onion Service id\r\n");
     for (session, left) in sessions.iter().zip([1, 0]) {
-        assert!(session.remove_own().await);
+        assert!(session.remove_owned_services().await);
         assert_eq!(process.state().services.len(), left);
     }
 }
 
 #[tokio::test]
 async fn a_slow_controller_gets_the_newest_events_until_the_server_closes() {
-    let process = ModelProcess::new();
+    let process = MockProcess::new();
     let server = ControlServer::new(&process);
     let secrets = secrets();
     let (controller, stream) = tokio::io::duplex(1024);
@@ -123,7 +123,7 @@ async fn a_slow_controller_gets_the_newest_events_until_the_server_closes() {
         let script = format!("{LOGIN}SETEVENTS HS_DESC\n");
         controller.write_all(script.as_bytes()).await.expect("there is room");
         controller.read_exact(&mut [0; 2 * "250 OK\r\n".len()]).await.expect("two replies");
-        let ends = [UploadStage::Taken, UploadStage::Refused, UploadStage::Failed];
+        let ends = [UploadStage::Accepted, UploadStage::Refused, UploadStage::Failed];
         for stage in [UploadStage::Begun; CONTROL_EVENTS_MAX].into_iter().chain(ends) {
             let address = address(SERVICE_IDS[0]);
             let event = UploadEvent { address, hsdir: [0xab; 20], blinded_key: [0; 32], stage };
@@ -153,7 +153,7 @@ async fn a_slow_controller_gets_the_newest_events_until_the_server_closes() {
 
 #[tokio::test]
 async fn a_further_connection_waits_for_a_slot_and_a_failed_login_keeps_its_slot() {
-    let process = ModelProcess::new();
+    let process = MockProcess::new();
     let server = ControlServer::new(&process);
     let secrets = secrets();
     let mut slots = Vec::new();

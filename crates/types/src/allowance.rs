@@ -1,39 +1,43 @@
-//! A rate limit: a burst, then one action at an interval, and a maximum for each hour. Takes the
-//! time as an argument, so that a test can drive it.
+//! A rate limit for an action, such as replacing a flooded instance. It allows a burst, then one
+//! action per interval, and never more than a maximum per hour. The caller passes the time, so that
+//! a test can control it.
 
 use std::collections::VecDeque;
 use std::time::Duration;
 
-/// The rate limit of one action. Times are those of any monotonic clock.
+/// The rate limit of one kind of action. Each `now` is the time since any fixed instant, by a
+/// monotonic clock.
 #[derive(Clone, Debug)]
 pub struct Allowance {
-    /// Actions that may follow each other without a pause.
+    /// How many actions may follow each other without a pause.
     burst: u32,
     /// The time between two actions after a burst.
-    apart: Duration,
+    interval: Duration,
     /// The times of the actions of the last hour.
     recent: VecDeque<Duration>,
     /// When a whole burst is allowed again.
-    rested: Duration,
+    refilled_at: Duration,
 }
 
 impl Allowance {
-    /// Allow `burst` actions at once, and then one every `apart`.
-    pub fn new(burst: u32, apart: Duration) -> Allowance {
-        Allowance { burst, apart, recent: VecDeque::new(), rested: Duration::ZERO }
+    /// Allow `burst` actions at once, and then one every `interval`.
+    pub fn new(burst: u32, interval: Duration) -> Allowance {
+        Allowance { burst, interval, recent: VecDeque::new(), refilled_at: Duration::ZERO }
     }
 
-    /// Whether the action is allowed at `now`, with at most `per_hour` in an hour.
+    /// Whether the action is allowed at `now`, given a maximum of `per_hour` actions in an hour.
+    /// This does not count the action; [`Allowance::note`] does.
     pub fn may(&mut self, per_hour: u32, now: Duration) -> bool {
         let hour = Duration::from_secs(3600);
         self.recent.retain(|at| now.saturating_sub(*at) < hour);
-        let few = self.recent.len() < per_hour as usize;
-        few && self.rested.saturating_sub(now) <= self.apart * self.burst.saturating_sub(1)
+        let is_below_hourly_max = self.recent.len() < per_hour as usize;
+        is_below_hourly_max
+            && self.refilled_at.saturating_sub(now) <= self.interval * self.burst.saturating_sub(1)
     }
 
     /// Count an action at `now`.
     pub fn note(&mut self, now: Duration) {
-        self.rested = self.rested.max(now) + self.apart;
+        self.refilled_at = self.refilled_at.max(now) + self.interval;
         self.recent.push_back(now);
     }
 }

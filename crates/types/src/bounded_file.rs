@@ -1,4 +1,5 @@
-//! Reads a file up to a bound, so that a wrong path costs neither memory nor time.
+//! Reads files with a size limit and without blocking indefinitely. A path that by mistake names a
+//! huge file, a device or a pipe then neither exhausts memory nor hangs the process.
 
 use std::fs::{File, OpenOptions};
 use std::io::{self, Read as _};
@@ -6,17 +7,17 @@ use std::os::unix::fs::{FileTypeExt as _, OpenOptionsExt as _};
 use std::path::Path;
 use std::time::Duration;
 
-/// How long a read waits for more from a pipe.
+/// The pause before an empty pipe is read again.
 const PIPE_PAUSE: Duration = Duration::from_millis(10);
-/// Pauses before the read gives up: ten seconds in all.
+/// A read of a pipe fails after this many pauses: ten seconds in all.
 const PIPE_PAUSES_MAX: u32 = 1000;
 
-/// Open a regular file, a pipe or `/dev/null` for reading, without waiting for a writer.
+/// Open a regular file, a pipe or `/dev/null` for reading, without waiting for a pipe's writer.
 ///
 /// # Errors
-/// What the system said, or that the file is of another kind.
+/// The system's error, or `InvalidInput` for any other type of file.
 pub fn open(path: &Path) -> io::Result<File> {
-    // Before it is opened, which may act on a device.
+    // Check the type first: merely opening a device can have side effects.
     let kind = path.metadata()?.file_type();
     if !(kind.is_file() || kind.is_fifo() || kind.is_dir() || path == Path::new("/dev/null")) {
         return Err(not_regular());
@@ -24,24 +25,24 @@ pub fn open(path: &Path) -> io::Result<File> {
     OpenOptions::new().read(true).custom_flags(libc::O_NONBLOCK | libc::O_NOCTTY).open(path)
 }
 
-/// Open a regular file, or a link to one: a pipe would make its reader wait.
+/// Open a regular file, or a link to one. A pipe is refused, because reading it could block.
 ///
 /// # Errors
-/// What the system said, or that the file is of another kind.
+/// The system's error, or `InvalidInput` for any other type of file.
 pub fn open_regular(path: &Path) -> io::Result<File> {
-    // Before it is opened, which would wake the writer of a pipe.
-    if path.metadata()?.is_file() { regular(open(path)?) } else { Err(not_regular()) }
+    // Check the type first: opening a pipe would wake its writer.
+    if path.metadata()?.is_file() { require_regular(open(path)?) } else { Err(not_regular()) }
 }
 
-/// The bytes of a regular file that is open.
+/// Read all bytes of an open regular file.
 ///
 /// # Errors
-/// As [`open_regular`]; `FileTooLarge` beyond `bytes_max`.
+/// As [`open_regular`]; `FileTooLarge` if the file has more than `bytes_max` bytes.
 pub fn read_regular(file: File, bytes_max: u64) -> io::Result<Vec<u8>> {
-    // The size that files of /proc and /sys state is not that of their contents.
+    // Ignore the size in the metadata: it is wrong for files in /proc and /sys.
     let mut bytes = Vec::new();
-    regular(file)?.take(bytes_max + 1).read_to_end(&mut bytes)?;
-    within(bytes, bytes_max)
+    require_regular(file)?.take(bytes_max + 1).read_to_end(&mut bytes)?;
+    check_size(bytes, bytes_max)
 }
 
 /// Open a file, and [`read_regular`] it as text.
@@ -49,13 +50,14 @@ pub fn read_regular(file: File, bytes_max: u64) -> io::Result<Vec<u8>> {
 /// # Errors
 /// As [`read_regular`]; `InvalidData` if it is not UTF-8.
 pub fn read_regular_text(path: &Path, bytes_max: u64) -> io::Result<String> {
-    text(read_regular(open(path)?, bytes_max)?)
+    into_text(read_regular(open(path)?, bytes_max)?)
 }
 
-/// The bytes of a file that [`open`] takes. A pipe needs a writer that ends within ten seconds.
+/// Read all bytes of any file that [`open`] accepts. A pipe must have a writer, which must close it
+/// within ten seconds.
 ///
 /// # Errors
-/// As [`open`]; `FileTooLarge` beyond `bytes_max`.
+/// As [`open`]; `FileTooLarge` if the file has more than `bytes_max` bytes.
 pub fn read(path: &Path, bytes_max: usize) -> io::Result<Vec<u8>> {
     let file = open(path)?;
     let is_pipe = file.metadata()?.file_type().is_fifo();
@@ -73,7 +75,7 @@ pub fn read(path: &Path, bytes_max: usize) -> io::Result<Vec<u8>> {
     if is_pipe && bytes.is_empty() {
         return Err(io::Error::new(io::ErrorKind::InvalidInput, "it is a pipe without a writer"));
     }
-    within(bytes, bytes_max as u64)
+    check_size(bytes, bytes_max as u64)
 }
 
 /// [`read`], as text.
@@ -81,10 +83,10 @@ pub fn read(path: &Path, bytes_max: usize) -> io::Result<Vec<u8>> {
 /// # Errors
 /// As [`read`]; `InvalidData` if it is not UTF-8.
 pub fn read_text(path: &Path, bytes_max: usize) -> io::Result<String> {
-    text(read(path, bytes_max)?)
+    into_text(read(path, bytes_max)?)
 }
 
-fn regular(file: File) -> io::Result<File> {
+fn require_regular(file: File) -> io::Result<File> {
     file.metadata()?.is_file().then_some(file).ok_or_else(not_regular)
 }
 
@@ -92,7 +94,7 @@ fn not_regular() -> io::Error {
     io::Error::new(io::ErrorKind::InvalidInput, "it is not a regular file")
 }
 
-fn within(bytes: Vec<u8>, bytes_max: u64) -> io::Result<Vec<u8>> {
+fn check_size(bytes: Vec<u8>, bytes_max: u64) -> io::Result<Vec<u8>> {
     if bytes.len() as u64 > bytes_max {
         let text = format!("it has more than {bytes_max} bytes");
         return Err(io::Error::new(io::ErrorKind::FileTooLarge, text));
@@ -100,7 +102,7 @@ fn within(bytes: Vec<u8>, bytes_max: u64) -> io::Result<Vec<u8>> {
     Ok(bytes)
 }
 
-fn text(bytes: Vec<u8>) -> io::Result<String> {
+fn into_text(bytes: Vec<u8>) -> io::Result<String> {
     let text = String::from_utf8(bytes);
     text.map_err(|_| io::Error::new(io::ErrorKind::InvalidData, "it is not UTF-8"))
 }

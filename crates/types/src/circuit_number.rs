@@ -1,37 +1,40 @@
-//! Circuit numbers as tor has them: a single number identifies a client's circuit, whichever
-//! instance carries it. `onion` allocates them, `proxy` writes them into tor's PROXY line,
-//! `components` finds their circuits.
+//! Gives each client circuit one number that is unique in the process, as tor does. The crate
+//! `onion` allocates the numbers. `proxy` sends them to backends in tor's form of the PROXY
+//! protocol header (the *PROXY line*). `components` finds the circuit for a number.
 //!
-//! A number is 1 to [`CIRCUIT_NUMBER_MAX`]. The process has one counter, so a number is reused only
-//! after all others. For a circuit of an instance, the number is the `serial` of its [`CircuitId`].
-//! For a listener's circuit another program chooses the serial, so the circuit gets a number when a
-//! PROXY line needs one.
+//! Numbers run from 1 to [`CIRCUIT_NUMBER_MAX`]. The process has one counter, so a number is reused
+//! only after all others. For a circuit of an in-process instance, the number is the `serial` of
+//! its [`CircuitId`]. Other circuits arrive through a *listener*, a socket on which another program
+//! brings clients. That program chooses the serial, so such a circuit gets a separate number when a
+//! PROXY line first needs one.
 //!
-//! A PROXY line encodes a circuit as an IPv6 address, and tor's address for number N is the same as
-//! ours for the ID `0/N`. So every command that takes an ID reads `0/N` as the circuit with number
-//! N, on any instance; see [`id`].
+//! A PROXY line encodes a circuit as an IPv6 address. tor's address for number N equals our address
+//! for the [`CircuitId`] `0/N` (instance 0, serial N). So every admin command that takes an ID
+//! reads `0/N` as the circuit with number N, on any instance; see [`id`].
 
 use std::collections::HashMap;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::sync::{LazyLock, Mutex, MutexGuard, PoisonError};
 
 use crate::limits::{
-    CIRCUIT_NUMBER_MAX, CIRCUIT_NUMBERS_APART, LISTEN_INSTANCE_FIRST, LISTENER_NUMBERS_MAX,
+    CIRCUIT_NUMBER_MAX, CIRCUIT_NUMBER_UPGRADE_OFFSET, LISTEN_INSTANCE_FIRST, LISTENER_NUMBERS_MAX,
 };
 use crate::stream::CircuitId;
 
 /// The counter of circuit numbers. Written by every data core, once for each circuit.
 struct NumberSource(AtomicU32);
 
-/// The numbers of listeners' circuits. No listener learns of a circuit's end, so a circuit is
-/// forgotten when at least half of [`LISTENER_NUMBERS_MAX`] others have had a stream since its last
-/// one. Its next stream then gets a new number.
+/// The numbers of listeners' circuits. A listener never learns that a circuit has ended, so old
+/// entries are dropped instead: when `recent` holds half of [`LISTENER_NUMBERS_MAX`] circuits, it
+/// replaces `older`. Each new stream puts its circuit into `recent`. A circuit that was dropped
+/// gets a new number with its next stream.
 #[derive(Default)]
 struct ListenerNumbers {
     recent: NumberTable,
     older: NumberTable,
 }
 
+/// Maps circuits to numbers, and back.
 #[derive(Default)]
 struct NumberTable {
     numbers: HashMap<CircuitId, u32>,
@@ -47,17 +50,18 @@ pub fn allocate() -> u32 {
 }
 
 /// Returns the counter's current value, from which the next number is allocated.
-pub fn next() -> u32 {
+pub fn peek_next() -> u32 {
     COUNTER.0.load(Ordering::Relaxed) & CIRCUIT_NUMBER_MAX
 }
 
-/// Start numbering far from the old process of an upgrade; `old_next` is that process's [`next`].
-/// Call before the first circuit opens.
+/// In the new process of an upgrade, move the counter far ahead of the old process's, so that their
+/// numbers do not collide. `old_next` is the old process's [`peek_next`]. Call this before the
+/// first circuit opens.
 pub fn begin_apart_from(old_next: u32) {
     COUNTER.begin_apart_from(old_next);
 }
 
-/// The number of a circuit.
+/// Returns the number of a circuit. A listener's circuit gets one now if it has none.
 pub fn of(circuit: CircuitId) -> u32 {
     match circuit.instance < LISTEN_INSTANCE_FIRST {
         true => circuit.serial,
@@ -65,12 +69,13 @@ pub fn of(circuit: CircuitId) -> u32 {
     }
 }
 
-/// The ID by which a command names the circuit with this number, also across an upgrade.
+/// Returns the ID `0/number`, by which a command names the circuit with this number. The ID stays
+/// valid across an upgrade.
 pub fn id(number: u32) -> CircuitId {
     CircuitId { instance: 0, serial: number }
 }
 
-/// The listener's circuit that has this number, if one has.
+/// Returns the circuit with this number, if it is a listener's circuit and still remembered.
 pub fn listener_circuit(number: u32) -> Option<CircuitId> {
     listener_numbers().circuit(number)
 }
@@ -91,7 +96,7 @@ impl NumberSource {
     }
 
     fn begin_apart_from(&self, old_next: u32) {
-        self.0.store(old_next.wrapping_add(CIRCUIT_NUMBERS_APART), Ordering::Relaxed);
+        self.0.store(old_next.wrapping_add(CIRCUIT_NUMBER_UPGRADE_OFFSET), Ordering::Relaxed);
     }
 }
 

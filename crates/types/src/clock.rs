@@ -1,19 +1,19 @@
-//! Times and durations as text.
+//! Formats and parses times, and parses durations.
 
 use std::time::{Duration, SystemTime};
 
-/// A time as RFC 3339 writes it, in UTC and whole seconds.
+/// Format a time as RFC 3339, in UTC and whole seconds.
 pub fn rfc3339(time: SystemTime) -> String {
     humantime::format_rfc3339_seconds(time).to_string()
 }
 
-/// The time that [`rfc3339`] has written, in seconds since the beginning of 1970.
+/// Parse a time that [`rfc3339`] has formatted; returns seconds since the Unix epoch.
 pub fn unix_seconds(text: &str) -> Option<u64> {
     let time = humantime::parse_rfc3339(text).ok()?;
     Some(time.duration_since(SystemTime::UNIX_EPOCH).ok()?.as_secs())
 }
 
-/// A text is not a duration.
+/// The error of [`length`]: the text is not a duration (a length of time).
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{0}; write a number with its unit, as in 10m")]
 pub struct NoLength(String);

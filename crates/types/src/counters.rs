@@ -1,7 +1,11 @@
-//! The counters of one instance: its data core writes them, status and the balancing read them.
+//! The counters of one in-process instance of a service. The instance's own thread (its *data
+//! core*) writes them. Status reports and the load balancing between instances read them.
 //!
-//! All are relaxed atomics on cache lines of their own; no decision combines two of them. Gauges
-//! (`..._open`) go down when their guard is dropped, so no path can forget it.
+//! A *request* is a client's decrypted INTRODUCE2, which asks for a rendezvous.
+//!
+//! All are relaxed atomics, since no decision needs two of them to be consistent. The counters of
+//! two instances never share a cache line. A gauge such as `streams_open` is decremented when its
+//! [`OpenGuard`] is dropped, so no code path can forget to do so.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -13,34 +17,36 @@ use crate::histogram::Histogram;
 #[repr(align(128))]
 pub struct InstanceCounters {
     introductions_total: AtomicU64,
-    /// INTRODUCE2 that came through a point that was never published.
+    /// INTRODUCE2 cells at an introduction point that no descriptor has ever listed ("unnamed").
     introductions_unnamed_total: AtomicU64,
+    /// INTRODUCE2 cells that wait to be decrypted.
     introductions_waiting: AtomicU64,
-    /// INTRODUCE2 that did not decrypt or asked for what we do not offer.
+    /// INTRODUCE2 cells that did not decrypt, or asked for something that we do not offer.
     introductions_invalid_total: AtomicU64,
-    /// INTRODUCE2 that could not be served because there was no directory.
+    /// INTRODUCE2 cells that could not be served because we had no Tor directory information.
     introductions_no_directory_total: AtomicU64,
     introductions_panicked_total: AtomicU64,
-    /// INTRODUCE2 and cookies that were seen before.
+    /// INTRODUCE2 cells refused because the cell or its rendezvous cookie was seen before.
     replays_refused_total: AtomicU64,
     /// Requests dropped because a queue or every core was full, or after 30 s in a queue.
     queue_full_total: AtomicU64,
     /// Requests that were handed to another core.
     handed_off_total: AtomicU64,
-    /// Requests that were handed to another node.
+    /// Requests that were handed to another node of the cluster.
     handed_to_nodes_total: AtomicU64,
-    /// Of these, those for which no core of this one had room.
+    /// The part of `handed_to_nodes_total` that was handed over because every local core was full.
     handed_for_room_total: AtomicU64,
     /// Rendezvous that are being built or open.
     rendezvous_open: AtomicU64,
-    /// Rendezvous that are being built, or whose client has not begun a stream yet and still may.
+    /// "Young" rendezvous: those being built, and those that still wait for their first stream.
     rendezvous_young: AtomicU64,
     rendezvous_building: AtomicU64,
     rendezvous_total: AtomicU64,
     rendezvous_failed_total: AtomicU64,
-    /// Of the failed ones, those not begun: circuits were slowed down, and too many waited.
+    /// Failed rendezvous that were never begun ("braked"): circuit creation was throttled, and too
+    /// many requests were already waiting.
     rendezvous_braked_total: AtomicU64,
-    /// Of the failed ones, those that were given up because newer ones waited.
+    /// Failed rendezvous that were given up because newer requests were waiting.
     rendezvous_given_up_total: AtomicU64,
     /// Rendezvous that we closed because they had had no stream for a long time.
     rendezvous_idle_closed_total: AtomicU64,
@@ -51,11 +57,11 @@ pub struct InstanceCounters {
     bytes_in_total: AtomicU64,
     /// Payload to clients, in bytes.
     bytes_out_total: AtomicU64,
-    /// From the request to the open rendezvous.
+    /// The time from each request until its rendezvous was open.
     pub rendezvous_times: Histogram,
 }
 
-/// A gauge that goes down when this is dropped.
+/// Decrements a gauge when it is dropped.
 #[derive(Debug)]
 pub struct OpenGuard {
     counters: Arc<InstanceCounters>,
@@ -68,7 +74,7 @@ impl Drop for OpenGuard {
     }
 }
 
-/// Add to a counter, and read it.
+/// Define two methods for a counter: `$note` increments it, and `$read` returns it.
 macro_rules! counter {
     ($(#[$doc:meta])* $note:ident, $read:ident, $field:ident) => {
         $(#[$doc])*
@@ -76,7 +82,7 @@ macro_rules! counter {
             self.$field.fetch_add(1, Ordering::Relaxed);
         }
 
-        /// How many so far.
+        /// Returns the count so far.
         pub fn $read(&self) -> u64 {
             self.$field.load(Ordering::Relaxed)
         }
@@ -85,129 +91,130 @@ macro_rules! counter {
 
 impl InstanceCounters {
     counter!(
-        /// An INTRODUCE2 arrived.
+        /// Count an INTRODUCE2 that has arrived.
         note_introduction,
         introductions_total,
         introductions_total
     );
     counter!(
-        /// An INTRODUCE2 came through a point that was never published.
+        /// Count an INTRODUCE2 at an introduction point that was never published.
         note_introduction_unnamed,
         introductions_unnamed_total,
         introductions_unnamed_total
     );
     counter!(
-        /// An INTRODUCE2 was invalid.
+        /// Count an invalid INTRODUCE2.
         note_introduction_invalid,
         introductions_invalid_total,
         introductions_invalid_total
     );
     counter!(
-        /// An INTRODUCE2 came while there was no directory.
+        /// Count an INTRODUCE2 that came while we had no Tor directory information.
         note_introduction_no_directory,
         introductions_no_directory_total,
         introductions_no_directory_total
     );
     counter!(
-        /// Our own code panicked on an INTRODUCE2.
+        /// Count an INTRODUCE2 on which our own code panicked.
         note_introduction_panicked,
         introductions_panicked_total,
         introductions_panicked_total
     );
     counter!(
-        /// A replay was refused.
+        /// Count a refused replay.
         note_replay_refused,
         replays_refused_total,
         replays_refused_total
     );
     counter!(
-        /// A request was dropped because there was no room.
+        /// Count a request that was dropped because there was no room.
         note_queue_full,
         queue_full_total,
         queue_full_total
     );
     counter!(
-        /// A request went to another core.
+        /// Count a request that was handed to another core.
         note_handed_off,
         handed_off_total,
         handed_off_total
     );
     counter!(
-        /// A request went to another node of the cluster.
+        /// Count a request that was handed to another node of the cluster.
         note_handed_to_nodes,
         handed_to_nodes_total,
         handed_to_nodes_total
     );
     counter!(
-        /// A request went to another node because no core of this one had room.
+        /// Count a request that was handed to another node because every local core was full.
         note_handed_for_room,
         handed_for_room_total,
         handed_for_room_total
     );
     counter!(
-        /// A rendezvous was built.
+        /// Count a rendezvous that was built.
         note_rendezvous,
         rendezvous_total,
         rendezvous_total
     );
     counter!(
-        /// A rendezvous could not be built.
+        /// Count a rendezvous that could not be built.
         note_rendezvous_failed,
         rendezvous_failed_total,
         rendezvous_failed_total
     );
     counter!(
-        /// A rendezvous was not begun: circuits were slowed down, and too many waited for a turn.
+        /// Count a rendezvous that was never begun because circuit creation was throttled.
         note_rendezvous_braked,
         rendezvous_braked_total,
         rendezvous_braked_total
     );
     counter!(
-        /// A rendezvous was given up for a newer one.
+        /// Count a rendezvous that was given up for a newer one.
         note_rendezvous_given_up,
         rendezvous_given_up_total,
         rendezvous_given_up_total
     );
     counter!(
-        /// A rendezvous was closed for being idle.
+        /// Count a rendezvous that was closed for being idle.
         note_rendezvous_idle_closed,
         rendezvous_idle_closed_total,
         rendezvous_idle_closed_total
     );
     counter!(
-        /// A stream was refused.
+        /// Count a refused stream.
         note_stream_refused,
         streams_refused_total,
         streams_refused_total
     );
 
-    /// A rendezvous begins; it counts as open until the guard is dropped.
+    /// Count a new rendezvous as open until the returned guard is dropped.
     #[must_use]
     pub fn open_rendezvous(self: &Arc<Self>) -> OpenGuard {
-        self.open(|counters| &counters.rendezvous_open)
+        self.raise_gauge(|counters| &counters.rendezvous_open)
     }
 
-    /// A rendezvous takes a slot among those that are being built, until the guard is dropped.
+    /// Count a rendezvous as being built until the returned guard is dropped.
     #[must_use]
     pub fn building_rendezvous(self: &Arc<Self>) -> OpenGuard {
-        self.open(|counters| &counters.rendezvous_building)
+        self.raise_gauge(|counters| &counters.rendezvous_building)
     }
 
-    /// A rendezvous begins; it counts as young until the guard is dropped.
+    /// Count a new rendezvous as young (still without its first stream) until the returned guard is
+    /// dropped.
     #[must_use]
     pub fn young_rendezvous(self: &Arc<Self>) -> OpenGuard {
-        self.open(|counters| &counters.rendezvous_young)
+        self.raise_gauge(|counters| &counters.rendezvous_young)
     }
 
-    /// A stream was accepted; it counts as open until the guard is dropped.
+    /// Count an accepted stream. It counts as open until the returned guard is dropped.
     #[must_use]
     pub fn open_stream(self: &Arc<Self>) -> OpenGuard {
         self.streams_total.fetch_add(1, Ordering::Relaxed);
-        self.open(|counters| &counters.streams_open)
+        self.raise_gauge(|counters| &counters.streams_open)
     }
 
-    /// Raise a gauge for as long as the guard lives.
-    fn open(self: &Arc<Self>, gauge: fn(&InstanceCounters) -> &AtomicU64) -> OpenGuard {
+    /// Increment a gauge until the returned guard is dropped.
+    fn raise_gauge(self: &Arc<Self>, gauge: fn(&InstanceCounters) -> &AtomicU64) -> OpenGuard {
         gauge(self).fetch_add(1, Ordering::Relaxed);
         OpenGuard { counters: Arc::clone(self), gauge }
     }
@@ -217,7 +224,7 @@ impl InstanceCounters {
         self.introductions_waiting.store(waiting as u64, Ordering::Relaxed);
     }
 
-    /// INTRODUCE2 that wait for their decryption now.
+    /// INTRODUCE2 cells that wait to be decrypted now.
     pub fn introductions_waiting(&self) -> u64 {
         self.introductions_waiting.load(Ordering::Relaxed)
     }
@@ -247,12 +254,12 @@ impl InstanceCounters {
         self.streams_total.load(Ordering::Relaxed)
     }
 
-    /// Payload came from a client.
+    /// Count payload bytes from a client.
     pub fn add_bytes_in(&self, bytes: usize) {
         self.bytes_in_total.fetch_add(bytes as u64, Ordering::Relaxed);
     }
 
-    /// Payload went to a client.
+    /// Count payload bytes to a client.
     pub fn add_bytes_out(&self, bytes: usize) {
         self.bytes_out_total.fetch_add(bytes as u64, Ordering::Relaxed);
     }

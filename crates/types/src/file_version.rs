@@ -1,8 +1,9 @@
-//! The version of a stored file, for every crate that stores one.
+//! Reads, replaces and removes stored JSON files, but refuses a file whose format version is newer
+//! than this release knows. Used by every crate that stores such a file.
 //!
-//! A JSON file of version 1 does not state its version: releases that know no versions read it. A
-//! later version begins with an object whose member `version` is its number. Such a file is not
-//! read, replaced or removed. `docs/reference/stored-files.md` lists the files.
+//! A file of version 1 does not state its version, so that releases from before versioning can
+//! still read it. A file of any later version begins with a JSON object whose member `version`
+//! holds the number. `docs/reference/stored-files.md` lists the files.
 
 use std::io;
 use std::path::Path;
@@ -17,7 +18,7 @@ const VERSION: u64 = 1;
 #[error("it has version {0}, which only a later RustBalance reads")]
 struct LaterVersion(u64);
 
-/// What every version of a JSON file has in common.
+/// The one member that is parsed to find the version of a JSON file.
 #[derive(serde::Deserialize)]
 struct StatedVersion {
     version: u64,
@@ -34,12 +35,12 @@ pub fn check(version: u64) -> io::Result<()> {
     }
 }
 
-/// [`check`] the version of a JSON text. Damage is left to the parser of the contents.
+/// [`check`] the version of a JSON text. Malformed JSON passes; the caller's parser will report it.
 ///
 /// # Errors
 /// As [`check`].
 pub fn check_json(text: &[u8]) -> io::Result<()> {
-    // serde would take an array for a struct as well.
+    // Only an object states a version, but serde would also parse an array as a struct.
     if !text.trim_ascii_start().starts_with(b"{") {
         return Ok(());
     }
@@ -49,26 +50,26 @@ pub fn check_json(text: &[u8]) -> io::Result<()> {
     }
 }
 
-/// Whether this error refuses a later version.
+/// Whether `error` says that a file has a later version than ours.
 pub fn is_later(error: &io::Error) -> bool {
     error.get_ref().is_some_and(|inner| inner.is::<LaterVersion>())
 }
 
-/// The bytes of a JSON file.
+/// Read a JSON file, and check its version.
 ///
 /// # Errors
-/// What the system said, or as [`check`].
+/// The system's error, or as [`check`].
 pub fn read(path: &Path) -> io::Result<Vec<u8>> {
     let text = crate::bounded_file::read(path, crate::limits::STATE_FILE_BYTES_MAX)?;
     check_json(&text)?;
     Ok(text)
 }
 
-/// [`whole_file::replace`] for a JSON file. The successor in a failed upgrade may have written the
-/// file since this process read it.
+/// [`whole_file::replace`] for a JSON file. The version on disk is checked first: during an upgrade
+/// that then failed, a later release may have rewritten the file.
 ///
 /// # Errors
-/// What the system said, or as [`check`].
+/// The system's error, or as [`check`].
 pub fn replace(path: &Path, text: &[u8]) -> io::Result<()> {
     check_file(path)?;
     whole_file::replace(path, text)
@@ -77,7 +78,7 @@ pub fn replace(path: &Path, text: &[u8]) -> io::Result<()> {
 /// Remove a JSON file, if there is one.
 ///
 /// # Errors
-/// What the system said, or as [`check`].
+/// The system's error, or as [`check`].
 pub fn remove(path: &Path) -> io::Result<()> {
     check_file(path)?;
     match std::fs::remove_file(path) {
@@ -86,7 +87,7 @@ pub fn remove(path: &Path) -> io::Result<()> {
     }
 }
 
-/// [`check_json`] for a file. One that is missing or unreadable states no version.
+/// [`check_json`] for a file. A missing or unreadable file passes.
 fn check_file(path: &Path) -> io::Result<()> {
     crate::bounded_file::read(path, crate::limits::STATE_FILE_BYTES_MAX)
         .map_or(Ok(()), |text| check_json(&text))

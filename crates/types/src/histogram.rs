@@ -1,36 +1,38 @@
 //! A histogram of durations.
 //!
-//! Any thread notes durations, without a lock; status reads them ([`Durations`]). One noted
-//! duration costs two relaxed atomic additions, so it is for what happens once a client, never once
-//! a cell.
+//! Any thread can record a duration without a lock, and status reports read a snapshot
+//! ([`Durations`]). Recording costs two relaxed atomic additions. That is cheap enough once per
+//! client, but not once per cell.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-/// The longest duration of each range, in milliseconds: from a core's lag to a slow rendezvous.
-/// What took longer is counted behind the last.
+/// The inclusive upper bound of each bucket, in milliseconds. The bounds cover everything from a
+/// thread's scheduling delay to a slow rendezvous. Longer durations are counted separately.
 const BOUNDS_MS: [u64; 14] = [1, 2, 5, 10, 20, 50, 100, 200, 500, 1000, 2000, 5000, 10_000, 30_000];
 
-/// A count for each range of durations, and their sum.
+/// Counts durations in buckets, and keeps their sum.
 #[derive(Debug, Default)]
 pub struct Histogram {
-    /// Durations of each range.
+    /// The number of durations in each bucket.
     counts: [AtomicU64; BOUNDS_MS.len()],
+    /// The number of durations above the last bound.
     longer: AtomicU64,
-    /// All of them together, in microseconds.
+    /// The sum of all durations, in microseconds.
     sum_us: AtomicU64,
 }
 
-/// What a [`Histogram`] held at one moment.
+/// A snapshot of a [`Histogram`].
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Durations {
-    /// The longest duration of each range, in milliseconds.
+    /// The inclusive upper bound of each bucket, in milliseconds.
     pub bounds_ms: Vec<u64>,
-    /// Durations of each range, and, as the last number, of longer ones.
+    /// The number of durations in each bucket. One extra, last element counts those above all
+    /// bounds.
     pub counts: Vec<u64>,
-    /// All durations together, in milliseconds.
+    /// The sum of all durations, in milliseconds.
     pub sum_ms: u64,
 }
 
@@ -38,13 +40,13 @@ impl Histogram {
     /// Count one duration.
     pub fn note(&self, duration: Duration) {
         let micros = u64::try_from(duration.as_micros()).unwrap_or(u64::MAX);
-        let range = BOUNDS_MS.iter().position(|bound| micros <= bound * 1000);
-        let count = range.map_or(&self.longer, |range| &self.counts[range]);
+        let bucket = BOUNDS_MS.iter().position(|bound| micros <= bound * 1000);
+        let count = bucket.map_or(&self.longer, |bucket| &self.counts[bucket]);
         count.fetch_add(1, Ordering::Relaxed);
         self.sum_us.fetch_add(micros, Ordering::Relaxed);
     }
 
-    /// What was noted so far.
+    /// Returns a snapshot of the counts.
     pub fn read(&self) -> Durations {
         let counts = self.counts.iter().chain([&self.longer]);
         Durations {

@@ -1,7 +1,7 @@
 //! The types and helpers that all crates of RustBalance share. This crate depends on none of them,
 //! and contains no Tor code.
 //!
-//! | for | modules |
+//! | topic | modules |
 //! |---|---|
 //! | streams and instances | [`stream`], [`circuit_number`], [`role`], [`stage`], [`name32`] |
 //! | counting and limiting | [`counters`], [`histogram`], [`overload`], [`allowance`], [`limits`] |

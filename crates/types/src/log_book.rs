@@ -1,9 +1,10 @@
-//! The log book: the newest events of a program's log, and control of its level.
+//! [`LogBook`], the trait through which RustBalance reads a program's newest log events and changes
+//! its log level.
 //!
-//! The library sets no logger. The program that runs it may hand over a [`LogBook`]
-//! (`Launch::log_book`), from which `rustbalance events`, `rustbalance log` and the dashboard are
-//! answered. [`Entries`] is the bounded list that a log book needs: each thread that logs adds to
-//! it, and the control core reads it. The binary's own log book is in `rustbalance_cli`.
+//! The library installs no logger. The program that embeds it may pass in a [`LogBook`]
+//! (`Launch::log_book`), which then serves `rustbalance events`, `rustbalance log` and the
+//! dashboard. An implementation can store its events in [`Entries`], a bounded list to which any
+//! thread may add. The binary's own implementation is in `rustbalance_cli`.
 
 use std::collections::VecDeque;
 use std::fmt;
@@ -13,12 +14,12 @@ use std::time::SystemTime;
 use crate::limits;
 use crate::redact::scrub;
 
-/// A program's log, as `rustbalance events`, `rustbalance log` and the dashboard read and set it.
+/// Access to a program's log, for `rustbalance events`, `rustbalance log` and the dashboard.
 pub trait LogBook: fmt::Debug + Send + Sync + 'static {
     /// The newest entries whose number is above `after`, the oldest first.
     fn entries(&self, after: u64) -> Vec<Arc<Entry>>;
 
-    /// The directives that choose the log's lines now.
+    /// The log's current filter directives, such as `info,rustbalance=debug`.
     fn level(&self) -> String;
 
     /// Apply these directives until the program sets its own again.
@@ -28,7 +29,7 @@ pub trait LogBook: fmt::Debug + Send + Sync + 'static {
     fn set_level(&self, directives: &str) -> Result<(), LevelRefused>;
 }
 
-/// Why the log's level stays as it is.
+/// Why the log's level was not changed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum LevelRefused {
     /// There is no log book.
@@ -48,7 +49,7 @@ pub enum LevelRefused {
 /// One event, at `info` or above.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Entry {
-    /// Its number, from 1.
+    /// Its sequence number, counted from 1.
     pub number: u64,
     /// When it happened.
     pub at: SystemTime,
@@ -56,7 +57,7 @@ pub struct Entry {
     pub level: tracing::Level,
     /// The service that it is about, if it is about one.
     pub service: Option<String>,
-    /// What happened, without identifying values.
+    /// The message, with onion addresses, relays and client circuits redacted.
     pub text: String,
 }
 
@@ -85,8 +86,8 @@ impl Entries {
         self.list.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Add an event that happens now. Identifying values in its text are redacted; events below
-    /// `info`, which may need them, are not taken.
+    /// Add an event with the current time, and redact identifying values in its text. Events at
+    /// `debug` and `trace` level are ignored, because they may need those values.
     pub fn add(&self, level: tracing::Level, service: Option<String>, text: &str) {
         if level > tracing::Level::INFO {
             return;
@@ -102,12 +103,12 @@ impl Entries {
         list.entries.push_back(Arc::new(entry));
     }
 
-    /// Those whose number is above `number`, the oldest first.
+    /// Returns the entries whose number is above `number`, the oldest first.
     pub fn after(&self, number: u64) -> Vec<Arc<Entry>> {
         let list = self.list();
-        let new = usize::try_from(list.newest.saturating_sub(number)).unwrap_or(usize::MAX);
-        let known = list.entries.len().saturating_sub(new);
-        list.entries.iter().skip(known).map(Arc::clone).collect()
+        let newer = usize::try_from(list.newest.saturating_sub(number)).unwrap_or(usize::MAX);
+        let older = list.entries.len().saturating_sub(newer);
+        list.entries.iter().skip(older).map(Arc::clone).collect()
     }
 }
 

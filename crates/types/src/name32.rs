@@ -1,8 +1,9 @@
-//! Identities and nonces of 32 bytes, written in hexadecimal.
+//! [`Name32`], an identifier or nonce of 32 bytes that is serialized as hexadecimal text.
 
 use serde::{Deserialize, Serialize};
 
-/// 32 bytes: a blinded key, a machine's identity, a ticket's ID.
+/// An identifier of 32 bytes, such as a blinded key, the identity of a cluster's machine, or the ID
+/// of a ticket for joining a cluster.
 #[derive(
     Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize,
 )]
@@ -15,7 +16,7 @@ impl From<Name32> for String {
     }
 }
 
-/// A text is not a [`Name32`].
+/// The error for a text that is not 64 hexadecimal digits.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("this is not 32 bytes in hexadecimal")]
 pub struct NotHex32;

@@ -1,5 +1,6 @@
-//! Opens files for writing, never through a link: a user who can write to a directory cannot make
-//! this process write to a file elsewhere. Directories on the way to a file may be links.
+//! Opens files for writing without following a symbolic link. So another user who can write to the
+//! directory cannot redirect the write to a file elsewhere. Only the last component of the path is
+//! protected; the directories before it may be links.
 
 use std::fs::{File, OpenOptions};
 use std::io;
@@ -14,11 +15,11 @@ pub fn options() -> OpenOptions {
     options
 }
 
-/// Create an empty file with this mode, in place of whatever has its name. A link of either kind is
-/// removed, and its target stays as it is.
+/// Create an empty file with this mode, replacing any file at `path`. A symbolic or hard link there
+/// is removed, and its target is not changed.
 ///
 /// # Errors
-/// What the system said; `AlreadyExists` if another process has taken the name meanwhile.
+/// The system's error; `AlreadyExists` if another process has created `path` meanwhile.
 pub fn create(path: &Path, mode: u32) -> io::Result<File> {
     match std::fs::remove_file(path) {
         Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),

@@ -1,24 +1,26 @@
-//! How short memory is, and what was refused or closed because of it. Only the control core sets
-//! the level; sockets ([`is_scarce`]) and the code that takes introductions
-//! ([`Overload::refuses`]) read it on every core.
+//! Tracks a shortage of memory, and counts the clients that were refused and the circuits that were
+//! closed because of it. Only the control thread sets the state. All threads read it: sockets call
+//! [`is_scarce`], and the code that accepts new clients calls [`Overload::refuses`].
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use crate::limits;
 
-/// How short a resource is: memory, or room for circuits on a core.
+/// The severity of a shortage, from mildest to worst. The resource is memory, or the number of
+/// circuits that one core may have open.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Shortage {
-    /// Circuits without a stream are closed.
+    /// Usage is above [`limits::SHORT_PERCENT`]. Circuits without a stream are closed.
     Short,
-    /// Soon new clients would have to be refused.
+    /// The resource is nearly used up: soon new clients would have to be refused.
     Scarce,
-    /// All of it is used.
+    /// The resource is used up.
     Full,
 }
 
 impl Shortage {
-    /// The shortage with `used` of `max`; `Scarce` begins at `scarce_percent`.
+    /// Returns the severity when `used` out of `max` is in use; `None` if there is no shortage.
+    /// `Scarce` begins at `scarce_percent` of `max`.
     pub fn of(used: u64, max: u64, scarce_percent: u64) -> Option<Shortage> {
         let above = |percent: u64| used / 100 >= max / 10_000 * percent;
         match () {
@@ -30,11 +32,10 @@ impl Shortage {
     }
 }
 
-/// Whether memory is scarce, for the whole process: a socket knows no service.
+/// Whether memory is scarce. This is global, because a socket does not know its service.
 static SCARCE: AtomicBool = AtomicBool::new(false);
 
-/// Memory is [scarce](Shortage::Scarce), or no longer: while it is, sockets receive less ahead of
-/// their readers.
+/// Set whether memory is [scarce](Shortage::Scarce). While it is, sockets read ahead less.
 pub fn set_scarce(scarce: bool) {
     SCARCE.store(scarce, Ordering::Relaxed);
 }
@@ -49,7 +50,7 @@ pub fn is_scarce() -> bool {
 pub enum ClosedFor {
     /// It never had a stream.
     Unused,
-    /// It had no stream any more.
+    /// All its streams had ended.
     Idle,
     /// It held the most bytes.
     Bytes,
@@ -58,35 +59,36 @@ pub enum ClosedFor {
 /// Whether new clients are refused for lack of memory, and counts of what was refused or closed.
 #[derive(Debug, Default)]
 pub struct Overload {
-    /// New clients are refused.
-    short: AtomicBool,
+    /// Whether new clients are being refused.
+    is_refusing: AtomicBool,
     refused_total: AtomicU64,
     /// Circuits that were closed because they never had a stream.
     closed_unused_total: AtomicU64,
-    /// Circuits that were closed because they had no stream any more.
+    /// Circuits that were closed because all their streams had ended.
     closed_idle_total: AtomicU64,
     /// Circuits that were closed because they held the most bytes.
     closed_bytes_total: AtomicU64,
 }
 
 impl Overload {
-    /// Whether a new client has to be refused. Counts the refusal.
+    /// Whether a new client has to be refused. If so, this also counts the refusal.
     pub fn refuses(&self) -> bool {
-        let short = self.is_short();
-        if short {
+        let is_refusing = self.is_short();
+        if is_refusing {
             self.refused_total.fetch_add(1, Ordering::Relaxed);
         }
-        short
+        is_refusing
     }
 
-    /// Whether new clients are refused.
+    /// Whether new clients are being refused. Despite the name, [`Shortage::Short`] is too mild to
+    /// cause this.
     pub fn is_short(&self) -> bool {
-        self.short.load(Ordering::Relaxed)
+        self.is_refusing.load(Ordering::Relaxed)
     }
 
-    /// Say whether new clients are refused from now on.
-    pub fn set_short(&self, short: bool) {
-        self.short.store(short, Ordering::Relaxed);
+    /// Set whether new clients are refused from now on.
+    pub fn set_short(&self, is_refusing: bool) {
+        self.is_refusing.store(is_refusing, Ordering::Relaxed);
     }
 
     /// The counter of circuits that were closed for this reason.
@@ -98,7 +100,7 @@ impl Overload {
         }
     }
 
-    /// A circuit was closed.
+    /// Count a circuit that was closed for this reason.
     pub fn note_closed(&self, reason: ClosedFor) {
         self.counter(reason).fetch_add(1, Ordering::Relaxed);
     }

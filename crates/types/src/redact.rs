@@ -1,10 +1,11 @@
-//! Values that logs below debug level must not show: onion addresses, client circuits, relays.
+//! Keeps onion addresses, client circuits and relay identities out of log lines at `info` level and
+//! above.
 //!
 //! `tracing::info!("published {}", redacted(&address))` prints `published [redacted]`. A line at
-//! debug level logs the value itself. Text from elsewhere (an error, a line of tor's log) goes
-//! through [`scrub`], and so does every line of the binary's log at info and above, in case the
-//! code that writes the line missed a value in it. arti's `safelog` cannot replace this module: it
-//! hides wrapped values only, and searches no text.
+//! debug level logs the value itself, without the wrapper. [`scrub`] searches a finished text for
+//! such values. It is applied to foreign text, such as an error or a line of tor's log. As a safety
+//! net, the binary also applies it to each of its own lines at `info` and above. arti's `safelog`
+//! cannot replace this module: it hides only wrapped values, and searches no text.
 
 use std::borrow::Cow;
 use std::fmt;
@@ -24,7 +25,7 @@ pub fn redacted<T>(value: T) -> Redacted<T> {
 }
 
 impl<T> Redacted<T> {
-    /// The value, for a debug line or for work.
+    /// Returns the wrapped value, for a debug line or for use outside the log.
     pub fn reveal(&self) -> &T {
         &self.0
     }
@@ -42,62 +43,63 @@ impl<T> fmt::Debug for Redacted<T> {
     }
 }
 
-/// Characters of an onion address without its end (rend-spec-v3, "Encoding onion addresses").
+/// Length of an onion address without `.onion` (rend-spec-v3, "Encoding onion addresses").
 const ONION_CHARS: usize = 56;
 /// Hexadecimal digits of a relay's RSA identity.
 const RSA_IDENTITY_CHARS: usize = 40;
 /// Characters of a relay's Ed25519 identity, in base64.
 const ED_IDENTITY_CHARS: usize = 43;
 
-/// `text` without what identifies a service, a relay or a client: `[redacted]` in place of each
-/// onion address, of each relay's identity (with the nickname behind it, and its address after
-/// `at`), and of each address that stands for a client's circuit.
+/// Returns `text` with `[redacted]` in place of each onion address, each relay identity, and each
+/// IPv6 address that stands for a client's circuit. A nickname or an `at ADDRESS` that follows a
+/// relay's identity is redacted with it.
 pub fn scrub(text: &str) -> Cow<'_, str> {
     let (mut out, mut rest) = (String::new(), text);
     let mut is_scrubbed = false;
     while let Some(first) = rest.chars().next() {
         let in_word = |c: char| c.is_ascii_alphanumeric();
-        let word = rest.find(|c| !in_word(c)).unwrap_or(rest.len());
-        if let Some(length) = identifying(rest, word) {
+        let word_bytes = rest.find(|c| !in_word(c)).unwrap_or(rest.len());
+        if let Some(length) = sensitive_length(rest, word_bytes) {
             is_scrubbed = true;
             out.push_str(REDACTED);
             rest = &rest[length..];
             continue;
         }
-        let length = if word > 0 { word } else { first.len_utf8() };
+        let length = if word_bytes > 0 { word_bytes } else { first.len_utf8() };
         out.push_str(&rest[..length]);
         rest = &rest[length..];
     }
     if is_scrubbed { Cow::Owned(out) } else { Cow::Borrowed(text) }
 }
 
-/// How many bytes of `rest`, which begins with a word of `word` bytes, are to be redacted.
-fn identifying(rest: &str, word: usize) -> Option<usize> {
-    let of = |text: &str, allowed: fn(char) -> bool| {
+/// If `rest` begins with a value to redact, returns the length of that value in bytes. `word_bytes`
+/// is the length of the run of letters and digits at the beginning of `rest`.
+fn sensitive_length(rest: &str, word_bytes: usize) -> Option<usize> {
+    let prefix_length = |text: &str, allowed: fn(char) -> bool| {
         text.find(|c: char| !allowed(c)).unwrap_or(text.len())
     };
     let is_base32 = |c: char| c.is_ascii_alphabetic() || ('2'..='7').contains(&c);
-    if word == ONION_CHARS && rest[..word].chars().all(is_base32) {
-        return Some(word);
+    if word_bytes == ONION_CHARS && rest[..word_bytes].chars().all(is_base32) {
+        return Some(word_bytes);
     }
-    if is_circuit(rest) {
-        return Some(of(rest, |c| c.is_ascii_hexdigit() || c == ':'));
+    if starts_with_circuit_address(rest) {
+        return Some(prefix_length(rest, |c| c.is_ascii_hexdigit() || c == ':'));
     }
     if let Some(identity) = rest.strip_prefix("ed25519:") {
-        let length = of(identity, |c| c.is_ascii_alphanumeric() || c == '+' || c == '/');
+        let length = prefix_length(identity, |c| c.is_ascii_alphanumeric() || c == '+' || c == '/');
         return (length == ED_IDENTITY_CHARS).then_some(rest.len() - identity.len() + length);
     }
     let digits = rest.strip_prefix('$').unwrap_or(rest);
     let skipped = rest.len() - digits.len();
-    if of(digits, |c| c.is_ascii_alphanumeric()) != RSA_IDENTITY_CHARS
-        || of(digits, |c| c.is_ascii_hexdigit()) != RSA_IDENTITY_CHARS
+    if prefix_length(digits, |c| c.is_ascii_alphanumeric()) != RSA_IDENTITY_CHARS
+        || prefix_length(digits, |c| c.is_ascii_hexdigit()) != RSA_IDENTITY_CHARS
     {
         return None;
     }
     let mut length = skipped + RSA_IDENTITY_CHARS;
     // tor's `$IDENTITY~nickname [ed25519] at address`.
     if rest[length..].starts_with(['~', '=']) {
-        length += 1 + of(&rest[length + 1..], |c| c.is_ascii_alphanumeric());
+        length += 1 + prefix_length(&rest[length + 1..], |c| c.is_ascii_alphanumeric());
     }
     if let Some(inner) = rest[length..].strip_prefix(" [")
         && inner.find(']') == Some(ED_IDENTITY_CHARS)
@@ -105,19 +107,20 @@ fn identifying(rest: &str, word: usize) -> Option<usize> {
         length += " []".len() + ED_IDENTITY_CHARS;
     }
     if let Some(address) = rest[length..].strip_prefix(" at ") {
-        length += " at ".len() + of(address, |c| !c.is_whitespace());
+        length += " at ".len() + prefix_length(address, |c| !c.is_whitespace());
     }
     Some(length)
 }
 
 /// Whether `rest` begins with an address that stands for a client's circuit in a PROXY header.
-fn is_circuit(rest: &str) -> bool {
+fn starts_with_circuit_address(rest: &str) -> bool {
     // Four digits and a colon for each group.
     let start = rest.get(..5 * CIRCUIT_PREFIX.len()).and_then(|start| start.strip_suffix(':'));
-    let groups = |text: &str| {
-        text.split(':').map(|one| u16::from_str_radix(one, 16).ok()).eq(CIRCUIT_PREFIX.map(Some))
+    let is_prefix = |text: &str| {
+        let groups = text.split(':').map(|group| u16::from_str_radix(group, 16).ok());
+        groups.eq(CIRCUIT_PREFIX.map(Some))
     };
-    start.is_some_and(groups)
+    start.is_some_and(is_prefix)
 }
 
 #[cfg(test)]

@@ -1,9 +1,9 @@
-//! Limits warnings to one line a minute for one cause. When an operation fails again and again (no
-//! descriptor is left, a disk is full), the first failure is logged at once, then one line in
-//! [`limits::REPEAT_SECONDS`], with the number of lines that were left out.
+//! Limits warnings to one line a minute for each cause. When an operation fails again and again
+//! (say, on a full disk), the first failure is logged at once. After that, one line is logged every
+//! [`limits::REPEAT_SECONDS`], with the number of lines that were suppressed.
 //!
-//! Used wherever a loop can warn. The caller writes the line itself, so that fields and level are
-//! those of the caller:
+//! Used wherever a loop can warn. [`Repeats::say`] logs nothing itself; it only decides whether the
+//! caller should. So the caller chooses the line's fields and level:
 //!
 //! ```
 //! # use rustbalance_types::repeats::Repeats;
@@ -13,7 +13,8 @@
 //! }
 //! ```
 //!
-//! A line that reports a change of state is never left out: the log would end with the wrong state.
+//! Do not use this for a line that reports a change of state: if the last such line were
+//! suppressed, the log would show the wrong state.
 
 use std::collections::HashMap;
 use std::fmt;
@@ -22,11 +23,11 @@ use std::time::{Duration, Instant};
 
 use crate::limits;
 
-/// How long a cause is quiet after it was logged.
-const QUIET: Duration = Duration::from_secs(limits::REPEAT_SECONDS);
+/// How long further warnings of a cause are suppressed after one was logged.
+const QUIET_TIME: Duration = Duration::from_secs(limits::REPEAT_SECONDS);
 
-/// How many lines were left out since the last one. Printed behind the text of the next line; an
-/// empty string for 0.
+/// How many warnings were suppressed since the last one that was logged. Append it to the next
+/// warning; 0 prints as an empty string.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct LeftOut(pub u64);
 
@@ -51,26 +52,27 @@ struct LastLogged {
 /// Limits the warnings of one cause.
 #[derive(Debug, Default)]
 pub struct Repeats {
-    /// `None`: it was never logged.
+    /// `None` until the first warning is logged.
     logged: Mutex<Option<LastLogged>>,
 }
 
 impl Repeats {
-    /// A cause that was not logged yet.
+    /// A limiter that allows its first warning at once.
     pub const fn new() -> Repeats {
         Repeats { logged: Mutex::new(None) }
     }
 
-    /// Whether to log the cause now, and how many lines were left out before.
+    /// Decide whether the caller should log its warning now. If so, returns how many were
+    /// suppressed since the last one. If not, counts this one as suppressed and returns `None`.
     pub fn say(&self) -> Option<LeftOut> {
         self.say_at(Instant::now())
     }
 
-    /// As [`Self::say`], for a caller that was given the time.
+    /// As [`Self::say`], with the current time as an argument.
     pub fn say_at(&self, now: Instant) -> Option<LeftOut> {
         let mut logged = self.logged.lock().unwrap_or_else(PoisonError::into_inner);
         match &mut *logged {
-            Some(logged) => say(logged, now),
+            Some(logged) => allow_repeat(logged, now),
             never => {
                 *never = Some(LastLogged { at: now, left_out: 0 });
                 Some(LeftOut(0))
@@ -79,9 +81,9 @@ impl Repeats {
     }
 }
 
-/// Whether to log a cause again.
-fn say(logged: &mut LastLogged, now: Instant) -> Option<LeftOut> {
-    if now.saturating_duration_since(logged.at) < QUIET {
+/// As [`Repeats::say_at`], for a cause that has been logged before.
+fn allow_repeat(logged: &mut LastLogged, now: Instant) -> Option<LeftOut> {
+    if now.saturating_duration_since(logged.at) < QUIET_TIME {
         logged.left_out += 1;
         return None;
     }
@@ -90,11 +92,12 @@ fn say(logged: &mut LastLogged, now: Instant) -> Option<LeftOut> {
     Some(left_out)
 }
 
-/// Many causes, each with a name: at most [`limits::REPEAT_CAUSES_MAX`]. A new one takes the place
-/// of the one that was logged first.
+/// Like [`Repeats`], for many causes that are told apart by name. At most
+/// [`limits::REPEAT_CAUSES_MAX`] are remembered; a new cause replaces the one that was logged
+/// longest ago.
 #[derive(Debug, Default)]
 pub struct Causes {
-    /// By name.
+    /// The key is the cause's name.
     logged: Mutex<HashMap<String, LastLogged>>,
 }
 
@@ -103,30 +106,31 @@ impl Causes {
         self.logged.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Whether to log this cause now, and how many lines were left out before.
+    /// As [`Repeats::say_at`], for the cause with this name.
     pub fn say(&self, cause: &str, now: Instant) -> Option<LeftOut> {
         let mut list = self.list();
         if let Some(logged) = list.get_mut(cause) {
-            return say(logged, now);
+            return allow_repeat(logged, now);
         }
         if list.len() >= limits::REPEAT_CAUSES_MAX {
-            let first =
+            let oldest =
                 list.iter().min_by_key(|(_, logged)| logged.at).map(|(name, _)| name.clone());
-            first.and_then(|first| list.remove(&first));
+            oldest.and_then(|oldest| list.remove(&oldest));
         }
         list.insert(cause.to_owned(), LastLogged { at: now, left_out: 0 });
         Some(LeftOut(0))
     }
 
-    /// Forget the causes whose quiet time is over; returns those with unreported left-out lines.
+    /// Forget the causes that were last logged at least [`limits::REPEAT_SECONDS`] ago. Returns
+    /// those among them that have had warnings suppressed since, with the count.
     pub fn take_quiet(&self, now: Instant) -> Vec<(String, LeftOut)> {
         let mut quiet = Vec::new();
         self.list().retain(|cause, logged| {
-            let over = now.saturating_duration_since(logged.at) >= QUIET;
-            if over && logged.left_out > 0 {
+            let is_over = now.saturating_duration_since(logged.at) >= QUIET_TIME;
+            if is_over && logged.left_out > 0 {
                 quiet.push((cause.clone(), LeftOut(logged.left_out)));
             }
-            !over
+            !is_over
         });
         quiet
     }

@@ -1,24 +1,25 @@
-//! The role of a local instance in its service's descriptors.
+//! The role of an in-process instance: whether its introduction points are open, and whether the
+//! service's descriptors list them. The usual cycle of roles is:
 //!
-//! ```text
-//!                      others are published instead     descriptors without it are out
-//!   standby --> published ------------------> replaced -------------------------> closed
-//!      ^                                                                            |
-//!      '---------------------------- it gets fresh points --------------------------'
-//! ```
+//! | from | to | when |
+//! |---|---|---|
+//! | `Standby` | `Named` (published) | its points are put into the descriptors |
+//! | `Named` | `Replaced` | other instances are published instead |
+//! | `Replaced` | `Closed` | descriptors without its points have been uploaded |
+//! | `Closed` | `Standby` | it gets fresh points |
 //!
-//! In every role the instance serves the clients that other instances hand to it. A standby is
-//! published too when no other instance has an introduction point.
+//! In every role the instance serves the clients that other instances hand to it. If no other
+//! instance has an introduction point, the points of a standby are published too.
 
-/// Whether an instance's introduction points are up, and whether descriptors list them.
+/// Whether an instance's introduction points are open, and whether descriptors list them.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Role {
-    /// Published: its points are up, and in the descriptors.
+    /// Published: its points are open, and the descriptors list ("name") them.
     #[default]
     Named,
-    /// Its points are up, and in no descriptor.
+    /// Its points are open, but no descriptor lists them.
     Standby,
-    /// Its points stay up for clients that have an older descriptor.
+    /// New descriptors omit its points, which stay open for clients that have an older descriptor.
     Replaced,
     /// Its points are closed.
     Closed,

@@ -1,8 +1,8 @@
-//! Bytes that must not outlive their use: wiped when dropped, `[redacted]` when printed.
+//! Containers for secrets. They are wiped when dropped, and print as `[redacted]`.
 //!
-//! The vault keeps keys in these types, and the command line passphrases. There is no `Clone`, no
-//! comparison and no serialisation: code that needs the bytes calls [`SecretBytes::expose`], which
-//! a reviewer can search for.
+//! The crate `vault` uses them for keys, and the command line uses them for passphrases. They
+//! cannot be cloned or compared, and [`SecretBytes`] cannot be serialized. Code that needs the
+//! bytes calls [`SecretBytes::expose`], which a reviewer can search for.
 
 use std::fmt;
 use std::io::{self, Read};
@@ -49,16 +49,16 @@ impl<const N: usize> fmt::Debug for SecretBytes<N> {
     }
 }
 
-/// Read to the end, or until there are `room` bytes. The buffer never grows, so no copy of what it
-/// holds stays in memory.
+/// Read a secret until the end of the input, or until `bytes_max` bytes are read. The buffer is
+/// never reallocated, so no unwiped copy stays in memory.
 ///
 /// # Errors
-/// What the reader says.
-pub fn read(mut from: impl Read, room: usize) -> io::Result<Zeroizing<Vec<u8>>> {
-    let mut bytes = Zeroizing::new(vec![0; room]);
+/// The reader's error.
+pub fn read(mut reader: impl Read, bytes_max: usize) -> io::Result<Zeroizing<Vec<u8>>> {
+    let mut bytes = Zeroizing::new(vec![0; bytes_max]);
     let mut length = 0;
-    while length < room {
-        match from.read(&mut bytes[length..]) {
+    while length < bytes_max {
+        match reader.read(&mut bytes[length..]) {
             Ok(0) => break,
             Ok(count) => length += count,
             Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
@@ -69,7 +69,7 @@ pub fn read(mut from: impl Read, room: usize) -> io::Result<Zeroizing<Vec<u8>>> 
     Ok(bytes)
 }
 
-/// Text that must not outlive its use, such as a passphrase.
+/// A secret text, such as a passphrase.
 #[derive(Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct SecretText(String);

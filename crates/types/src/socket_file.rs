@@ -1,5 +1,6 @@
-//! Unix sockets in the file system: whether a process listens on one, how to make one that only
-//! our own user may connect to, and how to remove our own and no other process's.
+//! Helpers for the files of Unix sockets, such as the admin socket. They check whether a process
+//! listens on a path, and bind a socket that only our own user may connect to. Our socket's file is
+//! removed afterwards, unless another process has replaced it.
 
 use std::ffi::OsStr;
 use std::fs::File;
@@ -11,46 +12,48 @@ use std::path::{Path, PathBuf};
 use nix::sys::stat::{Mode, fchmod};
 use socket2::{Domain, SockAddr, Socket, Type};
 
-/// A socket of ours in the file system; removed when this is dropped.
+/// The file of a socket that this process has bound. The file is removed when this is dropped.
 #[derive(Debug)]
 pub struct SocketFile {
     path: PathBuf,
-    /// Device and inode: another process may have put its own socket there since.
+    /// The file's device and inode, to detect that another process has put its own socket at
+    /// `path`.
     identity: Option<(u64, u64)>,
 }
 
 impl SocketFile {
-    /// Make a socket there that only our own user may connect to, once it listens.
+    /// Bind a socket at `path` that only our own user may connect to. The caller makes it listen.
     ///
     /// # Errors
-    /// What `socket(2)` and `bind(2)` say.
+    /// The error of `socket(2)` or `bind(2)`.
     pub fn bind(path: &Path) -> io::Result<(Socket, SocketFile)> {
         let socket = Socket::new(Domain::UNIX, Type::STREAM, None)?;
-        // Linux gives the file the mode that the socket has at bind(2): it is never open to others.
+        // Linux gives the file the mode that the socket has at bind(2), so other users never have
+        // access.
         fchmod(&socket, Mode::S_IRUSR | Mode::S_IWUSR)?;
         socket.bind(&SockAddr::unix(path)?)?;
         Ok((socket, SocketFile { path: path.to_owned(), identity: identity(path) }))
     }
 
-    /// Rename it to `path`, in the place of what is there now.
+    /// Rename the file to `path`, replacing any file there.
     ///
     /// # Errors
-    /// What `rename(2)` says; it is gone then.
+    /// The error of `rename(2)`. The socket's file is then removed.
     pub fn move_to(mut self, path: &Path) -> io::Result<SocketFile> {
         std::fs::rename(&self.path, path)?;
         path.clone_into(&mut self.path);
         Ok(self)
     }
 
-    /// Whether it is still there.
+    /// Whether our file is still at its path, and has been neither removed nor replaced.
     pub fn is_there(&self) -> bool {
         self.identity.is_some() && identity(&self.path) == self.identity
     }
 
-    /// Remove it, if it is still there.
+    /// Remove the file, if it is still ours.
     pub fn remove(&self) {
         if self.is_there() {
-            // A socket that stays is replaced at the next start.
+            // If the removal fails, the next start replaces the file.
             let _ = std::fs::remove_file(&self.path);
         }
     }
@@ -62,15 +65,15 @@ impl Drop for SocketFile {
     }
 }
 
-/// Device and inode of what is at `path`.
+/// Returns the device and inode of the file at `path`.
 fn identity(path: &Path) -> Option<(u64, u64)> {
     std::fs::symlink_metadata(path).ok().map(|found| (found.dev(), found.ino()))
 }
 
-/// Whether what is at `path` is a socket; `None` where nothing is.
+/// Whether the file at `path` is a socket; `None` if there is no file.
 ///
 /// # Errors
-/// What `lstat(2)` says.
+/// The error of `lstat(2)`.
 pub fn is_socket(path: &Path) -> io::Result<Option<bool>> {
     match std::fs::symlink_metadata(path) {
         Ok(found) => Ok(Some(found.file_type().is_socket())),
@@ -81,66 +84,67 @@ pub fn is_socket(path: &Path) -> io::Result<Option<bool>> {
 
 /// The kernel's list of unix sockets in this network namespace. Read through `self`, because a
 /// sandbox may hide the rest of `/proc`.
-const SOCKETS: &str = "/proc/self/net/unix";
-/// In its flags: the socket listens (`__SO_ACCEPTCON`).
-const LISTENS: u32 = 0x1_0000;
+const SOCKET_LIST: &str = "/proc/self/net/unix";
+/// The flag that marks a listening socket in that list (`__SO_ACCEPTCON`).
+const LISTENING_FLAG: u32 = 0x1_0000;
 
-/// Whether a process listens on the socket at `path`, by the kernel's list of sockets. This does
-/// not connect, so systemd starts no service for it. `false` without `/proc`, and for a process in
-/// another network namespace: [`is_in_use`] finds that one as well.
+/// Whether a process listens on the socket at `path`, according to the kernel's list of sockets.
+/// This does not connect, so it triggers no systemd socket activation. Returns `false` without
+/// `/proc`, and for a process in another network namespace; [`is_in_use`] detects such a process.
 pub fn is_listened_on(path: &Path) -> bool {
-    let Ok(sockets) = File::open(SOCKETS) else { return false };
+    let Ok(sockets) = File::open(SOCKET_LIST) else { return false };
     // The list has the path that the process gave to bind(2).
     let names =
         [Some(path.to_owned()), std::path::absolute(path).ok(), std::fs::canonicalize(path).ok()];
     let mut lines = BufReader::new(sockets).split(b'\n').map_while(Result::ok);
     lines.any(|line| {
-        let bound = bound_by_listener(&line);
-        bound.is_some_and(|bound| names.iter().flatten().any(|name| stands_at(bound, name)))
+        let bound = listening_path(&line);
+        bound.is_some_and(|bound| names.iter().flatten().any(|name| is_now_at(bound, name)))
     })
 }
 
-/// The path in a line of the kernel's list, if it is that of a socket that listens:
+/// Returns the path in a line of the kernel's list, if that socket is listening. A line looks like
+/// this:
 ///
 /// ```text
 /// 0000000000000000: 00000002 00000000 00010000 0001 01 18437 /run/app.sock
 /// ```
-fn bound_by_listener(line: &[u8]) -> Option<&Path> {
+fn listening_path(line: &[u8]) -> Option<&Path> {
     let (mut rest, mut flags) = (line, 0);
     for field in 0..7 {
         rest = rest.trim_ascii_start();
-        let (this, after) = rest.split_at(rest.iter().position(|byte| *byte == b' ')?);
+        let (value, after) = rest.split_at(rest.iter().position(|byte| *byte == b' ')?);
         if field == 3 {
-            flags = u32::from_str_radix(std::str::from_utf8(this).ok()?, 16).ok()?;
+            flags = u32::from_str_radix(std::str::from_utf8(value).ok()?, 16).ok()?;
         }
         rest = after;
     }
     let path = rest.strip_prefix(b" ")?;
-    (flags & LISTENS != 0).then(|| Path::new(OsStr::from_bytes(path)))
+    (flags & LISTENING_FLAG != 0).then(|| Path::new(OsStr::from_bytes(path)))
 }
 
-/// Whether the socket that was bound to `bound` is now at `name`: also one that was bound under a
-/// name with the number of its process, and renamed ([`SocketFile::move_to`]; HAProxy appends
-/// `.tmp`).
-fn stands_at(bound: &Path, name: &Path) -> bool {
-    let beside = bound.as_os_str().as_bytes().strip_prefix(name.as_os_str().as_bytes());
-    let process = beside
-        .and_then(|beside| beside.strip_prefix(b"."))
-        .map(|process| process.strip_suffix(b".tmp").unwrap_or(process))
-        .is_some_and(|process| !process.is_empty() && process.iter().all(u8::is_ascii_digit));
-    bound == name || process && !bound.exists()
+/// Whether the socket that was bound to the path `bound` is now at the path `name`. It may have
+/// been bound as `NAME.PID` and then renamed to `NAME`, as with [`SocketFile::move_to`]. HAProxy
+/// does the same with `NAME.PID.tmp`.
+fn is_now_at(bound: &Path, name: &Path) -> bool {
+    let suffix = bound.as_os_str().as_bytes().strip_prefix(name.as_os_str().as_bytes());
+    let has_pid_suffix = suffix
+        .and_then(|suffix| suffix.strip_prefix(b"."))
+        .map(|pid| pid.strip_suffix(b".tmp").unwrap_or(pid))
+        .is_some_and(|pid| !pid.is_empty() && pid.iter().all(u8::is_ascii_digit));
+    bound == name || has_pid_suffix && !bound.exists()
 }
 
-/// Whether a process listens on the socket at `path`. Does not wait. Where systemd starts a service
-/// at a connection, this starts it.
+/// Whether a process listens on the socket at `path`, found out by connecting without blocking. If
+/// the socket uses systemd's socket activation, this starts its service.
 ///
 /// # Errors
-/// What `connect(2)` says where the answer tells neither.
+/// Any error of `connect(2)` that leaves the question open.
 pub fn is_in_use(path: &Path) -> io::Result<bool> {
     let socket = Socket::new(Domain::UNIX, Type::STREAM.nonblocking(), None)?;
     match socket.connect(&SockAddr::unix(path)?) {
         Ok(()) => Ok(true),
-        // A full queue belongs to a process that listens.
+        // The listen backlog is full, so a process is listening.
         Err(error) if error.kind() == io::ErrorKind::WouldBlock => Ok(true),
         Err(error) if error.kind() == io::ErrorKind::ConnectionRefused => Ok(false),
         Err(error) => Err(error),

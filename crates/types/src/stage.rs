@@ -1,16 +1,16 @@
-//! The stages in which a local instance is taken out of service.
+//! The stages through which an in-process instance of a service is shut down.
 
-/// The stage of a local instance. Stages only go forward.
+/// How far the shutdown of an instance has come. An instance never returns to an earlier stage.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Stage {
-    /// It serves.
+    /// The instance serves normally.
     #[default]
     Serves,
-    /// The other instances take over its share of the introduction points.
+    /// The other instances take over its share of the introduction points in the descriptors.
     Drains,
-    /// No published descriptor lists it any more: it closes its points. Its circuits go on until
-    /// they end.
+    /// No published descriptor lists its introduction points any more, so it closes them. Its
+    /// client circuits go on until they end.
     Leaves,
-    /// It is in no list any more; its circuits close.
+    /// The service no longer has the instance; its remaining circuits close.
     Gone,
 }

@@ -1,15 +1,16 @@
-//! The state directory: who may use it, and which format it has.
+//! Checks, creates and locks the state directory. It must belong to our user, be closed to other
+//! users, and have a format that this release knows. Its main files:
 //!
-//! ```text
-//!   state_dir/          0700
-//!     lock              held while a process uses the directory
-//!     format            a number: what wrote this
-//!     NAME.key          a service's master key, unless configured elsewhere (0600)
-//!     revisions-NAME.json, published-NAME.json
-//!     address-NAME, credentials-NAME   of a service whose key is sealed
-//!     arti/             directory cache and guards
-//!     admin.sock
-//! ```
+//! | file | content |
+//! |---|---|
+//! | `lock` | nothing; the process that uses the directory locks this file |
+//! | `format` | the version number of the directory's format |
+//! | `NAME.key` | the master key of service NAME, unless it is configured elsewhere (mode 0600) |
+//! | `revisions-NAME.json` | the service's revision counters |
+//! | `published-NAME.json` | digests of the descriptors that it has published |
+//! | `address-NAME`, `credentials-NAME` | address and per-period keys, if its key is encrypted |
+//! | `arti/` | the Tor directory cache and the guards |
+//! | `admin.sock` | the admin socket |
 
 use std::fs::{File, TryLockError};
 use std::os::unix::fs::{DirBuilderExt as _, MetadataExt as _};
@@ -38,11 +39,11 @@ pub enum StateDirError {
          with --state-dir or state_dir"
     )]
     Io {
-        /// What was done.
+        /// The action that failed, as a verb.
         action: &'static str,
         /// The file or directory.
         path: PathBuf,
-        /// What the system said.
+        /// The system's error.
         #[source]
         source: std::io::Error,
     },
@@ -81,9 +82,9 @@ pub enum StateDirError {
     Full {
         /// The path.
         path: PathBuf,
-        /// Bytes that are left.
+        /// Free bytes on the file system.
         free: u64,
-        /// Files that can still be made.
+        /// Free inodes on the file system.
         files: u64,
     },
     /// Another process uses it.
@@ -106,21 +107,20 @@ pub enum StateDirError {
     },
 }
 
-/// What to do about a directory of another user. An operator who runs this command as root usually
-/// runs the service as another user: root's `chown` would lock the service out of its own
-/// directory.
-fn owner_fix(path: &Path, owner: u32, us: u32) -> String {
-    match us {
+/// Returns the advice for a directory that belongs to another user. Root is not advised to `chown`
+/// it: the service usually runs as the directory's owner, and would be locked out.
+fn owner_fix(path: &Path, owner: u32, our_uid: u32) -> String {
+    match our_uid {
         0 => format!(
             "run this as that user, as in `sudo -u '#{owner}' rustbalance ...`, or name another \
              state_dir"
         ),
-        _ => format!("run: chown {us} {}; or name another state_dir", path.display()),
+        _ => format!("run: chown {our_uid} {}; or name another state_dir", path.display()),
     }
 }
 
-/// A state directory that is ours for as long as this lives, unless it was opened
-/// [beside](StateDir::beside) another process or [given up](StateDir::give_up).
+/// An open state directory. It is locked against other processes until this is dropped, except
+/// after [`StateDir::beside`], which does not lock it, and after [`StateDir::give_up`].
 #[derive(Debug)]
 pub struct StateDir {
     path: PathBuf,
@@ -128,8 +128,8 @@ pub struct StateDir {
 }
 
 impl StateDir {
-    /// What is wrong with `path` as a state directory; nothing is made or locked. A directory that
-    /// does not exist yet is fine where it can be made.
+    /// Check that `path` can be used as a state directory, without creating or locking anything. A
+    /// missing directory passes if it can be created.
     ///
     /// # Errors
     /// [`StateDirError`].
@@ -171,7 +171,7 @@ impl StateDir {
         }
     }
 
-    /// Make the directory if need be, and take it.
+    /// Create the directory if it is missing, and lock it.
     ///
     /// # Errors
     /// [`StateDirError`]; a directory that was refused is left as it was.
@@ -197,7 +197,8 @@ impl StateDir {
         Ok(state_dir)
     }
 
-    /// Open a directory that another process holds, without taking it from that process.
+    /// Open a directory without locking it, while another process holds the lock. The new process
+    /// of an upgrade starts in this way.
     ///
     /// # Errors
     /// [`StateDirError`].
@@ -206,7 +207,7 @@ impl StateDir {
         Ok(StateDir { path: path.to_owned(), lock: open_lock(path)? })
     }
 
-    /// Take the directory, if no process holds it.
+    /// Lock the directory, unless another process holds the lock.
     ///
     /// # Errors
     /// [`StateDirError::InUse`], [`StateDirError::Io`].
@@ -221,7 +222,7 @@ impl StateDir {
         }
     }
 
-    /// Take the directory from a process that is releasing it: waits for a moment.
+    /// Lock the directory, retrying for up to two seconds while another process releases the lock.
     ///
     /// # Errors
     /// As [`StateDir::lock`].
@@ -232,12 +233,12 @@ impl StateDir {
                 Err(StateDirError::InUse { .. }) if Instant::now() < deadline => {
                     tokio::time::sleep(LOCK_POLL).await;
                 }
-                end => return end,
+                result => return result,
             }
         }
     }
 
-    /// Let another process take the directory.
+    /// Release the lock, so that another process can take it.
     ///
     /// # Errors
     /// [`StateDirError::Io`].
@@ -255,15 +256,15 @@ impl StateDir {
     }
 }
 
-/// Whether a directory that is not there can be made.
+/// Check that the missing directory `path` can be created.
 fn check_can_be_made(path: &Path) -> Result<(), StateDirError> {
     let absolute = std::path::absolute(path).unwrap_or_else(|_| path.to_owned());
     let above = absolute.ancestors().skip(1).find(|above| above.exists());
     check_writable(path, above.unwrap_or(Path::new("/")))
 }
 
-/// Whether state can be written for `path`. `existing` is `path` itself, or the directory that
-/// `path` will be made in.
+/// Check write access and free space for `path`. `existing` is `path` itself or, if that is
+/// missing, its nearest existing ancestor.
 fn check_writable(path: &Path, existing: &Path) -> Result<(), StateDirError> {
     let action = if path == existing { "write to" } else { "make" };
     let failed = |error: nix::Error| StateDirError::Io {
@@ -273,7 +274,7 @@ fn check_writable(path: &Path, existing: &Path) -> Result<(), StateDirError> {
     };
     access(existing, AccessFlags::W_OK | AccessFlags::X_OK).map_err(failed)?;
     let disk = statvfs(existing).map_err(failed)?;
-    // Some file systems have no bound, and report 0 blocks.
+    // Some file systems have no size limit, and report 0 blocks.
     let free = match disk.blocks() {
         0 => u64::MAX,
         _ => disk.blocks_available().saturating_mul(disk.fragment_size()),
@@ -285,7 +286,7 @@ fn check_writable(path: &Path, existing: &Path) -> Result<(), StateDirError> {
     Ok(())
 }
 
-/// Open the file that carries the lock of `directory`, and make it if need be.
+/// Open the lock file of `directory`, creating it if it is missing.
 fn open_lock(directory: &Path) -> Result<File, StateDirError> {
     let path = directory.join("lock");
     let mut options = no_follow::options();

@@ -1,7 +1,9 @@
-//! The traits through which the rest of the program uses a client's stream.
+//! The traits for a client's stream and for a stream to another onion service, and the ID of a
+//! client's circuit.
 //!
-//! `rustbalance_onion` implements these traits, `rustbalance_proxy` consumes them, and
-//! `rustbalance_components` connects the two; neither side knows the other.
+//! `rustbalance_onion` implements the traits for a client's stream, `rustbalance_proxy` uses them,
+//! and `rustbalance_components` connects the two crates, which do not know each other. Clients can
+//! also come through a *listener*: a socket on which another program, such as C tor, brings them.
 
 use std::io;
 use std::net::Ipv6Addr;
@@ -67,16 +69,18 @@ impl CircuitId {
     }
 }
 
-/// The unit of fair queueing: parties take turns, and so do the streams within one party.
+/// A group of streams that counts as one in fair queueing. Parties are served round-robin, and so
+/// are the streams within one party.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub enum Party {
     /// The streams of a circuit.
     Circuit(CircuitId),
-    /// All clients of the listener with this number; used if that listener gets no circuit IDs.
+    /// All streams of the listener with this number. Used if the program that brings the clients
+    /// does not say which circuit a stream is on.
     Listener(u16),
 }
 
-/// A text is not a [`CircuitId`].
+/// The error for a text that is not a [`CircuitId`].
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("not a circuit ID; write INSTANCE/NUMBER, or the circuit's address from a PROXY header")]
 pub struct NoCircuitId;
@@ -157,8 +161,8 @@ pub trait IncomingStream: Send + 'static {
     /// The circuit that carries the stream.
     fn circuit_id(&self) -> CircuitId;
 
-    /// The stream's party in fair queueing: its circuit, unless it comes from a listener that gets
-    /// no circuit IDs.
+    /// The stream's [`Party`] in fair queueing: its circuit, or its listener if the circuit is
+    /// unknown.
     fn party(&self) -> Party {
         Party::Circuit(self.circuit_id())
     }
@@ -184,8 +188,8 @@ pub trait IncomingStream: Send + 'static {
     }
 }
 
-/// A stream isolation token: only streams with the same token may share a circuit to another onion
-/// service.
+/// A stream isolation token, which keeps streams *apart*: only streams with the same token may
+/// share a circuit to another onion service.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct Apart(u64);
 
@@ -222,11 +226,12 @@ pub trait OpenOnion: std::fmt::Debug + Send + Sync {
     /// limit. It shares its circuit only with streams of the same core and the same `isolation`.
     ///
     /// # Errors
-    /// When the Tor stack is not ready yet, or the service cannot be reached or refuses.
+    /// When the Tor client is not ready yet, or the service cannot be reached or refuses the
+    /// stream.
     async fn open_onion(&self, host: &str, port: u16, isolation: Apart) -> io::Result<OnionStream>;
 
-    /// Wait until the Tor stack is ready on the calling core. An attempt before that says nothing
-    /// about the service.
+    /// Wait until the Tor client is ready on the calling core. Before that, a failure of
+    /// `open_onion` does not mean that the other service is down.
     async fn ready(&self) {}
 }
 

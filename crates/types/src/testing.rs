@@ -1,7 +1,7 @@
 //! Helpers for the tests of every crate, with the feature `testing`.
 //!
-//! Only the standard library may be used here: the lab compiles this file too, so that it builds
-//! without this crate's dependencies.
+//! Only the standard library may be used here. The lab (the tests' private Tor network) includes
+//! this file directly, and builds without this crate's dependencies.
 
 use std::fmt::Display;
 use std::io::{self, Write as _};
@@ -18,10 +18,11 @@ pub fn repository() -> &'static Path {
     root.expect("the package is two folders below the root")
 }
 
-/// Wait until `condition` gives something, and give it back.
+/// Poll `condition` until it returns `Some`, and return the value. `what` names the condition in
+/// the error.
 ///
 /// # Errors
-/// When it has not within `seconds`.
+/// `TimedOut` after `seconds`.
 pub fn wait_until<T>(
     what: &str,
     seconds: u64,
@@ -40,19 +41,19 @@ pub fn wait_until<T>(
     }
 }
 
-/// Report that the calling test shows nothing here, and why: `scripts/test` counts it among the
-/// skipped ones. The test returns then, or never began.
+/// Report that the calling test cannot run on this machine, and why. `scripts/test` then counts it
+/// as skipped. The caller should return without testing anything.
 pub fn skipped(why: impl Display) {
-    say_skipped("SKIPPED", &why);
+    print_skipped("SKIPPED", &why);
 }
 
-/// See [`skipped`]; for a test of which a part is shown all the same, and which counts as passed.
+/// As [`skipped`], for a test that skips only some of its checks. It counts as passed.
 pub fn skipped_in_part(why: impl Display) {
-    say_skipped("SKIPPED IN PART", &why);
+    print_skipped("SKIPPED IN PART", &why);
 }
 
-/// Past the harness, which shows no output of a test that passes.
-fn say_skipped(what: &str, why: &dyn Display) {
+/// Write directly to stderr, because the test harness hides what a passing test prints.
+fn print_skipped(what: &str, why: &dyn Display) {
     let thread = std::thread::current();
     let test = thread.name().unwrap_or("a test");
     let _ = writeln!(io::stderr(), "{what}: {why} [{test}]");

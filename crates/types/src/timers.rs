@@ -1,20 +1,21 @@
-//! The waits that an end-to-end test may shorten.
+//! Lets an end-to-end test shorten long waits.
 //!
 //! In a build with the feature `fault-injection`, which no release has,
-//! `RUSTBALANCE_TEST_TIMERS_DIVISOR=N` divides each of them by N. They are the waits of a minute or
-//! so that a test would only sit through: the pace of rounds of uploads, and the time between two
-//! theft checks. No time-out and no lease is among them, since a busy machine needs all of those.
+//! `RUSTBALANCE_TEST_TIMERS_DIVISOR=N` divides by N every wait that is passed to [`shortened`].
+//! These are long waits that a test would only sit through, such as the pause between rounds of
+//! descriptor uploads, or between two checks for a stolen key. Timeouts and a cluster's leases are
+//! never shortened, because a busy machine needs their full length.
 
 use std::time::Duration;
 
-/// How long such a wait takes in this process.
+/// Returns `wait`, divided by the test divisor if one is set.
 pub fn shortened(wait: Duration) -> Duration {
     #[cfg(feature = "fault-injection")]
     let wait = divided(wait, std::env::var("RUSTBALANCE_TEST_TIMERS_DIVISOR").ok().as_deref());
     wait
 }
 
-/// `wait` as it is, unless `divisor` is a number above 0.
+/// Returns `wait / divisor`, or `wait` unchanged if `divisor` is not a number above 0.
 #[cfg(feature = "fault-injection")]
 fn divided(wait: Duration, divisor: Option<&str>) -> Duration {
     divisor.and_then(|divisor| wait.checked_div(divisor.parse().ok()?)).unwrap_or(wait)

@@ -1,5 +1,5 @@
-//! Files that are replaced as a whole: a reader, and a process that starts after a crash, finds the
-//! old bytes or the new ones, never a part.
+//! Replaces a file atomically. A concurrent reader, or a process that starts after a crash, finds
+//! either the old contents or the new ones, never a part.
 
 use std::fs::File;
 use std::io::{self, Write as _};
@@ -7,12 +7,12 @@ use std::path::Path;
 
 use crate::no_follow;
 
-/// Write the bytes to a new file for our own user alone, `PATH.new`, sync it, and rename it over
-/// the old one. A link at either name is replaced, not followed.
+/// Write `bytes` to `PATH.new` with mode 0600, sync that file, and rename it to `path`. A link at
+/// either name is replaced, not followed.
 ///
 /// # Errors
-/// What the system said; the old file is as it was, unless it is the directory that could not be
-/// synced, and no part of the new one is left.
+/// The system's error. The old file is then unchanged and `PATH.new` is removed, unless only the
+/// last step failed, the sync of the directory.
 pub fn replace(path: &Path, bytes: &[u8]) -> io::Result<()> {
     let new = path.with_added_extension("new");
     let mut file = no_follow::create(&new, 0o600)?;
@@ -24,13 +24,14 @@ pub fn replace(path: &Path, bytes: &[u8]) -> io::Result<()> {
     sync_name(path)
 }
 
-/// Sync the directory of a file, so that the file's name is on disk as well.
+/// Sync the directory that contains `path`, so that the creation, renaming or removal of the file
+/// is on disk.
 ///
 /// # Errors
-/// What the system said.
+/// The system's error.
 pub fn sync_name(path: &Path) -> io::Result<()> {
     let directory = match path.parent() {
-        // A name alone is in the working directory.
+        // A bare file name is in the working directory.
         Some(parent) if parent.as_os_str().is_empty() => Path::new("."),
         Some(parent) => parent,
         None => return Ok(()),

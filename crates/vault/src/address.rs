@@ -1,4 +1,5 @@
-//! The onion address of a version 3 service (rend-spec-v3, section 6, ONIONADDRESS).
+//! Parses and prints the onion address of a version 3 service (rend-spec-v3, section 6,
+//! ONIONADDRESS).
 
 use std::fmt;
 use std::str::FromStr;
@@ -8,7 +9,7 @@ use rustbalance_types::redact::REDACTED;
 use tor_hscrypto::pk::HsId;
 use tor_llcrypto::d::Sha3_256;
 
-/// The version that ends every address of a version 3 service.
+/// The version byte, which is the last of the 35 bytes that an address encodes.
 const VERSION: u8 = 3;
 
 /// First 32 bytes of tor's `hs_ed25519_public_key`.
@@ -22,7 +23,7 @@ const ALPHABET: &[u8; 32] = b"abcdefghijklmnopqrstuvwxyz234567";
 #[derive(Clone, Copy, PartialEq, Eq, Hash)]
 pub struct OnionAddress(HsId);
 
-/// Why a text is no onion address.
+/// Why a text is not an onion address.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("this is no version 3 onion address ({reason}); it has 56 characters and `.onion`")]
 pub struct OnionAddressError {

@@ -1,30 +1,32 @@
-//! Finds C tor's client authorization beside a key: `authorized_clients/NAME.auth` in a
-//! `HiddenServiceDir` (tor(1), CLIENT AUTHORIZATION). Without `[service.clients]` RustBalance would
-//! serve every client under that key, so `node::preflight` refuses such a key, and commands that
-//! copy a key warn. No `.auth` file is opened.
+//! Detects that a key comes from a C tor service with client authorization. Such a key has
+//! `authorized_clients/NAME.auth` files next to it in its `HiddenServiceDir` (tor(1), CLIENT
+//! AUTHORIZATION). No `.auth` file is opened.
+//!
+//! Unless `[service.clients]` is configured, RustBalance would serve that address to everybody. So
+//! `node::preflight` then refuses the key, and commands that copy a key print a warning.
 
 use std::path::{Path, PathBuf};
 use std::{fmt, io};
 
 use crate::client_keys;
 
-/// Symbolic links that are followed from a key's path: as many as Linux follows
+/// Maximum number of symbolic links followed from a key's path; the same as in Linux
 /// (path_resolution(7)).
 const LINKS_MAX: usize = 40;
 
 /// Evidence that C tor serves, or may serve, an address to authorized clients only.
 #[derive(Debug)]
 pub enum AuthorizedClients {
-    /// The file of one of the clients.
+    /// The directory lists at least one client; this is the path of one `.auth` file.
     Listed(PathBuf),
-    /// The directory, which cannot be read.
+    /// The `authorized_clients` directory at this path cannot be read, so it may list clients.
     Unreadable(PathBuf, io::Error),
 }
 
 impl AuthorizedClients {
-    /// Search for `authorized_clients` beside an existing key file, and, if the file is a symbolic
-    /// link, beside each file in the chain of links.
-    pub fn beside(key: &Path) -> Option<AuthorizedClients> {
+    /// Search for `authorized_clients` in the directory of an existing key file. If the file is a
+    /// symbolic link, also search in the directory of each link target.
+    pub fn find_next_to(key: &Path) -> Option<AuthorizedClients> {
         key.metadata().ok()?;
         let target = |link: &PathBuf| Some(link.parent()?.join(link.read_link().ok()?));
         let mut files = std::iter::successors(Some(key.to_owned()), target).take(LINKS_MAX + 1);
@@ -67,7 +69,7 @@ impl fmt::Display for AuthorizedClients {
 fn first_client(directory: &Path) -> io::Result<Option<PathBuf>> {
     for entry in std::fs::read_dir(directory)? {
         let entry = entry?;
-        if client_keys::stem(&entry.file_name()).is_some() {
+        if client_keys::auth_file_stem(&entry.file_name()).is_some() {
             return Ok(Some(entry.path()));
         }
     }

@@ -1,8 +1,11 @@
-//! The request by which an operator proves ownership of an onion address to a certificate
-//! authority: PKCS#10 (RFC 2986), signed by the master key, with a nonce of each side (CA/Browser
-//! Forum, Baseline Requirements, appendix B). Called by `rustbalance key csr`.
+//! Builds the certificate signing request with which an operator proves ownership of an onion
+//! address to a certificate authority. Called by `rustbalance key csr`.
 //!
-//! The request is a proof and nothing more: no certificate is made for the master key.
+//! The request is in PKCS#10 format (RFC 2986), and is signed by the service's master key. It
+//! contains one nonce from the authority and one of ours (CA/Browser Forum, Baseline Requirements,
+//! appendix B).
+//!
+//! The request serves only as that proof: no certificate is issued for the master key.
 
 use std::str::FromStr;
 
@@ -18,7 +21,7 @@ const APPLICANT_SIGNING_NONCE: ObjectIdentifier = ObjectIdentifier::new_unwrap("
 const EXTENSION_REQUEST: ObjectIdentifier = ObjectIdentifier::new_unwrap("1.2.840.113549.1.9.14");
 const SUBJECT_ALT_NAME: ObjectIdentifier = ObjectIdentifier::new_unwrap("2.5.29.17");
 
-/// RFC 8410, section 3.
+/// The algorithm identifier of Ed25519 (RFC 8410, section 3).
 const ED25519: AlgorithmIdentifierRef<'static> =
     AlgorithmIdentifierRef { oid: ObjectIdentifier::new_unwrap("1.3.101.112"), parameters: None };
 
@@ -74,14 +77,15 @@ pub fn sign(key: &MasterKey, nonce: &CaNonce) -> String {
     signed().expect("only a length can fail, and every field is short")
 }
 
-/// `CertificationRequestInfo`, with an empty subject and the address as subjectAltName.
+/// Encode the `CertificationRequestInfo`, with an empty subject and the address as subjectAltName.
 fn request_info(key: &MasterKey, nonce: &CaNonce) -> der::Result<Vec<u8>> {
     let address = key.onion_address();
     let subject_public_key = BitStringRef::from_bytes(address.public_key())?;
     let public_key = SubjectPublicKeyInfoRef { algorithm: ED25519, subject_public_key }.to_der()?;
 
     let names = element(Tag::Sequence, &[element(DNS_NAME, &[address.to_string().into()])?])?;
-    // Critical, since the subject is empty: RFC 5280, section 4.2.1.6.
+    // `true` marks the extension as critical, as an empty subject requires (RFC 5280, section
+    // 4.2.1.6).
     let extension = [SUBJECT_ALT_NAME.to_der()?, true.to_der()?, octets(&names)?];
     let extensions = element(Tag::Sequence, &[element(Tag::Sequence, &extension)?])?;
     let applicant_nonce: [u8; APPLICANT_NONCE_BYTES] = rand::random();
@@ -98,7 +102,7 @@ fn request_info(key: &MasterKey, nonce: &CaNonce) -> der::Result<Vec<u8>> {
     element(Tag::Sequence, &[version, subject, public_key, element(ATTRIBUTES, &attributes)?])
 }
 
-/// An attribute with one value.
+/// Encode an attribute with one value.
 fn attribute(name: ObjectIdentifier, value: Vec<u8>) -> der::Result<Vec<u8>> {
     element(Tag::Sequence, &[name.to_der()?, element(Tag::Set, &[value])?])
 }
@@ -107,6 +111,7 @@ fn octets(bytes: &[u8]) -> der::Result<Vec<u8>> {
     OctetStringRef::new(bytes)?.to_der()
 }
 
+/// Encode a DER element whose body is the concatenation of `contents`.
 fn element(tag: Tag, contents: &[Vec<u8>]) -> der::Result<Vec<u8>> {
     AnyRef::new(tag, &contents.concat())?.to_der()
 }

@@ -1,12 +1,14 @@
-//! The keys of client authorization, in C tor's forms (tor(1), CLIENT AUTHORIZATION).
+//! Parses, generates and reads the keys of client authorization, in C tor's file formats (tor(1),
+//! CLIENT AUTHORIZATION).
 //!
 //! | file | line |
 //! |---|---|
 //! | `NAME.auth`, at the service | `descriptor:x25519:PUBLIC` |
 //! | `NAME.auth_private`, at the client | `ADDRESS:descriptor:x25519:SECRET` |
 //!
-//! All commands read these files through this module. Every file that tor loads is accepted; a file
-//! that tor would skip with a warning is an error that names the cause.
+//! All commands read these files through this module. Every file that tor loads is accepted. Where
+//! tor would skip a malformed file with a warning, this module returns an error that names the
+//! cause.
 
 use std::collections::BTreeMap;
 use std::ffi::OsStr;
@@ -35,7 +37,7 @@ const KEY_CHARS: usize = 52;
 #[serde(try_from = "String", into = "String")]
 pub struct ClientKey(pub [u8; 32]);
 
-/// The last change to each client, by the client's name.
+/// The most recent addition or removal of each authorized client, by the client's name.
 pub type ClientEntries = BTreeMap<String, ClientEntry>;
 
 /// The addition or removal of a client.
@@ -43,20 +45,21 @@ pub type ClientEntries = BTreeMap<String, ClientEntry>;
 pub struct ClientEntry {
     /// The time of the change, in milliseconds since 1970.
     pub at_ms: u64,
-    /// Whether the client's removal closes all circuits.
+    /// Whether this removal also closes all open client circuits of the service.
     pub disconnects: bool,
     /// The client's key; `None` after a removal.
     pub key: Option<ClientKey>,
 }
 
-/// A client's file in a directory.
+/// A client's `NAME.auth` file, parsed.
 #[derive(Debug)]
 pub struct ClientFile {
     /// The file's name without `.auth`, with `%XX` for each byte that is not printable.
     pub name: String,
     /// The client's key.
     pub key: ClientKey,
-    /// `false` for the forms that only RustBalance reads, such as a key without its prefix.
+    /// Whether C tor would load the file too. `false` for the forms that only RustBalance reads,
+    /// such as a key without its prefix.
     pub is_loaded_by_tor: bool,
 }
 
@@ -66,7 +69,7 @@ pub enum ClientKeyError {
     /// There is only white space.
     #[error("there is no key; write {PREFIX} and {KEY_CHARS} characters of Base32")]
     Empty,
-    /// A zero byte comes before the key's end.
+    /// The text has a zero byte before the end of the key, as a UTF-16 or binary file would.
     #[error("this is no line of text, as UTF-16 and binary files are not; save the line as UTF-8")]
     Binary,
     /// The text has more than one key.
@@ -84,7 +87,7 @@ pub enum ClientKeyError {
     /// The character at this position, counted from 1, is not Base32.
     #[error("character {0} of the key is none of Base32's A-Z and 2-7; copy the key again")]
     Character(usize),
-    /// The key has this many characters.
+    /// The key has the wrong length: this many characters.
     #[error("the key has {0} characters; write the {KEY_CHARS} characters of its Base32")]
     Length(usize),
     /// The text is a private key, in the form of an `.auth_private` file.
@@ -92,7 +95,7 @@ pub enum ClientKeyError {
         "this is a client's private key, which belongs on the client alone; give the public key"
     )]
     Private,
-    /// The key has a small order, so anyone could decrypt the descriptor.
+    /// The key is a curve point of small order, so anyone could decrypt the descriptor.
     #[error("this key has a small order, and protects nothing; make another")]
     Weak,
 }
@@ -124,7 +127,7 @@ enum ClientFileCause {
 
 impl ClientFileError {
     /// Returns the I/O error, if the directory itself cannot be listed.
-    pub fn unlisted(&self) -> Option<&io::Error> {
+    pub fn listing_error(&self) -> Option<&io::Error> {
         match &self.cause {
             ClientFileCause::List(error) => Some(error),
             _ => None,
@@ -133,20 +136,20 @@ impl ClientFileError {
 }
 
 /// Returns the text as tor reads it: up to the first zero byte, and without carriage returns.
-fn visible(text: &str) -> Zeroizing<String> {
-    let mut visible = Zeroizing::new(String::with_capacity(text.len()));
-    visible.extend(text.chars().take_while(|&c| c != '\0').filter(|&c| c != '\r'));
-    visible
+fn as_tor_reads(text: &str) -> Zeroizing<String> {
+    let mut cleaned = Zeroizing::new(String::with_capacity(text.len()));
+    cleaned.extend(text.chars().take_while(|&c| c != '\0').filter(|&c| c != '\r'));
+    cleaned
 }
 
 /// Split the text at colons, and strip a byte order mark and the white space around each field.
-fn fields(text: &str) -> Vec<&str> {
+fn split_fields(text: &str) -> Vec<&str> {
     text.trim_start_matches('\u{feff}').split(':').map(str::trim).collect()
 }
 
-/// Decode a key from Base32 in any letter case. Like tor, this ignores the four bits beyond the
-/// key's end.
-fn decode(text: &str) -> Result<Zeroizing<[u8; 32]>, ClientKeyError> {
+/// Decode a key from Base32 in any letter case. The 52 characters hold 260 bits; like tor, this
+/// ignores the last four.
+fn decode_base32(text: &str) -> Result<Zeroizing<[u8; 32]>, ClientKeyError> {
     let mut key = Zeroizing::new([0; 32]);
     for (index, character) in text.chars().enumerate() {
         let value = match character.to_ascii_uppercase() {
@@ -167,17 +170,20 @@ impl FromStr for ClientKey {
 
     /// Parse a key with or without [`PREFIX`].
     fn from_str(text: &str) -> Result<ClientKey, ClientKeyError> {
-        let visible = visible(text);
-        let key = match fields(&visible)[..] {
+        let cleaned = as_tor_reads(text);
+        let key = match split_fields(&cleaned)[..] {
             [""] => Err(ClientKeyError::Empty),
-            [key] | ["descriptor", "x25519", key] => decode(key),
-            _ if visible.matches("x25519").count() > 1 => Err(ClientKeyError::Several),
+            [key] | ["descriptor", "x25519", key] => decode_base32(key),
+            _ if cleaned.matches("x25519").count() > 1 => Err(ClientKeyError::Several),
             [_, "descriptor", "x25519", _] => Err(ClientKeyError::Private),
-            ["descriptor", "x25519", key, ..] => decode(key).and(Err(ClientKeyError::Trailing)),
+            ["descriptor", "x25519", key, ..] => {
+                decode_base32(key).and(Err(ClientKeyError::Trailing))
+            }
             _ => Err(ClientKeyError::Prefix),
         };
         let is_binary = text.contains('\0');
         let key = *key.map_err(|error| if is_binary { ClientKeyError::Binary } else { error })?;
+        // Only a key of small order gives an all-zero shared secret.
         let shared = StaticSecret::from([1; 32]).diffie_hellman(&PublicKey::from(key));
         shared.was_contributory().then_some(ClientKey(key)).ok_or(ClientKeyError::Weak)
     }
@@ -230,20 +236,22 @@ pub fn read_private(path: &Path) -> Result<Zeroizing<[u8; 32]>, KeyError> {
 
 /// Parse the secret key from the contents of an `.auth_private` file.
 pub(crate) fn parse_private(bytes: &[u8]) -> Option<Zeroizing<[u8; 32]>> {
-    let visible = visible(std::str::from_utf8(bytes).ok()?);
-    match fields(&visible)[..] {
-        [.., kind, "x25519", key] if kind.ends_with("descriptor") => decode(key).ok(),
+    let cleaned = as_tor_reads(std::str::from_utf8(bytes).ok()?);
+    match split_fields(&cleaned)[..] {
+        [.., kind, "x25519", key] if kind.ends_with("descriptor") => decode_base32(key).ok(),
         _ => None,
     }
 }
 
-/// Read the clients in a directory, by name. A missing directory has no clients.
+/// Read the clients in a directory, as a map from name to key. A missing directory has no clients.
 ///
 /// # Errors
 /// As [`read_files`].
 pub fn read_directory(directory: &Path) -> Result<BTreeMap<String, ClientKey>, ClientFileError> {
     match read_files(directory) {
-        Err(error) if error.unlisted().is_some_and(|e| e.kind() == io::ErrorKind::NotFound) => {
+        Err(error)
+            if error.listing_error().is_some_and(|e| e.kind() == io::ErrorKind::NotFound) =>
+        {
             Ok(BTreeMap::new())
         }
         files => Ok(files?.into_iter().map(|file| (file.name, file.key)).collect()),
@@ -256,11 +264,11 @@ pub fn read_directory(directory: &Path) -> Result<BTreeMap<String, ClientKey>, C
 /// [`ClientFileError`], also for more than [`CLIENTS_MAX`] files.
 pub fn read_files(directory: &Path) -> Result<Vec<ClientFile>, ClientFileError> {
     let failed = |path: &Path, cause| ClientFileError { path: path.to_owned(), cause };
-    let unlisted = |error| failed(directory, ClientFileCause::List(error));
+    let cannot_list = |error| failed(directory, ClientFileCause::List(error));
     let mut paths = BTreeMap::new();
-    for entry in std::fs::read_dir(directory).map_err(unlisted)? {
-        let entry = entry.map_err(unlisted)?;
-        let Some(name) = stem(&entry.file_name()).map(printable) else { continue };
+    for entry in std::fs::read_dir(directory).map_err(cannot_list)? {
+        let entry = entry.map_err(cannot_list)?;
+        let Some(name) = auth_file_stem(&entry.file_name()).map(printable_name) else { continue };
         if !is_file_name(&name) || paths.insert(name, entry.path()).is_some() {
             return Err(failed(&entry.path(), ClientFileCause::Name));
         }
@@ -277,13 +285,13 @@ pub fn is_file_name(name: &str) -> bool {
     name.len() <= 250 && !name.chars().any(|character| character == '/' || character.is_control())
 }
 
-/// The name of a client's file without `.auth`; `None` for another file.
-pub(crate) fn stem(file_name: &OsStr) -> Option<&[u8]> {
+/// Returns a file's name without `.auth`; `None` if it does not end in `.auth`.
+pub(crate) fn auth_file_stem(file_name: &OsStr) -> Option<&[u8]> {
     file_name.as_encoded_bytes().strip_suffix(b".auth")
 }
 
 /// Convert a file's stem to a client's name, escaping unprintable bytes as `%XX`.
-fn printable(stem: &[u8]) -> String {
+fn printable_name(stem: &[u8]) -> String {
     let escaped = |byte: &u8| match byte {
         b' '..=b'~' => char::from(*byte).to_string(),
         _ => format!("%{byte:02X}"),
@@ -302,8 +310,8 @@ fn read_file(name: String, path: &Path) -> Result<ClientFile, ClientFileCause> {
         true => ClientFileCause::Key(error),
         false => ClientFileCause::TooLarge,
     })?;
-    let visible = visible(&text);
-    let is_loaded_by_tor = !name.is_empty() && visible.is_ascii() && visible.contains(':');
+    let cleaned = as_tor_reads(&text);
+    let is_loaded_by_tor = !name.is_empty() && cleaned.is_ascii() && cleaned.contains(':');
     Ok(ClientFile { name, key, is_loaded_by_tor })
 }
 

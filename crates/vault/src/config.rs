@@ -1,9 +1,10 @@
-//! How sealed keys and credentials are opened, as the configuration says.
+//! The setting `[vault] unlock`, which says where the secret comes from that decrypts *sealed*
+//! (encrypted) files of keys or credentials.
 
 use std::fmt;
 use std::path::PathBuf;
 
-/// What opens sealed files (`[vault] unlock`).
+/// The source of the secret that decrypts sealed files.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub enum Unlock {
     /// A passphrase that the operator types at the start.
@@ -11,15 +12,16 @@ pub enum Unlock {
     Prompt,
     /// A passphrase in a file.
     File(PathBuf),
-    /// The secret keys of `age` recipients, in a file of `age-keygen`.
+    /// An `age` identity file, as `age-keygen` writes it, with the secret keys that decrypt the
+    /// files.
     Identity(PathBuf),
-    /// Either of these, in a credential that systemd passes, by its name.
+    /// The systemd credential with this name, which holds a passphrase or an `age` identity.
     Credential(String),
-    /// Nothing at the start: `rustbalance vault unlock`, later.
+    /// No secret at the start; the operator runs `rustbalance vault unlock` later.
     Wait,
 }
 
-/// As the configuration writes it.
+/// Prints the value as it is written in the configuration file.
 impl fmt::Display for Unlock {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {

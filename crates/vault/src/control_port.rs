@@ -1,5 +1,6 @@
-//! A master key as tor's control port prints and takes it: `ED25519-V3:` and the expanded key in
-//! base64 (control-spec, `ADD_ONION`).
+//! Prints and parses a service's master key in the format of tor's control port: the label
+//! `ED25519-V3:`, followed by the expanded secret key in base64 (control-spec, `ADD_ONION`). Used
+//! by our control port, the admin API and the command line.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::{STANDARD, STANDARD_NO_PAD};
@@ -16,7 +17,7 @@ const LABEL: &[u8] = b"ED25519-V3:";
 /// Characters of 64 bytes in base64, without padding.
 const KEY_CHARS: usize = 86;
 
-/// Why a text with the label holds no key.
+/// Why no key could be parsed from a text.
 #[derive(Debug, thiserror::Error)]
 pub enum ControlKeyError {
     /// The text has more than one label.
@@ -31,21 +32,21 @@ pub enum ControlKeyError {
 }
 
 /// Returns the rest of `text` after each occurrence of the label.
-fn labelled(text: &[u8]) -> impl Iterator<Item = &[u8]> {
+fn after_labels(text: &[u8]) -> impl Iterator<Item = &[u8]> {
     let windows = text.windows(LABEL.len()).enumerate();
     let labels = windows.filter(|(_, window)| window.eq_ignore_ascii_case(LABEL));
     labels.map(move |(at, _)| &text[at + LABEL.len()..])
 }
 
-/// Whether a text has the label.
+/// Whether `text` contains the label `ED25519-V3:`. The key after it is not checked.
 pub fn has_key(text: &[u8]) -> bool {
-    labelled(text).next().is_some()
+    after_labels(text).next().is_some()
 }
 
 /// Returns the key as tor prints it.
 pub fn print(key: &MasterKey) -> SecretText {
     let file = key.to_tor_file_bytes();
-    // The text never grows, so it leaves no copy.
+    // With this capacity the string is never reallocated, which would leave a copy of the key.
     let mut text = String::with_capacity(2 * TOR_FILE_BYTES);
     text.extend(LABEL.iter().copied().map(char::from));
     stack::wiped(|| STANDARD.encode_string(&file[TOR_HEADER.len()..], &mut text));
@@ -55,7 +56,7 @@ pub fn print(key: &MasterKey) -> SecretText {
 /// Parse the key in a text, which may be a whole reply (`250-PrivateKey=ED25519-V3:...`) or
 /// command.
 pub fn parse(text: &[u8]) -> Result<MasterKey, ControlKeyError> {
-    let mut found = labelled(text);
+    let mut found = after_labels(text);
     let rest = found.next().ok_or(ControlKeyError::Damaged)?;
     if found.next().is_some() {
         return Err(ControlKeyError::Several);

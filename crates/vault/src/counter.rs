@@ -1,9 +1,11 @@
-//! The key of a time period's revision counters, and the counters that it gives (rend-spec-v3,
-//! section F.2, "Encrypted time in period").
+//! Computes the revision counters of a time period's descriptors. A counter is the time within the
+//! period, encrypted with an order-preserving cipher (rend-spec-v3, section F.2, "Encrypted time in
+//! period").
 //!
-//! The key is a digest of the blinded secret, which cannot be computed from it. So it may leave the
-//! vault, and every process that has it gives the counters that C tor would. arti's `AesOpeKey` is
-//! the same function, but can be made from the blinded secret alone.
+//! The cipher's key, [`CounterKey`], is a digest of the blinded secret key and does not reveal it.
+//! So it may be given to a process that has no master key, which then computes the same counters as
+//! C tor. arti's `AesOpeKey` implements the same cipher, but cannot be built from the digest: it
+//! needs the blinded secret key itself.
 
 use std::fmt;
 
@@ -16,20 +18,22 @@ use zeroize::Zeroizing;
 
 use crate::memory::SecretMemory;
 
-/// What the digest begins with. C tor's has the zero byte that ends the text.
+/// Hashed before the blinded secret key. C tor includes the string's terminating zero byte.
 const PREFIX: &[u8] = b"rev-counter-generation\0";
 
-/// What the digest of a seed begins with. Nodes of different releases must agree on it.
+/// Hashed first when a proof-of-work seed is derived. It must not change, because a cluster's nodes
+/// may run different releases and must derive the same seeds.
 const SEED_PREFIX: &[u8] = b"rustbalance pow seed v1\0";
 
-/// Key stream that is added at once: two bytes for each second.
+/// How many bytes of key stream are generated and summed at a time. Each second takes two bytes.
 const CHUNK_BYTES: usize = 8192;
 
-/// Gives the revision counters of one time period.
+/// The key from which the revision counters of one time period are computed.
 pub(crate) struct CounterKey(SecretMemory<32>);
 
 impl CounterKey {
-    /// The key that C tor derives from a blinded secret key, scalar and nonce prefix.
+    /// Derive the key as C tor does. `blinded` is the expanded blinded secret key: its scalar, then
+    /// its nonce prefix.
     pub(crate) fn derive(blinded: &[u8; 64]) -> CounterKey {
         let mut key = SecretMemory::<32>::zeroed();
         let digest = Sha3_256::new().chain_update(PREFIX).chain_update(blinded);
@@ -41,33 +45,35 @@ impl CounterKey {
         CounterKey(SecretMemory::copied_from(key))
     }
 
-    /// The key, for the file of credentials.
+    /// Returns the key's bytes, to be stored in a credentials file.
     pub(crate) fn expose(&self) -> &[u8; 32] {
         self.0.expose()
     }
 
-    /// The seed of proof of work with this number. It tells nothing of the key or of other seeds.
+    /// Derive the proof-of-work seed with this sequence number. A seed reveals nothing about the
+    /// key or about other seeds.
     pub(crate) fn pow_seed(&self, number: u64) -> [u8; 32] {
         let digest = Sha3_256::new().chain_update(SEED_PREFIX).chain_update(self.0.expose());
         digest.chain_update(number.to_be_bytes()).finalize().into()
     }
 
-    /// The counter so many seconds after the beginning of the period's shared random run. It grows
-    /// by 1 at least with every second.
+    /// Returns the revision counter for the time `seconds` after the beginning of the period's run
+    /// of the shared random protocol. The counter grows by at least 1 each second.
     pub(crate) fn at(&self, seconds: u32) -> u64 {
-        // The first second has the number 1: the sum of none would be 0 under every key.
+        // Each step adds 1 and a 16-bit word of key stream. Second 0 already takes one step;
+        // otherwise its counter would be 0 under every key.
         let steps = u64::from(seconds.saturating_add(1));
         let mut cipher = Aes256Ctr::new(self.0.expose().into(), &[0; 16].into());
         let mut stream = Zeroizing::new([0_u8; CHUNK_BYTES]);
-        let (mut counter, mut left) = (steps, steps * 2);
-        while left > 0 {
-            let length = usize::try_from(left).unwrap_or(usize::MAX).min(CHUNK_BYTES);
+        let (mut counter, mut bytes_left) = (steps, steps * 2);
+        while bytes_left > 0 {
+            let length = usize::try_from(bytes_left).unwrap_or(usize::MAX).min(CHUNK_BYTES);
             let chunk = &mut stream[..length];
             chunk.fill(0);
             cipher.apply_keystream(chunk);
             let words = chunk.chunks_exact(2).map(|word| u16::from_le_bytes([word[0], word[1]]));
             counter += words.map(u64::from).sum::<u64>();
-            left -= length as u64;
+            bytes_left -= length as u64;
         }
         counter
     }

@@ -1,21 +1,24 @@
-//! A file of period credentials: with it a node publishes for a window of time periods, without the
-//! master key. `rustbalance key derive` writes it where the master key is, which needs no network.
+//! Builds and parses a *credentials* file. It holds the keys and certificate signatures for a
+//! *window*, a range of consecutive time periods. With it a node can publish descriptors in those
+//! periods without the master key. `rustbalance key derive` writes the file on the machine that has
+//! the master key, and needs no network.
 //!
 //! Version 1 of the file; numbers are big-endian:
 //!
-//! | bytes | what |
+//! | bytes | content |
 //! |---|---|
 //! | 24 | `rustbalance credentials` and a line feed |
 //! | 4 | version |
 //! | 32 | public identity key, which is the onion address |
-//! | 4, 4 | length of a time period in minutes, offset of the first one from 1970 in seconds |
-//! | 8, 4 | number of the first period, how many periods |
-//! | for each period: 32, 32 | seed of the signing key, counter key |
-//! | and 64 for each hour of [`expiry_hours`] | signature of the signing key's certificate |
+//! | 4, 4 | length of a time period in minutes; start of period 0, in seconds after 1970 |
+//! | 8, 4 | number of the first period; count of periods |
+//! | for each period: 32, 32 | seed of the descriptor signing key; key of the revision counters |
+//! | then 64 for each of its [`expiry_hours`] | signature of the certificate that expires then |
 //! | 32 | SHA3-256 of everything before |
 //!
-//! The rest of a certificate, the blinded key and the subcredential follow from these. The digest
-//! finds damage; against other users the file is kept as a key file is ([`crate::file`]).
+//! The certificates are those of the descriptor signing key. Their other fields, the blinded key
+//! and the subcredential can be computed from the values above. The digest only detects damage.
+//! Against other users, the file is protected in the same way as a key file ([`crate::file`]).
 
 use std::fmt;
 use std::path::Path;
@@ -49,25 +52,25 @@ const HEADER_BYTES: usize = 80;
 /// Bytes of the digest at the end.
 const DIGEST_BYTES: usize = 32;
 
-/// Bytes of a period before its signatures.
+/// Bytes of the two keys that precede each period's signatures.
 const KEYS_BYTES: usize = 64;
 
 /// Why there are no credentials for a period.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum NoCredentials {
-    /// The window is over.
+    /// The last period of the credentials is over.
     #[error("the credentials ended at {until}: {RENEW}", until = rfc3339(*.until))]
     Ended {
         /// The end of the last period.
         until: SystemTime,
     },
-    /// The window is about to be over.
+    /// The last period of the credentials ends soon.
     #[error("the credentials end at {until}: {RENEW}", until = rfc3339(*.until))]
     Ending {
         /// The end of the last period.
         until: SystemTime,
     },
-    /// The window is to come.
+    /// The first period of the credentials has not begun.
     #[error(
         "the credentials begin at {from}, after the current time period: wait, or derive others \
          with `--from`", from = rfc3339(*.from)
@@ -82,12 +85,12 @@ pub enum NoCredentials {
          derive others with `--period-minutes {theirs}`"
     )]
     Length {
-        /// The length in the file.
+        /// The period length in the file, in minutes.
         ours: u32,
-        /// The length that the consensus says.
+        /// The period length in the consensus, in minutes.
         theirs: u32,
     },
-    /// What is sealed is locked.
+    /// The keys are encrypted, and have to be unlocked first.
     #[error(
         "the keys are locked since {since}, so time period {period} is not published: open them \
          with `rustbalance vault unlock`", since = rfc3339(*.since)
@@ -95,19 +98,19 @@ pub enum NoCredentials {
     Locked {
         /// Number of the period.
         period: u64,
-        /// Since when.
+        /// The time since which the keys have been locked.
         since: SystemTime,
     },
-    /// The vault failed.
+    /// Deriving or signing with the keys has failed.
     #[error(transparent)]
     Sign(#[from] SignError),
 }
 
-/// What an operator does at the end of a window.
+/// The advice in the errors about credentials that end.
 const RENEW: &str = "derive new ones where the master key is (`rustbalance key derive`), put the \
     file in the place of the old one, and reload (SIGHUP)";
 
-/// Consecutive time periods.
+/// A range of consecutive time periods.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Window {
     first: TimePeriod,
@@ -115,8 +118,9 @@ pub struct Window {
 }
 
 impl Window {
-    /// `periods` periods that begin with the one containing `from`, plus the one before, which is
-    /// published as well. `None` where a number is out of range.
+    /// Returns a window of `periods + 1` periods: `periods` from the one that contains `from`, and
+    /// the period before them, whose descriptors are published as well. `None` if a number is out
+    /// of range.
     pub fn new(
         from: SystemTime,
         periods: u32,
@@ -143,18 +147,18 @@ impl Window {
         fits.then_some(window)
     }
 
-    /// This period, and so many after it.
-    pub fn starting(first: TimePeriod, after: u32) -> Option<Window> {
-        Window::checked(first, after.checked_add(1)?)
+    /// Returns the window of `first` and the `later_periods` periods that follow it.
+    pub fn starting(first: TimePeriod, later_periods: u32) -> Option<Window> {
+        Window::checked(first, later_periods.checked_add(1)?)
     }
 
-    /// The same beginning, and so many periods after the first.
-    pub fn lasting(self, after: u32) -> Option<Window> {
-        Window::starting(self.first, after)
+    /// Returns a window with the same first period, followed by `later_periods` periods.
+    pub fn lasting(self, later_periods: u32) -> Option<Window> {
+        Window::starting(self.first, later_periods)
     }
 
-    /// The periods that are in both. `None` where there are fewer than two.
-    fn common(self, other: Window) -> Option<Window> {
+    /// Returns the periods that are in both windows; `None` if there are fewer than two.
+    fn intersection(self, other: Window) -> Option<Window> {
         let first = self.first_number().max(other.first_number());
         let last = self.last_number().min(other.last_number());
         let index = u32::try_from(first - self.first_number()).ok()?;
@@ -186,7 +190,8 @@ impl Window {
         self.last().interval_num()
     }
 
-    /// The end of the last period: from then on clients ask for another one.
+    /// The end of the last period. After it, clients ask for descriptors that the window does not
+    /// cover.
     pub fn until(self) -> SystemTime {
         self.last().range().map_or(SystemTime::UNIX_EPOCH, |range| range.end)
     }
@@ -196,7 +201,8 @@ impl Window {
         Duration::from_secs(u64::from(self.first.length().as_minutes()) * 60)
     }
 
-    /// The index of a period. The offset does not matter: keys are derived without it.
+    /// Returns the position of `period` in the window. Its offset from 1970 is not compared,
+    /// because key derivation does not use the offset.
     fn index(self, period: TimePeriod) -> Result<u32, NoCredentials> {
         let (ours, theirs) = (self.first.length().as_minutes(), period.length().as_minutes());
         if ours != theirs {
@@ -209,6 +215,7 @@ impl Window {
         index.ok_or_else(|| NoCredentials::Ended { until: self.until() })
     }
 
+    /// The size of one period's keys and signatures in the file.
     fn period_bytes(self, period: TimePeriod) -> usize {
         let hours = expiry_hours(period);
         let count = usize::try_from(hours.end() - hours.start() + 1).unwrap_or(usize::MAX);
@@ -225,11 +232,11 @@ impl Window {
 pub struct Credentials {
     address: OnionAddress,
     window: Window,
-    /// The checked file: its only copy in memory.
+    /// The file's validated contents. There is no other copy of them in memory.
     bytes: SecretSlice,
-    /// What protects the file, if it was read from one.
-    guard: Option<FileProtection>,
-    /// How long before their end the operator wants to be told.
+    /// How the file is protected from other users, if the credentials were read from a file.
+    file_protection: Option<FileProtection>,
+    /// How long before the credentials end the operator is warned.
     warn_before: Duration,
 }
 
@@ -237,7 +244,7 @@ const WARN_BEFORE_DEFAULT: Duration =
     Duration::from_secs(CREDENTIALS_WARN_DAYS_DEFAULT * 24 * 3600);
 
 impl Credentials {
-    /// Derive the credentials of these periods.
+    /// Derive the credentials for the periods of `window` from the master key.
     ///
     /// # Errors
     /// [`SignError`], with a chance of one in 2^250.
@@ -245,23 +252,25 @@ impl Credentials {
         Credentials::collect(master.onion_address(), window, |public| master.period(public))
     }
 
-    /// The credentials of these periods only. `None` where fewer than two are present.
+    /// Returns a copy with only the periods that are also in `window`; `None` if fewer than two
+    /// are.
     ///
     /// # Errors
-    /// [`NoCredentials`], where the file is damaged.
+    /// [`NoCredentials`], if the file is damaged.
     pub(crate) fn excerpt(&self, window: Window) -> Result<Option<Credentials>, NoCredentials> {
-        let common = self.window.common(window);
-        let collect = |window| Credentials::collect(self.address, window, |one| self.period(one));
+        let common = self.window.intersection(window);
+        let collect =
+            |window| Credentials::collect(self.address, window, |public| self.period(public));
         common.map(collect).transpose()
     }
 
-    /// The credentials that `of` gives for each of these periods.
+    /// Build the file's contents, calling `credentials_for` for each period of `window`.
     fn collect<E: From<SignError>>(
         address: OnionAddress,
         window: Window,
-        of: impl Fn(PublicPeriod) -> Result<PeriodCredentials, E>,
+        credentials_for: impl Fn(PublicPeriod) -> Result<PeriodCredentials, E>,
     ) -> Result<Credentials, E> {
-        // The buffer never grows, so no copy of it stays in memory.
+        // The buffer is never reallocated, so no unwiped copy stays in memory.
         let mut bytes = Zeroizing::new(Vec::with_capacity(window.file_bytes()));
         bytes.extend_from_slice(CREDENTIALS_MAGIC);
         bytes.extend_from_slice(&VERSION.to_be_bytes());
@@ -271,7 +280,7 @@ impl Credentials {
         bytes.extend_from_slice(&window.first_number().to_be_bytes());
         bytes.extend_from_slice(&window.periods.to_be_bytes());
         for period in window.periods() {
-            let credentials = of(PublicPeriod::of(address, period)?)?;
+            let credentials = credentials_for(PublicPeriod::of(address, period)?)?;
             let (signing, counter_key, signatures) = credentials.parts();
             bytes.extend_from_slice(signing);
             bytes.extend_from_slice(counter_key);
@@ -282,21 +291,21 @@ impl Credentials {
         Ok(Credentials::new(address, window, bytes))
     }
 
-    /// The credentials in the contents of this file.
+    /// Parse `bytes`, which were read from the file at `path`. The path is used only in the error.
     ///
     /// # Errors
     /// [`KeyError::Credentials`].
     pub fn parse(
         path: &Path,
         bytes: Zeroizing<Vec<u8>>,
-        guard: FileProtection,
+        file_protection: FileProtection,
     ) -> Result<Credentials, KeyError> {
         let credentials = Credentials::from_bytes(bytes)
             .map_err(|source| KeyError::Credentials { path: path.to_owned(), source })?;
-        Ok(Credentials { guard: Some(guard), ..credentials })
+        Ok(Credentials { file_protection: Some(file_protection), ..credentials })
     }
 
-    /// Read the contents of a file.
+    /// Parse the contents of a credentials file.
     ///
     /// # Errors
     /// [`CredentialsError`].
@@ -305,7 +314,7 @@ impl Credentials {
             return Err(CredentialsError::Unknown);
         };
         let cut_off = CredentialsError::Damaged("the file is cut off");
-        // The version comes first: whatever follows may have another form.
+        // Check the version first: in another version the rest may have another layout.
         let version = rest.first_chunk().ok_or_else(|| cut_off.clone())?;
         match u32::from_be_bytes(*version) {
             VERSION => {}
@@ -344,36 +353,38 @@ impl Credentials {
 
     fn new(address: OnionAddress, window: Window, bytes: Zeroizing<Vec<u8>>) -> Credentials {
         let bytes = SecretSlice::copied_from(&bytes);
-        Credentials { address, window, bytes, guard: None, warn_before: WARN_BEFORE_DEFAULT }
+        let warn_before = WARN_BEFORE_DEFAULT;
+        Credentials { address, window, bytes, file_protection: None, warn_before }
     }
 
+    /// How the memory that holds the credentials is protected.
     pub(crate) fn protection(&self) -> Protection {
         self.bytes.protection()
     }
 
-    /// Set how long before their end the operator is warned.
+    /// Set how long before the credentials end the operator is warned.
     #[must_use]
     pub fn with_warning(self, warn_before: Duration) -> Credentials {
         Credentials { warn_before, ..self }
     }
 
-    /// How long before their end the operator wants to be told.
+    /// How long before the credentials end the operator is warned.
     pub fn warn_before(&self) -> Duration {
         self.warn_before
     }
 
-    /// Whether a file begins like a file of credentials.
+    /// Whether `bytes` begin like a credentials file.
     pub fn is_one(bytes: &[u8]) -> bool {
         bytes.starts_with(CREDENTIALS_MAGIC)
     }
 
-    /// The contents of a file of them.
+    /// Returns the credentials in their file format.
     pub fn as_bytes(&self) -> &[u8] {
         &self.bytes
     }
 
-    /// Write them to a new file: mode 0600, whole or not at all, synced to the disk when this
-    /// returns.
+    /// Write the credentials to a new file with mode 0600. The file appears complete or not at all,
+    /// and is synced to disk before this returns.
     ///
     /// # Errors
     /// The file exists (it is never overwritten), its directory is not safe, or the system refuses.
@@ -386,20 +397,21 @@ impl Credentials {
         self.address
     }
 
-    /// The periods.
+    /// The time periods that the credentials cover.
     pub fn window(&self) -> Window {
         self.window
     }
 
-    /// What protects the file that they were read from.
+    /// How the credentials file is protected from other users; `None` if they were not read from a
+    /// file.
     pub fn guard(&self) -> Option<FileProtection> {
-        self.guard
+        self.file_protection
     }
 
-    /// Whether both were read from the same bytes, and are used in the same way.
+    /// Whether both have the same contents and the same `warn_before`.
     pub(crate) fn is_same(&self, other: &Credentials) -> bool {
-        // No comparison in constant time: the caller has both secrets.
-        let digest = |one: &Credentials| one.bytes.last_chunk::<DIGEST_BYTES>().copied();
+        // The comparison need not take constant time: the caller has both secrets.
+        let digest = |file: &Credentials| file.bytes.last_chunk::<DIGEST_BYTES>().copied();
         digest(self) == digest(other) && self.warn_before == other.warn_before
     }
 
@@ -413,7 +425,8 @@ impl Credentials {
         let begin = HEADER_BYTES + before.sum::<usize>();
         let length = self.window.period_bytes(self.window.period(index));
         let bytes = &self.bytes[begin..begin + length];
-        // By the file's own offset, which says when its certificates expire.
+        // Use the period with the file's offset from 1970, not the caller's: the expiry times of
+        // the stored certificates depend on that offset.
         let public = PublicPeriod { time_period: self.window.period(index), ..public };
         let (keys, signatures) = bytes.split_at(KEYS_BYTES);
         let key = |at: usize| keys[at..].first_chunk().expect("there are two keys of 32 bytes");

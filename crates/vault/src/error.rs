@@ -1,11 +1,16 @@
-//! What can be wrong with a key, each with what to do about it. Contains no byte of a key.
+//! The errors of reading and writing files of keys. Their messages tell the operator what to do,
+//! and never contain a byte of a key.
+//!
+//! *Credentials* are derived from the master key, and let a node publish for some time periods
+//! without it. A *sealed* file is encrypted with `age`, either with a passphrase or to public keys
+//! (*recipients*), whose secret keys are called *identities*.
 
 use std::path::{Path, PathBuf};
 
-/// Why bytes are no master key.
+/// Why the contents of a file are not a valid master key.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum KeyFormatError {
-    /// Neither of the two formats.
+    /// The file is neither in tor's format nor in PEM.
     #[error(
         "this is neither a tor key file (hs_ed25519_secret_key, 96 bytes) nor a PEM private key \
          (PKCS#8, Ed25519); it has {bytes} bytes; give another file"
@@ -14,22 +19,23 @@ pub enum KeyFormatError {
         /// The file's length.
         bytes: usize,
     },
-    /// Credentials for a window of time periods.
+    /// The file holds credentials instead of a master key.
     #[error(
         "these are credentials for some time periods, and no master key; name the file with \
          `credentials` in place of `key`"
     )]
     Credentials,
-    /// Encrypted by `age`.
+    /// The file is sealed.
     #[error("this file is sealed; `rustbalance key unseal FILE OUT` opens it")]
     Sealed,
-    /// As long as a seed: only an import takes seeds, since any 32 bytes could be one.
+    /// The file has the length of a bare Ed25519 seed. Only `rustbalance key import` accepts seeds,
+    /// since any 32 bytes could be one.
     #[error(
         "this has the 32 bytes of a bare seed, which is read by `rustbalance key import SOURCE \
          FILE` alone; import it and give the new file"
     )]
     BareSeed,
-    /// Bytes that were not drawn at random, so they are no seed.
+    /// The file was to be read as a seed, but does not consist of 32 random bytes.
     #[error("this is no bare seed: a seed is 32 random bytes; give another file")]
     NoSeed,
     /// A tor key file that is cut off, or that has bytes after the key.
@@ -50,7 +56,7 @@ pub enum KeyFormatError {
          give the key away; do not use this key, make a new one with `rustbalance key new FILE`"
     )]
     Prefix,
-    /// PEM, but encrypted.
+    /// The file is in PEM, but its key is encrypted.
     #[error(
         "the PEM file is encrypted; decrypt it with `openssl pkcs8 -in FILE -out PLAIN` and then \
          `rustbalance key import PLAIN FILE`"
@@ -59,47 +65,47 @@ pub enum KeyFormatError {
     /// PEM without an Ed25519 private key.
     #[error("the PEM file holds no Ed25519 private key in PKCS#8 ({reason}); give another file")]
     Pem {
-        /// What was found; no contents.
+        /// What was found instead. Contains no key material.
         reason: String,
     },
 }
 
-/// Why bytes are no credentials.
+/// Why the contents of a file are not valid credentials.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum CredentialsError {
-    /// Another file.
+    /// The file does not begin like a file of credentials.
     #[error(
         "this holds no period credentials; derive them where the master key is, with `rustbalance \
          key derive KEY FILE --periods 30`"
     )]
     Unknown,
-    /// Of a later RustBalance.
+    /// The file has this format version, which only a later RustBalance reads.
     #[error(
         "these credentials have the form of version {0}, which only a later RustBalance reads; \
          update this one, or derive them with this version"
     )]
     Later(u32),
-    /// Cut off, or changed.
+    /// The file is truncated or was modified.
     #[error("the credentials are damaged ({0}); copy the file again, or derive them again")]
     Damaged(&'static str),
-    /// Another service's address.
+    /// The onion address in the file is not a valid public key.
     #[error("the credentials name no valid onion address; derive them again")]
     Address,
 }
 
-/// Why a sealed file stays closed, or cannot be made.
+/// Why a sealed file cannot be decrypted or created.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum SealedError {
-    /// Another passphrase.
+    /// The passphrase is wrong.
     #[error("the passphrase is wrong")]
     Wrong,
-    /// Sealed to others.
+    /// None of the given identities belongs to a recipient of the file.
     #[error("it is sealed to none of the given identities")]
     NotForUs,
-    /// There is an identity, and it is sealed with a passphrase.
+    /// An identity was given, but the file is sealed with a passphrase.
     #[error("it is sealed with a passphrase, and an identity was given")]
     WantsPassphrase,
-    /// There is a passphrase, and it is sealed to recipients.
+    /// A passphrase was given, but the file is sealed to recipients.
     #[error(
         "it is sealed to recipients, and a passphrase was given; name the file of their identity \
          (`unlock = \"identity:PATH\"` in [vault], or `--identity`)"
@@ -108,16 +114,17 @@ pub enum SealedError {
     /// The file's scrypt work factor is above the limit.
     #[error("its passphrase takes 2^{0} rounds of scrypt, and 2^20 are allowed; seal it again")]
     Work(u8),
-    /// Cut off, changed, or of another kind.
+    /// The file is truncated, was modified, or is of an unknown kind.
     #[error("the sealed file is damaged or of an unknown kind; copy it again")]
     Damaged,
-    /// Empty, or no text.
+    /// The passphrase is empty or not UTF-8.
     #[error("there is no passphrase: it is empty, or no text")]
     NoPassphrase,
-    /// No secret key of `age`.
+    /// The identity file contains no secret key of `age`.
     #[error("there is no identity: a file of `age-keygen` has a line AGE-SECRET-KEY-...")]
     NoIdentity,
-    /// systemd passes none.
+    /// The passphrase or identity is to come from a systemd credential, but systemd passes no
+    /// credentials to this process.
     #[error("systemd passes no credentials here (there is no $CREDENTIALS_DIRECTORY)")]
     NoCredential,
     /// There is no terminal to type a passphrase at.
@@ -126,7 +133,7 @@ pub enum SealedError {
          give `--passphrase-fd`"
     )]
     NoTerminal,
-    /// Not a public key of `age`.
+    /// A recipient is not a public key of `age`.
     #[error("a recipient is a public key that begins with age1; `age-keygen -y FILE` prints it")]
     Recipient(String),
     /// Sealing failed.
@@ -145,28 +152,29 @@ pub enum KeyError {
         "key {path}: there is no such file; the nearest folder that exists is {nearest}; correct \
          the path; or copy an existing service's key there with `rustbalance key import`; or make \
          a new key, which is a new onion address: `{make}`",
-        path = .path.display(), nearest = .nearest.display(), make = make(.path, .nearest)
+        path = .path.display(), nearest = .nearest.display(),
+        make = new_key_command(.path, .nearest)
     )]
     Missing {
         /// The key file.
         path: PathBuf,
-        /// The deepest directory on the way to it that exists.
+        /// The deepest existing directory above the key file.
         nearest: PathBuf,
     },
-    /// An error of the system.
+    /// An operation on the file or its directory has failed.
     #[error("key {path}: cannot {action}: {source}; {fix}", path = .path.display())]
     Io {
         /// What was attempted.
         action: &'static str,
         /// The file or directory.
         path: PathBuf,
-        /// The system's answer.
+        /// The error of that operation.
         #[source]
         source: std::io::Error,
         /// What to do.
         fix: &'static str,
     },
-    /// A directory, a pipe, a device.
+    /// The path names something other than a regular file, such as a directory or a pipe.
     #[error(
         "key {path}: this is not a regular file; give the path of a key file",
         path = .path.display()
@@ -178,18 +186,18 @@ pub enum KeyError {
     /// Other users could read or replace the file.
     #[error(
         "key {path}: {reason}; {fix}",
-        path = .path.display(), reason = report(.source)
+        path = .path.display(), reason = with_causes(.source)
     )]
     Exposed {
         /// The key file.
         path: PathBuf,
-        /// What is wrong with it or with a directory on the way to it.
+        /// What is wrong with the file or with a directory above it.
         #[source]
         source: fs_mistrust::Error,
         /// What to do.
         fix: String,
     },
-    /// The contents are no key.
+    /// The contents are not a valid master key.
     #[error("key {path}: {source}", path = .path.display())]
     Format {
         /// The key file.
@@ -207,16 +215,16 @@ pub enum KeyError {
         /// The file.
         path: PathBuf,
     },
-    /// It is sealed, and stays closed.
+    /// The file is sealed, and could not be decrypted.
     #[error("key {path}: {source}", path = .path.display())]
     Sealed {
         /// The file.
         path: PathBuf,
-        /// Why.
+        /// Why it could not be decrypted.
         #[source]
         source: SealedError,
     },
-    /// The contents are no credentials.
+    /// The contents are not valid credentials.
     #[error("credentials {path}: {source}", path = .path.display())]
     Credentials {
         /// The file.
@@ -225,7 +233,7 @@ pub enum KeyError {
         #[source]
         source: CredentialsError,
     },
-    /// A key file is never overwritten.
+    /// The file to be created exists already. A key file is never overwritten.
     #[error(
         "key {path}: the file exists and is not overwritten; choose another name or move it away",
         path = .path.display()
@@ -237,7 +245,8 @@ pub enum KeyError {
 }
 
 impl KeyError {
-    /// Whether the file may be right, and only what opens it is not: another try may succeed.
+    /// Whether the file is sealed and could not be decrypted. Another attempt, with another
+    /// passphrase or identity, may succeed.
     pub fn is_locked(&self) -> bool {
         matches!(self, KeyError::Sealed { .. })
     }
@@ -252,32 +261,35 @@ impl KeyError {
     }
 
     pub(crate) fn missing(path: &Path) -> KeyError {
-        let whole = std::path::absolute(path).unwrap_or_else(|_| path.to_owned());
-        let nearest = whole.ancestors().skip(1).find(|above| above.is_dir());
+        let absolute = std::path::absolute(path).unwrap_or_else(|_| path.to_owned());
+        let nearest = absolute.ancestors().skip(1).find(|above| above.is_dir());
         let nearest = nearest.unwrap_or(Path::new("/")).to_owned();
         KeyError::Missing { path: path.to_owned(), nearest }
     }
 
-    /// Other users can reach the key at `path`; `clause`: why no platform's rule takes it either.
+    /// Returns the error for a key at `path` that other users could read or replace. If the file
+    /// resembles a secret of systemd, Kubernetes or Docker, `platform_rule` is the requirement for
+    /// such secrets that it fails.
     pub(crate) fn exposed(
         path: &Path,
         source: fs_mistrust::Error,
-        clause: Option<&str>,
+        platform_rule: Option<&str>,
     ) -> KeyError {
         let us = nix::unistd::geteuid().as_raw();
-        let mut fix = fix(&source, us);
-        if let Some(clause) = clause {
-            fix = format!("{clause}; {fix}");
+        let mut fix = advice(&source, us);
+        if let Some(rule) = platform_rule {
+            fix = format!("{rule}; {fix}");
         }
         KeyError::Exposed { path: path.to_owned(), source, fix }
     }
 }
 
-/// The command that makes a new key at `path`.
-fn make(path: &Path, nearest: &Path) -> String {
+/// Returns the shell command that makes a new key at `path`, and its directory if necessary.
+/// `nearest` is the deepest existing directory above `path`.
+fn new_key_command(path: &Path, nearest: &Path) -> String {
     let new = format!("rustbalance key new {}", path.display());
-    let whole = std::path::absolute(path).unwrap_or_else(|_| path.to_owned());
-    match whole.parent() {
+    let absolute = std::path::absolute(path).unwrap_or_else(|_| path.to_owned());
+    match absolute.parent() {
         Some(parent) if parent != nearest => {
             format!("install -d -m 700 {} && {new}", parent.display())
         }
@@ -285,7 +297,8 @@ fn make(path: &Path, nearest: &Path) -> String {
     }
 }
 
-fn report(error: &fs_mistrust::Error) -> String {
+/// Returns the message of `error`, followed by the messages of its causes.
+fn with_causes(error: &fs_mistrust::Error) -> String {
     let mut text = error.to_string();
     let mut cause = std::error::Error::source(error);
     while let Some(error) = cause {
@@ -296,8 +309,9 @@ fn report(error: &fs_mistrust::Error) -> String {
     text
 }
 
-/// What the user `us` can do about the refusal.
-fn fix(refusal: &fs_mistrust::Error, us: u32) -> String {
+/// Returns advice on how to correct the owner or the permissions that `refusal` objects to. `us` is
+/// the effective user ID of this process.
+fn advice(refusal: &fs_mistrust::Error, us: u32) -> String {
     use fs_mistrust::Error::{BadOwner, BadPermission};
     match refusal {
         BadPermission(at, mode, _) if !at.is_dir() => {

@@ -1,4 +1,8 @@
-//! Key files: read only if no other user can read or replace them, written whole or not at all.
+//! Reads, creates and wipes files that hold keys, for the rest of the vault and for the `key` and
+//! `vault` commands.
+//!
+//! A file is read only if no other user can read or replace it. A new file is written completely or
+//! not at all. A *sealed* file is one that is encrypted with `age`.
 
 use std::fs::{DirBuilder, File, Metadata, OpenOptions};
 use std::io::{self, Read, Write};
@@ -14,30 +18,31 @@ use crate::file_protection::{self, FileProtection};
 use crate::format;
 use crate::limits::CREDENTIALS_FILE_BYTES_MAX;
 
-/// Read a file of keys, of `bytes_max` bytes at most, after checking that only we (or root) can
-/// read and replace it, or that a platform guards it ([`FileProtection`]).
+/// Read a file of keys that has at most `bytes_max` bytes. Either only this user and root can read
+/// and replace the file, or it must be a secret that systemd, Kubernetes or Docker protects. The
+/// returned [`FileProtection`] says which case applies.
 ///
 /// The file may be a symbolic link; every directory that a link leads through is checked.
 ///
 /// # Errors
-/// No regular file, permissions for group or others, another owner, a directory anywhere on the
-/// path that others can write to (above the file's own directory a sticky bit is enough), a file
-/// that is too long, an error of the system.
+/// The file is not a regular file, is too long, has another owner, or has permissions for group or
+/// others. Others can write to a directory on its path; above the file's own directory, that is
+/// allowed if the sticky bit is set. A system call fails.
 pub fn read(
     path: &Path,
     bytes_max: usize,
 ) -> Result<(Zeroizing<Vec<u8>>, FileProtection), KeyError> {
-    let credentials = std::env::var_os("CREDENTIALS_DIRECTORY").map(PathBuf::from);
-    read_beside(path, bytes_max, credentials.as_deref())
+    let credentials_dir = std::env::var_os("CREDENTIALS_DIRECTORY").map(PathBuf::from);
+    read_with_credentials_dir(path, bytes_max, credentials_dir.as_deref())
 }
 
-/// [`read`], with `credentials` as systemd's `$CREDENTIALS_DIRECTORY`.
-pub(crate) fn read_beside(
+/// Like [`read`], but takes systemd's `$CREDENTIALS_DIRECTORY` as an argument.
+pub(crate) fn read_with_credentials_dir(
     path: &Path,
     bytes_max: usize,
-    credentials: Option<&Path>,
+    credentials_dir: Option<&Path>,
 ) -> Result<(Zeroizing<Vec<u8>>, FileProtection), KeyError> {
-    let unreadable = "give this user the right to read it, or another path";
+    let fix = "give this user the right to read it, or another path";
     // O_NONBLOCK: opening a pipe must not wait for a writer.
     let file = OpenOptions::new()
         .read(true)
@@ -45,26 +50,25 @@ pub(crate) fn read_beside(
         .open(path)
         .map_err(|source| match source.kind() {
             io::ErrorKind::NotFound => KeyError::missing(path),
-            _ => KeyError::io("open it", path, source, unreadable),
+            _ => KeyError::io("open it", path, source, fix),
         })?;
-    let metadata = file
-        .metadata()
-        .map_err(|source| KeyError::io("read its metadata", path, source, unreadable))?;
+    let metadata =
+        file.metadata().map_err(|source| KeyError::io("read its metadata", path, source, fix))?;
     if !metadata.is_file() {
         return Err(KeyError::NotAFile { path: path.to_owned() });
     }
-    let protection = protection(path, &file, &metadata, credentials)?;
+    let protection = check_protection(path, &file, &metadata, credentials_dir)?;
 
     // One byte more than there should be, to notice longer files.
     let expected = usize::try_from(metadata.len()).unwrap_or(usize::MAX);
-    let room = expected.min(bytes_max) + 1;
-    let bytes = secret::read(&file, room)
-        .map_err(|source| KeyError::io("read it", path, source, unreadable))?;
+    let read_limit = expected.min(bytes_max) + 1;
+    let bytes = secret::read(&file, read_limit)
+        .map_err(|source| KeyError::io("read it", path, source, fix))?;
     if bytes.len() > bytes_max {
-        let source = format::unknown(&bytes, expected);
+        let source = format::not_a_key_error(&bytes, expected);
         return Err(KeyError::Format { path: path.to_owned(), source });
     }
-    if bytes.len() == room {
+    if bytes.len() == read_limit {
         let source = io::Error::other("it grew while it was read");
         return Err(KeyError::io("read it", path, source, "try again"));
     }
@@ -75,7 +79,7 @@ pub(crate) fn read_beside(
 /// to its name, which fails if the name is taken, then sync the directory.
 ///
 /// # Errors
-/// [`KeyError::Exists`], a directory that others can write to, or an answer of the system.
+/// [`KeyError::Exists`], a directory that others can write to, or a failed system call.
 pub fn create_new(path: &Path, contents: &[u8]) -> Result<(), KeyError> {
     if path.symlink_metadata().is_ok() {
         return Err(KeyError::Exists { path: path.to_owned() });
@@ -116,18 +120,19 @@ pub fn create_new(path: &Path, contents: &[u8]) -> Result<(), KeyError> {
         .map_err(|source| failed("sync its directory to the disk", source))
 }
 
-/// Where the address of a sealed file's keys stands, for a start that cannot open them.
+/// Returns the path of the file that holds the onion address of the keys in the file `sealed`. A
+/// process that cannot decrypt the keys at its start reads the address from there.
 pub fn sealed_address_file(sealed: &Path) -> PathBuf {
     let mut path = sealed.as_os_str().to_owned();
     path.push(".address");
     path.into()
 }
 
-/// Overwrite a file with zeros, and remove it, also where it cannot be overwritten. A disk may keep
-/// the old bytes elsewhere. A symbolic link is removed, and its target stays as it is.
+/// Overwrite a file with zeros and remove it. It is removed even if overwriting fails. A disk may
+/// keep the old bytes elsewhere. A symbolic link is removed, and its target stays as it is.
 ///
 /// # Errors
-/// An answer of the system.
+/// A system call has failed.
 pub fn wipe(path: &Path) -> Result<(), KeyError> {
     let failed =
         |action, source| KeyError::io(action, path, source, "overwrite and remove it yourself");
@@ -138,8 +143,9 @@ pub fn wipe(path: &Path) -> Result<(), KeyError> {
     overwritten.map_err(|source| failed("overwrite it", source))
 }
 
-/// [`wipe`] a sealed file. Where `path` is a symbolic link, its target is wiped as well, if
-/// [`read`] accepts the way to it and it is sealed: no other file is lost through a link.
+/// [`wipe`] a sealed file. If `path` is a symbolic link, its target is wiped as well. The target
+/// must then be sealed and pass the checks of [`read`], so that a link cannot cause the loss of any
+/// other file.
 ///
 /// # Errors
 /// As [`wipe`] and [`read`]; a link to a file that is not sealed.
@@ -162,8 +168,8 @@ fn overwrite(path: &Path) -> io::Result<()> {
     file.sync_all()
 }
 
-/// Whether only this user and root can change what is in a directory, or can make it if it is not
-/// there.
+/// Whether only this user and root can change the contents of `directory`. If it does not exist:
+/// whether only they can create it.
 pub fn is_protected(directory: &Path) -> bool {
     let checked = mistrust().and_then(|mistrust| check_directory(&mistrust, directory));
     matches!(checked, Ok(()) | Err(fs_mistrust::Error::NotFound(_)))
@@ -172,7 +178,7 @@ pub fn is_protected(directory: &Path) -> bool {
 /// Make the directory of `path`, and those above it, with mode 0700, if they do not exist.
 ///
 /// # Errors
-/// An answer of the system.
+/// A system call has failed.
 pub fn make_directory(path: &Path) -> Result<(), KeyError> {
     let directory = parent(path);
     DirBuilder::new().recursive(true).mode(0o700).create(&directory).map_err(|source| {
@@ -198,47 +204,49 @@ fn parent(path: &Path) -> PathBuf {
     }
 }
 
-/// The rules for the path to a file: every directory belongs to us or root, and others cannot
-/// write. No environment variable switches them off.
+/// Returns the rules for the path to a file: every directory belongs to this user or root, and
+/// others cannot write to it. No environment variable switches the rules off.
 fn mistrust() -> Result<Mistrust, fs_mistrust::Error> {
     let us = nix::unistd::geteuid().as_raw();
     Mistrust::builder().ignore_environment().trust_user(us).trust_no_group_id().build()
 }
 
-/// What protects the file at `path`, which is open as `file`.
-fn protection(
+/// Returns what protects the file at `path`, which is open as `file`, or an error if nothing does.
+fn check_protection(
     path: &Path,
     file: &File,
     metadata: &Metadata,
-    credentials: Option<&Path>,
+    credentials_dir: Option<&Path>,
 ) -> Result<FileProtection, KeyError> {
-    let refusal = match permissions(path, metadata) {
+    let refusal = match check_permissions(path, metadata) {
         Ok(()) => return Ok(FileProtection::Permissions),
         Err(refusal) => refusal,
     };
-    // If the path cannot be inspected, no platform guards it.
-    let facts = file_protection::inspect(path, file, metadata, credentials).map_err(|_| None);
+    // The file may still be a secret of systemd, Kubernetes or Docker. If its path cannot be
+    // inspected, it does not count as one.
+    let facts = file_protection::inspect(path, file, metadata, credentials_dir).map_err(|_| None);
     facts
         .and_then(|facts| file_protection::decide(&facts))
-        .map_err(|clause| KeyError::exposed(path, refusal, clause))
+        .map_err(|platform_rule| KeyError::exposed(path, refusal, platform_rule))
 }
 
-/// Whether the permissions of the file and of its whole path keep other users out.
-fn permissions(path: &Path, metadata: &Metadata) -> Result<(), fs_mistrust::Error> {
+/// Check that the permissions of the file and of its whole path keep other users out.
+fn check_permissions(path: &Path, metadata: &Metadata) -> Result<(), fs_mistrust::Error> {
     let mistrust = mistrust()?;
     mistrust.verifier().require_file().check(path)?;
-    // In its own directory a sticky bit excuses nothing: others could have made the file first.
+    // Others must not be able to write to the file's own directory, even if it has the sticky bit:
+    // they could have created the file first.
     check_directory(&mistrust, &parent(path))?;
-    let inspect = |error: io::Error| {
+    let cannot_inspect = |error: io::Error| {
         fs_mistrust::Error::CouldNotInspect(path.to_owned(), std::sync::Arc::new(error))
     };
-    let real = path.canonicalize().map_err(inspect)?;
+    let real = path.canonicalize().map_err(cannot_inspect)?;
     check_directory(&mistrust, &parent(&real))?;
     // The open file is the one that was checked, unless it was replaced in between.
-    let there = real.metadata().map_err(inspect)?;
-    if (there.dev(), there.ino()) != (metadata.dev(), metadata.ino()) {
+    let checked = real.metadata().map_err(cannot_inspect)?;
+    if (checked.dev(), checked.ino()) != (metadata.dev(), metadata.ino()) {
         let changed = io::Error::other("it was replaced while it was read; try again");
-        return Err(inspect(changed));
+        return Err(cannot_inspect(changed));
     }
     Ok(())
 }

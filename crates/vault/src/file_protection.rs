@@ -1,18 +1,14 @@
-//! What protects a key file from other users: the permissions of the file and its path, or a known
-//! platform.
+//! Decides whether a key file is safe from other users although its permissions are too open.
 //!
-//! ```text
-//!   permissions of the whole way (fs-mistrust) --no--> a platform's rule --no--> the first's error
-//!                     | yes                                  | yes
-//!                     v                                      v
-//!                 Permissions           SystemdCredential, KubernetesSecret, DockerSecret
-//! ```
+//! `file::read` first checks the permissions of the file and of every directory above it. If they
+//! fail, it calls [`inspect`] and [`decide`] to learn whether the file is a secret that a platform
+//! has mounted: systemd, Kubernetes or Docker. If it is not, the error about the permissions is
+//! reported.
 //!
-//! Platforms mount secrets with permissions that would be wrong on a disk: 0444, 0644, in a
-//! directory of mode 1777. There the container, or the unit's own mount, keeps other users out.
-//! Each rule requires a file system in memory and a path that only root and we can change. A file
-//! on a disk that others can read is never taken. [`decide`] makes the whole decision, from facts
-//! alone.
+//! Platforms mount secrets with permissions that would be wrong on a disk: 0444 or 0644, in a
+//! directory of mode 1777. There the container, or the systemd unit's own mount, keeps other users
+//! out. The rule for each platform requires a file system in memory, and a path that only root and
+//! this user can change. A file on a disk that others can read is never accepted.
 
 use std::fs::{File, Metadata};
 use std::os::unix::fs::MetadataExt as _;
@@ -27,16 +23,16 @@ const RAMFS_MAGIC: FsType = FsType(0x8584_58f6);
 /// Where Docker and Podman put secrets.
 const DOCKER_SECRETS: &str = "/run/secrets";
 
-/// Permission bits with which group and others write.
+/// The write permission bits of group and others.
 const OTHERS_WRITE: u32 = 0o022;
 
-/// Only the owner of a file may replace it in its directory.
+/// The sticky bit. In a directory that has it, only a file's owner may replace the file.
 const STICKY: u32 = 0o1000;
 
 /// What keeps other users from reading a key file and from replacing it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum FileProtection {
-    /// Its own permissions, and those of every directory on the way to it.
+    /// The permissions of the file, and those of every directory above it.
     Permissions,
     /// systemd: a credential of this unit, below `$CREDENTIALS_DIRECTORY`, in memory.
     SystemdCredential,
@@ -64,84 +60,100 @@ impl fmt::Display for FileProtection {
 /// The properties of a file or a directory that the rules use.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Inode {
-    /// A regular file, not a directory or a link.
+    /// Whether it is a regular file, not a directory or a link.
     pub(crate) is_file: bool,
     pub(crate) owner: u32,
     pub(crate) group: u32,
     /// Its permission bits, with the sticky bit.
     pub(crate) mode: u32,
-    /// The file system that it is on.
+    /// The device number of the file system that it is on.
     pub(crate) device: u64,
     /// Whether that file system is a tmpfs or a ramfs.
     pub(crate) in_memory: bool,
 }
 
-/// The volume of a Kubernetes secret: `NAME -> ..data/NAME`, and `..data -> ..TIME`.
+/// The volume of a Kubernetes secret. Its root has two symbolic links, `NAME -> ..data/NAME` and
+/// `..data -> ..TIME`, where `..TIME` is a directory that is named after a timestamp.
 #[derive(Clone, Debug)]
 pub(crate) struct Volume {
+    /// The volume's mount point.
     pub(crate) root: Inode,
-    /// The directory that it is mounted in.
+    /// The parent directory of the mount point.
     pub(crate) above: Inode,
+    /// The owners of the two symbolic links.
     pub(crate) link_owners: [u32; 2],
     /// The directories from `..TIME` down to the file.
     pub(crate) inside: Vec<Inode>,
 }
 
+/// Everything that [`decide`] needs to know about a key file and its path.
 #[derive(Clone, Debug)]
 pub(crate) struct Facts {
-    pub(crate) us: u32,
+    /// The effective user ID of this process.
+    pub(crate) our_user: u32,
+    /// The effective group ID of this process.
     pub(crate) our_group: u32,
-    /// The file at the end of all links.
+    /// The key file itself, after all symbolic links are resolved.
     pub(crate) file: Inode,
+    /// The directory that contains `file`.
     pub(crate) directory: Inode,
-    /// That directory is `$CREDENTIALS_DIRECTORY`.
+    /// Whether `directory` is systemd's `$CREDENTIALS_DIRECTORY`.
     pub(crate) is_credential: bool,
-    /// The file system of `/run`, if that directory is `/run/secrets`.
+    /// The device number of `/run`. Set only if `directory` is `/run/secrets`.
     pub(crate) run_device: Option<u64>,
-    /// The volume, if the path leads through the links of one.
+    /// The Kubernetes volume, if the path leads through the symbolic links of one.
     pub(crate) volume: Option<Volume>,
-    /// Whether every directory above the secret's own belongs to root or us, and others can change
-    /// none of them.
-    pub(crate) way_is_ours: bool,
+    /// Whether every directory above `directory` (or above the volume's root, if there is a volume)
+    /// belongs to root or this user, and others can change none of them.
+    pub(crate) ancestors_are_safe: bool,
 }
 
-/// Which platform guards the file, if any.
+/// Returns the platform that protects the file. Does no I/O.
 ///
 /// # Errors
-/// A clause on the requirement that the closest platform's secret does not meet; `None` where the
-/// file resembles no platform's secret.
+/// If the file resembles a platform's secret but fails that platform's rule, the text of the rule,
+/// for an error message. `None` if it resembles no platform's secret.
 pub(crate) fn decide(facts: &Facts) -> Result<FileProtection, Option<&'static str>> {
-    let trusted = |owner: u32| owner == 0 || owner == facts.us;
-    let closed = |node: &Inode| trusted(node.owner) && node.mode & OTHERS_WRITE == 0;
-    let kept = |node: &Inode| closed(node) || (trusted(node.owner) && node.mode & STICKY != 0);
+    let trusted = |owner: u32| owner == 0 || owner == facts.our_user;
+    let is_write_protected = |inode: &Inode| trusted(inode.owner) && inode.mode & OTHERS_WRITE == 0;
+    let protects_entries = |directory: &Inode| {
+        is_write_protected(directory) || (trusted(directory.owner) && directory.mode & STICKY != 0)
+    };
     let file = &facts.file;
-    let usable = file.is_file && closed(file) && facts.way_is_ours;
+    let is_file_safe = file.is_file && is_write_protected(file) && facts.ancestors_are_safe;
 
     if facts.is_credential {
-        // The group's bits are the mask of an access control list, by which systemd gives access to
-        // the unit's user.
-        let group = file.mode & 0o070 == 0 || [0, facts.our_group].contains(&file.group);
-        let private = file.mode & 0o007 == 0 && facts.directory.mode & 0o007 == 0;
-        let unit = closed(&facts.directory) && group && private;
-        return if usable && unit && file.in_memory && facts.directory.in_memory {
+        // systemd gives the unit's user access through an access control list. The group's
+        // permission bits then show the mask of that list, so they may be set.
+        let is_group_safe = file.mode & 0o070 == 0 || [0, facts.our_group].contains(&file.group);
+        let excludes_others = file.mode & 0o007 == 0 && facts.directory.mode & 0o007 == 0;
+        let is_private = is_write_protected(&facts.directory) && is_group_safe && excludes_others;
+        return if is_file_safe && is_private && file.in_memory && facts.directory.in_memory {
             Ok(FileProtection::SystemdCredential)
         } else {
             Err(Some("a credential of systemd is in memory, and others have no rights to it"))
         };
     }
     if let Some(volume) = &facts.volume {
-        let mount = volume.root.device != volume.above.device && volume.root.in_memory;
-        let links = volume.link_owners.into_iter().all(trusted);
-        let inside = volume.inside.iter().all(closed) && file.device == volume.root.device;
-        return if usable && mount && kept(&volume.root) && links && inside && file.in_memory {
+        let is_own_mount = volume.root.device != volume.above.device && volume.root.in_memory;
+        let links_are_trusted = volume.link_owners.into_iter().all(trusted);
+        let is_inside_safe =
+            volume.inside.iter().all(is_write_protected) && file.device == volume.root.device;
+        return if is_file_safe
+            && is_own_mount
+            && protects_entries(&volume.root)
+            && links_are_trusted
+            && is_inside_safe
+            && file.in_memory
+        {
             Ok(FileProtection::KubernetesSecret)
         } else {
             Err(Some("a Kubernetes secret is on a tmpfs of its own that only root changes"))
         };
     }
-    if let Some(run) = facts.run_device {
-        let mount = file.device != run && file.in_memory;
-        return if usable && mount && kept(&facts.directory) {
+    if let Some(run_device) = facts.run_device {
+        let is_own_mount = file.device != run_device && file.in_memory;
+        return if is_file_safe && is_own_mount && protects_entries(&facts.directory) {
             Ok(FileProtection::DockerSecret)
         } else {
             Err(Some("a secret of Docker is on a tmpfs of its own that only root changes"))
@@ -150,39 +162,40 @@ pub(crate) fn decide(facts: &Facts) -> Result<FileProtection, Option<&'static st
     Err(None)
 }
 
-/// Gather the facts about `path`, which is open as `file`. `credentials`: `$CREDENTIALS_DIRECTORY`.
+/// Gather the facts about `path`, which is open as `file`. `credentials_dir` is systemd's
+/// `$CREDENTIALS_DIRECTORY`.
 ///
 /// # Errors
-/// The system's answer.
+/// A system call has failed.
 pub(crate) fn inspect(
     path: &Path,
     file: &File,
     metadata: &Metadata,
-    credentials: Option<&Path>,
+    credentials_dir: Option<&Path>,
 ) -> io::Result<Facts> {
     let path = std::path::absolute(path)?;
     let real = path.canonicalize()?;
     let directory = parent(&real);
-    let volume = volume(&path, &real)?;
-    let secret = match &volume {
+    let volume = kubernetes_volume(&path, &real)?;
+    let secret_root = match &volume {
         Some((root, _)) => root.clone(),
         None => directory.clone(),
     };
-    let us = nix::unistd::geteuid().as_raw();
-    let credentials = credentials.and_then(|credentials| credentials.canonicalize().ok());
+    let our_user = nix::unistd::geteuid().as_raw();
+    let credentials_dir = credentials_dir.and_then(|dir| dir.canonicalize().ok());
     let run_device = match directory == Path::new(DOCKER_SECRETS) {
         true => Some(Path::new("/run").metadata()?.dev()),
         false => None,
     };
     Ok(Facts {
-        us,
+        our_user,
         our_group: nix::unistd::getegid().as_raw(),
         file: Inode::new(metadata, is_in_memory(fstatfs(file)?.filesystem_type())),
         directory: Inode::at(&directory)?,
-        is_credential: credentials.is_some_and(|credentials| credentials == directory),
+        is_credential: credentials_dir.is_some_and(|dir| dir == directory),
         run_device,
         volume: volume.map(|(_, volume)| volume),
-        way_is_ours: is_ours(&secret, us)?,
+        ancestors_are_safe: ancestors_are_safe(&secret_root, our_user)?,
     })
 }
 
@@ -198,7 +211,7 @@ impl Inode {
         }
     }
 
-    /// The node at a path that has no links in it.
+    /// Returns the properties of the inode at `path`, which must contain no symbolic links.
     fn at(path: &Path) -> io::Result<Inode> {
         Ok(Inode::new(&path.metadata()?, is_in_memory(statfs(path)?.filesystem_type())))
     }
@@ -214,12 +227,12 @@ fn parent(path: &Path) -> PathBuf {
     path.parent().unwrap_or(path).to_owned()
 }
 
-/// Whether every directory above `directory` belongs to root or us, and others can write to none of
-/// them, or only to one with a sticky bit.
-fn is_ours(directory: &Path, us: u32) -> io::Result<bool> {
+/// Whether every directory above `directory` belongs to root or to the user `our_user`, and either
+/// has the sticky bit or cannot be written by others.
+fn ancestors_are_safe(directory: &Path, our_user: u32) -> io::Result<bool> {
     for above in directory.ancestors().skip(1) {
         let metadata = above.metadata()?;
-        let trusted = [0, us].contains(&metadata.uid());
+        let trusted = [0, our_user].contains(&metadata.uid());
         if !trusted || (metadata.mode() & OTHERS_WRITE != 0 && metadata.mode() & STICKY == 0) {
             return Ok(false);
         }
@@ -227,8 +240,9 @@ fn is_ours(directory: &Path, us: u32) -> io::Result<bool> {
     Ok(true)
 }
 
-/// The volume of a Kubernetes secret and its root, if `path` leads through one.
-fn volume(path: &Path, real: &Path) -> io::Result<Option<(PathBuf, Volume)>> {
+/// If `path` leads through the volume of a Kubernetes secret, returns the path of the volume's
+/// root, and the volume. `real` is `path` with all symbolic links resolved.
+fn kubernetes_volume(path: &Path, real: &Path) -> io::Result<Option<(PathBuf, Volume)>> {
     for link in path.ancestors() {
         let (Some(name), Ok(target)) = (link.file_name(), link.read_link()) else { continue };
         if target != Path::new("..data").join(name) {
@@ -236,10 +250,12 @@ fn volume(path: &Path, real: &Path) -> io::Result<Option<(PathBuf, Volume)>> {
         }
         let root = parent(link).canonicalize()?;
         let data = root.join("..data");
-        let Ok(time) = data.read_link() else { continue };
-        let one = matches!(time.components().collect::<Vec<_>>()[..], [Component::Normal(_)]);
-        let dir = root.join(&time);
-        if !one || !time.to_string_lossy().starts_with("..") || !real.starts_with(&dir) {
+        let Ok(time_dir) = data.read_link() else { continue };
+        let is_one_name =
+            matches!(time_dir.components().collect::<Vec<_>>()[..], [Component::Normal(_)]);
+        let dir = root.join(&time_dir);
+        if !is_one_name || !time_dir.to_string_lossy().starts_with("..") || !real.starts_with(&dir)
+        {
             continue;
         }
         let inside = real.ancestors().skip(1).take_while(|above| above.starts_with(&dir));

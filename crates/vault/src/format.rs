@@ -1,4 +1,9 @@
-//! The two forms of a master key in a file: tor's own, and PKCS#8 in PEM as OnionBalance writes.
+//! Parses the two file formats of a master key for `MasterKey`: tor's own, and PKCS#8 in PEM, which
+//! OnionBalance writes. Keys are written in tor's format only.
+//!
+//! Also recognizes two other kinds of file by their first bytes: *sealed* files, which are
+//! encrypted with `age`, and files of *credentials*, with which a node publishes without the master
+//! key.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -62,7 +67,7 @@ pub fn parse(bytes: &[u8]) -> Result<(Secret, KeyFormat), KeyFormatError> {
 }
 
 /// Returns the error for a file that is not a key, from its first `bytes` and its `length`.
-pub(crate) fn unknown(bytes: &[u8], length: usize) -> KeyFormatError {
+pub(crate) fn not_a_key_error(bytes: &[u8], length: usize) -> KeyFormatError {
     match () {
         () if bytes.starts_with(CREDENTIALS_MAGIC) => KeyFormatError::Credentials,
         () if is_sealed(bytes) => KeyFormatError::Sealed,
@@ -76,34 +81,36 @@ const AGE_BINARY: &[u8] = b"age-encryption.org/";
 /// The first line of an armored `age` file.
 const AGE_ARMORED: &[u8] = b"-----BEGIN AGE ENCRYPTED FILE-----";
 
-/// The first line of a placeholder file; a random line follows. A node stores this file in place of
-/// credentials that come from a sealed key, and so stay in memory.
-pub(crate) const IN_MEMORY: &[u8] = b"rustbalance: credentials that are kept in memory only\n";
+/// The first line of a placeholder file; a random line follows. Credentials that come from a sealed
+/// key are kept in memory only, and a node stores this file in their place.
+pub(crate) const PLACEHOLDER_HEADER: &[u8] =
+    b"rustbalance: credentials that are kept in memory only\n";
 
-/// Whether a file is encrypted by `age`, binary or armored, or is a placeholder for keys kept in
-/// memory.
+/// Whether a file is encrypted by `age` (binary or armored). A placeholder for credentials that are
+/// kept in memory also counts as sealed.
 pub(crate) fn is_sealed(bytes: &[u8]) -> bool {
-    let begins = |with: &[u8]| bytes.trim_ascii_start().starts_with(with);
-    begins(AGE_BINARY) || begins(AGE_ARMORED) || begins(IN_MEMORY)
+    let begins = |prefix: &[u8]| bytes.trim_ascii_start().starts_with(prefix);
+    begins(AGE_BINARY) || begins(AGE_ARMORED) || begins(PLACEHOLDER_HEADER)
 }
 
-/// The version that the first line of a sealed file states.
+/// Returns the version of the `age` format that a sealed file states in its first line.
 pub(crate) fn sealed_version(bytes: &[u8]) -> Option<u64> {
     let bytes = bytes.trim_ascii_start();
-    let first = match bytes.strip_prefix(AGE_ARMORED) {
+    let start = match bytes.strip_prefix(AGE_ARMORED) {
         // A line of the armor has 64 characters.
         Some(armored) => STANDARD.decode(armored.trim_ascii_start().get(..64)?).ok()?,
         None => bytes.to_vec(),
     };
-    let line = first.split(|byte| *byte == b'\n').next()?;
+    let line = start.split(|byte| *byte == b'\n').next()?;
     std::str::from_utf8(line.strip_prefix(AGE_BINARY)?.strip_prefix(b"v")?).ok()?.parse().ok()
 }
 
-/// Read a bare seed. Only its length identifies a seed, so text and constants are refused.
+/// Read a bare seed. Only its length identifies a seed, so 32 bytes that are text, or are all
+/// equal, are refused.
 pub(crate) fn parse_seed(bytes: &[u8]) -> Result<Secret, KeyFormatError> {
     let seed: &[u8; SEED_BYTES] = bytes.try_into().map_err(|_| KeyFormatError::NoSeed)?;
-    let text = seed.iter().all(|byte| byte.is_ascii_graphic() || byte.is_ascii_whitespace());
-    if text || seed.iter().all(|byte| *byte == seed[0]) {
+    let is_text = seed.iter().all(|byte| byte.is_ascii_graphic() || byte.is_ascii_whitespace());
+    if is_text || seed.iter().all(|byte| *byte == seed[0]) {
         return Err(KeyFormatError::NoSeed);
     }
     Ok(expand(seed))
@@ -114,15 +121,15 @@ pub(crate) fn parse_tor(bytes: &[u8]) -> Result<Secret, KeyFormatError> {
         return Err(KeyFormatError::Public);
     }
     let Some(expanded) = bytes.strip_prefix(TOR_HEADER) else {
-        return Err(unknown(bytes, bytes.len()));
+        return Err(not_a_key_error(bytes, bytes.len()));
     };
     let expanded: &[u8; 64] =
         expanded.try_into().map_err(|_| KeyFormatError::Length { bytes: bytes.len() })?;
-    check(expanded)?;
+    check_expanded_key(expanded)?;
     Ok(Secret::copied_from(expanded))
 }
 
-/// Read a PEM private key, with anything else that openssl has written into the file.
+/// Read a PEM private key. Anything else that openssl has written into the file is ignored.
 pub(crate) fn parse_pem(bytes: &[u8]) -> Result<Secret, KeyFormatError> {
     let refused = |reason: &str| KeyFormatError::Pem { reason: reason.to_owned() };
     let text = pem::private_key(bytes)?;
@@ -170,7 +177,7 @@ const GROUP_ORDER: [u8; 32] = [
 /// A scalar is either clamped (as tor and vanity generators write it) or reduced by the group's
 /// order (as other tools write it); any other is damaged. With a constant prefix the nonce of every
 /// signature is public, and so is the key.
-fn check(expanded: &[u8; 64]) -> Result<(), KeyFormatError> {
+fn check_expanded_key(expanded: &[u8; 64]) -> Result<(), KeyFormatError> {
     let (scalar, prefix) = expanded.split_at(32);
     let clamped = scalar[0] & 0b111 == 0 && scalar[31] & 0b1100_0000 == 0b0100_0000;
     let reduced = scalar.iter().rev().lt(GROUP_ORDER.iter().rev());

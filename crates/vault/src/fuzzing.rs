@@ -15,7 +15,8 @@ use crate::{Credentials, KeyFormat, MasterKey, PublicPeriod, format};
 
 /// Fuzz entry: passes `data` to every parser of key files.
 pub fn key_file(data: &[u8]) -> bool {
-    // Anyone who forges credentials can compute their digest, so also try with a valid digest.
+    // A file of credentials ends with a digest, which a forger can compute. So `data` is also tried
+    // with a valid digest appended.
     let with_digest = [data, &Sha3_256::digest(data)].concat();
     master_key(data) | credentials(data) | credentials(&with_digest) | client_key(data)
 }
@@ -27,8 +28,8 @@ fn accepted<T>(read: Result<T, impl Display>) -> Option<T> {
     read.ok()
 }
 
-/// Checks that a master key in any form can be written in tor's form, and is then read as the same
-/// key.
+/// Checks that a master key in any format can be written in tor's format, and is then read as the
+/// same key.
 fn master_key(data: &[u8]) -> bool {
     let mut files = Vec::new();
     if let Some((secret, form)) = accepted(format::parse(data)) {
@@ -50,7 +51,8 @@ fn master_key(data: &[u8]) -> bool {
     !files.is_empty()
 }
 
-/// Checks that accepted credentials have a bounded window, and every period in it can be used.
+/// Checks that accepted credentials cover a bounded number of time periods (their window), that
+/// each of these periods can be used, and that they are written back byte for byte.
 fn credentials(data: &[u8]) -> bool {
     let read = Credentials::from_bytes(Zeroizing::new(data.to_vec()));
     let Some(credentials) = accepted(read) else { return false };
@@ -59,7 +61,7 @@ fn credentials(data: &[u8]) -> bool {
     for period in window.periods() {
         let public = PublicPeriod::of(credentials.onion_address(), period);
         let period = credentials.period(public.expect("the address was checked"));
-        // The signatures may be wrong.
+        // Forged signatures may be wrong, so an error is allowed here.
         accepted(period.expect("the period is in the window").certificate(window.until()));
     }
     let excerpt = credentials.excerpt(window).ok().flatten().expect("the window is the file's own");

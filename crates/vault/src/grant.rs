@@ -1,7 +1,9 @@
-//! What a master key signs for the nodes of its cluster.
+//! Statements that a service's master key signs for the nodes of a cluster. `cluster::keys` uses
+//! them to decide which nodes get the service's keys.
 //!
-//! Any member can write the cluster's state, so only these signatures decide who gets keys. Each
-//! message begins with a label of its own. A Tor certificate begins with the byte 1.
+//! Any member can write the cluster's replicated state, so that decision relies on these signatures
+//! alone. Each kind of signed message begins with a text label of its own. It therefore cannot pass
+//! for another kind, or for a Tor certificate, which begins with the byte 1.
 
 use std::net::SocketAddr;
 
@@ -19,40 +21,42 @@ use crate::service::KeysKind;
 /// A statement about an onion address, with the signature of its master key.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MasterSigned<T> {
-    /// The address, with `.onion`.
+    /// The onion address, with the suffix `.onion`.
     pub onion: String,
-    /// What is stated.
+    /// The statement that is signed.
     pub says: T,
     /// The signature, in Base64.
     signature: String,
 }
 
-/// What can be signed.
+/// A statement that a master key can sign.
 pub trait Statement {
-    /// The message, with its label.
+    /// Returns the bytes to sign, which begin with the label of this kind of statement.
     fn message(&self) -> Vec<u8>;
 }
 
-/// A node may have keys, and has had them open at an address.
+/// States that a node may be given the service's keys, and at which network address it last had
+/// them decrypted.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NodeGrant {
     /// The node's identity.
     pub machine: [u8; 32],
-    /// What it may have.
+    /// Whether the node may have the master key, or only credentials for some time periods.
     pub kind: KeysKind,
-    /// Where it is reached.
+    /// The address at which other nodes reach the node.
     pub address: SocketAddr,
-    /// Whether it has `[vault] rejoin = "approve"`.
+    /// Whether the node has `[vault] rejoin = "approve"`, with which a restarted node gets keys
+    /// only after the operator's approval.
     pub is_strict: bool,
-    /// When this was signed, in milliseconds from 1970: a later grant replaces an earlier one, and
-    /// a later eviction ends it.
+    /// When this was signed, in milliseconds from 1970. A later grant replaces this one, and a
+    /// later eviction of the node from the cluster revokes it.
     pub at_ms: u64,
 }
 
-/// The operator has unlocked the key, which ends all earlier locks.
+/// States that the operator has unlocked the key, which cancels all earlier `vault lock` commands.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Unlocked {
-    /// When, in milliseconds from 1970.
+    /// The time of the unlock, in milliseconds from 1970.
     pub at_ms: u64,
 }
 
@@ -77,7 +81,7 @@ impl<T: Statement> MasterSigned<T> {
         MasterSigned { onion: master.onion_address().to_string(), says, signature }
     }
 
-    /// Whether the master key of its address has signed it.
+    /// Whether the signature was made by the master key of the address `onion`.
     pub fn is_authentic(&self) -> bool {
         let verify = || {
             let address: OnionAddress = self.onion.parse().ok()?;
@@ -89,11 +93,13 @@ impl<T: Statement> MasterSigned<T> {
     }
 }
 
-/// 80 bits of a digest of a node's identity, the key of its request and its address.
+/// Returns the code with which the operator approves a node's request for keys
+/// (`rustbalance cluster approve CODE`). The code is 80 bits of a digest of the node's identity,
+/// the public key in its request, and its address.
 pub fn approval_code(machine: &[u8; 32], key: &[u8; 32], address: SocketAddr) -> String {
     let (label, address) = (b"rustbalance approval 1\n", address.to_string());
     let digest = Sha3_256::digest([&label[..], machine, key, address.as_bytes()].concat());
-    let groups = digest[..10].chunks(2).map(|two| format!("{:02x}{:02x}", two[0], two[1]));
+    let groups = digest[..10].chunks(2).map(|pair| format!("{:02x}{:02x}", pair[0], pair[1]));
     groups.collect::<Vec<_>>().join("-")
 }
 

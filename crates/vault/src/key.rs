@@ -1,4 +1,5 @@
-//! The master key: the identity of an onion service.
+//! The master key, which is the identity of an onion service: generating it, reading and writing
+//! its file, and signing with it.
 
 use std::fmt;
 use std::path::Path;
@@ -22,9 +23,10 @@ use crate::{file, format, stack};
 
 /// The identity of an onion service: an expanded Ed25519 key (rend-spec-v3, `KP_hs_id`).
 ///
-/// Kept in the form of tor's file, scalar and nonce prefix, byte for byte, so that an imported key
-/// can be written as it was read. Memory holds a single copy, and the key leaves the vault only as
-/// a file: other components get [`PeriodCredentials`]. `Debug` prints `[redacted]`.
+/// The scalar and the nonce prefix are kept exactly as in tor's key file, so that an imported key
+/// can be written as it was read. Memory holds a single copy, and the key leaves this crate only as
+/// the contents of a key file. Other components get [`PeriodCredentials`], which are valid for one
+/// time period. `Debug` prints `[redacted]`.
 pub struct MasterKey {
     secret: Shielded<64>,
     address: OnionAddress,
@@ -58,8 +60,8 @@ impl MasterKey {
         Ok(MasterKey::new(stack::wiped(|| format::parse_pem(text.as_bytes()))?, None))
     }
 
-    /// Read a key file of either form; the file and its directory must be protected: see
-    /// [`file::read`].
+    /// Read a key file in tor's format or in PEM. The file and its directory must be protected from
+    /// other users: see [`file::read`].
     ///
     /// # Errors
     /// [`KeyError`], whose message says how to fix the problem.
@@ -67,7 +69,7 @@ impl MasterKey {
         MasterKey::load_with_format(path).map(|(key, _)| key)
     }
 
-    /// [`MasterKey::load`], with the form of the file.
+    /// Like [`MasterKey::load`], but also returns the format of the file.
     ///
     /// # Errors
     /// As [`MasterKey::load`].
@@ -91,8 +93,8 @@ impl MasterKey {
     }
 
     /// Read a file of the first version of RustBalance: a bare seed of 32 bytes (RFC 8032). The
-    /// file must be as safe as any key file. Only for an import: nothing but its length shows that
-    /// it is a key.
+    /// file must be protected like any key file. Use this only to import a key, because nothing but
+    /// its length shows that such a file is a key.
     ///
     /// # Errors
     /// As [`MasterKey::load`].
@@ -103,8 +105,8 @@ impl MasterKey {
         Ok(MasterKey::new(secret, Some(file_protection)))
     }
 
-    /// [`MasterKey::load`]; if there is no such file, make a new key and write it there, with its
-    /// directory (mode 0700) if necessary. Returns `true` for a new key.
+    /// Like [`MasterKey::load`], but if there is no such file, make a new key and write it there,
+    /// with its directory (mode 0700) if necessary. Returns `true` for a new key.
     ///
     /// # Errors
     /// As [`MasterKey::load`] and [`MasterKey::create_new`].
@@ -119,11 +121,12 @@ impl MasterKey {
         Ok((key, true))
     }
 
-    /// Write the key to a new file in tor's form: mode 0600, whole or not at all, synced to the
-    /// disk when this returns.
+    /// Write the key to a new file in tor's format, with mode 0600. The file is written completely
+    /// or not at all, and is synced to the disk before this returns.
     ///
     /// # Errors
-    /// The file exists (it is never overwritten), its directory is not safe, or the system refuses.
+    /// The file exists (it is never overwritten), its directory is not safe, or a system call
+    /// fails.
     pub fn create_new(&self, path: &Path) -> Result<(), KeyError> {
         file::create_new(path, &self.to_tor_file_bytes())
     }
@@ -148,7 +151,7 @@ impl MasterKey {
         self.secret.protection()
     }
 
-    /// The credentials of one period of this key's address.
+    /// Derive the credentials of the time period `public`, which must belong to this key's address.
     ///
     /// # Errors
     /// [`SignError`], with a chance of one in 2^250.
@@ -156,14 +159,15 @@ impl MasterKey {
         self.secret.with(|secret| PeriodCredentials::derive(secret, public))
     }
 
-    /// Feed the key into a digest from which other keys are derived. The digest must begin with a
-    /// label. Call it inside [`stack::wiped`].
-    pub(crate) fn add_to(&self, digest: &mut impl digest::Update) {
+    /// Feed the key into a digest from which other keys are derived. The caller must have fed a
+    /// label into the digest first, for domain separation. Call this inside [`stack::wiped`].
+    pub(crate) fn hash_into(&self, digest: &mut impl digest::Update) {
         self.secret.with(|secret| digest.update(secret.expose()));
     }
 
-    /// Sign a message from `grant` or `certificate_request`. Neither can pass for a Tor document:
-    /// the first begins with a label that no Tor document has, and the second is DER.
+    /// Sign a message for the module `grant` or `certificate_request`. Such a message cannot pass
+    /// for a Tor document: a grant begins with a label that no Tor document has, and a certificate
+    /// request is DER.
     pub(crate) fn sign(&self, message: &[u8]) -> [u8; 64] {
         let sign = |secret: &Secret| keypair(secret).as_ref().sign(message).to_bytes();
         self.secret.with(|secret| stack::wiped(|| sign(secret)))
@@ -175,7 +179,7 @@ impl MasterKey {
         self.secret.with(keypair)
     }
 
-    /// Wrap an expanded key that was checked.
+    /// Wrap an expanded key that is known to be valid.
     fn new(secret: Secret, file_protection: Option<FileProtection>) -> MasterKey {
         let public = stack::wiped(|| HsIdKey::from(&keypair(&secret)));
         MasterKey { secret: Shielded::new(secret), address: public.id().into(), file_protection }

@@ -3,19 +3,21 @@
 //! | type | holds | comes from |
 //! |---|---|---|
 //! | [`MasterKey`] | the identity key | a protected key file, in tor's format or PEM |
-//! | [`PeriodCredentials`] | what publishing needs in one time period | either of the other two |
-//! | [`Credentials`] | the same for a window of periods | the master key, or a credentials file |
+//! | [`PeriodCredentials`] | publishing keys for one time period | `MasterKey` or `Credentials` |
+//! | [`Credentials`] | publishing keys for several periods | `MasterKey`, or a credentials file |
 //!
-//! A node without the master key publishes with a file of credentials.
+//! A node without the master key publishes its descriptors with a file of credentials. A key file
+//! may be *sealed*, that is encrypted with `age`.
 //!
-//! `components` loads keys through [`unlock`], `onion::descriptor` gets a period's credentials,
-//! and `config::generate` and `cli` make and import keys. The module `cluster::keys` hands
-//! keys to another node: `transfer` seals them, and `grant` signs which node may have them.
+//! The crate `components` loads keys through [`unlock`], `onion::descriptor` gets a period's
+//! credentials, and `config::generate` and `cli` make and import keys. The module `cluster::keys`
+//! hands keys to another node: `transfer` encrypts them for that node, and `grant` signs the
+//! statement that the node may have them.
 //!
-//! The master key leaves the vault only as a key file, or sealed for another node. Memory holds a
-//! single copy of its scalar, and a blinded scalar only while a period's credentials are derived.
-//! Every signature is made with an expanded key (scalar and nonce prefix) through arti's types,
-//! never a bare scalar.
+//! The master key leaves the vault only as a key file, or encrypted for another node. Memory holds
+//! a single copy of its scalar. A blinded scalar exists only while a period's credentials are
+//! derived. Every signature is made with an expanded key (scalar and nonce prefix) through arti's
+//! types, never a bare scalar.
 
 pub mod address;
 pub mod authorized_clients;

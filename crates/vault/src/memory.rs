@@ -6,11 +6,11 @@
 //!                 '--- the only page that may be touched
 //! ```
 //!
-//! The middle page comes from memfd_secret(2), and the kernel removes it from the kernel's own
-//! address space, so even root cannot read it through `/proc/PID/mem`. If the kernel refuses, the
-//! page is locked (mlock(2)) and left out of core dumps. If that is refused too (`RLIMIT_MEMLOCK`),
-//! it is only left out of core dumps. [`Protection`] says which case applies. A child process
-//! inherits none of the three pages.
+//! The middle page comes from memfd_secret(2). The kernel removes such a page from its own address
+//! space, so even root cannot read it through `/proc/PID/mem`. If the kernel refuses, the page is
+//! locked (mlock(2)) and left out of core dumps. If that is refused too (`RLIMIT_MEMLOCK`), it is
+//! only left out of core dumps. [`Protection`] says which case applies. A child process inherits
+//! none of the three pages.
 //!
 //! The crate `memsec` has guard pages as well, but does not report whether locking has succeeded.
 
@@ -47,13 +47,13 @@ pub enum Protection {
     /// The secret may be swapped, and root can read it.
     #[default]
     Plain,
-    /// The secret is neither swapped nor dumped; root can read it.
+    /// The secret is neither swapped nor in core dumps; root can read it.
     Locked,
     /// Only this process can read the secret.
     Secret,
 }
 
-/// Returns the protection that a master key would get now.
+/// Returns the protection that a newly allocated secret, such as a master key, would get now.
 pub fn protection() -> Protection {
     SecretMemory::<64>::zeroed().protection()
 }
@@ -64,15 +64,15 @@ pub struct SecretMemory<const N: usize> {
 }
 
 impl<const N: usize> SecretMemory<N> {
-    /// All zero, to be filled through [`SecretMemory::expose_mut`].
+    /// Returns a secret of zeros, to be filled through [`SecretMemory::expose_mut`].
     pub fn zeroed() -> SecretMemory<N> {
         SecretMemory::at_most(Protection::Secret)
     }
 
-    /// Like [`SecretMemory::zeroed`], with no stronger protection than `best`.
-    pub(crate) fn at_most(best: Protection) -> SecretMemory<N> {
+    /// Like [`SecretMemory::zeroed`], with no stronger protection than `strongest`.
+    pub(crate) fn at_most(strongest: Protection) -> SecretMemory<N> {
         const { assert!(N + CANARY_BYTES <= PAGE_BYTES_MIN, "it has to fit on a page") };
-        let pages = Pages::new(best, PAGE_BYTES_MIN);
+        let pages = Pages::new(strongest, PAGE_BYTES_MIN);
         let canary = pages.canary(N);
         // SAFETY: `canary` is in the page that may be written, with `CANARY_BYTES` before the
         // secret's N; no other code has a pointer to it yet.
@@ -92,18 +92,18 @@ impl<const N: usize> SecretMemory<N> {
         self.pages.protection
     }
 
-    /// The bytes, to read.
+    /// Returns the secret bytes.
     pub fn expose(&self) -> &[u8; N] {
         // SAFETY: the last N bytes of a page that is mapped for as long as `self` lives, and that
         // was zeroed when it was mapped; every alignment is right for bytes. `&self` keeps writers
         // away.
-        unsafe { self.pages.end(N).cast::<[u8; N]>().as_ref() }
+        unsafe { self.pages.last_bytes(N).cast::<[u8; N]>().as_ref() }
     }
 
-    /// The bytes, to fill.
+    /// Returns the secret bytes for writing.
     pub fn expose_mut(&mut self) -> &mut [u8; N] {
         // SAFETY: as for `expose`; `&mut self` excludes every other reference.
-        unsafe { self.pages.end(N).cast::<[u8; N]>().as_mut() }
+        unsafe { self.pages.last_bytes(N).cast::<[u8; N]>().as_mut() }
     }
 }
 
@@ -128,7 +128,8 @@ impl<const N: usize> fmt::Debug for SecretMemory<N> {
 
 const PAGE_BYTES_MIN: usize = 4096;
 
-/// The bytes before a secret, which reveal an overrun from lower addresses.
+/// Size of the canary: known bytes right before a secret, whose change reveals a buffer overrun
+/// from lower addresses.
 const CANARY_BYTES: usize = 16;
 
 /// The canary's value, random in each process.
@@ -137,12 +138,11 @@ fn expected_canary() -> &'static [u8; CANARY_BYTES] {
     CANARY.get_or_init(rand::random)
 }
 
-/// Pages between two guard pages.
+/// A mapping of usable pages between two inaccessible guard pages.
 struct Pages {
     /// The first guard page.
     start: NonNull<c_void>,
-    /// The page size.
-    page: usize,
+    page_size: usize,
     /// The size of the usable pages together.
     bytes: usize,
     protection: Protection,
@@ -154,57 +154,58 @@ unsafe impl Send for Pages {}
 unsafe impl Sync for Pages {}
 
 impl Pages {
-    /// Map zeroed pages for `bytes`, with no stronger protection than `best`. Ends the process if
-    /// there is no memory, as `Box::new` does.
-    fn new(best: Protection, bytes: usize) -> Pages {
-        let page = sysconf(SysconfVar::PAGE_SIZE).ok().flatten();
-        let page = page.and_then(|size| usize::try_from(size).ok()).unwrap_or(PAGE_BYTES_MIN);
-        let bytes = bytes.max(1).next_multiple_of(page);
-        let secret = (best == Protection::Secret).then(|| map_secret(page, bytes));
+    /// Map zeroed pages for `bytes`, with no stronger protection than `strongest`. Ends the
+    /// process if there is no memory, as `Box::new` does.
+    fn new(strongest: Protection, bytes: usize) -> Pages {
+        let page_size = sysconf(SysconfVar::PAGE_SIZE).ok().flatten();
+        let page_size =
+            page_size.and_then(|size| usize::try_from(size).ok()).unwrap_or(PAGE_BYTES_MIN);
+        let bytes = bytes.max(1).next_multiple_of(page_size);
+        let secret = (strongest == Protection::Secret).then(|| map_secret(page_size, bytes));
         let (start, protection) = match secret {
             Some(Ok(start)) => (start, Protection::Secret),
             _ => {
-                let Ok(start) = map_plain(bytes + 2 * page) else {
+                let Ok(start) = map_plain(bytes + 2 * page_size) else {
                     std::alloc::handle_alloc_error(Layout::new::<[u8; PAGE_BYTES_MIN]>())
                 };
                 (start, Protection::Plain)
             }
         };
-        let mut pages = Pages { start, page, bytes, protection };
+        let mut pages = Pages { start, page_size, bytes, protection };
         let middle = pages.middle().cast::<c_void>();
         // SAFETY: the mapping has `bytes` between two pages, and belongs to `pages`.
         unsafe {
             if protection != Protection::Secret
-                && best != Protection::Plain
+                && strongest != Protection::Plain
                 && mlock(middle, bytes).is_ok()
             {
                 pages.protection = Protection::Locked;
             }
-            // A refusal of any of these leaves the secret as usable as it was.
-            let _ = madvise(start, bytes + 2 * page, MmapAdvise::MADV_DONTDUMP);
-            let _ = madvise(start, bytes + 2 * page, MmapAdvise::MADV_DONTFORK);
-            let _ = mprotect(start, page, ProtFlags::PROT_NONE);
-            let _ = mprotect(start.byte_add(page + bytes), page, ProtFlags::PROT_NONE);
+            // Errors are ignored: the secret is usable even if the kernel refuses these calls.
+            let _ = madvise(start, bytes + 2 * page_size, MmapAdvise::MADV_DONTDUMP);
+            let _ = madvise(start, bytes + 2 * page_size, MmapAdvise::MADV_DONTFORK);
+            let _ = mprotect(start, page_size, ProtFlags::PROT_NONE);
+            let _ = mprotect(start.byte_add(page_size + bytes), page_size, ProtFlags::PROT_NONE);
         }
         pages
     }
 
-    /// The first page between the guards.
+    /// Returns the address of the first usable page.
     fn middle(&self) -> NonNull<u8> {
         // SAFETY: the mapping has three pages at least.
-        unsafe { self.start.byte_add(self.page) }.cast()
+        unsafe { self.start.byte_add(self.page_size) }.cast()
     }
 
-    /// The last `count` bytes that may be touched.
-    fn end(&self, count: usize) -> NonNull<u8> {
+    /// Returns the address of the last `count` usable bytes, which end at the second guard page.
+    fn last_bytes(&self, count: usize) -> NonNull<u8> {
         assert!(count <= self.bytes, "the pages were made for so many bytes");
         // SAFETY: by the assertion this stays inside of the mapping.
         unsafe { self.middle().byte_add(self.bytes - count) }
     }
 
-    /// The canary of a secret of `count` bytes.
+    /// Returns the address of the canary before a secret of `count` bytes.
     fn canary(&self, count: usize) -> NonNull<[u8; CANARY_BYTES]> {
-        self.end(count + CANARY_BYTES).cast()
+        self.last_bytes(count + CANARY_BYTES).cast()
     }
 }
 
@@ -212,11 +213,11 @@ impl Drop for Pages {
     fn drop(&mut self) {
         // SAFETY: mapped by `new` with this length, and nothing borrows from it any more. It fails
         // for a wrong argument only.
-        let _ = unsafe { munmap(self.start, self.bytes + 2 * self.page) };
+        let _ = unsafe { munmap(self.start, self.bytes + 2 * self.page_size) };
     }
 }
 
-/// Create a file in memory that only processes with its descriptor can read.
+/// Create a memfd_secret(2) file, which only processes with its file descriptor can read.
 fn secret_file() -> Result<OwnedFd, Errno> {
     // SAFETY: memfd_secret(2) takes flags alone, and makes a descriptor.
     let fd = unsafe { libc::syscall(libc::SYS_memfd_secret, libc::O_CLOEXEC) };
@@ -234,8 +235,8 @@ fn map_file(fd: &OwnedFd, length: usize) -> Result<NonNull<c_void>, Errno> {
     unsafe { mmap(None, length, protection, MapFlags::MAP_SHARED, fd, 0) }
 }
 
-/// Resize a new file in memory to `length` zero bytes, and map it. The pages in `used` are
-/// allocated at once.
+/// Resize a new file in memory to `length` zero bytes, and map it. The pages in the byte range
+/// `used` are allocated immediately.
 ///
 /// Some kernels (seen: Linux 7.3) charge a page of memfd_secret(2) to `RLIMIT_MEMLOCK` at its first
 /// use and not at mmap(2), and raise SIGBUS if the limit is reached. So each page is first written
@@ -250,7 +251,7 @@ fn map_new(fd: &OwnedFd, length: usize, used: Range<usize>) -> Result<NonNull<c_
         // here only after the kernel could write it; after munmap(2) nothing is touched.
         unsafe {
             let byte = start.byte_add(offset).cast::<u8>();
-            // Not the C library's function, which may write from user space.
+            // A raw system call, because the C library's getrandom(3) may write from user space.
             let written = libc::syscall(libc::SYS_getrandom, byte.as_ptr(), 1_usize, 0_usize);
             if let Err(error) = Errno::result(written) {
                 munmap(start, length)?;
@@ -263,8 +264,8 @@ fn map_new(fd: &OwnedFd, length: usize, used: Range<usize>) -> Result<NonNull<c_
 }
 
 /// Map `bytes` of memfd_secret(2) memory, plus a page on each side.
-fn map_secret(page: usize, bytes: usize) -> Result<NonNull<c_void>, Errno> {
-    map_new(&secret_file()?, bytes + 2 * page, page..page + bytes)
+fn map_secret(page_size: usize, bytes: usize) -> Result<NonNull<c_void>, Errno> {
+    map_new(&secret_file()?, bytes + 2 * page_size, page_size..page_size + bytes)
 }
 
 fn map_plain(length: usize) -> Result<NonNull<c_void>, Errno> {

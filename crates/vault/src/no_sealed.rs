@@ -1,11 +1,11 @@
-//! Stands in place of `sealed.rs` without the feature `sealed`: nothing is sealed or opened, and a
-//! sealed file is refused with the reason.
+//! Replaces `sealed.rs`, which encrypts (*seals*) and decrypts key files with `age`, in a build
+//! without the feature `sealed`. Every function fails with [`SealedError::NotBuilt`].
 
 use zeroize::Zeroizing;
 
 use crate::error::SealedError;
 
-/// What a file would be sealed to.
+/// Stub for the passphrase or the public keys that a file is encrypted to.
 #[derive(Debug)]
 pub enum SealTo {
     /// A passphrase.
@@ -13,7 +13,7 @@ pub enum SealTo {
 }
 
 impl SealTo {
-    /// Refuse: there is nothing to seal with.
+    /// Always fails: this build cannot parse the public keys of recipients.
     ///
     /// # Errors
     /// [`SealedError::NotBuilt`].
@@ -22,12 +22,12 @@ impl SealTo {
     }
 }
 
-/// A passphrase that nothing uses.
+/// Stub for the passphrase of sealed files.
 #[derive(Clone, Debug)]
 pub struct Passphrase;
 
 impl Passphrase {
-    /// There is none.
+    /// Always fails: this build has no use for a passphrase.
     ///
     /// # Errors
     /// [`SealedError::NotBuilt`].
@@ -36,7 +36,7 @@ impl Passphrase {
     }
 }
 
-/// Opens nothing.
+/// Stub for the type that decrypts sealed files.
 #[derive(Debug)]
 pub enum Opener {
     /// With a passphrase.
@@ -44,7 +44,7 @@ pub enum Opener {
 }
 
 impl Opener {
-    /// There is none.
+    /// Always fails: this build has no use for a passphrase or a secret key of `age`.
     ///
     /// # Errors
     /// [`SealedError::NotBuilt`].
@@ -52,7 +52,7 @@ impl Opener {
         Err(SealedError::NotBuilt)
     }
 
-    /// There is none.
+    /// Always fails: this build cannot parse the secret keys of `age`.
     ///
     /// # Errors
     /// [`SealedError::NotBuilt`].
@@ -60,7 +60,7 @@ impl Opener {
         Err(SealedError::NotBuilt)
     }
 
-    /// Refuse.
+    /// Always fails: this build cannot decrypt a file.
     ///
     /// # Errors
     /// [`SealedError::NotBuilt`].
@@ -69,7 +69,7 @@ impl Opener {
     }
 }
 
-/// Refuse.
+/// Always fails: this build cannot encrypt a file.
 ///
 /// # Errors
 /// [`SealedError::NotBuilt`].

@@ -1,10 +1,12 @@
-//! Extracts the private key from a PEM file, with anything that openssl or editors write around it.
+//! Extracts the private key from a PEM file for the module `format`, and ignores anything that
+//! openssl or editors write around the key.
 //!
-//! RFC 7468 allows only the lines of one section. `openssl pkcs12` writes "Bag Attributes" before
-//! each, editors add a byte order mark, spaces and indentation, and certificates may be in the same
-//! file. [`private_key`] extracts the lines of the only private key and writes them in the RFC's
-//! form, into memory that is wiped; the `pkcs8` crate decodes them, strictly, and wipes what it
-//! made. (Crates that parse loosely decode into buffers that they do not wipe.)
+//! The strict form of RFC 7468 is a single section, from its BEGIN line to its END line. Real files
+//! have more: `openssl pkcs12` writes "Bag Attributes" before each section, editors add a byte
+//! order mark, spaces and indentation, and certificates may be in the same file. [`private_key`]
+//! extracts the lines of the only private key and writes them in the RFC's form, into memory that
+//! is wiped. The `pkcs8` crate then decodes them strictly, and wipes its own buffers. (Crates that
+//! parse loosely decode into buffers that they do not wipe.)
 
 use zeroize::Zeroizing;
 
@@ -23,12 +25,13 @@ const LABEL: &str = "PRIVATE KEY";
 /// A section: its label, and its lines without spaces around them.
 type Section<'a> = (&'a str, Vec<&'a [u8]>);
 
-/// Whether there is a section, or the beginning of one.
+/// Whether any line of the file begins like a PEM section.
 pub(crate) fn is_pem(bytes: &[u8]) -> bool {
     lines(bytes).any(|line| line.starts_with(b"-----BEGIN"))
 }
 
-/// The only private key of the file, in the form of RFC 7468.
+/// Returns the file's private key in the strict form of RFC 7468. Fails unless there is exactly
+/// one.
 pub(crate) fn private_key(bytes: &[u8]) -> Result<Zeroizing<String>, KeyFormatError> {
     let refused = |reason: String| KeyFormatError::Pem { reason };
     let sections = sections(bytes)?;
@@ -41,7 +44,7 @@ pub(crate) fn private_key(bytes: &[u8]) -> Result<Zeroizing<String>, KeyFormatEr
             return Err(refused(reason));
         }
         (None, _) => {
-            let labels: Vec<_> = sections.iter().map(|(label, _)| shown(label)).collect();
+            let labels: Vec<_> = sections.iter().map(|(label, _)| quoted(label)).collect();
             return Err(refused(format!("its label is {}", labels.join(" and "))));
         }
     };
@@ -50,10 +53,10 @@ pub(crate) fn private_key(bytes: &[u8]) -> Result<Zeroizing<String>, KeyFormatEr
         return Err(KeyFormatError::Encrypted);
     }
     if *label != LABEL {
-        return Err(refused(format!("its label is {}", shown(label))));
+        return Err(refused(format!("its label is {}", quoted(label))));
     }
-    // At most about as long as the file: the buffer does not grow, so no copy of it stays in
-    // memory.
+    // The text is at most about as long as the file. With this capacity the buffer is not
+    // reallocated, which would leave a copy of the key in memory.
     let mut text = Zeroizing::new(String::with_capacity(bytes.len() + 2 * LABEL.len() + 64));
     text.push_str("-----BEGIN PRIVATE KEY-----\n");
     // The input's lines may have any length; the RFC's have 64 characters.
@@ -61,19 +64,19 @@ pub(crate) fn private_key(bytes: &[u8]) -> Result<Zeroizing<String>, KeyFormatEr
         if index > 0 && index % 64 == 0 {
             text.push('\n');
         }
-        // Bytes that are not ASCII are no base64: decoding refuses them.
+        // A byte that is not ASCII becomes `!`, which the Base64 decoder refuses.
         text.push(if byte.is_ascii() { char::from(*byte) } else { '!' });
     }
     text.push_str("\n-----END PRIVATE KEY-----\n");
     Ok(text)
 }
 
-/// A label for a message, with its control characters escaped.
-fn shown(label: &str) -> String {
+/// Returns `label` in backticks and with its control characters escaped, for an error message.
+fn quoted(label: &str) -> String {
     format!("`{}`", label.escape_debug())
 }
 
-/// Lines without the spaces around them, the first without a byte order mark.
+/// Returns the file's lines without the spaces around them, and without a leading byte order mark.
 fn lines(bytes: &[u8]) -> impl Iterator<Item = &[u8]> {
     let bytes = bytes.strip_prefix(b"\xef\xbb\xbf").unwrap_or(bytes);
     bytes.split(|byte| [b'\n', b'\r'].contains(byte)).map(<[u8]>::trim_ascii)
@@ -88,14 +91,16 @@ fn label<'a>(line: &'a [u8], beginning: &[u8]) -> Option<&'a str> {
 /// Every section of the file; text between them is skipped.
 fn sections(bytes: &[u8]) -> Result<Vec<Section<'_>>, KeyFormatError> {
     let damaged = || KeyFormatError::Pem { reason: "the PEM lines are damaged".to_owned() };
-    let (mut done, mut open) = (Vec::new(), None::<Section<'_>>);
+    let mut complete = Vec::new();
+    // The section whose END line has not been read yet.
+    let mut open = None::<Section<'_>>;
     for line in lines(bytes) {
         match &mut open {
-            Some((label_open, _)) if line.starts_with(END) => {
-                if label(line, END) != Some(*label_open) {
+            Some((open_label, _)) if line.starts_with(END) => {
+                if label(line, END) != Some(*open_label) {
                     return Err(damaged());
                 }
-                done.extend(open.take());
+                complete.extend(open.take());
             }
             Some(_) if line.starts_with(BEGIN) => return Err(damaged()),
             Some((_, body)) if !line.is_empty() => body.push(line),
@@ -106,5 +111,5 @@ fn sections(bytes: &[u8]) -> Result<Vec<Section<'_>>, KeyFormatError> {
             None => {}
         }
     }
-    if open.is_some() || done.is_empty() { Err(damaged()) } else { Ok(done) }
+    if open.is_some() || complete.is_empty() { Err(damaged()) } else { Ok(complete) }
 }

@@ -1,16 +1,16 @@
-//! The credentials of one time period: all that publishing needs, and nothing that gives the master
-//! key away.
+//! The credentials of one time period: the keys and certificates that are needed to publish the
+//! period's descriptors. They do not reveal the master key.
 //!
 //! The master key is blinded for the period. The blinded secret signs the certificates of a new
 //! descriptor signing key, one for each hour at which a certificate may expire. A digest of the
 //! blinded secret is the *counter key*, from which revision counters are computed.
 //! [`PeriodCredentials`] holds the signing key, the certificates' signatures and the counter key.
 //!
-//! Credentials are made here, or read from a file by [`crate::credentials`]; `onion` uses them. The
-//! blinded secret never leaves [`PeriodCredentials::derive`]: with the onion address, which is
-//! public, it reveals the master key's scalar (the blinded scalar is the master scalar times a
-//! public factor; `vault::tests::offline` demonstrates this). A process with the credentials of a
-//! period can publish in that period, and in no other.
+//! Credentials are made here, or read from a file by [`crate::credentials`]; the crate `onion` uses
+//! them. The blinded secret never leaves [`PeriodCredentials::derive`], because it reveals the
+//! master key's scalar: the blinded scalar is the master scalar times a factor that can be computed
+//! from the onion address. `vault::tests::offline` demonstrates this. A process with the
+//! credentials of a period can publish in that period, and in no other.
 
 use std::fmt;
 use std::time::{Duration, SystemTime};
@@ -47,7 +47,8 @@ pub enum SignError {
     Damaged,
 }
 
-/// The public half of a period, which can be computed from the onion address alone.
+/// A service's public key material for one time period, which can be computed from the onion
+/// address alone.
 #[derive(Clone)]
 pub struct PublicPeriod {
     /// The period.
@@ -59,7 +60,7 @@ pub struct PublicPeriod {
 }
 
 impl PublicPeriod {
-    /// The public half of this period, for this address.
+    /// Compute the blinded key and the subcredential of `address` for `time_period`.
     ///
     /// # Errors
     /// [`SignError::Blinding`], with a chance of one in 2^250, or if the address is not a valid
@@ -81,7 +82,7 @@ pub struct PeriodCredentials {
     /// Signs descriptors (`KS_hs_desc_sign`).
     signing: SecretBox<ed25519::Keypair>,
     counter_key: CounterKey,
-    /// The signatures of the signing key's certificates, one for each of [`expiry_hours`].
+    /// The signatures of the signing key's certificates, one for each hour in [`expiry_hours`].
     signatures: Vec<SignatureBytes>,
 }
 
@@ -119,7 +120,8 @@ impl PeriodCredentials {
         PeriodCredentials { public, signing, counter_key, signatures }
     }
 
-    /// The parts for a file: signing key, counter key, signatures.
+    /// Returns the parts that a file of credentials stores: signing key, counter key and
+    /// signatures.
     pub(crate) fn parts(&self) -> (&[u8; 32], &[u8; 32], &[SignatureBytes]) {
         (self.signing.as_bytes(), self.counter_key.expose(), &self.signatures)
     }
@@ -130,9 +132,10 @@ impl PeriodCredentials {
     }
 
     /// The certificate of the signing key for a descriptor that is published at `now`
-    /// (rend-spec-v3, section 2.4, `descriptor-signing-key-cert`). It has the expiry that any other
-    /// publisher would choose. If `now` is outside the time in which the period is published, the
-    /// certificate with the nearest expiry is returned.
+    /// (rend-spec-v3, section 2.4, `descriptor-signing-key-cert`). It expires one certificate
+    /// lifetime after `now`, rounded up to a full hour, as any other publisher's would. If `now` is
+    /// outside the time in which the period is published, the certificate with the nearest expiry
+    /// is returned.
     ///
     /// # Errors
     /// [`SignError::Damaged`].
@@ -141,23 +144,23 @@ impl PeriodCredentials {
         let hour = expiry_hour(now).clamp(*hours.start(), *hours.end());
         let index = usize::try_from(hour - hours.start()).map_err(|_| SignError::Damaged)?;
         let signature = self.signatures.get(index).ok_or(SignError::Damaged)?;
-        let issuer = Signed { by: self.public.blinded.as_ref(), signature };
+        let issuer = PrecomputedSigner { public_key: self.public.blinded.as_ref(), signature };
         let certificate = Ed25519Cert::builder()
             .cert_type(CertType::HS_BLINDED_ID_V_SIGNING)
             .expiration(time_of(hour))
-            .signing_key(issuer.by.into())
+            .signing_key(issuer.public_key.into())
             .cert_key(CertifiedKey::Ed25519(self.signing.verifying_key().into()))
             .encode_and_sign(&issuer)
             .map_err(|error| SignError::Certificate(error.to_string()))?;
         let signed = &certificate[..certificate.len() - signature.len()];
-        match issuer.by.verify(signed, &ed25519::Signature::from(*signature)) {
+        match issuer.public_key.verify(signed, &ed25519::Signature::from(*signature)) {
             Ok(()) => Ok(certificate),
             Err(_) => Err(SignError::Damaged),
         }
     }
 
     /// The secret key with which the service reads its own descriptors under client authorization.
-    /// It is the same on every node, and opens nothing else.
+    /// It is the same on every node, and is used for nothing else.
     pub fn reader_key(&self) -> [u8; 32] {
         let digest = Sha3_256::new().chain_update("rustbalance descriptor reader 1\n");
         stack::wiped(|| digest.chain_update(self.counter_key.expose()).finalize().into())
@@ -183,24 +186,25 @@ impl fmt::Debug for PeriodCredentials {
 }
 
 /// A signer that returns a signature which was computed earlier.
-struct Signed<'a> {
-    by: &'a ed25519::PublicKey,
+struct PrecomputedSigner<'a> {
+    public_key: &'a ed25519::PublicKey,
     signature: &'a SignatureBytes,
 }
 
-impl ed25519::Ed25519PublicKey for Signed<'_> {
+impl ed25519::Ed25519PublicKey for PrecomputedSigner<'_> {
     fn public_key(&self) -> ed25519::PublicKey {
-        *self.by
+        *self.public_key
     }
 }
 
-impl ed25519::Ed25519SigningKey for Signed<'_> {
+impl ed25519::Ed25519SigningKey for PrecomputedSigner<'_> {
     fn sign(&self, _: &[u8]) -> ed25519::Signature {
         ed25519::Signature::from(*self.signature)
     }
 }
 
-/// The signature of the certificate that expires at this hour.
+/// Certify the key `signing` with the key `blinded` until `hour`, counted from 1970. Returns only
+/// the certificate's signature.
 fn certify(
     signing: &ed25519::PublicKey,
     blinded: &HsBlindIdKeypair,
@@ -212,16 +216,17 @@ fn certify(
     Ok(*signature.expect("a certificate ends with its signature"))
 }
 
-/// The hours, counted from 1970, at which certificates of this period's signing key may expire: a
-/// period is published from half a period before it begins until half a period after its end, and
-/// an hour more on both sides allows for clock skew.
+/// The hours, counted from 1970, at which certificates of this period's signing key may expire. A
+/// period's descriptors are published from half a period before it begins until half a period after
+/// it ends. One more hour on both sides allows for clock skew.
 pub(crate) fn expiry_hours(time_period: TimePeriod) -> std::ops::RangeInclusive<u64> {
     let length = u64::from(time_period.length().as_minutes()) * 60;
     let begin = u64::from(time_period.epoch_offset_in_sec())
         .saturating_add(length.saturating_mul(time_period.interval_num()));
     let margin = length / 2 + 3600;
-    let at = |seconds: u64| seconds.saturating_add(DESCRIPTOR_CERT_LIFETIME_SECONDS).div_ceil(3600);
-    at(begin.saturating_sub(margin))..=at(begin.saturating_add(length + margin))
+    let expiry_at =
+        |seconds: u64| seconds.saturating_add(DESCRIPTOR_CERT_LIFETIME_SECONDS).div_ceil(3600);
+    expiry_at(begin.saturating_sub(margin))..=expiry_at(begin.saturating_add(length + margin))
 }
 
 /// Returns the expiry hour of the certificate in a descriptor that is published at `now`.
@@ -231,7 +236,7 @@ fn expiry_hour(now: SystemTime) -> u64 {
     seconds.saturating_add(DESCRIPTOR_CERT_LIFETIME_SECONDS).div_ceil(3600)
 }
 
-/// The time at the beginning of an hour.
+/// Returns the time at which `hour`, counted from 1970, begins.
 fn time_of(hour: u64) -> SystemTime {
     SystemTime::UNIX_EPOCH + Duration::from_secs(hour * 3600)
 }

@@ -1,19 +1,21 @@
-//! Encrypts the stored record of an introduction point, for `onion::intro_point::store`.
+//! Encrypts and decrypts the record that `onion::intro_point::store` keeps on disk for an
+//! introduction point. An encrypted record has this layout:
 //!
 //! | bytes | field |
 //! |---|---|
-//! | 8 | the number of the time period whose credentials give the key; 0 for the master key |
+//! | 8 | the number of the time period whose secret is used; 0 if the master key is used |
 //! | 16 | a random salt |
 //! | 200 | the record, under AES-256-CTR |
 //! | 32 | Tor's MAC of the encrypted record |
 //!
-//! The cipher key and the MAC key are derived with SHAKE256 from the secret, the first 24 bytes and
-//! the caller's context, like the keys of a descriptor's layers (rend-spec-v3, section 2.5.3).
-//! Nothing can be derived while the service's keys are locked.
+//! The cipher key and the MAC key are derived with SHAKE256 from a secret of the service, the first
+//! two fields, and context bytes that the caller supplies, like the keys of a descriptor's layers
+//! (rend-spec-v3, section 2.5.3). Nothing can be derived while the service's keys are locked.
 //!
-//! The secret is the master key or, with credentials, the counter key of their last period. That
-//! period is used because renewed credentials contain it too, and because it is the last one that
-//! `[vault] stored_periods` writes to disk unencrypted.
+//! The secret is the master key. A node without it has *credentials*, which are keys for a range of
+//! time periods. There the secret is the key from which the last period's revision counters are
+//! computed. That period is used because renewed credentials contain it too, and because the
+//! setting `[vault] stored_periods` writes it to disk unencrypted later than any other period.
 
 use cipher::{KeyIvInit as _, StreamCipher as _};
 use digest::{ExtendableOutput as _, Update as _, XofReader as _};
@@ -31,10 +33,11 @@ pub const PLAIN_BYTES: usize = 200;
 /// Bytes of an encrypted record.
 pub const ENCRYPTED_BYTES: usize = PREFIX_BYTES + PLAIN_BYTES + 32;
 
-/// The period and the salt.
+/// Bytes of the first two fields: the period's number and the salt.
 const PREFIX_BYTES: usize = 24;
 
-/// Includes the record's version: a record of another version does not decrypt.
+/// The first input of the key derivation. It includes the record's version, so a record of another
+/// version does not decrypt.
 const LABEL: &[u8] = b"rustbalance introduction point 1\n";
 
 /// Encrypt a record that decrypts only in the same `context`. `None` if the keys are locked.
@@ -81,7 +84,7 @@ pub fn decrypt(
 fn derive(keys: &ServiceKeys, prefix: &[u8], context: &[u8]) -> Option<(Aes256Ctr, [u8; 32])> {
     let mut shake = Shake256::default().chain(LABEL);
     match keys {
-        ServiceKeys::Master(master) => master.add_to(&mut shake),
+        ServiceKeys::Master(master) => master.hash_into(&mut shake),
         ServiceKeys::Credentials(credentials) => {
             let number = u64::from_be_bytes(*prefix.first_chunk()?);
             let mut periods = credentials.window().periods();
@@ -93,7 +96,8 @@ fn derive(keys: &ServiceKeys, prefix: &[u8], context: &[u8]) -> Option<(Aes256Ct
         ServiceKeys::Locked(_) => return None,
     }
     let mut stream = shake.chain(prefix).chain(context).finalize_xof();
-    let mut both = [[0; 32]; 2];
-    stream.read(both.as_flattened_mut());
-    Some((Aes256Ctr::new((&both[0]).into(), &[0; 16].into()), both[1]))
+    // The cipher's key, then the MAC's key.
+    let mut derived = [[0; 32]; 2];
+    stream.read(derived.as_flattened_mut());
+    Some((Aes256Ctr::new((&derived[0]).into(), &[0; 16].into()), derived[1]))
 }

@@ -1,12 +1,13 @@
-//! Sealed files: a master key or credentials, encrypted in the format of `age`
-//! (<https://age-encryption.org/v1>), to a passphrase or to X25519 recipients. `age` itself opens
-//! our files, and we open its files, binary and armored.
+//! Sealed files: key files (a master key, or credentials that are derived from it) that are
+//! encrypted in the format of `age` (<https://age-encryption.org/v1>), to a passphrase or to X25519
+//! recipients. `age` itself opens our files, and we open its files, binary and armored.
 //!
-//! [`seal`] encrypts a file. An [`Opener`] decrypts it, with the passphrase or the identities that
-//! the configuration names.
+//! [`seal`] encrypts a file. An [`Opener`] decrypts it, with the passphrase or the identities (the
+//! recipients' secret keys) that the configuration names.
 //!
-//! Called by [`crate::unlock`] for every file of keys, and by `cli::key`. The whole file is sealed,
-//! byte for byte. Without the feature `sealed` such a file is recognized and refused.
+//! Called by [`crate::unlock`] for every file of keys, and by `cli::key`. A sealed file decrypts to
+//! exactly the bytes of the plain key file. A build without the feature `sealed` recognizes sealed
+//! files and refuses them.
 
 mod visible;
 
@@ -39,15 +40,15 @@ impl SealTo {
     /// [`SealedError::Recipient`].
     pub fn recipients(keys: &[String]) -> Result<SealTo, SealedError> {
         // The error omits the text, which may be a secret key or a passphrase.
-        let wrong = |_| SealedError::Recipient(REDACTED.to_owned());
-        let parse = |key: &String| key.parse().map_err(wrong);
+        let invalid = |_| SealedError::Recipient(REDACTED.to_owned());
+        let parse = |key: &String| key.parse().map_err(invalid);
         Ok(SealTo::Recipients(keys.iter().map(parse).collect::<Result<_, _>>()?))
     }
 }
 
-/// The passphrase of sealed files, for `[vault] unlock` without a prompt; see [`Self::from_bytes`].
-/// Sealing uses only the visible text: control characters, zero-width characters and space at
-/// either end are removed. `Debug` prints `[redacted]`.
+/// The passphrase of sealed key files. A program makes one with [`Self::from_bytes`] to unlock keys
+/// without a prompt. Sealing uses only the visible text: control characters, zero-width characters
+/// and space at either end are removed. `Debug` prints `[redacted]`.
 #[derive(Clone)]
 pub struct Passphrase(SecretString);
 
@@ -64,17 +65,19 @@ impl Passphrase {
         }
     }
 
-    /// The text that a new file is sealed to.
+    /// Returns the visible text of the passphrase, with which new files are sealed.
     fn for_sealing(&self) -> Result<SecretString, SealedError> {
-        let several = "the passphrase has several lines, which cannot be typed; give one line";
+        let multiline_error =
+            "the passphrase has several lines, which cannot be typed; give one line";
         match visible(self.0.expose_secret()) {
             Some(text) if text.is_empty() => Err(SealedError::NoPassphrase),
             Some(text) => Ok(SecretString::from(text.as_str())),
-            None => Err(SealedError::Seal(several.to_owned())),
+            None => Err(SealedError::Seal(multiline_error.to_owned())),
         }
     }
 
-    /// Returns the distinct variants of the passphrase to try. `age` and older versions of
+    /// Returns the variants of the passphrase to try, without duplicates: the visible text, the
+    /// text as given, and the visible text with a CR appended. `age` and older versions of
     /// RustBalance seal to the text as given, invisible characters included. If that text came from
     /// a file with CR LF, it ends in a CR that cannot be typed at a terminal.
     fn for_opening(&self) -> Vec<SecretString> {
@@ -104,13 +107,14 @@ pub enum Opener {
 }
 
 impl Opener {
-    /// Parse the identities in a file of `age-keygen`, or else a passphrase.
+    /// Parse `bytes` as a file of `age-keygen` if they contain an identity, and otherwise as a
+    /// passphrase.
     ///
     /// # Errors
     /// [`SealedError::NoPassphrase`], [`SealedError::NoIdentity`].
     pub fn from_bytes(bytes: &[u8]) -> Result<Opener, SealedError> {
-        let begins = |line: &[u8]| line.starts_with(b"AGE-SECRET-KEY-");
-        match bytes.split(|byte| *byte == b'\n').any(begins) {
+        let is_identity = |line: &[u8]| line.starts_with(b"AGE-SECRET-KEY-");
+        match bytes.split(|byte| *byte == b'\n').any(is_identity) {
             true => Opener::identities(bytes),
             false => Passphrase::from_bytes(bytes).map(Opener::Passphrase),
         }
@@ -143,7 +147,8 @@ impl Opener {
         };
         for text in passphrase.for_opening() {
             let mut identity = scrypt::Identity::new(text);
-            // Checked before any allocation: scrypt takes 1 GiB at most.
+            // The file's work factor is checked against this limit before any allocation, so scrypt
+            // takes at most 1 GiB.
             identity.set_max_work_factor(SCRYPT_LOG_MAX);
             match decrypt(sealed, true, std::iter::once(&identity as &dyn age::Identity)) {
                 Err(SealedError::Wrong) => {}
@@ -160,13 +165,13 @@ fn decrypt<'a>(
     is_passphrase: bool,
     identities: impl Iterator<Item = &'a dyn age::Identity>,
 ) -> Result<Zeroizing<Vec<u8>>, SealedError> {
-    let file = Decryptor::new_buffered(ArmoredReader::new(sealed)).map_err(refusal)?;
+    let file = Decryptor::new_buffered(ArmoredReader::new(sealed)).map_err(to_sealed_error)?;
     match (file.is_scrypt(), is_passphrase) {
         (true, false) => return Err(SealedError::WantsPassphrase),
         (false, true) => return Err(SealedError::WantsIdentity),
         _ => {}
     }
-    let reader = file.decrypt(identities).map_err(refusal)?;
+    let reader = file.decrypt(identities).map_err(to_sealed_error)?;
     // The contents are shorter than the sealed file, so this reads to their end.
     secret::read(reader, sealed.len()).map_err(|_| SealedError::Damaged)
 }
@@ -186,16 +191,16 @@ pub fn seal(contents: &[u8], to: &SealTo) -> Result<Vec<u8>, SealedError> {
     seal_at_cost(contents, to, SCRYPT_LOG_NEW)
 }
 
-/// [`seal`], with 2^`log` as scrypt's work for a passphrase.
-pub fn seal_at_cost(contents: &[u8], to: &SealTo, log: u8) -> Result<Vec<u8>, SealedError> {
+/// Like [`seal`], but a passphrase gets the scrypt work factor 2^`log_n`.
+pub fn seal_at_cost(contents: &[u8], to: &SealTo, log_n: u8) -> Result<Vec<u8>, SealedError> {
     let failed = |error: &dyn fmt::Display| SealedError::Seal(error.to_string());
-    let of_passphrase;
+    let scrypt_recipient;
     let recipients: Vec<&dyn age::Recipient> = match to {
         SealTo::Passphrase(passphrase) => {
             let mut recipient = scrypt::Recipient::new(passphrase.for_sealing()?);
-            recipient.set_work_factor(log);
-            of_passphrase = recipient;
-            vec![&of_passphrase]
+            recipient.set_work_factor(log_n);
+            scrypt_recipient = recipient;
+            vec![&scrypt_recipient]
         }
         SealTo::Recipients(recipients) => {
             recipients.iter().map(|recipient| recipient as &dyn age::Recipient).collect()
@@ -210,7 +215,7 @@ pub fn seal_at_cost(contents: &[u8], to: &SealTo, log: u8) -> Result<Vec<u8>, Se
     Ok(sealed)
 }
 
-fn refusal(error: DecryptError) -> SealedError {
+fn to_sealed_error(error: DecryptError) -> SealedError {
     match error {
         DecryptError::ExcessiveWork { required, .. } => SealedError::Work(required),
         // With a wrong passphrase, decrypting the file key fails.

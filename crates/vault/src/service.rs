@@ -1,5 +1,8 @@
-//! What a process has of a service's keys: the master key, or credentials for a window of periods.
-//! The publisher gets the credentials of a period from either, and cannot tell them apart.
+//! The keys that a process holds for one service: the master key, or *credentials*, which are
+//! derived from it and suffice to publish during a range (*window*) of time periods. The publisher
+//! of descriptors asks [`ServiceKeys`] for one period's credentials, and need not know the source.
+//!
+//! Keys are *locked* if their file is *sealed* (encrypted) and they are not decrypted in memory.
 
 use std::sync::Arc;
 use std::time::SystemTime;
@@ -19,30 +22,32 @@ use crate::period::{PeriodCredentials, PublicPeriod, SignError};
 /// The keys of one service. `Debug` prints `[redacted]`.
 #[derive(Debug)]
 pub enum ServiceKeys {
-    /// The master key: credentials for every period.
+    /// The master key, from which the credentials of any period can be derived.
     Master(MasterKey),
     /// Credentials that were derived elsewhere.
     Credentials(Credentials),
-    /// Either of these, which is sealed and not open.
+    /// A master key or credentials in a sealed file that is not decrypted.
     Locked(Locked),
 }
 
-/// What is known of keys that are locked.
+/// The information that remains available while a service's keys are locked.
 #[derive(Clone, Debug)]
 pub struct Locked {
     /// The service's address.
     pub address: OnionAddress,
-    /// What is sealed.
+    /// Whether the sealed file holds the master key or credentials.
     pub kind: KeysKind,
-    /// Since when.
+    /// When the keys were locked.
     pub since: SystemTime,
-    /// Whether the credentials of periods that are published now are dropped as well.
+    /// Whether the publisher must also drop the credentials of the periods that it is publishing
+    /// now (`vault lock --all`).
     pub all: bool,
-    /// Credentials that were kept outside of what is sealed, to publish with meanwhile.
+    /// Credentials that were stored outside the sealed file (`[vault] stored_periods`). The service
+    /// publishes with them while the keys are locked.
     pub stored: Option<Arc<Credentials>>,
 }
 
-/// What a process has of a service's keys.
+/// Whether a service's keys are the master key or credentials.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum KeysKind {
@@ -53,14 +58,14 @@ pub enum KeysKind {
     Credentials,
 }
 
-/// How near the end of the credentials is.
+/// How close a service's credentials are to their expiry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Ending {
-    /// The operator wanted to be told from now on.
+    /// They expire within the warning time that the operator has configured.
     Soon,
     /// Fewer than [`CREDENTIALS_PERIODS_NEEDED`] periods are left.
     Near,
-    /// It is over: nothing new is published.
+    /// They have expired: no new descriptor is published.
     Over,
 }
 
@@ -80,7 +85,7 @@ impl ServiceKeys {
         }
     }
 
-    /// What there is, or would be if it were not locked.
+    /// Returns the kind of the keys; for locked keys, the kind that the sealed file holds.
     pub fn kind(&self) -> KeysKind {
         match self {
             ServiceKeys::Master(_) => KeysKind::Master,
@@ -89,7 +94,7 @@ impl ServiceKeys {
         }
     }
 
-    /// The contents of a file of them; `None` where they are locked.
+    /// Returns the keys as the contents of a plain key file; `None` if they are locked.
     pub(crate) fn contents(&self) -> Option<Zeroizing<Vec<u8>>> {
         match self {
             ServiceKeys::Master(master) => Some(master.to_tor_file_bytes()),
@@ -100,12 +105,14 @@ impl ServiceKeys {
         }
     }
 
-    /// Whether a publisher goes on with the credentials that it has of the periods that are live.
+    /// Whether the keys are locked, but the publisher may keep the credentials that it already has
+    /// for the live periods, which are those that it is publishing now.
     pub fn leaves_live(&self) -> bool {
         matches!(self, ServiceKeys::Locked(Locked { all: false, .. }))
     }
 
-    /// What protects the file that they were read from; `None` for a key that was made here.
+    /// Returns how the keys' file is protected on disk; `None` if they are locked or were not read
+    /// from a file.
     pub fn guard(&self) -> Option<FileProtection> {
         match self {
             ServiceKeys::Master(master) => master.guard(),
@@ -114,7 +121,7 @@ impl ServiceKeys {
         }
     }
 
-    /// What keeps others from the keys in memory.
+    /// Returns how the keys are protected in memory.
     pub fn protection(&self) -> Protection {
         match self {
             ServiceKeys::Master(master) => master.protection(),
@@ -123,22 +130,24 @@ impl ServiceKeys {
         }
     }
 
-    /// Whether a publisher would get nothing new from `other`.
+    /// Whether `other` is equivalent to these keys, so that a publisher need not switch to it.
     pub fn is_same(&self, other: &ServiceKeys) -> bool {
         match (self, other) {
-            (ServiceKeys::Master(one), ServiceKeys::Master(other)) => {
-                one.onion_address() == other.onion_address()
+            (ServiceKeys::Master(this), ServiceKeys::Master(other)) => {
+                this.onion_address() == other.onion_address()
             }
-            (ServiceKeys::Credentials(one), ServiceKeys::Credentials(other)) => one.is_same(other),
-            (ServiceKeys::Locked(one), ServiceKeys::Locked(other)) => {
+            (ServiceKeys::Credentials(this), ServiceKeys::Credentials(other)) => {
+                this.is_same(other)
+            }
+            (ServiceKeys::Locked(this), ServiceKeys::Locked(other)) => {
                 let stored = |locked: &Locked| locked.stored.as_ref().map(Arc::as_ptr);
-                (one.since, one.all) == (other.since, other.all) && stored(one) == stored(other)
+                (this.since, this.all) == (other.since, other.all) && stored(this) == stored(other)
             }
             _ => false,
         }
     }
 
-    /// The public half of a period.
+    /// Returns the service's blinded public key and subcredential for a time period.
     ///
     /// # Errors
     /// [`SignError::Blinding`], with a chance of one in 2^250.
@@ -146,7 +155,7 @@ impl ServiceKeys {
         PublicPeriod::of(self.onion_address(), time_period)
     }
 
-    /// The credentials of a period.
+    /// Returns the credentials of the time period `public`.
     ///
     /// # Errors
     /// [`NoCredentials`].
@@ -162,7 +171,8 @@ impl ServiceKeys {
         }
     }
 
-    /// Credentials of these periods, as far as there are any, to be kept apart from the keys.
+    /// Returns separate credentials for those periods of `window` that these keys cover; `None` if
+    /// they cover none, or are locked.
     ///
     /// # Errors
     /// [`NoCredentials`].
@@ -174,8 +184,9 @@ impl ServiceKeys {
         }
     }
 
-    /// When the credentials end: of locked keys, those that were kept apart. The master key has no
-    /// end.
+    /// Returns when the credentials expire; for locked keys, when [`Locked::stored`] expires.
+    /// `None` for the master key, which never expires, and for locked keys without stored
+    /// credentials.
     pub fn until(&self) -> Option<SystemTime> {
         match self {
             ServiceKeys::Credentials(credentials) => Some(credentials.window().until()),
@@ -186,26 +197,27 @@ impl ServiceKeys {
         }
     }
 
-    /// How near their end is at `now`, and a sentence on it for the operator.
+    /// Returns how close the credentials are to their expiry at `now`, with a message for the
+    /// operator. `None` if no warning is due, and for a master key or locked keys.
     pub fn ending(&self, now: SystemTime) -> Option<(Ending, String)> {
         let ServiceKeys::Credentials(credentials) = self else { return None };
         let window = credentials.window();
         let until = window.until();
-        let left = until.duration_since(now).unwrap_or_default();
-        if left.is_zero() {
+        let time_left = until.duration_since(now).unwrap_or_default();
+        if time_left.is_zero() {
             return Some((Ending::Over, NoCredentials::Ended { until }.to_string()));
         }
-        let near = window.period_length() * CREDENTIALS_PERIODS_NEEDED;
-        let ending = match left {
-            left if left < near => Ending::Near,
-            left if left < credentials.warn_before() => Ending::Soon,
+        let time_needed = window.period_length() * CREDENTIALS_PERIODS_NEEDED;
+        let ending = match time_left {
+            time_left if time_left < time_needed => Ending::Near,
+            time_left if time_left < credentials.warn_before() => Ending::Soon,
             _ => return None,
         };
         Some((ending, NoCredentials::Ending { until }.to_string()))
     }
 }
 
-/// Whole days until `until`.
+/// Returns the number of whole days from `now` to `until`.
 pub fn days_left(until: SystemTime, now: SystemTime) -> u64 {
     until.duration_since(now).unwrap_or_default().as_secs() / (24 * 3600)
 }

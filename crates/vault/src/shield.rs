@@ -1,8 +1,9 @@
-//! A key at rest in memory that root can read: encrypted under a large random key of the process,
-//! as OpenSSH shields its keys.
+//! Keeps the master key encrypted in memory while it is not in use, as OpenSSH shields its keys.
+//! The encryption key is derived from the *prekey*, 16 KiB of random bytes for the whole process.
+//! Memory from memfd_secret(2) needs no shield, because even root cannot read it.
 //!
-//! A side channel or a cold boot reads memory with errors, and one wrong bit of the large key
-//! leaves the key closed. Against a reader of all memory this does nothing.
+//! A side-channel or cold-boot attack reads memory with errors, and one wrong bit of the prekey
+//! makes decryption impossible. The shield does not stop an attacker who reads all memory exactly.
 
 use std::sync::OnceLock;
 
@@ -15,16 +16,17 @@ use crate::stack;
 
 const PREKEY_BYTES: usize = 16 << 10;
 
-/// `N` secret bytes at rest.
+/// `N` secret bytes that are shielded while they are not in use.
 pub(crate) struct Shielded<const N: usize> {
     /// The bytes, encrypted if there is a nonce.
     memory: SecretMemory<N>,
-    /// Makes the key stream one of its own; `None` in memory that no other process can read.
+    /// Gives this secret its own key stream. `None` if the secret is not encrypted, because no
+    /// other process can read `memory`.
     nonce: Option<[u8; 16]>,
 }
 
 impl<const N: usize> Shielded<N> {
-    /// Encrypt a secret in its place, where that is needed.
+    /// Encrypt the secret in place, unless no other process can read `memory`.
     pub(crate) fn new(mut memory: SecretMemory<N>) -> Shielded<N> {
         let nonce = (memory.protection() != Protection::Secret).then(rand::random);
         if let Some(nonce) = &nonce {
@@ -38,16 +40,16 @@ impl<const N: usize> Shielded<N> {
         self.memory.protection()
     }
 
-    /// Use the secret. It is open for as long as `work` runs.
+    /// Call `work` with the plain secret. A decrypted copy exists only while `work` runs.
     pub(crate) fn with<T>(&self, work: impl FnOnce(&SecretMemory<N>) -> T) -> T {
         let Some(nonce) = &self.nonce else { return work(&self.memory) };
-        let mut open = key_stream(nonce);
-        xor(open.expose_mut(), self.memory.expose());
-        work(&open)
+        let mut plain = key_stream(nonce);
+        xor(plain.expose_mut(), self.memory.expose());
+        work(&plain)
     }
 }
 
-/// SHAKE256 of the large key and a nonce.
+/// Returns `N` bytes of SHAKE256 over the prekey and `nonce`.
 fn key_stream<const N: usize>(nonce: &[u8; 16]) -> SecretMemory<N> {
     static PREKEY: OnceLock<SecretSlice> = OnceLock::new();
     let prekey = PREKEY.get_or_init(|| {
@@ -63,7 +65,7 @@ fn key_stream<const N: usize>(nonce: &[u8; 16]) -> SecretMemory<N> {
     stream
 }
 
-/// Add `other` to `bytes`. No register or stack slot keeps the sum.
+/// XOR `other` into `bytes`, without leaving the result in a register or on the stack.
 fn xor(bytes: &mut [u8], other: &[u8]) {
     stack::wiped(|| {
         bytes.iter_mut().zip(other).for_each(|(a, b)| *a ^= std::hint::black_box(*b));

@@ -11,8 +11,9 @@ use zeroize::Zeroize as _;
 
 use crate::limits::SECRET_STACK_BYTES;
 
-/// A gap between the calling frame and the working frames: [`overwrite`] has a few words of its own
-/// above its array, which it does not overwrite.
+/// Unused stack between the frame of [`wiped`] and the frames of the code that it runs.
+/// [`overwrite`] cannot wipe the few words of its own frame above its array, so no secret may lie
+/// there.
 const GAP_BYTES: usize = 256;
 
 /// Call `work`, then overwrite the stack below this frame. If `work` panics, nothing is
@@ -32,7 +33,7 @@ fn call_below_gap<R>(work: impl FnOnce() -> R) -> R {
     result
 }
 
-/// A frame for `work`, below the gap however much the compiler inlines.
+/// Call `work` in a separate stack frame, which lies below the gap even if `work` is inlined.
 #[inline(never)]
 fn call_in_own_frame<R>(work: impl FnOnce() -> R) -> R {
     work()

@@ -1,13 +1,11 @@
-//! Secrets on their way from one node to another: sealed to the receiver's key, and bound to what
-//! they are for.
+//! Encrypts secrets that one node of a cluster sends to another. Used by `cluster::keys`.
 //!
-//! ```text
-//!   contents --seal to a ReceiverKey--> encapsulated key | ciphertext --open--> contents
-//!               ^ TransferPurpose: cluster, sender, receiver, ...        ^ the same
-//! ```
+//! The receiver generates a [`ReceiverKey`], and the sender encrypts to its public half with
+//! [`seal`]. The message consists of the encapsulated key and the ciphertext. It decrypts only if
+//! both sides give the same [`TransferPurpose`].
 //!
-//! HPKE (RFC 9180) in base mode, with X25519, HKDF-SHA256 and ChaCha20Poly1305. Base mode does not
-//! authenticate the sender: the connection has to. Used by `cluster::keys`.
+//! The scheme is HPKE (RFC 9180) in base mode, with X25519, HKDF-SHA256 and ChaCha20Poly1305. Base
+//! mode does not authenticate the sender, so the connection between the nodes has to.
 
 use std::fmt;
 
@@ -23,37 +21,38 @@ use zeroize::Zeroizing;
 /// Bytes of a public key, and of the encapsulated key that a sealed message begins with.
 const KEY_BYTES: usize = 32;
 
-/// What the binding begins with, so that no other protocol's message is taken for one of ours.
+/// The first part of HPKE's `info`, so that no other protocol's message is taken for one of ours.
 const DOMAIN: &[u8] = b"rustbalance transfer 1";
 
 /// Why a message cannot be sealed or opened.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum TransferError {
-    /// The receiver's public key is none.
+    /// The receiver's public key is invalid.
     #[error("this is no public key")]
     Key,
-    /// Changed on the way, for another receiver, or for another purpose.
+    /// The message was modified, or was sealed for another receiver or another purpose.
     #[error("the message is not for this key and this purpose, or it was changed")]
     Refused,
 }
 
-/// What a message is for. It opens for the same purpose alone.
+/// The context that a message is bound to. Opening needs the same values as sealing.
 #[derive(Clone, Copy, Debug)]
 pub struct TransferPurpose<'a> {
-    /// The cluster.
+    /// Identifies the cluster.
     pub cluster: &'a [u8],
     /// The node that seals.
     pub sender: &'a [u8],
     /// The node that opens.
     pub receiver: &'a [u8],
-    /// What is in it.
+    /// A name for the message's contents, such as the service whose keys it carries.
     pub contents: &'a str,
-    /// Never used before: the receiver chooses it, so that an old message is refused.
+    /// A new value that the receiver has chosen, so that a replayed message is refused.
     pub nonce: &'a [u8; 32],
 }
 
 impl TransferPurpose<'_> {
-    /// All of it, each part with its length, so that no two purposes have the same bytes.
+    /// Returns the purpose as HPKE's `info`. Each field is preceded by its length, so that no two
+    /// purposes have the same encoding.
     fn info(&self) -> Vec<u8> {
         let parts = [DOMAIN, self.cluster, self.sender, self.receiver, self.contents.as_bytes()];
         let mut info = Vec::new();
@@ -65,7 +64,7 @@ impl TransferPurpose<'_> {
     }
 }
 
-/// A receiver's key for one message or for many. `Debug` prints `[redacted]`.
+/// A receiver's key pair, which may be used for several messages. `Debug` prints `[redacted]`.
 pub struct ReceiverKey {
     secret: <X25519HkdfSha256 as Kem>::PrivateKey,
     public: [u8; KEY_BYTES],
@@ -74,11 +73,11 @@ pub struct ReceiverKey {
 impl ReceiverKey {
     /// A new key from the kernel's random numbers.
     pub fn generate() -> ReceiverKey {
-        let (secret, public) = X25519HkdfSha256::gen_keypair(&mut Kernel);
+        let (secret, public) = X25519HkdfSha256::gen_keypair(&mut KernelRng);
         ReceiverKey { secret, public: public.to_bytes().into() }
     }
 
-    /// What the sender seals to.
+    /// Returns the public key, which the sender passes to [`seal`].
     pub fn public(&self) -> &[u8; KEY_BYTES] {
         &self.public
     }
@@ -134,8 +133,8 @@ pub fn seal(
     purpose: &TransferPurpose<'_>,
     contents: &[u8],
 ) -> Result<Vec<u8>, TransferError> {
-    let no_key = |_| TransferError::Key;
-    let to = <X25519HkdfSha256 as Kem>::PublicKey::from_bytes(to).map_err(no_key)?;
+    let invalid_key = |_| TransferError::Key;
+    let to = <X25519HkdfSha256 as Kem>::PublicKey::from_bytes(to).map_err(invalid_key)?;
     let (encapsulated, ciphertext) =
         hpke::single_shot_seal::<ChaCha20Poly1305, HkdfSha256, X25519HkdfSha256, _>(
             &OpModeS::Base,
@@ -143,16 +142,16 @@ pub fn seal(
             &purpose.info(),
             contents,
             &[],
-            &mut Kernel,
+            &mut KernelRng,
         )
-        .map_err(no_key)?;
+        .map_err(invalid_key)?;
     Ok([&encapsulated.to_bytes()[..], &ciphertext].concat())
 }
 
 /// The kernel's random numbers, in the form that `hpke` takes.
-struct Kernel;
+struct KernelRng;
 
-impl RngCore for Kernel {
+impl RngCore for KernelRng {
     fn next_u32(&mut self) -> u32 {
         impls::next_u32_via_fill(self)
     }
@@ -172,7 +171,7 @@ impl RngCore for Kernel {
     }
 }
 
-impl CryptoRng for Kernel {}
+impl CryptoRng for KernelRng {}
 
 #[cfg(test)]
 mod tests {

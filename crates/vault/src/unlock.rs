@@ -1,4 +1,9 @@
-//! Reads files of keys and credentials, opens those that are sealed, and locks them again.
+//! Loads the files that hold a service's master key or its credentials (keys for some time
+//! periods).
+//!
+//! A *sealed* file is encrypted with `age`. To *open* it is to decrypt it into memory, with a
+//! passphrase or an *identity* (a secret key of `age`). The operator can *lock* the keys: no sealed
+//! file is then opened until they are unlocked.
 //!
 //! A plain file is simply parsed. For a sealed file, the first of these cases applies:
 //!
@@ -8,9 +13,9 @@
 //! 4. It is decrypted, with a passphrase or identity that was given, typed or read from a file.
 //!
 //! A process has one [`Unlocker`]. It runs on the calling thread, which must not be one that serves
-//! clients. A typed or supplied passphrase is kept for the other services until the start is done,
-//! and then wiped. In an upgrade the new process gets the decrypted contents through a file
-//! descriptor ([`Unlocker::hand_over`]), so that no passphrase is asked for again.
+//! clients. A typed or supplied passphrase is kept for the other services' files until the process
+//! has started, and then wiped. In an upgrade the new process gets the decrypted contents through a
+//! file descriptor ([`Unlocker::hand_over`]), so that no passphrase is asked for again.
 
 #[cfg(feature = "cluster")]
 pub mod cluster_keys;
@@ -32,7 +37,7 @@ use crate::config::Unlock;
 use crate::credentials::Credentials;
 use crate::error::{KeyError, SealedError};
 use crate::file_protection::FileProtection;
-use crate::format::{IN_MEMORY, is_sealed, sealed_version};
+use crate::format::{PLACEHOLDER_HEADER, is_sealed, sealed_version};
 use crate::key::MasterKey;
 use crate::limits::{
     CREDENTIALS_FILE_BYTES_MAX, KEY_FILE_BYTES_MAX, PASSPHRASE_TRIES_MAX, SHARED_SECONDS_MAX,
@@ -45,12 +50,12 @@ use crate::{file, memory};
 /// Asks the operator for the passphrase of this file, or says why the operator cannot be asked.
 pub type Prompt = fn(&Path) -> Result<Passphrase, SealedError>;
 
-/// A file of keys.
+/// The path of a file of keys, and the kind of keys in it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum KeySource {
     /// A master key.
     Master(PathBuf),
-    /// Credentials, and how long before their end the operator wants a warning.
+    /// Credentials, and how long before their expiry the operator wants a warning.
     Credentials(PathBuf, Duration),
 }
 
@@ -77,7 +82,8 @@ pub struct Unlocker {
     opened: Mutex<Vec<(SealedDigest, Weak<ServiceKeys>)>>,
     /// Decrypted contents from the old process of an upgrade, by the digest of the sealed file.
     inherited: Mutex<Vec<(SealedDigest, SecretSlice)>>,
-    /// Keeps the files of [`Unlocker::hand_over`] out of swap, each until its deadline.
+    /// Mappings that keep the in-memory files of [`Unlocker::hand_over`] out of swap, each with the
+    /// time at which it may be dropped.
     handed_over: Mutex<Vec<(Instant, LockedMapping)>>,
     /// Whether the operator has locked the sealed keys.
     is_locked: AtomicBool,
@@ -169,6 +175,7 @@ impl Unlocker {
     pub fn with_inherited(self, fd: OwnedFd) -> std::io::Result<Unlocker> {
         let bytes = memory::read_shared(&fd)?;
         let mut rest = &bytes[..];
+        // Each entry has the sealed file's digest, the length of the contents, and the contents.
         while !rest.is_empty() {
             let entry = rest.split_first_chunk::<32>().and_then(|(digest, after)| {
                 let (length, after) = after.split_first_chunk::<4>()?;
@@ -183,7 +190,7 @@ impl Unlocker {
         Ok(self)
     }
 
-    /// Apply a changed `unlock` setting.
+    /// Replace the configured way to open sealed files, after `[vault] unlock` has changed.
     pub fn follow(&self, unlock: &Unlock) {
         *lock(&self.unlock) = Some(unlock.clone());
     }
@@ -196,7 +203,8 @@ impl Unlocker {
         lock(&self.inherited).clear();
     }
 
-    /// Open nothing from now on, until [`Unlocker::unlock`]. The caller drops the keys.
+    /// Open no sealed file until [`Unlocker::unlock`] succeeds. The caller must drop the keys that
+    /// are already open.
     pub fn lock(&self) {
         self.forget();
         lock(&self.handed_over).clear();
@@ -208,8 +216,8 @@ impl Unlocker {
         self.is_locked.load(Ordering::Relaxed)
     }
 
-    /// Open `source` with `passphrase`, or as configured. On success other sealed files can be
-    /// opened again too.
+    /// Open `source` with `passphrase`, or without one in the configured way. Success ends the
+    /// lock, so that other sealed files can be opened too.
     ///
     /// # Errors
     /// As [`Unlocker::load`]; locked keys then stay locked.
@@ -228,10 +236,10 @@ impl Unlocker {
         found
     }
 
-    /// Whether these keys are from a sealed file.
+    /// Whether this unlocker has opened `keys` from a sealed file.
     pub fn has_opened(&self, keys: &Arc<ServiceKeys>) -> bool {
-        let is_same = |known: &Weak<ServiceKeys>| std::ptr::eq(known.as_ptr(), Arc::as_ptr(keys));
-        lock(&self.opened).iter().any(|(_, known)| is_same(known))
+        let is_same = |entry: &Weak<ServiceKeys>| std::ptr::eq(entry.as_ptr(), Arc::as_ptr(keys));
+        lock(&self.opened).iter().any(|(_, entry)| is_same(entry))
     }
 
     /// Returns a file descriptor with the contents of all open sealed files, for the new process of
@@ -241,9 +249,9 @@ impl Unlocker {
     /// # Errors
     /// The error of the system call that has failed.
     pub fn hand_over(&self) -> std::io::Result<Option<OwnedFd>> {
-        let known = lock(&self.opened).clone();
+        let entries = lock(&self.opened).clone();
         let open: Vec<(SealedDigest, Arc<ServiceKeys>)> =
-            known.iter().filter_map(|(digest, keys)| Some((*digest, keys.upgrade()?))).collect();
+            entries.iter().filter_map(|(digest, keys)| Some((*digest, keys.upgrade()?))).collect();
         let contents: Vec<_> =
             open.iter().filter_map(|(digest, keys)| Some((digest, keys.contents()?))).collect();
         if contents.is_empty() {
@@ -273,7 +281,8 @@ impl Unlocker {
     /// Load the keys in a file.
     ///
     /// # Errors
-    /// [`KeyError`]; if the error is [locked](KeyError::is_locked), the file itself is valid.
+    /// [`KeyError`]; if [`KeyError::is_locked`] is true, the file was read but could not be
+    /// decrypted.
     pub fn load(&self, source: &KeySource) -> Result<Found, KeyError> {
         let path = source.path();
         let (bytes, file_protection) =
@@ -287,16 +296,16 @@ impl Unlocker {
             return Ok(Found::Keys(Arc::new(source.parse(bytes, file_protection)?)));
         }
         let digest: SealedDigest = Sha3_256::digest(&*bytes).into();
-        let known = lock(&self.opened).iter().find(|(known, _)| *known == digest).cloned();
-        let known = known.and_then(|(_, keys)| keys.upgrade());
+        let entry = lock(&self.opened).iter().find(|(stored, _)| *stored == digest).cloned();
+        let open_keys = entry.and_then(|(_, keys)| keys.upgrade());
         // Once the operator has locked the keys, do not reuse them: another component may still
         // hold them, but is about to drop them.
-        if let Some(keys) = known.filter(|_| !self.is_locked.load(Ordering::Relaxed)) {
+        if let Some(keys) = open_keys.filter(|_| !self.is_locked.load(Ordering::Relaxed)) {
             return Ok(Found::Keys(keys));
         }
         let inherited = lock(&self.inherited)
             .iter()
-            .find(|(known, _)| *known == digest)
+            .find(|(stored, _)| *stored == digest)
             .map(|(_, contents)| Zeroizing::new(contents.to_vec()));
         let bytes = match inherited {
             Some(contents) => contents,
@@ -314,8 +323,9 @@ impl Unlocker {
     fn note_opened(&self, digest: SealedDigest, keys: &Arc<ServiceKeys>) {
         let mut opened = lock(&self.opened);
         opened.retain(|(_, keys)| keys.strong_count() > 0);
-        // Insert at the front, so that the newest entry is found: credentials in memory are renewed
-        // under the same digest.
+        // Insert at the front, so that a search finds the newest entry. A digest can occur twice:
+        // when credentials that are kept in memory only are renewed, their placeholder file stays
+        // the same.
         opened.insert(0, (digest, Arc::downgrade(keys)));
     }
 
@@ -333,8 +343,8 @@ impl Unlocker {
             return Ok((bytes, file_protection));
         }
         let source = SealedError::NoTerminal;
-        let closed = || KeyError::Sealed { path: path.to_owned(), source };
-        Ok((self.open(path, &bytes)?.ok_or_else(closed)?, file_protection))
+        let not_opened = || KeyError::Sealed { path: path.to_owned(), source };
+        Ok((self.open(path, &bytes)?.ok_or_else(not_opened)?, file_protection))
     }
 
     /// Open a sealed file; `None` if opening is disabled or locked, or the operator cannot be
@@ -345,13 +355,14 @@ impl Unlocker {
             KeyError::io("read", path, error, "run that RustBalance, or seal the key with this one")
         })?;
         let Some(unlock) = lock(&self.unlock).clone() else { return Ok(None) };
-        if self.is_locked.load(Ordering::Relaxed) || sealed.starts_with(IN_MEMORY) {
+        if self.is_locked.load(Ordering::Relaxed) || sealed.starts_with(PLACEHOLDER_HEADER) {
             return Ok(None);
         }
-        let known = lock(&self.passphrase).clone();
-        if let Some(passphrase) = known {
+        let remembered = lock(&self.passphrase).clone();
+        if let Some(passphrase) = remembered {
             match Opener::Passphrase(passphrase).open(sealed) {
-                // The passphrase was typed for another service's key.
+                // The passphrase may belong to another service's key, so go on to ask for this
+                // file's passphrase.
                 Err(SealedError::Wrong) if lock(&self.prompt).is_some() => {}
                 opened => return opened.map(Some).map_err(failed),
             }
@@ -366,26 +377,27 @@ impl Unlocker {
         }
     }
 
-    /// Ask the operator for the passphrase, and again while it is wrong.
+    /// Ask the operator for the passphrase and decrypt `sealed` with it. After a wrong passphrase,
+    /// ask again, up to [`PASSPHRASE_TRIES_MAX`] times in all.
     fn ask(&self, path: &Path, sealed: &[u8]) -> Result<Zeroizing<Vec<u8>>, SealedError> {
         let prompt = lock(&self.prompt).ok_or(SealedError::NoTerminal)?;
-        let mut last = SealedError::Wrong;
+        let mut last_error = SealedError::Wrong;
         for _ in 0..PASSPHRASE_TRIES_MAX {
             let passphrase = prompt(path)?;
             match Opener::Passphrase(passphrase.clone()).open(sealed) {
-                Err(error @ SealedError::Wrong) => last = error,
+                Err(error @ SealedError::Wrong) => last_error = error,
                 opened => {
                     *lock(&self.passphrase) = Some(passphrase);
                     return opened;
                 }
             }
         }
-        Err(last)
+        Err(last_error)
     }
 }
 
-/// Returns the opener for the file `sealed`, if `unlock` names a file with a passphrase or an
-/// identity.
+/// Read the passphrase or the identities from the file that `unlock` names; `None` if it names no
+/// file. `sealed` is the path of the file to be decrypted, for error messages.
 ///
 /// # Errors
 /// [`KeyError`].
@@ -414,7 +426,8 @@ pub fn opener(unlock: &Unlock, sealed: &Path) -> Result<Option<Opener>, KeyError
 
 /// Whether a file is a placeholder for credentials that a node keeps in memory only.
 pub fn is_in_memory(path: &Path) -> bool {
-    file::read(path, KEY_FILE_BYTES_MAX).is_ok_and(|(bytes, _)| bytes.starts_with(IN_MEMORY))
+    file::read(path, KEY_FILE_BYTES_MAX)
+        .is_ok_and(|(bytes, _)| bytes.starts_with(PLACEHOLDER_HEADER))
 }
 
 impl fmt::Debug for Unlocker {

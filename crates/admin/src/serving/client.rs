@@ -1,5 +1,5 @@
 //! The blocking client of the admin socket, for `rustbalance status` and the other commands. It
-//! calls the API of [`super::http`].
+//! calls the API of [`super::http`]. In every function, `path` is the path of the admin socket.
 
 use std::io::{self, Read as _, Write as _};
 use std::os::unix::net::UnixStream;
@@ -24,7 +24,7 @@ const HEADERS_MAX: usize = 32;
 /// Added to each time limit, so that the server can report its own time-out first.
 const MARGIN_SECONDS: u64 = 5;
 
-/// The part of a problem document (RFC 9457) that is shown.
+/// The field of an HTTP error body (RFC 9457) that is shown to the user.
 #[derive(serde::Deserialize)]
 struct ProblemDetails {
     detail: String,
@@ -33,7 +33,7 @@ struct ProblemDetails {
 /// Why a request on the admin socket failed.
 #[derive(Debug, thiserror::Error)]
 pub enum AskError {
-    /// No process listens.
+    /// No process listens on the socket.
     #[error(
         "no RustBalance answers on {path} ({source}); is it running? If so, give its socket with \
          --socket, or its configuration with --config"
@@ -97,8 +97,8 @@ pub fn status(path: &Path) -> Result<FullStatus, AskError> {
     get(path, "/api/v1/status")
 }
 
-/// Ask for the status with the JSON line that every release answers. [`status`] does not work with
-/// release 23b8155, which has no HTTP API on its socket.
+/// Ask for the status with a line of JSON instead of HTTP, which every release of the server
+/// answers. [`status`] does not work with release 23b8155, which has no HTTP API on its socket.
 pub fn status_of_any_version(path: &Path) -> Result<Value, AskError> {
     let answer = exchange(path, [br#"{"command":"status"}"#, b"\n"], limits::ADMIN_SECONDS_MAX)?;
     serde_json::from_slice(&answer)
@@ -110,17 +110,17 @@ pub fn descriptors(path: &Path) -> Result<Vec<PublishedStatus>, AskError> {
     get(path, "/api/v1/descriptors")
 }
 
-/// Verify which descriptors the HSDirs of `service`, or of every service, hold. Blocks for at most
-/// [`limits::VERIFY_SECONDS_WAIT_MAX`] plus a margin.
+/// Have the server ask the HSDirs of `service` which descriptors they hold; `None` means all
+/// services. Blocks for at most [`limits::VERIFY_SECONDS_WAIT_MAX`] plus a margin.
 ///
 /// # Errors
 /// [`AskError::Refused`] when there is no such service.
 pub fn verify(path: &Path, service: Option<&str>) -> Result<Vec<VerifiedStatus>, AskError> {
     let body = json!({ "service": service });
-    call(path, "POST /api/v1/descriptors/verify", &body, limits::HTTP_VERIFY_SECONDS_MAX)
+    send_json(path, "POST /api/v1/descriptors/verify", &body, limits::HTTP_VERIFY_SECONDS_MAX)
 }
 
-/// Take backends out of service or put them back; returns how many matched.
+/// Take backends out of service or put them back; returns how many backends match `request`.
 ///
 /// # Errors
 /// [`AskError::Refused`] when there is no such backend.
@@ -139,7 +139,8 @@ pub fn close_circuit(path: &Path, circuit: CircuitId) -> Result<(), AskError> {
     post(path, "/api/v1/circuits/close", &body).map(|_: Value| ())
 }
 
-/// Set a verdict on a client's circuit; its lifetime is sent in whole seconds.
+/// Set the verdict on a client's circuit: normal, preferred or banned. The verdict's lifetime is
+/// sent in whole seconds.
 ///
 /// # Errors
 /// [`AskError::Refused`] when the service has no room for another verdict.
@@ -152,73 +153,75 @@ pub fn set_verdict(path: &Path, request: &VerdictRequest) -> Result<(), AskError
     post(path, "/api/v1/circuits/verdict", &body).map(|_: Value| ())
 }
 
-/// Ask for the newest events whose number is above `after`, the oldest first.
+/// Ask for the recent log events whose sequence number is above `after`, oldest first.
 pub fn events(path: &Path, after: u64) -> Result<Vec<EventStatus>, AskError> {
     get(path, &format!("/api/v1/events?after={after}"))
 }
 
-/// Returns the log's filter directives, after setting them to `wanted` if that is given.
+/// Returns the log's filter directives, after setting them to `new_directives` if that is given.
 ///
 /// # Errors
-/// [`AskError::Refused`] when the directives are wrong, or no log can be changed.
-pub fn log_level(path: &Path, wanted: Option<&str>) -> Result<String, AskError> {
-    let body = json!({ "level": wanted });
-    let answer: Value = match wanted {
-        Some(_) => call(path, "PUT /api/v1/log", &body, limits::ADMIN_SECONDS_MAX)?,
+/// [`AskError::Refused`] when the directives are invalid, or the server has no access to its log.
+pub fn log_level(path: &Path, new_directives: Option<&str>) -> Result<String, AskError> {
+    let body = json!({ "level": new_directives });
+    let answer: Value = match new_directives {
+        Some(_) => send_json(path, "PUT /api/v1/log", &body, limits::ADMIN_SECONDS_MAX)?,
         None => get(path, "/api/v1/log")?,
     };
     serde_json::from_value(answer["level"].clone())
         .map_err(|source| AskError::Answer { path: path.to_owned(), source })
 }
 
-/// Change the number of in-process instances; returns the new target, without waiting.
+/// Change the number of in-process instances. Returns the status with the new target number,
+/// without waiting until that number is reached.
 ///
 /// # Errors
-/// [`AskError::Refused`] when nothing has changed.
+/// [`AskError::Refused`] when the server refuses; nothing has changed then.
 pub fn order_turbo(path: &Path, command: TurboCommand) -> Result<TurboStatus, AskError> {
-    let wanted = match command {
+    let body = match command {
         TurboCommand::Reset => return post(path, "/api/v1/turbo/reset", &json!({})),
         TurboCommand::On => json!({ "enabled": true }),
         TurboCommand::Off => json!({ "enabled": false }),
         TurboCommand::Set(instances) => json!({ "instances": instances }),
     };
-    call(path, "PUT /api/v1/turbo", &wanted, limits::ADMIN_SECONDS_MAX)
+    send_json(path, "PUT /api/v1/turbo", &body, limits::ADMIN_SECONDS_MAX)
 }
 
-/// Replace a published instance with a standby; does not wait for new descriptors.
+/// Replace a published instance with a standby: an instance whose introduction points are not
+/// published yet. Does not wait for new descriptors.
 ///
 /// # Errors
-/// [`AskError::Refused`] when nothing has changed.
+/// [`AskError::Refused`] when the server refuses; nothing has changed then.
 pub fn swap(path: &Path, request: &SwapRequest) -> Result<SwapAnswer, AskError> {
     post(path, "/api/v1/hydra/swap", request)
 }
 
-/// Lock, unlock or remove sealed keys. Waits for the result; unlocking takes a second for each
-/// service.
+/// Lock, unlock or remove sealed (encrypted) keys. Waits for the result; unlocking takes a second
+/// for each service.
 ///
 /// # Errors
-/// [`AskError::Refused`] when nothing has changed.
+/// [`AskError::Refused`] when the server refuses; nothing has changed then.
 pub fn order_vault(path: &Path, command: &VaultCommand) -> Result<VaultAnswer, AskError> {
     match command {
         VaultCommand::Unlock { passphrase: Some(passphrase) } => unlock(path, passphrase),
-        command => call(path, "POST /api/v1/vault/order", command, limits::UNLOCK_SECONDS_MAX),
+        command => send_json(path, "POST /api/v1/vault/order", command, limits::UNLOCK_SECONDS_MAX),
     }
 }
 
 /// Create, join or leave a cluster. Waits for the result.
 ///
 /// # Errors
-/// [`AskError::Refused`] when nothing has changed.
+/// [`AskError::Refused`] when the server refuses; nothing has changed then.
 pub fn order_cluster(path: &Path, command: &ClusterCommand) -> Result<ClusterAnswer, AskError> {
-    call(path, "POST /api/v1/cluster/order", command, limits::CLUSTER_COMMAND_SECONDS_MAX)
+    send_json(path, "POST /api/v1/cluster/order", command, limits::CLUSTER_COMMAND_SECONDS_MAX)
 }
 
-/// Lock or wipe the keys of all nodes, or approve a node's request. Waits for the result.
+/// Lock or wipe the keys of all nodes, or approve a node's request for keys. Waits for the result.
 pub fn command_cluster_vault(
     path: &Path,
     command: &ClusterVaultCommand,
 ) -> Result<ClusterVaultAnswer, AskError> {
-    call(path, "POST /api/v1/cluster/vault", command, limits::CLUSTER_COMMAND_SECONDS_MAX)
+    send_json(path, "POST /api/v1/cluster/vault", command, limits::CLUSTER_COMMAND_SECONDS_MAX)
 }
 
 /// List, add or remove authorized clients.
@@ -228,7 +231,7 @@ pub fn command_clients(path: &Path, command: &ClientsCommand) -> Result<ClientsA
 
 /// Send a `GET` that the server answers at once.
 pub(super) fn get<T: DeserializeOwned>(path: &Path, target: &str) -> Result<T, AskError> {
-    ask(path, &format!("GET {target}"), "", limits::ADMIN_SECONDS_MAX)
+    send_http(path, &format!("GET {target}"), "", limits::ADMIN_SECONDS_MAX)
 }
 
 /// Send a `POST` that the server answers at once.
@@ -237,12 +240,12 @@ fn post<T: DeserializeOwned>(
     target: &str,
     body: &impl Serialize,
 ) -> Result<T, AskError> {
-    call(path, &format!("POST {target}"), body, limits::ADMIN_SECONDS_MAX)
+    send_json(path, &format!("POST {target}"), body, limits::ADMIN_SECONDS_MAX)
 }
 
-/// Send an API request with a JSON body, and parse the answer. `request` is the method and the
-/// path, and `seconds` is the time limit.
-fn call<T: DeserializeOwned>(
+/// Send an API request with a JSON body, and parse the answer. `request` is the HTTP method and the
+/// URL path, such as `PUT /api/v1/log`. `seconds` is the time limit.
+fn send_json<T: DeserializeOwned>(
     path: &Path,
     request: &str,
     body: &impl Serialize,
@@ -251,11 +254,11 @@ fn call<T: DeserializeOwned>(
     // The body may hold a cluster ticket, which is secret.
     let body = serde_json::to_string(body).map(Zeroizing::new);
     let body = body.map_err(|source| AskError::Answer { path: path.to_owned(), source })?;
-    ask(path, request, &body, seconds)
+    send_http(path, request, &body, seconds)
 }
 
 /// Send an HTTP request, and parse the answer. No single read or write waits longer than `seconds`.
-fn ask<T: DeserializeOwned>(
+fn send_http<T: DeserializeOwned>(
     path: &Path,
     request: &str,
     body: &str,
@@ -267,14 +270,14 @@ fn ask<T: DeserializeOwned>(
     let answer = exchange(path, [head.as_bytes(), body.as_bytes()], seconds)?;
     let mut headers = [httparse::EMPTY_HEADER; HEADERS_MAX];
     let mut response = httparse::Response::new(&mut headers);
-    let length = match response.parse(&answer) {
+    let head_length = match response.parse(&answer) {
         Ok(httparse::Status::Complete(length)) => length,
         Ok(httparse::Status::Partial) => {
             return Err(answer_error(serde_json::Error::custom("the HTTP header is incomplete")));
         }
         Err(error) => return Err(answer_error(serde_json::Error::custom(error))),
     };
-    let body = &answer[length..];
+    let body = &answer[head_length..];
     match response.code {
         Some(200) => serde_json::from_slice(body).map_err(answer_error),
         _ => {
@@ -297,7 +300,8 @@ fn unlock(path: &Path, passphrase: &SecretText) -> Result<VaultAnswer, AskError>
     }
 }
 
-/// Send the two byte strings of `request`, such as a head and a body, and return the whole answer.
+/// Connect to the socket, send the two parts of `request` (such as a head and a body), and return
+/// the whole answer. `seconds` is the time limit of each read and write, without the margin.
 pub(super) fn exchange(
     path: &Path,
     request: [&[u8]; 2],

@@ -1,6 +1,8 @@
-//! Backward compatibility: the released signatures of functions that have changed since, for
-//! `src/compat/`. Also the `Deref` impls that keep released field names working, because Rust
-//! allows these impls only in the crate of their type.
+//! Wrappers that keep the signatures which some functions had in earlier releases. The
+//! `rustbalance` library re-exports them in `src/compat/`.
+//!
+//! The `Deref` impls at the end keep the field names of earlier releases working. They are here,
+//! and not in `src/compat/`, because Rust allows them only in the crate that defines the type.
 
 use std::net::SocketAddr;
 use std::ops::{Deref, DerefMut};
@@ -33,7 +35,7 @@ pub async fn serve_onionbalance(
     onionbalance::serve(path, path_state, source, watch::channel(()).1).await
 }
 
-/// [`http::serve`], without additional host names.
+/// [`http::serve`], without additional names that the `Host` header may have.
 pub async fn serve_http(
     address_and_socket: (SocketAddr, &str),
     state_dir: &Path,

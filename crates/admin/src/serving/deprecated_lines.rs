@@ -1,10 +1,10 @@
 //! The deprecated JSON request lines of the admin socket: `descriptor`, `verify`, `backend` and
 //! `circuit`.
 //!
-//! The commands of release 23b8155, and scripts that were written for it, send these in place of
-//! HTTP. Each line is forwarded to the [`StatusSource`] and answered in the form that release
-//! 23b8155 parses. Called by the socket's server. Do not add lines here: a new request belongs in
-//! the HTTP API.
+//! The `rustbalance` subcommands of release 23b8155, and scripts that were written for it, send
+//! these lines instead of HTTP requests. The socket's server passes each line to [`answer`], which
+//! calls the [`StatusSource`] and answers in the form that release 23b8155 parses. Do not add lines
+//! here: a new request belongs in the HTTP API.
 
 use std::time::Duration;
 
@@ -37,8 +37,10 @@ struct CircuitLine {
     close: Option<String>,
     /// The id of a circuit that gets a verdict.
     circuit: Option<String>,
+    /// Whether that circuit is normal, preferred or banned.
     #[serde(default)]
     verdict: Verdict,
+    /// How long the verdict holds.
     #[serde(default)]
     seconds: u64,
 }
@@ -51,25 +53,25 @@ enum LineRefused {
     Json(#[from] serde_json::Error),
     /// The circuit id is malformed.
     #[error(transparent)]
-    Id(#[from] rustbalance_types::stream::NoCircuitId),
+    MalformedCircuitId(#[from] rustbalance_types::stream::NoCircuitId),
     /// No service has this name.
     #[error("there is no service {0}")]
-    Service(String),
+    UnknownService(String),
     /// No backend has this address.
     #[error("there is no such backend as {0}")]
-    Backend(String),
+    UnknownBackend(String),
     /// No open circuit has this id.
     #[error("there is no open circuit {0}")]
-    Circuit(String),
+    UnknownCircuit(String),
     /// The verdict would hold for too long.
     #[error("{0} seconds are too long: at most {most}", most = limits::VERDICT_SECONDS_MAX)]
-    Seconds(u64),
+    LifetimeTooLong(u64),
     /// There is no room for the verdict.
     #[error("the table of circuit verdicts is full")]
-    Full,
-    /// The old process of an upgrade, which may have the circuit, was not reached.
+    VerdictTableFull,
+    /// After an upgrade the circuit may belong to the old process, which was not reached.
     #[error(transparent)]
-    Unreached(#[from] Unreached),
+    OldProcessUnreached(#[from] Unreached),
 }
 
 /// Returns the answer to a deprecated line; `None` for every other line. `verify` takes up to
@@ -89,26 +91,27 @@ pub(super) async fn answer(line: &[u8], source: &dyn StatusSource) -> Option<Val
 /// Ask the HSDirs which descriptors they hold.
 async fn verify(line: &[u8], source: &dyn StatusSource) -> Result<Value, LineRefused> {
     let VerifyLine { service } = serde_json::from_slice(line)?;
-    let mut found = source.verify(service.clone()).await;
-    if let Some(name) = service.filter(|_| found.is_empty()) {
-        return Err(LineRefused::Service(name));
+    let mut results = source.verify(service.clone()).await;
+    if let Some(name) = service.filter(|_| results.is_empty()) {
+        return Err(LineRefused::UnknownService(name));
     }
-    // Release 23b8155 does not know the state `unclaimed`: it reports every descriptor that we did
-    // not publish as `foreign`.
-    let checks = found.iter_mut().filter_map(|verified| verified.verification.as_mut());
-    for held in checks.flat_map(|check| &mut check.hsdirs) {
-        if held.state == HeldState::Unclaimed {
-            held.state = HeldState::Foreign;
+    // Release 23b8155 reports every descriptor that we did not publish as `foreign`. It does not
+    // know the state `unclaimed`, which means that an unreachable node of our cluster may have
+    // published the descriptor.
+    let checks = results.iter_mut().filter_map(|verified| verified.verification.as_mut());
+    for hsdir in checks.flat_map(|check| &mut check.hsdirs) {
+        if hsdir.state == HeldState::Unclaimed {
+            hsdir.state = HeldState::Foreign;
         }
     }
-    Ok(serde_json::to_value(found)?)
+    Ok(serde_json::to_value(results)?)
 }
 
 /// Take backends out of service, or put them back.
 fn backend(line: &[u8], source: &dyn StatusSource) -> Result<Value, LineRefused> {
     let request: BackendRequest = serde_json::from_slice(line)?;
     match source.order_backend(&request) {
-        0 => Err(LineRefused::Backend(request.address)),
+        0 => Err(LineRefused::UnknownBackend(request.address)),
         changed => Ok(json!({ "changed": changed })),
     }
 }
@@ -120,21 +123,21 @@ async fn circuit(line: &[u8], source: &dyn StatusSource) -> Result<Value, LineRe
         let circuit: CircuitId = id.parse()?;
         return match revocations::close_circuit(source, circuit).await? {
             true => Ok(json!({ "closed": true })),
-            false => Err(LineRefused::Circuit(id)),
+            false => Err(LineRefused::UnknownCircuit(id)),
         };
     }
     let circuit = circuit.unwrap_or_default().parse()?;
     if seconds > limits::VERDICT_SECONDS_MAX {
-        return Err(LineRefused::Seconds(seconds));
+        return Err(LineRefused::LifetimeTooLong(seconds));
     }
     let request = VerdictRequest { circuit, verdict, lifetime: Duration::from_secs(seconds) };
-    // Release 23b8155 reports success for a verdict on a closed circuit. A verdict fails only if
-    // the circuit is closed or the table of verdicts is full, so report an error only if a table
-    // has ever been full.
+    // `set_verdict` returns `false` if the circuit is closed, or if a service's table of verdicts
+    // is full. Release 23b8155 reports success for a closed circuit. So report an error only if
+    // some service's table has ever been full.
     let table_was_full =
         || source.status().services.iter().any(|service| service.circuits.not_remembered_total > 0);
     match revocations::set_verdict(source, &request).await? {
-        false if table_was_full() => Err(LineRefused::Full),
+        false if table_was_full() => Err(LineRefused::VerdictTableFull),
         _ => Ok(json!({ "said": true })),
     }
 }

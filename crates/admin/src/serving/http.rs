@@ -1,23 +1,24 @@
-//! The admin interface over HTTP: the dashboard, the API and the metrics, at `[admin] listen`.
+//! The HTTP server for the dashboard, the API and the metrics. It listens at the configured address
+//! `[admin] listen`, and on a unix socket through which the dashboard can be an onion service.
 //!
-//! A request passes three modules. `connections` bounds the number of connections and their time
-//! limits. `frame` checks `Host`, `Origin` and the body's size, and adds the security headers to
-//! the answer. `routes` selects the handler.
+//! A request passes through three modules. `connections` limits the number and the duration of
+//! connections. `frame` checks `Host`, `Origin` and the body's size, and adds the security headers
+//! to the answer. `routes` selects the handler.
 //!
-//! | paths | access |
+//! | paths | who has access |
 //! |---|---|
 //! | `/healthz`, `/readyz` | every client; the answers have no details |
 //! | `/login`, `/style.css`, `/script.js` | every client |
 //! | `/`, `/watch` | a browser that has logged in |
 //! | `/actions/..`, `/logout` | a browser that has logged in and sends its CSRF token |
-//! | `/api/v1/..`, `/events` | the admin token, or a browser that has logged in |
-//! | `/metrics` | the admin token, the metrics token, or a browser that has logged in |
+//! | `/api/v1/..`, `/events` | a client with the admin token, or a browser that has logged in |
+//! | `/metrics` | a client with the admin or metrics token, or a browser that has logged in |
 //!
 //! Some requests of the API, such as those about keys, are accepted only on the admin socket.
 //!
-//! Runs on the control core, like the admin socket, and uses the same [`StatusSource`]. The data
-//! cores do no work for it. One task renders the status once a second while a page is open, and all
-//! pages share that snapshot (`live`).
+//! Like the admin socket, the server runs on the control core and uses a [`StatusSource`]. The data
+//! cores, which carry the clients' traffic, do no work for it. While the dashboard is open in a
+//! browser, one task renders the status once a second and sends it to all open pages (`live`).
 
 mod access;
 mod actions;
@@ -89,12 +90,15 @@ pub fn check(address: SocketAddr) -> Result<(), HttpError> {
     listener.map(drop).map_err(|source| HttpError::Listen { address, source })
 }
 
-/// Answer requests until the future is dropped, which closes every connection. `address` is the TCP
-/// address. `socket` is the file name of the unix socket behind the dashboard's onion service;
-/// unlike a TCP port, it cannot be taken by another user while it is briefly free. The socket and
-/// the tokens are in `state_dir`, whose lock this process has to hold. The event streams of open
-/// pages end when `drain_begun` completes, since they would keep the process from exiting. `hosts`
-/// are additional names that the `Host` header may have.
+/// Answer requests until the future is dropped, which closes every connection.
+///
+/// - `hosts` are additional names that the `Host` header may have.
+/// - `address` is the TCP address to listen at.
+/// - `socket` is the file name of the unix socket to which the dashboard's onion service forwards.
+///   A TCP port would not do: another user could bind the port while it is briefly free.
+/// - `state_dir` contains that socket and the token files. This process must have locked it.
+/// - `drain_begun` completes when the process begins to shut down. The event streams of open pages
+///   end then, since they would keep the process from exiting.
 ///
 /// # Errors
 /// [`HttpError`], if the server cannot start.
@@ -117,13 +121,17 @@ pub async fn serve(
     );
     tokio::select! {
         () = serve_on(&network, &onion, &site) => {}
-        () = async { drain_begun.await; site.live.end(); std::future::pending().await } => {}
+        () = async {
+            drain_begun.await;
+            site.live.end_streams();
+            std::future::pending().await
+        } => {}
     }
     Ok(())
 }
 
-/// Listen on the unix socket behind the dashboard's onion service. An existing socket is removed:
-/// it was left by the previous owner of this state directory.
+/// Listen on the unix socket to which the dashboard's onion service forwards. An existing socket is
+/// removed: it was left by the process that used this state directory before.
 fn listen_for_onion(path: &Path) -> Result<HttpListener, HttpError> {
     let failed = |source| HttpError::Socket { path: path.to_owned(), source };
     if socket_file::is_socket(path).map_err(failed)? == Some(true) {
@@ -136,11 +144,12 @@ fn listen_for_onion(path: &Path) -> Result<HttpListener, HttpError> {
     Ok(HttpListener::File { listener: listener.map_err(failed)?, _file: file })
 }
 
+/// Serve both listeners, and keep the open dashboard pages up to date.
 async fn serve_on(network: &HttpListener, onion: &HttpListener, site: &Arc<Site>) {
     let open = Arc::new(OpenConnections::default());
     tokio::select! {
-        () = connections::serve(network, routes::all(site, ListenerKind::Network), &open) => {}
-        () = connections::serve(onion, routes::all(site, ListenerKind::Onion), &open) => {}
+        () = connections::serve(network, routes::router(site, ListenerKind::Network), &open) => {}
+        () = connections::serve(onion, routes::router(site, ListenerKind::Onion), &open) => {}
         () = live::refresh(site) => {}
     }
 }

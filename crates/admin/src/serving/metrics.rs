@@ -3,11 +3,13 @@
 //! A scrape calls [`render`]. It takes [`StatusSource::full_status`] and encodes the metric
 //! families that the submodules define for the process, cores, services, instances and so on.
 //!
-//! Nothing is counted here: a scrape takes one status document and encodes its numbers, so the
-//! metrics and the status always agree. The configuration bounds the number of label values: they
-//! are services, instances, cores, ports, backends, listeners and fixed words, but never a client's
-//! circuit, a relay or an onion address. `docs/reference/metrics.md` has a table of all metrics,
-//! which a test keeps up to date.
+//! This module counts nothing itself, so the metrics and the status always agree.
+//!
+//! A label value is a fixed word, or names a service, instance, core, port, backend or listener. So
+//! the configuration bounds the number of label values. No label names a client's circuit, a relay
+//! or an onion address.
+//!
+//! `docs/reference/metrics.md` has a table of all metrics, which a test keeps up to date.
 
 mod backends;
 mod cluster;
@@ -28,10 +30,12 @@ use self::family::Family;
 use super::StatusSource;
 use super::status::FullStatus;
 
+/// The prefix of every metric's name.
 const PREFIX: &str = "rustbalance";
 
 /// `Content-Type` of OpenMetrics.
-const OPEN_METRICS: &str = "application/openmetrics-text; version=1.0.0; charset=utf-8";
+const OPEN_METRICS_CONTENT_TYPE: &str =
+    "application/openmetrics-text; version=1.0.0; charset=utf-8";
 
 /// All metrics, in the order in which they are written.
 fn families() -> impl Iterator<Item = &'static Family> {
@@ -58,13 +62,14 @@ impl Collector for Snapshot {
     }
 }
 
-/// Returns the content type and body of a scrape: OpenMetrics, or Prometheus' text format 0.0.4.
+/// Returns the content type and the body of the answer to a scrape. The format is OpenMetrics if
+/// `open_metrics` is set, and otherwise Prometheus' text format 0.0.4.
 pub fn render(source: &dyn StatusSource, open_metrics: bool) -> (String, String) {
     let mut registry = Registry::with_prefix(PREFIX);
     registry.register_collector(Box::new(Snapshot(source.full_status())));
     let mut body = String::new();
     let (content_type, written) = match open_metrics {
-        true => (OPEN_METRICS, text::encode(&mut body, &registry)),
+        true => (OPEN_METRICS_CONTENT_TYPE, text::encode(&mut body, &registry)),
         false => (prometheus_text::CONTENT_TYPE, prometheus_text::encode(&mut body, &registry)),
     };
     written.expect("writing to a string cannot fail");

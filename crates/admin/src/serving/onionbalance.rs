@@ -1,10 +1,10 @@
-//! Status in OnionBalance's form, for existing monitoring tools: a unix socket that writes one JSON
-//! object to each client that connects, and closes.
+//! Serves the status in the format of OnionBalance's status socket, for existing monitoring tools.
+//! A client connects to a unix socket; the server writes one JSON object, and closes the
+//! connection.
 //!
-//! The keys, their order, the form of the times (UTC) and the white space are OnionBalance's. An
-//! instance whose descriptor was never received has `received` in place of three other keys.
-//! In-process instances and managed C tor daemons have no onion address of their own, and are not
-//! listed.
+//! The JSON keys, their order, the format of the times (UTC) and the white space are the same as
+//! OnionBalance's. Only instances with an onion address of their own are listed, so in-process
+//! instances and managed C tor daemons are not.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -36,12 +36,13 @@ struct Frontend {
     instances: Vec<Instance>,
     /// The onion address, with `.onion`.
     onion_address: String,
-    /// When the uploads of the earlier period's descriptor began.
+    /// When the uploads of the earlier time period's descriptor began.
     publish_attempt_first_descriptor: Option<String>,
-    /// When the uploads of the later period's descriptor began.
+    /// When the uploads of the later time period's descriptor began.
     publish_attempt_second_descriptor: Option<String>,
 }
 
+/// One instance of a service. OnionBalance writes different keys for the two variants.
 #[derive(Serialize)]
 #[serde(untagged)]
 enum Instance {
@@ -68,9 +69,9 @@ enum Instance {
 
 /// Serve the status until the future is dropped, which removes the socket.
 ///
-/// `resumed` changes when this process resumes after a failed upgrade. If the socket file has been
-/// replaced or removed, this process then binds the path again, unless another process, such as
-/// OnionBalance itself, listens there.
+/// `resumed` signals that an upgrade has failed and that this process continues to serve. If the
+/// socket file has been replaced or removed by then, this process binds `path` again. It does not
+/// do so if another process, such as OnionBalance itself, listens there.
 ///
 /// # Errors
 /// [`AdminError`], if the first attempt to bind the socket fails.
@@ -84,7 +85,7 @@ pub async fn serve(
         let text = answer(&source.status());
         async move {
             let deadline = Duration::from_secs(limits::ADMIN_SECONDS_MAX);
-            // The client may have disconnected.
+            // An error is ignored: the client may have disconnected.
             let _ = tokio::time::timeout(deadline, write_and_close(stream, &text)).await;
         }
     };
@@ -97,51 +98,54 @@ async fn write_and_close(mut stream: UnixStream, text: &[u8]) -> std::io::Result
     stream.shutdown().await
 }
 
+/// Returns the JSON text that each client receives.
 fn answer(status: &ProcessStatus) -> Vec<u8> {
-    let answer = OnionBalanceStatus { services: status.services.iter().map(frontend).collect() };
+    let services = status.services.iter().map(convert_service).collect();
+    let answer = OnionBalanceStatus { services };
     let mut text = Vec::new();
-    let mut serializer = serde_json::Serializer::with_formatter(&mut text, Spaces);
+    let mut serializer = serde_json::Serializer::with_formatter(&mut text, SpacedFormatter);
     answer.serialize(&mut serializer).expect("texts and numbers can be written to memory");
     text
 }
 
-fn frontend(service: &ServiceStatus) -> Frontend {
+fn convert_service(service: &ServiceStatus) -> Frontend {
     let mut descriptors: Vec<&DescriptorStatus> = service.descriptors.iter().collect();
     descriptors.sort_by_key(|descriptor| descriptor.period);
-    let attempt =
-        |number: usize| descriptors.get(number).map(|descriptor| time(&descriptor.published_at));
+    let upload_time = |index: usize| {
+        descriptors.get(index).map(|descriptor| convert_time(&descriptor.published_at))
+    };
     Frontend {
-        instances: service.instances.iter().filter_map(instance).collect(),
+        instances: service.instances.iter().filter_map(convert_instance).collect(),
         onion_address: service.onion.clone(),
-        publish_attempt_first_descriptor: attempt(0),
-        publish_attempt_second_descriptor: attempt(1),
+        publish_attempt_first_descriptor: upload_time(0),
+        publish_attempt_second_descriptor: upload_time(1),
     }
 }
 
 /// Converts an instance; `None` if it has no onion address.
-fn instance(instance: &InstanceStatus) -> Option<Instance> {
+fn convert_instance(instance: &InstanceStatus) -> Option<Instance> {
     let onion_address = instance.address.clone()?;
-    let received = instance.received_at.as_deref().map(time);
+    let received = instance.received_at.as_deref().map(convert_time);
     Some(match instance.changed_at.as_deref() {
         Some(changed) => Instance::Seen {
             descriptor_received: received,
             intro_points_num: instance.intro_points,
-            intro_set_modified: time(changed),
+            intro_set_modified: convert_time(changed),
             onion_address,
         },
         None => Instance::Unseen { onion_address, received },
     })
 }
 
-/// Converts a time of our status (RFC 3339, UTC) to OnionBalance's form.
-fn time(rfc3339: &str) -> String {
+/// Converts a time of our status (RFC 3339, UTC) to OnionBalance's `YYYY-MM-DD hh:mm:ss`.
+fn convert_time(rfc3339: &str) -> String {
     rfc3339.trim_end_matches('Z').replacen('T', " ", 1)
 }
 
 /// A JSON formatter that writes a space after each comma and colon.
-struct Spaces;
+struct SpacedFormatter;
 
-impl Formatter for Spaces {
+impl Formatter for SpacedFormatter {
     fn begin_array_value<W>(&mut self, writer: &mut W, first: bool) -> std::io::Result<()>
     where
         W: ?Sized + std::io::Write,

@@ -1,5 +1,8 @@
-//! Requests about backends, circuits and sealed keys, and their answers. The server and the client
-//! both use them.
+//! The types of the admin requests about backends, circuits and sealed keys, and of their answers.
+//! The admin socket's server and its client both use these types.
+//!
+//! *Sealed* keys are stored encrypted, and have to be unlocked before use. A field or JSON key
+//! named `order` holds the operator's command.
 
 use crate::{BackendCommand, CircuitId, SecretText, Verdict};
 
@@ -19,7 +22,8 @@ pub struct BackendRequest {
     pub order: BackendCommand,
 }
 
-/// A verdict on a client's circuit.
+/// A request to set the *verdict* of a client's circuit: its class, which is normal, preferred or
+/// banned.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct VerdictRequest {
     /// The circuit's id.
@@ -67,7 +71,7 @@ pub struct VaultAnswer {
     pub wants_passphrase: bool,
 }
 
-/// Why a command about sealed keys was refused; nothing has changed.
+/// Why a command about sealed keys was refused. A refused command changes nothing.
 #[derive(Debug, thiserror::Error)]
 #[error("{0}")]
 pub struct VaultRefused(pub String);

@@ -1,21 +1,23 @@
-//! Forwards revocations from the new process of an upgrade to the old one, which serves clients for
-//! a while after it has lost the admin socket. A *revocation* is one of three commands: removing
-//! authorized clients, setting a verdict on a circuit, or closing a circuit.
+//! Forwards revocations from the new process of an upgrade to the old process. The old process
+//! still serves clients for a while, but the operator's commands reach only the new process, which
+//! has taken over the admin socket. A *revocation* is one of three commands: removing authorized
+//! clients, setting a circuit's verdict (normal, preferred or banned), or closing a circuit.
 //!
 //! ```text
 //!   new process                                      old process
 //!   {"command":"revocations"}                  ->
 //!                                              <-    {"next_serial":42}
-//!   {"clients":{"onion":"...","update":{...}}} ->    retires points, closes circuits
+//!   {"clients":{"onion":"...","update":{...}}} ->    revokes the clients that were removed
 //!   {"verdict":{"circuit":"1/7",...}}          ->    sets the verdict
 //!   {"close":{"circuit":"1/7"}}                ->    closes the circuit
 //!                                              <-    {"found":true}, after each of these three
 //!                                              <-    (the connection ends with the process)
 //! ```
 //!
-//! This is a second connection, in addition to that of [`super::upgrade`]. The new process opens it
-//! before it takes the admin socket over. An old process whose release lacks the `revocations`
-//! command answers with an error; then every revocation fails with [`Unreached`].
+//! These lines use their own connection to the old process's admin socket, separate from the
+//! connection of [`super::upgrade`]. The new process opens that connection before it takes the
+//! admin socket over. An old process whose release lacks the `revocations` command answers with
+//! an error; then every revocation fails with [`Unreached`].
 
 use std::io::{self, BufRead as _, Read as _, Write as _};
 use std::os::fd::AsRawFd as _;
@@ -37,7 +39,7 @@ use super::upgrade::write_line;
 use super::{CircuitId, StatusSource};
 use crate::{Verdict, limits};
 
-/// Why a revocation has taken effect only in the new process.
+/// Why a revocation has not reached the old process, and so has taken effect only in the new one.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Unreached {
     /// The old process does not support the request.
@@ -51,7 +53,8 @@ pub enum Unreached {
 /// The old process's first line.
 #[derive(Serialize, Deserialize)]
 struct Greeting {
-    /// The serial number that the old process will give to its next circuit.
+    /// The serial number that the old process will give to its next circuit. The new process uses
+    /// it to keep the numbers of its own circuits apart from those of the old process.
     next_serial: u32,
 }
 
@@ -79,7 +82,7 @@ pub(super) async fn serve(
     mut write: impl AsyncWrite + Unpin,
     source: &dyn StatusSource,
 ) -> io::Result<()> {
-    write_line(&mut write, &Greeting { next_serial: circuit_number::next() }).await?;
+    write_line(&mut write, &Greeting { next_serial: circuit_number::peek_next() }).await?;
     loop {
         let mut line = String::new();
         if (&mut read).take(limits::REVOCATION_BYTES_MAX).read_line(&mut line).await? == 0 {
@@ -115,15 +118,16 @@ async fn apply(line: &str, source: &dyn StatusSource) -> Option<bool> {
 pub struct OldProcess {
     /// `None` if the connection could not be opened.
     stream: Option<UnixStream>,
-    /// The first failure, if any; locked during an exchange. No line is sent after a failure, since
-    /// answers could no longer be matched with their requests.
+    /// The connection's first failure, if any. No line is sent after a failure, since answers could
+    /// no longer be matched with their requests. The mutex is held from a request until its answer.
     failure: Mutex<Option<Unreached>>,
+    /// See [`OldProcess::next_serial`].
     next_serial: u32,
 }
 
 impl OldProcess {
-    /// Connect to the process behind an admin socket. A failure to connect is reported by each
-    /// later revocation. Blocks.
+    /// Connect to the old process's admin socket at `path`. If that fails, each later revocation
+    /// returns the error. Blocks.
     pub fn connect(path: &Path) -> Arc<OldProcess> {
         let greet = || {
             let stream = UnixStream::connect(path)?;
@@ -150,15 +154,16 @@ impl OldProcess {
     /// Whether the old process is known to have the connection still open.
     pub fn is_connected(&self) -> bool {
         let Some(stream) = &self.stream else { return false };
-        // After a failure, unread answers may hide the end of the stream. So consume bytes then,
-        // instead of peeking.
+        // After a failure, answers may remain unread, and a peek would see them instead of the end
+        // of the stream. So in that case consume the bytes.
         let has_failed = self.failure.try_lock().is_ok_and(|failure| failure.is_some());
         let peek = if has_failed { MsgFlags::empty() } else { MsgFlags::MSG_PEEK };
         let read = recv(stream.as_raw_fd(), &mut [0; 256], MsgFlags::MSG_DONTWAIT | peek);
         matches!(read, Ok(1..) | Err(Errno::EAGAIN | Errno::EINTR))
     }
 
-    /// Make the old process revoke the clients that are not in `update`.
+    /// Make the old process revoke each authorized client of the service `onion` that is not in
+    /// `update`.
     ///
     /// # Errors
     /// [`Unreached`].
@@ -170,8 +175,8 @@ impl OldProcess {
         self.send(Revocation::Clients { onion, update }).await.map(drop)
     }
 
-    /// Send a revocation. Returns whether the old process has found its address or circuit; `false`
-    /// if that process has exited.
+    /// Send a revocation. Returns whether the old process has the onion address or the circuit that
+    /// the revocation names; `false` if the old process has exited.
     async fn send(self: Arc<Self>, revocation: Revocation) -> Result<bool, Unreached> {
         let work = move || {
             let mut failure = self.failure.lock().unwrap_or_else(PoisonError::into_inner);
@@ -194,16 +199,17 @@ impl OldProcess {
 /// it.
 ///
 /// # Errors
-/// [`Unreached`]; a verdict on a circuit that reaches us through a listener is set in this process
-/// nevertheless.
+/// [`Unreached`], if the old process was not reached. If the circuit belongs to another program,
+/// which forwards its streams to one of our listeners, the verdict is still set in this process.
 pub(super) async fn set_verdict(
     source: &dyn StatusSource,
     request: &VerdictRequest,
 ) -> Result<bool, Unreached> {
     let VerdictRequest { circuit, verdict, lifetime } = *request;
     let is_set = source.set_verdict(request) > 0;
-    // A circuit that reaches us through a listener belongs to another program, such as C tor, and
-    // may have streams in both processes. Any other circuit is in only one process.
+    // Instance numbers from `LISTEN_INSTANCE_FIRST` on stand for listeners. A listener's circuit
+    // belongs to another program, such as C tor, and may have streams in both processes. Any other
+    // circuit is in only one process.
     let is_only_here = is_set && circuit.instance < limits::LISTEN_INSTANCE_FIRST;
     let Some(old) = source.old_process().filter(|_| !is_only_here) else { return Ok(is_set) };
     let circuit = circuit.to_string();
@@ -214,7 +220,7 @@ pub(super) async fn set_verdict(
 /// Close a circuit in the process that has it; returns whether any process had it.
 ///
 /// # Errors
-/// [`Unreached`], only if this process has no such circuit.
+/// [`Unreached`], if this process has no such circuit and the old process was not reached.
 pub async fn close_circuit(
     source: &dyn StatusSource,
     circuit: CircuitId,
@@ -225,7 +231,7 @@ pub async fn close_circuit(
     }
 }
 
-/// Send a line and read the answer; `None` for an answer of another form, such as an error.
+/// Send a line and read the answer; `None` if the answer is not a `T`, such as an error message.
 fn exchange<T: DeserializeOwned>(
     mut stream: &UnixStream,
     request: &impl Serialize,
@@ -247,6 +253,7 @@ fn is_closed_by_peer(error: &io::Error) -> bool {
     matches!(error.kind(), BrokenPipe | ConnectionReset | UnexpectedEof)
 }
 
+/// Converts an I/O error of the connection to the old process.
 fn unreached(error: &io::Error) -> Unreached {
     Unreached::Connection(match error.kind() {
         io::ErrorKind::WouldBlock | io::ErrorKind::TimedOut => {

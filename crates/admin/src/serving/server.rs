@@ -1,4 +1,9 @@
-//! The server's side of the admin socket.
+//! The server of the admin socket, the unix socket on which other processes send commands.
+//!
+//! [`serve`] binds the socket, and binds it again if the socket file gets lost. A connection
+//! carries either HTTP or a request that begins with a line of JSON. This file passes each request
+//! to the module that answers it. In an upgrade, the old process is the server, and the new process
+//! is the client.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -54,20 +59,21 @@ pub enum AdminError {
 enum RequestLine {
     /// Return the whole status, for scripts without an HTTP client.
     Status,
-    /// Unlock sealed keys. Not sent over HTTP, because an HTTP server's buffers would keep the
-    /// passphrase.
+    /// Unlock the keys that are stored encrypted. This request is not sent over HTTP, because an
+    /// HTTP server's buffers would keep the passphrase.
     Unlock {
         /// The length of the passphrase, which follows the line.
         bytes: usize,
     },
-    /// Begin the hand-over to a new process.
+    /// Begin an upgrade: the hand-over to the new process that sends this request.
     Handover {
-        /// The new process's link settings, if it can reuse this process's links.
+        /// The new process's settings for links (TLS connections to relays). They are present if
+        /// the new process can take over this process's links.
         links: Option<String>,
     },
     /// Send this process's links to the new process.
     Links,
-    /// Receive revocations from the new process.
+    /// Accept the commands that the new process forwards; see [`revocations`].
     Revocations,
 }
 
@@ -79,9 +85,11 @@ const POLL_INTERVAL: Duration =
 const BACKLOG: i32 = limits::ADMIN_CONNECTIONS_MAX as i32;
 
 /// Check that a socket can be created at `path`, as far as possible without creating it or
-/// connecting to an existing socket. `in_state_dir` means that `path` is in the state directory.
-/// That directory may not exist yet, and its lock detects another process, so neither is checked
-/// here.
+/// connecting to an existing socket.
+///
+/// `in_state_dir` means that `path` is in the state directory. Two checks are then skipped: whether
+/// the directory exists, since it is created later, and whether the socket is in use, since the
+/// directory's lock detects another process.
 ///
 /// # Errors
 /// The error that [`serve`] would return.
@@ -96,7 +104,7 @@ pub fn check(path: &Path, in_state_dir: bool) -> Result<(), AdminError> {
         Some(true) if socket_file::is_listened_on(path) => {
             Err(AdminError::InUse { path: path.to_owned() })
         }
-        // Most likely left by a dead process; `serve` reports anything else.
+        // A dead process has probably left this socket. If it is in use, `serve` reports that.
         Some(true) => Ok(()),
         None => {
             let directory = path.parent().filter(|parent| !parent.as_os_str().is_empty());
@@ -120,8 +128,8 @@ pub enum PathState {
 
 /// Answer requests until the future is dropped, which removes the socket.
 ///
-/// `resumed` changes when this process resumes after a failed upgrade. If the new process has
-/// replaced the socket by then, this process binds the path again.
+/// `resumed` signals that an upgrade has failed and that this process continues to serve. If the
+/// new process has replaced the socket by then, this process binds `path` again.
 ///
 /// # Errors
 /// [`AdminError`], if the first attempt to bind the socket fails.
@@ -150,10 +158,11 @@ async fn serve_connection(stream: UnixStream, source: Arc<dyn StatusSource>) -> 
     }
 }
 
-/// Bind a socket and call `answer` for each connection, a bounded number at a time, until the
-/// future is dropped, which removes the socket. `name` identifies the socket in the log. When
-/// `resumed` changes and the socket file is no longer ours, the socket is bound again, with
-/// `state_after_upgrade` as the state of its path.
+/// Bind a socket, and call `answer` for each connection. The number of concurrent connections is
+/// bounded. Dropping the future removes the socket. `name` identifies the socket in the log.
+///
+/// `resumed` signals that an upgrade has failed. If the socket file is no longer ours by then, the
+/// socket is bound again, and `state_after_upgrade` takes the place of `path_state`.
 ///
 /// # Errors
 /// [`AdminError`], if the first attempt to bind the socket fails.
@@ -166,14 +175,15 @@ pub(super) async fn serve_socket<Answered: Future<Output = ()> + Send + 'static>
     answer: impl Fn(UnixStream) -> Answered,
 ) -> Result<(), AdminError> {
     let (mut listener, mut file) = listen(path, path_state)?;
-    let slots = Arc::new(Semaphore::new(limits::ADMIN_CONNECTIONS_MAX));
+    let permits = Arc::new(Semaphore::new(limits::ADMIN_CONNECTIONS_MAX));
+    // Keeps repeated errors of `accept` from flooding the log.
     let repeats = Repeats::new();
     loop {
         let next = async {
-            let slot = Arc::clone(&slots).acquire_owned().await;
-            (slot, next_connection(|| listener.accept(), name, &repeats).await)
+            let permit = Arc::clone(&permits).acquire_owned().await;
+            (permit, next_connection(|| listener.accept(), name, &repeats).await)
         };
-        let (slot, (stream, _)) = tokio::select! {
+        let (permit, (stream, _)) = tokio::select! {
             accepted = next => accepted,
             path_state = needs_rebind(path, &file, &mut resumed, state_after_upgrade) => {
                 match listen(path, path_state) {
@@ -189,7 +199,7 @@ pub(super) async fn serve_socket<Answered: Future<Output = ()> + Send + 'static>
         let answered = answer(stream);
         runtime::spawn(async move {
             answered.await;
-            drop(slot);
+            drop(permit);
         });
     }
 }
@@ -215,8 +225,8 @@ async fn needs_rebind(
     }
 }
 
-/// Completes once no process listens at the socket's path. Two polls in a row must fail, since a
-/// new process may replace the file in two steps.
+/// Completes once no process listens at the socket's path. Two checks in a row must find no
+/// listener, because the new process of an upgrade may remove the file before it binds its own.
 async fn wait_until_lost(path: &Path, file: &SocketFile) {
     let mut misses = 0;
     while misses < 2 {
@@ -226,10 +236,11 @@ async fn wait_until_lost(path: &Path, file: &SocketFile) {
     }
 }
 
-/// Bind the socket, accessible only to our own user; a socket that a dead process left is replaced.
+/// Bind the socket, so that only our own user can connect. A socket that a dead process has left is
+/// replaced.
 fn listen(path: &Path, path_state: PathState) -> Result<(UnixListener, SocketFile), AdminError> {
-    // Replace the socket atomically, so that a command always finds one. That needs a temporary
-    // name; if it is too long for a socket, fall back to removing the old socket first.
+    // In an upgrade, bind a temporary path and rename it, so that a client always finds a socket.
+    // If the temporary path is too long for a socket, fall back to removing the old socket first.
     if path_state == PathState::Predecessor
         && matches!(socket_file::is_socket(path), Ok(Some(true)))
     {
@@ -254,7 +265,8 @@ fn listen_at(path: &Path) -> Result<(UnixListener, SocketFile), AdminError> {
     Ok((listener.map_err(|source| io_error("listen on", source))?, file))
 }
 
-/// Remove a socket without a listener, or our predecessor's; leave everything else alone.
+/// Remove the socket at `path` if no process listens on it, or if it belongs to the other process
+/// of an upgrade. Any other file at `path` is kept, and causes an error.
 fn remove_old_socket(path: &Path, path_state: PathState) -> Result<(), AdminError> {
     let io_error = |action, source| AdminError::Io { action, path: path.to_owned(), source };
     let stat_error = |source| io_error("inspect", source);
@@ -269,52 +281,54 @@ fn remove_old_socket(path: &Path, path_state: PathState) -> Result<(), AdminErro
     std::fs::remove_file(path).map_err(|source| io_error("replace", source))
 }
 
-/// Answer a request that begins with a JSON line, which may start the hand-over to a new process.
+/// Answer a request that begins with a JSON line. The requests of an upgrade keep the connection
+/// open for further messages.
 async fn answer_line(stream: UnixStream, source: &dyn StatusSource) -> io::Result<()> {
     let (mut read, write) = stream.into_split();
     let line = with_timeout(read_line(&mut read)).await?;
     if let Some(commands) = source.added_services()
         && let Some(text) = services::answer(&line, commands).await
     {
-        return with_timeout(answer(write, &text)).await;
+        return with_timeout(write_answer(write, &text)).await;
     }
-    if let Some(forwarded) = deprecated_lines::answer(&line, source).await {
-        return with_timeout(answer(write, &serde_json::to_vec(&forwarded)?)).await;
+    if let Some(reply) = deprecated_lines::answer(&line, source).await {
+        return with_timeout(write_answer(write, &serde_json::to_vec(&reply)?)).await;
     }
     let text = match serde_json::from_slice(&line) {
         Ok(RequestLine::Status) => serde_json::to_vec(&source.full_status())?,
         Ok(RequestLine::Unlock { bytes }) if bytes > limits::ADMIN_REQUEST_BYTES_MAX => {
-            error_text("the passphrase is too long")?
+            error_json("the passphrase is too long")?
         }
         Ok(RequestLine::Unlock { bytes }) => {
             let mut passphrase = Zeroizing::new(vec![0; bytes]);
             with_timeout(read.read_exact(&mut passphrase)).await?;
             unlock(source, &passphrase).await?
         }
+        // `succession` returns the component that acts as the old process of an upgrade.
         Ok(RequestLine::Handover { links }) => match source.succession() {
             Some(old) => {
                 return upgrade::serve_handover(BufReader::new(read), write, old, links).await;
             }
-            None => error_text("this process does not support upgrades")?,
+            None => error_json("this process does not support upgrades")?,
         },
         Ok(RequestLine::Links) => match source.succession().and_then(|old| old.links()) {
             Some(links) => {
                 let stream = read.reunite(write).map_err(io::Error::other)?;
                 return links.send_links(stream.into_std()?).await;
             }
-            None => error_text("this process does not pass its links on")?,
+            None => error_json("this process does not pass its links on")?,
         },
         Ok(RequestLine::Revocations) => {
             return revocations::serve(BufReader::new(read), write, source).await;
         }
-        Err(error) => error_text(&error.to_string())?,
+        Err(error) => error_json(&error.to_string())?,
     };
-    with_timeout(answer(write, &text)).await
+    with_timeout(write_answer(write, &text)).await
 }
 
 /// Read the first line, byte by byte: the bytes after it may be secret, and must not be buffered.
 async fn read_line(read: &mut OwnedReadHalf) -> io::Result<Zeroizing<Vec<u8>>> {
-    // The line may contain a key. A buffer that grows would leave copies.
+    // The line may contain a master key. Allocate once: a reallocation would leave a copy behind.
     let mut line = Zeroizing::new(Vec::with_capacity(limits::ADMIN_REQUEST_BYTES_MAX));
     while line.len() < limits::ADMIN_REQUEST_BYTES_MAX {
         match read.read_u8().await {
@@ -328,20 +342,20 @@ async fn read_line(read: &mut OwnedReadHalf) -> io::Result<Zeroizing<Vec<u8>>> {
     Ok(line)
 }
 
-/// Unlock sealed keys with this passphrase.
+/// Unlock the encrypted keys with this passphrase; returns the answer as JSON.
 async fn unlock(source: &dyn StatusSource, passphrase: &[u8]) -> serde_json::Result<Vec<u8>> {
     let Ok(text) = str::from_utf8(passphrase) else {
-        return error_text("the passphrase is not valid UTF-8");
+        return error_json("the passphrase is not valid UTF-8");
     };
     let passphrase = Some(SecretText::new(text.to_owned()));
     match source.order_vault(VaultCommand::Unlock { passphrase }).await {
         Ok(answer) => serde_json::to_vec(&answer),
-        Err(refused) => error_text(&refused.to_string()),
+        Err(refused) => error_json(&refused.to_string()),
     }
 }
 
 /// Write an answer and end the connection.
-async fn answer(mut write: OwnedWriteHalf, text: &[u8]) -> io::Result<()> {
+async fn write_answer(mut write: OwnedWriteHalf, text: &[u8]) -> io::Result<()> {
     write.write_all(&Zeroizing::new([text, b"\n"].concat())).await?;
     write.shutdown().await
 }
@@ -349,10 +363,10 @@ async fn answer(mut write: OwnedWriteHalf, text: &[u8]) -> io::Result<()> {
 /// Run `work` within the time limit of the admin socket.
 async fn with_timeout<T>(work: impl Future<Output = io::Result<T>>) -> io::Result<T> {
     let timeout = Duration::from_secs(limits::ADMIN_SECONDS_MAX);
-    let too_long = |_| Err(io::ErrorKind::TimedOut.into());
-    tokio::time::timeout(timeout, work).await.unwrap_or_else(too_long)
+    let timed_out = |_| Err(io::ErrorKind::TimedOut.into());
+    tokio::time::timeout(timeout, work).await.unwrap_or_else(timed_out)
 }
 
-fn error_text(error: &str) -> serde_json::Result<Vec<u8>> {
+fn error_json(error: &str) -> serde_json::Result<Vec<u8>> {
     serde_json::to_vec(&serde_json::json!({ "error": error }))
 }

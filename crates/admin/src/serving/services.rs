@@ -1,5 +1,5 @@
-//! Adds, removes and lists services at run time: server and client for these JSON lines of the
-//! admin socket.
+//! The admin socket's requests that add, remove and list services at run time. This file has both
+//! the server's and the client's side. A request is one line of JSON, and `<-` marks its answer:
 //!
 //! ```text
 //!   {"command":"add_service","service":{...},"key":"ED25519-V3:...","clients":[...]}
@@ -9,10 +9,14 @@
 //!   {"command":"inherit_services"}             <-  {"bytes":N}, and N bytes of JSON
 //! ```
 //!
-//! These requests are not part of the HTTP API: they carry master keys. An HTTP server would leave
-//! copies of them in its buffers, and the dashboard's token must give no access to them. The server
-//! wipes its buffers. The client wipes its request and the whole answer, but not the smaller
-//! buffers that `exchange` outgrows while it reads.
+//! The new process of an upgrade sends `inherit_services` to the old process, to get the added
+//! services and their keys.
+//!
+//! These requests are not part of the HTTP API, because they carry master keys. An HTTP server
+//! would leave copies of the keys in its buffers, and the dashboard's token must give no access to
+//! the keys. The server in this file wipes its buffers. The client wipes its request and the
+//! complete answer. But the answer's buffer is reallocated as it grows, and its earlier allocations
+//! are not wiped.
 
 use std::io::{self, Read as _, Write as _};
 use std::os::unix::net::UnixStream;
@@ -40,7 +44,7 @@ pub struct AddRequest {
     pub clients: Vec<String>,
 }
 
-/// An added service.
+/// A service that was added at run time, as an answer describes it.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct ListedService {
     /// The service's name.
@@ -63,12 +67,13 @@ pub struct InheritedService {
     pub key: SecretText,
 }
 
-/// Why a request about added services was refused; nothing has changed.
+/// Why a request about added services was refused. A refused request changes nothing.
 #[derive(Debug, thiserror::Error)]
 #[error("{0}")]
 pub struct ServiceRefused(pub String);
 
-/// The commands for the services that are added to a process at run time.
+/// Manages the services that are added at run time. The running process implements this trait, and
+/// the server calls it.
 pub trait ServiceCommands: Send + Sync {
     /// Add a service.
     fn add(&self, request: AddRequest)
@@ -80,10 +85,12 @@ pub trait ServiceCommands: Send + Sync {
     /// List the services.
     fn list(&self) -> Vec<ListedService>;
 
-    /// Return the services with their keys. Fails unless an upgrade has begun.
+    /// Return the added services with their keys, for the new process of an upgrade. Fails unless
+    /// an upgrade has begun.
     fn hand_over(&self) -> Result<Vec<InheritedService>, ServiceRefused>;
 }
 
+/// A request line.
 #[derive(Serialize, Deserialize)]
 #[serde(tag = "command", deny_unknown_fields)]
 enum ServiceLine {
@@ -102,8 +109,8 @@ enum ServiceLine {
     Inherit,
 }
 
-/// The fields that identify a request or an answer. Parsing only these avoids copying a key in the
-/// same line.
+/// The fields that tell what kind of request or answer a line is. The line may also contain a
+/// master key; parsing only these fields makes no copy of that key.
 #[derive(Deserialize)]
 struct LineHead {
     command: Option<String>,
@@ -113,7 +120,8 @@ struct LineHead {
 
 // ---------- the server ----------
 
-/// Returns the answer to `line`, without its line feed; `None` for a line of another kind.
+/// Execute the request in `line`, and return the answer without a final line feed. Returns `None`
+/// if `line` is not a request about services.
 pub(super) async fn answer(
     line: &[u8],
     commands: &dyn ServiceCommands,
@@ -140,7 +148,8 @@ pub(super) async fn answer(
     Some(answer.unwrap_or_else(|error| encode(&json!({ "error": error.0 }))))
 }
 
-/// Returns JSON in a buffer that has never grown, and so has left no copy.
+/// Returns `value` as JSON. The buffer is never reallocated, which would leave a copy of a key in
+/// freed memory. If the buffer is too small, it is wiped, and encoding restarts with a larger one.
 fn encode(value: &impl Serialize) -> Zeroizing<Vec<u8>> {
     let mut capacity = limits::ADMIN_REQUEST_BYTES_MAX;
     loop {
@@ -157,9 +166,9 @@ fn encode(value: &impl Serialize) -> Zeroizing<Vec<u8>> {
     }
 }
 
-// ---------- the commands, and the new process of an upgrade ----------
+// ---------- the client, for subcommands and for the new process of an upgrade ----------
 
-/// Add a service to the process behind an admin socket. Blocks.
+/// Add a service to the process whose admin socket is at `path`. Blocks.
 pub fn add(path: &Path, request: AddRequest) -> Result<ListedService, AskError> {
     let AddRequest { service, key, clients } = request;
     ask(path, &ServiceLine::Add { service, key, clients })
@@ -175,7 +184,8 @@ pub fn list(path: &Path) -> Result<Vec<ListedService>, AskError> {
     ask(path, &ServiceLine::List)
 }
 
-/// Get the added services of the process that has offered to hand over. Blocks.
+/// In an upgrade, get the added services and their keys from the old process, whose admin socket is
+/// at `path`. The old process must have offered the hand-over. Blocks.
 pub fn inherit(path: &Path) -> Result<Vec<InheritedService>, AskError> {
     let timeout = Duration::from_secs(limits::ADMIN_SECONDS_MAX);
     let fetch = || -> io::Result<Vec<InheritedService>> {
@@ -204,6 +214,7 @@ pub fn inherit(path: &Path) -> Result<Vec<InheritedService>, AskError> {
     fetch().map_err(|source| explain(path, timeout, source))
 }
 
+/// Send a request to the admin socket at `path`, and parse the answer.
 fn ask<T: DeserializeOwned>(path: &Path, line: &ServiceLine) -> Result<T, AskError> {
     let refused = |text| AskError::Refused { path: path.to_owned(), text };
     let line = encode(line);

@@ -1,11 +1,12 @@
-//! One process takes over from another: both sides of their dialogue on the admin socket.
+//! An upgrade: a new process (the *successor*) takes over from the old one (the *predecessor*).
+//! This file has both sides of their dialogue, which runs on the old process's admin socket.
 //!
 //! ```text
 //!   new process                                old process
 //!   {"command":"handover","links":"..."}  ->   keeps serving and publishing
 //!                                         <-   {"handover":"offered", ...}, with HandoverTerms
 //!   {"command":"links"}                   ->   sends its links (on a second connection)
-//!   (gets a Tor directory and introduction points)
+//!   (loads the Tor directory, establishes introduction points)
 //!   {"handover":"take"}                   ->   stops publishing, unlocks the state directory
 //!                                         <-   {"handover":"yours"}
 //!   (publishes, and takes over the links)
@@ -15,12 +16,16 @@
 //!                                         <-   (the connection ends when the process exits)
 //! ```
 //!
-//! The first line's `links` holds the new process's link settings. In `offered` and `leaving`,
-//! `"links":true` means that both processes use the same links to guards (see
-//! `rustbalance_link::handover`). Otherwise both build circuits slowly until the old process exits:
-//! a guard that sees two links from one address refuses circuits that are created quickly. Earlier
-//! releases ignore the field. If the connection ends before `published`, or the dialogue takes too
-//! long, the old process resumes.
+//! A *link* is a TLS connection to a relay. In the first line, `links` holds the new process's link
+//! settings. In the answers `offered` and `leaving`, `"links":true` means that both processes use
+//! the same links to guards (see `rustbalance_link::handover`). Earlier releases ignore `links`.
+//!
+//! If the links are not shared, both processes build circuits slowly until the old process exits.
+//! The reason is that a guard that sees two links from one address refuses circuits that are
+//! created quickly.
+//!
+//! If the connection ends before `published`, or the dialogue takes too long, the upgrade has
+//! failed, and the old process resumes normal operation.
 
 use std::io::{self, BufRead as _, Write as _};
 use std::os::unix::net::UnixStream;
@@ -47,11 +52,12 @@ pub enum SuccessionError {
     /// A service is being added, changed or removed.
     #[error("a service is changing; try again in a minute")]
     Changing,
-    /// The old process of the previous upgrade still runs. A further upgrade would give three
-    /// processes links to the same guards.
+    /// The old process of the previous upgrade still runs. With a further upgrade, three processes
+    /// would have links to the same guards.
     #[error("the previous upgrade has not finished; try again once its old process has ended")]
     BesidePredecessor,
-    /// Keys were locked after the successor started, so the successor may still hold them unlocked.
+    /// The operator has locked the services' keys after the successor started, so the successor may
+    /// still hold them unlocked.
     #[error("keys were locked after the new process was started; start it again")]
     KeysLocked,
     /// The successor would unlock keys that the operator has locked.
@@ -59,7 +65,7 @@ pub enum SuccessionError {
         "the keys of the running process are locked; unlock them first: rustbalance vault unlock"
     )]
     Locked,
-    /// Another new process is already taking over.
+    /// This process already has a successor: another new process is taking over.
     #[error("another process is taking over already")]
     Succeeded,
     /// The state directory cannot be released, or cannot be locked again.
@@ -67,7 +73,8 @@ pub enum SuccessionError {
     StateDir(#[from] StateDirError),
 }
 
-/// The old process's side of an upgrade; the methods are called in this order.
+/// The steps that the old process takes in an upgrade. The admin socket's server calls `offer`,
+/// `yield_state`, `leave` and `drains` in this order, and calls `go_on` if the upgrade fails.
 pub trait Succession: Send + Sync + 'static {
     /// Offer the hand-over to a successor; returns the terms.
     ///
@@ -84,7 +91,8 @@ pub trait Succession: Send + Sync + 'static {
     /// Called once the successor has published: serve the clients that still arrive, then exit.
     fn leave(&self);
 
-    /// Completes once the process accepts no new client, after [`Succession::leave`].
+    /// Called after [`Succession::leave`]. The future completes once the process has stopped
+    /// accepting new clients.
     fn drains(&self) -> BoxFuture<'static, ()>;
 
     /// Resume normal operation after the successor has ended without publishing.
@@ -102,7 +110,8 @@ pub trait Succession: Send + Sync + 'static {
 
 /// A process that can pass its links to its successor.
 pub trait LinkSuccession: Send + Sync {
-    /// As [`Succession::offer`], to a successor whose links have these settings.
+    /// As [`Succession::offer`], but also offers the links. `settings` are the successor's link
+    /// settings.
     fn offer_with_links(&self, settings: Option<&str>) -> Result<HandoverTerms, SuccessionError>;
 
     /// Whether both processes use the same links to guards. Called after the offer, and again after
@@ -116,7 +125,7 @@ pub trait LinkSuccession: Send + Sync {
 /// The terms that the old process offers to the new process in an upgrade.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct HandoverTerms {
-    /// The state directory, which the old process holds.
+    /// The state directory, which the old process has locked.
     pub state_dir: PathBuf,
     /// How many circuits the new process may create through each guard in one burst. A guard that
     /// sees two links from one address refuses circuits on both if they are created too quickly.
@@ -129,13 +138,14 @@ pub struct HandoverTerms {
     /// The names of the services that the old process serves.
     #[serde(default)]
     pub services: Vec<String>,
-    /// Whether one of these services waits for its cluster; then the new process need not publish
-    /// before the old process exits. `true` if an earlier release omits the field.
-    #[serde(default = "yes")]
+    /// Whether the new process may take over before it has published. That is so if one of the old
+    /// process's services waits for its cluster or has never been reachable, or if no service is
+    /// configured. An earlier release omits the field, which counts as `true`.
+    #[serde(default = "default_true")]
     pub stands_by: bool,
 }
 
-fn yes() -> bool {
+fn default_true() -> bool {
     true
 }
 
@@ -169,7 +179,8 @@ enum Reply {
     Yours,
     /// The old process will exit.
     Leaving {
-        /// Whether the shared links are the old process's only links to guards.
+        /// Whether the old process has no links to guards other than those that it shares with the
+        /// new process.
         #[serde(default, skip_serializing_if = "is_false")]
         links: bool,
     },
@@ -177,10 +188,11 @@ enum Reply {
     Draining,
 }
 
-/// How long the old process waits before it checks again whether the state directory is free.
+/// After a failed upgrade, the old process checks at this interval whether the successor has
+/// released the state directory.
 const RESUME_POLL: Duration = Duration::from_millis(if cfg!(test) { 1 } else { 200 });
-/// Most checks of the state directory. If the successor still holds it after the last check, the
-/// old process assumes that the successor serves, and exits.
+/// The maximum number of these checks. If the successor still holds the state directory after the
+/// last check, the old process assumes that the successor is serving, and exits.
 const RESUME_POLLS_MAX: usize = 300;
 
 // ---------- the old process ----------
@@ -214,8 +226,8 @@ pub(super) async fn serve_handover(
         // the exit.
         return wait_for_close(&mut read).await;
     }
-    // The upgrade has failed, and the successor is exiting. It may publish until then, so resume
-    // only once it has released the state directory.
+    // The upgrade has failed, and the successor is exiting. The successor may publish until it has
+    // exited, so resume only once it has released the state directory.
     for _ in 0..RESUME_POLLS_MAX {
         match old.go_on() {
             Ok(()) => return Ok(()),
@@ -235,25 +247,28 @@ async fn dialogue(
     offer: HandoverTerms,
 ) -> io::Result<()> {
     write_line(write, &Reply::Offered { terms: offer, links: shares_links(old) }).await?;
-    expect(read, SuccessorRequest::Take).await?;
+    expect_request(read, SuccessorRequest::Take).await?;
     if let Err(error) = old.yield_state() {
         refuse(write, &error).await?;
         return Err(io::Error::other(error));
     }
     write_line(write, &Reply::Yours).await?;
-    expect(read, SuccessorRequest::Published).await
+    expect_request(read, SuccessorRequest::Published).await
 }
 
 fn shares_links(old: &dyn Succession) -> bool {
     old.links().is_some_and(|links| links.shares_links())
 }
 
-/// Read the next request, which has to be `ask`.
-async fn expect(read: &mut (impl AsyncBufRead + Unpin), ask: SuccessorRequest) -> io::Result<()> {
+/// Read the next request; fails unless it is `expected`.
+async fn expect_request(
+    read: &mut (impl AsyncBufRead + Unpin),
+    expected: SuccessorRequest,
+) -> io::Result<()> {
     let mut line = String::new();
     read.take(limits::ADMIN_REQUEST_BYTES_MAX as u64).read_line(&mut line).await?;
     match serde_json::from_str::<SuccessorRequest>(&line) {
-        Ok(asked) if asked == ask => Ok(()),
+        Ok(request) if request == expected => Ok(()),
         _ => Err(io::ErrorKind::InvalidData.into()),
     }
 }
@@ -284,7 +299,8 @@ async fn refuse(write: &mut (impl AsyncWrite + Unpin), why: &SuccessionError) ->
 
 // ---------- the new process ----------
 
-/// The old process of an upgrade, as the new process sees it before the dialogue moves to tokio.
+/// The new process's connection to the old process, once that has offered its terms.
+/// [`Predecessor::wake`] turns it into a [`Successor`], which continues the dialogue on tokio.
 #[derive(Debug)]
 pub struct Predecessor {
     /// The old process's admin socket.
@@ -296,8 +312,8 @@ pub struct Predecessor {
 }
 
 impl Predecessor {
-    /// Ask the process behind an admin socket whether it can be taken over. Returns `None` if no
-    /// process answers there. Blocks.
+    /// Ask the process whose admin socket is at `path` whether it can be taken over. Returns `None`
+    /// if no process listens there. Blocks.
     ///
     /// # Errors
     /// [`AskError`], with the reason if the old process refuses.
@@ -305,8 +321,8 @@ impl Predecessor {
         Predecessor::find_with_links(path, None)
     }
 
-    /// As [`Predecessor::find`]; also asks for the old process's links, provided that its link
-    /// settings match `settings`.
+    /// As [`Predecessor::find`], but also asks the old process to share its links. `settings` are
+    /// this process's link settings, which have to match those of the old process.
     #[doc(hidden)]
     pub fn find_with_links(
         path: &Path,
@@ -340,7 +356,8 @@ impl Predecessor {
         }
     }
 
-    /// Returns the connection on which the old process sends its links; `None` if it keeps them.
+    /// Open a second connection, on which the old process sends its links. Returns `None` if the
+    /// old process does not share its links.
     #[doc(hidden)]
     pub fn ask_for_links(&self) -> io::Result<Option<UnixStream>> {
         if !self.shares_links {
@@ -351,7 +368,7 @@ impl Predecessor {
         Ok(Some(stream))
     }
 
-    /// Move the connection to tokio, to continue the dialogue on the control core.
+    /// Register the connection with the current tokio runtime, to continue the dialogue there.
     ///
     /// # Errors
     /// When the runtime cannot register the connection.
@@ -415,11 +432,12 @@ impl Successor {
         let _ = wait_for_close(&mut self.stream).await;
     }
 
-    async fn ask(&mut self, ask: SuccessorRequest) -> Result<Reply, AskError> {
+    /// Send a request to the old process, and wait for its reply.
+    async fn ask(&mut self, request: SuccessorRequest) -> Result<Reply, AskError> {
         let timeout = Duration::from_secs(limits::ADMIN_SECONDS_MAX);
         let mut line = String::new();
         let exchange = async {
-            write_line(&mut self.stream, &ask).await?;
+            write_line(&mut self.stream, &request).await?;
             self.stream.read_line(&mut line).await?;
             match line.is_empty() {
                 true => Err(io::ErrorKind::UnexpectedEof.into()),
@@ -436,9 +454,9 @@ impl Successor {
 /// Parse a reply line of the old process.
 fn parse_reply(path: &Path, line: &str) -> Result<Reply, AskError> {
     let path = path.to_owned();
-    let refused = serde_json::from_str::<serde_json::Value>(line).ok();
-    let refused = refused.as_ref().and_then(|answer| answer.get("error")?.as_str());
-    match refused {
+    let json = serde_json::from_str::<serde_json::Value>(line).ok();
+    let refusal = json.as_ref().and_then(|answer| answer.get("error")?.as_str());
+    match refusal {
         Some(text) => Err(AskError::Refused { path, text: text.to_owned() }),
         None => serde_json::from_str(line).map_err(|source| AskError::Answer { path, source }),
     }

@@ -1,4 +1,8 @@
-//! The cluster in the status document.
+//! The part of the status document that describes the cluster.
+//!
+//! A cluster is a set of machines, the *nodes*, that serve the same onion services. The nodes elect
+//! a leader by Raft. The leader draws the *publisher*: the node that uploads the descriptors for a
+//! limited term. A machine needs a one-time *ticket* to join.
 
 use serde::{Deserialize, Serialize};
 
@@ -11,45 +15,50 @@ pub struct ClusterStatus {
     pub id: Option<String>,
     /// This node's name.
     pub node: String,
-    /// This node's member number; each process gets a new one.
+    /// The number that identifies this process in the cluster; a new process of the same node gets
+    /// a new number. `None` while the process is not a member.
     pub member: Option<u64>,
     /// This node's role.
     pub role: NodeRole,
-    /// Whether more than half of the nodes that vote answer.
+    /// Whether more than half of the voting nodes answer.
     pub quorum: bool,
-    /// The node that publishes.
+    /// The name of the node that publishes the descriptors.
     pub publisher: Option<String>,
-    /// The number of the publish permit: a higher permit ends all lower ones.
+    /// The fencing token of the right to publish: a higher number invalidates all lower numbers.
     pub token: Option<u64>,
-    /// When another node takes over publishing at the latest (RFC 3339, UTC).
+    /// The latest time at which another node takes over as the publisher (RFC 3339, UTC).
     pub next_draw_at: Option<String>,
-    /// The nodes.
+    /// The nodes that are members now, including this node.
     pub members: Vec<NodeStatus>,
-    /// How often this node has lost contact with more than half of the other nodes.
+    /// How often this node has become an *island*: it lost contact with more than half of the other
+    /// nodes.
     pub islands_total: u64,
-    /// How often a node had to take over before the publisher's time was over, as this one has
-    /// seen.
+    /// How often this node has seen a new publisher take over before the previous publisher's term
+    /// had ended.
     pub takeovers_total: u64,
-    /// Frames from other machines that were not valid requests; each closed its link.
+    /// Frames from other machines that were not valid requests. The connection was closed after
+    /// each such frame.
     #[serde(default)]
     pub wrong_frames_total: u64,
-    /// Nodes that were lost when the cluster was re-created, and were neither heard since nor
-    /// evicted: they may be a cluster of their own, so little is published.
+    /// Nodes that were missing when the cluster was re-created, and that have neither returned nor
+    /// been evicted. They may be running a cluster of their own. So while this list is not empty,
+    /// this cluster publishes only where clients find no descriptor.
     #[serde(default)]
     pub lost: Vec<String>,
-    /// Other nodes that are away, and come back without a ticket.
+    /// Nodes that are absent but not evicted: they can return without a new ticket.
     #[serde(default)]
     pub away: Vec<String>,
-    /// Hydra: standby nodes, floods and swaps.
+    /// The state of Hydra, which replaces a flooded node with a standby node.
     #[serde(default)]
     pub hydra: NodesHydraStatus,
-    /// Why this node cannot take part at all, if it cannot.
+    /// The problem that keeps this node from taking part in the cluster, if there is one.
     #[serde(default)]
     pub trouble: Option<String>,
-    /// Services with `key = "cluster"` whose keys have not come: they are not in `services`.
+    /// Services with `key = "cluster"` whose keys this node has not received. They are missing from
+    /// the status document's `services`.
     #[serde(default)]
     pub services_without_keys: Vec<String>,
-    /// What the cluster has published last, whichever node has.
+    /// The descriptors that were last published, by any node of the cluster.
     #[serde(default)]
     pub published: Vec<ClusterDescriptor>,
 }
@@ -61,30 +70,32 @@ pub struct ClusterDescriptor {
     pub service: String,
     /// Number of the time period.
     pub period: u64,
-    /// Its revision counter.
+    /// The descriptor's revision counter.
     pub revision: u64,
 }
 
 impl ClusterStatus {
-    /// How many nodes answer, and how many there are with those that are away or lost.
+    /// Returns the number of nodes that answer, and the number of all nodes. The second number
+    /// includes the nodes in `away` and `lost`.
     pub fn nodes_heard(&self) -> (usize, usize) {
-        let heard = self.members.iter().filter(|one| one.state != NodeState::Suspect).count();
-        (heard, self.members.len() + self.away.len() + self.lost.len())
+        let answering = self.members.iter().filter(|node| node.state != NodeState::Suspect).count();
+        (answering, self.members.len() + self.away.len() + self.lost.len())
     }
 
-    /// A sentence on the nodes that do not answer, if there are any.
+    /// Returns a sentence about the nodes that do not answer; `None` if all nodes answer.
     pub fn missing_nodes(&self) -> Option<String> {
-        let silent = self.members.iter().filter(|one| one.state == NodeState::Suspect);
-        let silent = silent.map(|one| match one.heard_ms {
-            Some(ms) => format!("{} was last heard {} s ago", one.node, ms / 1000),
-            None => format!("{} has not been heard", one.node),
+        let silent = self.members.iter().filter(|node| node.state == NodeState::Suspect);
+        let silent = silent.map(|node| match node.heard_ms {
+            Some(ms) => format!("{} was last heard {} s ago", node.node, ms / 1000),
+            None => format!("{} has not been heard", node.node),
         });
         let away = self.away.iter().chain(&self.lost).map(|name| format!("{name} is away"));
-        let (missing, (heard, all)) = (silent.chain(away).collect::<Vec<_>>(), self.nodes_heard());
+        let missing = silent.chain(away).collect::<Vec<_>>();
+        let (heard, all) = self.nodes_heard();
         (heard < all).then(|| format!("{heard} of {all} nodes answer; {}", missing.join(", ")))
     }
 
-    /// A sentence on each thing that keeps this node from serving.
+    /// Returns one sentence for each problem that keeps this node from serving.
     pub fn problems(&self) -> Vec<String> {
         let without_keys = self.services_without_keys.iter().map(|name| {
             format!(
@@ -100,57 +111,58 @@ impl ClusterStatus {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum NodeRole {
-    /// It is in no cluster.
+    /// The node is in no cluster.
     #[default]
     Outside,
-    /// It draws the publisher.
+    /// The node is the Raft leader, and draws the publisher.
     Leader,
-    /// It votes for a leader.
+    /// The node votes in the election of the leader.
     Voter,
-    /// It votes as soon as a voter's place is free.
+    /// The node does not vote. It becomes a voter when the cluster has room for another voter.
     Learner,
-    /// It has lost contact with more than half of the other nodes.
+    /// The node has lost contact with more than half of the other nodes.
     Island,
 }
 
 /// A node of the cluster.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NodeStatus {
-    /// Its name.
+    /// The node's name.
     pub node: String,
-    /// Its member number.
+    /// The number that identifies the node's current process in the cluster.
     pub member: u64,
-    /// Its state.
+    /// The node's state.
     pub state: NodeState,
-    /// Introduction points of all its services.
+    /// The number of the node's introduction points, for all services together.
     pub points: u64,
-    /// How far its clock is ahead of this node's; `None` for this node.
+    /// How far the node's clock is ahead of the local clock; `None` for the local node.
     pub skew_ms: Option<i64>,
-    /// How long ago it was heard; `None` for this node.
+    /// The time since the last message from the node; `None` for the local node.
     pub heard_ms: Option<u64>,
-    /// Whether its introduction points are published; if not, the node is a standby.
+    /// Whether the descriptors list the node's introduction points; if not, the node is a standby.
     #[serde(default)]
     pub named: bool,
-    /// Whether its introduction points are flooded, and none of its own instances could take their
-    /// place.
+    /// Whether the node's introduction points are flooded, and the node could not replace them with
+    /// standby points of its own.
     #[serde(default)]
     pub flooded: bool,
-    /// Whether its keys are open; `None` where that is not known.
+    /// Whether the node can use the services' keys; `None` if that is not known.
     #[serde(default)]
     pub keys: Option<KeysState>,
-    /// What keeps it from publishing or from serving clients, if something does.
+    /// The problem that keeps the node from publishing or from serving clients, if there is one.
     #[serde(default)]
     pub reason: Option<String>,
-    /// Bytes a second from its clients.
+    /// Bytes a second from the node's clients.
     #[serde(default)]
     pub bytes_in_per_second: Option<u64>,
-    /// Bytes a second to its clients.
+    /// Bytes a second to the node's clients.
     #[serde(default)]
     pub bytes_out_per_second: Option<u64>,
 }
 
 impl NodeStatus {
-    /// Its state in a word, with that of its keys where they are not open.
+    /// Returns the node's state as a short text for display. If a joining or serving node cannot
+    /// use its keys, the text gives the state of the keys instead.
     #[cfg(feature = "admin")]
     pub fn word(&self) -> &'static str {
         match (self.state, self.keys) {
@@ -168,12 +180,12 @@ impl NodeStatus {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum NodeState {
-    /// It has no introduction point yet.
+    /// The node has no introduction point yet.
     Joining,
-    /// It has introduction points.
+    /// The node has introduction points.
     Serving,
-    /// It is not heard.
+    /// The node has stopped answering.
     Suspect,
-    /// It takes no new client, and is about to go.
+    /// The node accepts no new client, and its process is about to exit or to be upgraded.
     Leaving,
 }

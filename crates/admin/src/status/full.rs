@@ -1,9 +1,9 @@
-//! The whole status: the released [`ProcessStatus`], and the fields that were added after its
-//! release.
+//! The whole status of the process: [`ProcessStatus`], and the fields that were added after that
+//! type became part of the library's public API.
 //!
 //! An embedding program may construct a `ProcessStatus`, and each type within it, with a struct
 //! literal. So none of these types ever gets a new field or variant. A new field goes into
-//! [`StatusExtension`], which mirrors the JSON document:
+//! [`StatusExtension`], which is merged into the same JSON document. For example,
 //! `extension.services[0].hostname_file_error` is `services[0].hostname_file_error` in JSON.
 
 use std::ops::Deref;
@@ -34,7 +34,8 @@ pub struct FullStatus {
 pub struct StatusExtension {
     /// The absolute path of the configuration file that the process was started with.
     pub config_file: Option<String>,
-    /// Whether the process is ready; `None` from an earlier release. See [`FullStatus::is_ready`].
+    /// Whether the process is ready; see [`FullStatus::is_ready`]. `None` if the status comes from
+    /// an earlier release, which lacks this field.
     pub ready: Option<bool>,
     /// One entry for each of [`ProcessStatus::services`], in the same order.
     pub services: Vec<ServiceStatusExtension>,
@@ -47,9 +48,9 @@ pub struct StatusExtension {
 pub struct ServiceStatusExtension {
     /// Whether the service was added at run time.
     pub added: bool,
-    /// Why the service's `hostname_file` does not contain its address.
+    /// Why the file that the setting `hostname_file` names does not contain the onion address.
     pub hostname_file_error: Option<String>,
-    /// The current limit on clients a second that are taken from the proof-of-work queue; `None` if
+    /// How many clients a second may currently be taken from the proof-of-work queue; `None` if
     /// proof of work is off.
     pub pow_queue_rate: Option<u32>,
 }

@@ -1,4 +1,11 @@
-//! Hydra and Roulette in the status document.
+//! The parts of the status document that describe two defences, Hydra and Roulette.
+//!
+//! *Hydra* detects floods of introductions. It replaces a flooded instance, or a flooded node of a
+//! cluster, with a *standby*: one whose introduction points are established but not published. Such
+//! a replacement is a *swap*.
+//!
+//! *Roulette* periodically draws the nodes of a cluster whose introduction points are published.
+//! The time from one draw to the next is an *epoch*.
 
 pub use rustbalance_policy::hydra::HydraState;
 use serde::{Deserialize, Serialize};
@@ -12,13 +19,13 @@ pub struct HydraStatus {
     pub state: HydraState,
     /// How often an instance was replaced.
     pub swaps_total: u64,
-    /// When one was last replaced (RFC 3339, UTC).
+    /// When an instance was last replaced (RFC 3339, UTC).
     pub last_swap_at: Option<String>,
-    /// Instances that were replaced and do not stand by yet.
+    /// The numbers of the instances that were replaced, and are not standbys yet.
     pub out: Vec<u16>,
-    /// Instances that stand by.
+    /// The numbers of the standby instances.
     pub standby: Vec<u16>,
-    /// Instances whose introduction points are flooded.
+    /// The numbers of the instances whose introduction points are flooded.
     #[serde(default)]
     pub flooded: Vec<u16>,
 }
@@ -30,13 +37,13 @@ pub struct NodesHydraStatus {
     pub mode: HydraMode,
     /// The current state.
     pub state: HydraState,
-    /// How often a node took the place of another one, for a flood or as the operator said.
+    /// How often a node was replaced, because of a flood or on the operator's command.
     pub swaps_total: u64,
     /// When this node last saw a swap (RFC 3339, UTC).
     pub last_swap_at: Option<String>,
-    /// Nodes that are flooded and not published.
+    /// The names of the nodes that are flooded and not published.
     pub out: Vec<String>,
-    /// Nodes that stand by: they have introduction points, which are not published.
+    /// The names of the standby nodes.
     pub standby: Vec<String>,
 }
 
@@ -44,7 +51,7 @@ pub struct NodesHydraStatus {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum HydraMode {
-    /// No instance is replaced.
+    /// No instance or node is replaced.
     #[default]
     Off,
     /// On the operator's command.
@@ -54,41 +61,42 @@ pub enum HydraMode {
 }
 
 impl HydraMode {
-    /// All modes, with their words in the status.
+    /// All modes, each with its name in the status document.
     pub const ALL: &[(HydraMode, &str)] =
         &[(HydraMode::Off, "off"), (HydraMode::Manual, "manual"), (HydraMode::Auto, "auto")];
 }
 
-/// The role of a local instance.
+/// The role of an instance that runs in this process.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum InstanceRole {
-    /// Its introduction points are published.
+    /// The descriptors list ("name") the instance's introduction points.
     Named,
-    /// It has introduction points that are not published.
+    /// The instance has introduction points that are not published.
     Standby,
-    /// It was replaced; its points close.
+    /// The instance was replaced, and its introduction points are being closed.
     Out,
-    /// Its node's turn of Roulette is over; its old points still answer, and fresh ones wait.
+    /// Roulette no longer publishes the instance's node. The old introduction points still answer
+    /// for a grace period, and the new points are not published yet.
     Grace,
 }
 
 /// Roulette's selection of nodes, and its schedule.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RouletteStatus {
-    /// How often other nodes are drawn.
+    /// The frequency of the draws.
     pub level: RouletteLevel,
     /// The current state.
     pub state: RouletteState,
-    /// How often nodes were drawn.
+    /// The number of the current epoch, which is the number of draws so far.
     pub epoch: u64,
-    /// The published nodes.
+    /// The names of the nodes whose introduction points are published.
     #[serde(rename = "in")]
     pub named: Vec<String>,
-    /// When other nodes are drawn at the latest (RFC 3339, UTC).
+    /// The latest time of the next draw (RFC 3339, UTC).
     pub next_at: Option<String>,
-    /// Relays at which the service had introduction points since midnight (UTC): each has seen its
-    /// circuits.
+    /// The number of relays at which the service has had introduction points since midnight (UTC).
+    /// Each of these relays has seen circuits of the service.
     #[serde(default)]
     pub relays_today: u64,
 }
@@ -116,8 +124,9 @@ pub enum RouletteState {
     Off,
     /// The drawn nodes are published.
     Running,
-    /// All nodes are published: there are fewer than twice as many as are drawn.
+    /// All nodes are published, because the cluster is too small. It needs at least twice as many
+    /// nodes as one draw selects.
     PoolTooSmall,
-    /// The epoch is over, and the next one waits for the introduction points of its nodes.
+    /// The epoch is over, but the next epoch is postponed until its nodes have introduction points.
     PutOff,
 }

@@ -1,14 +1,16 @@
 //! Serializes a value together with additional fields, which may be nested at any depth.
+//! `FullStatus` uses this to write the status and its extension as one JSON document.
 //!
-//! The value is written as it is walked, so its fields keep their order, and no copy of a large
-//! status is made. A struct's additional fields follow its own fields.
+//! The value is serialized directly, without a conversion to a JSON tree. So its fields keep their
+//! order, and a large status is not copied. A struct's additional fields follow its own fields.
 
 use serde::ser::{SerializeMap, SerializeSeq, SerializeStruct};
 use serde::{Serialize, Serializer};
 use serde_json::Value;
 
-/// Serializes as `base`, with each struct extended by the fields of the object at the same path in
-/// `extension`. If both have a field, the value of `base` is written.
+/// Serializes like `base`, but adds fields from `extension`. Each struct within `base` gets the
+/// fields of the JSON object that is at the same path within `extension`. If the struct and the
+/// object have a field of the same name, the struct's value is written.
 pub(super) struct Merged<'a, T: ?Sized> {
     pub base: &'a T,
     pub extension: &'a Value,
@@ -32,6 +34,7 @@ struct MergingSerializer<'a, S> {
 /// A list that is being written.
 struct MergedList<'a, S> {
     inner: S,
+    /// The extensions of the elements that are not written yet, one for each element.
     extensions: std::slice::Iter<'a, Value>,
 }
 
@@ -39,7 +42,8 @@ struct MergedList<'a, S> {
 struct MergedStruct<'a, S> {
     inner: S,
     extension: &'a Value,
-    written: Vec<&'static str>,
+    /// The names of the struct's own fields that were written so far.
+    written_fields: Vec<&'static str>,
 }
 
 /// Defines methods of `Serializer` that only call the same method of `inner`.
@@ -75,7 +79,8 @@ impl<'a, S: Serializer> Serializer for MergingSerializer<'a, S> {
 
     fn serialize_struct(self, _: &str, fields: usize) -> Result<Self::SerializeStruct, S::Error> {
         let inner = self.inner.serialize_map(None)?;
-        Ok(MergedStruct { inner, extension: self.extension, written: Vec::with_capacity(fields) })
+        let written_fields = Vec::with_capacity(fields);
+        Ok(MergedStruct { inner, extension: self.extension, written_fields })
     }
 
     forward! {
@@ -135,13 +140,13 @@ impl<S: SerializeMap> SerializeStruct for MergedStruct<'_, S> {
     where
         T: Serialize + ?Sized,
     {
-        self.written.push(name);
+        self.written_fields.push(name);
         self.inner.serialize_entry(name, &Merged { base, extension: &self.extension[name] })
     }
 
     fn end(mut self) -> Result<S::Ok, S::Error> {
         for (name, value) in self.extension.as_object().into_iter().flatten() {
-            if !self.written.contains(&name.as_str()) {
+            if !self.written_fields.contains(&name.as_str()) {
                 self.inner.serialize_entry(name, value)?;
             }
         }

@@ -1,51 +1,55 @@
-//! Tor's Vegas (proposal 324, section 3.3): the window follows the number of cells that wait in
-//! queues on the path, which is the part of the window above the bandwidth-delay product.
+//! Tor's Vegas congestion control (proposal 324, section 3.3), for the cells that a circuit sends.
+//!
+//! At each SENDME, Vegas estimates the path's bandwidth-delay product (BDP) from the round-trip
+//! time (RTT). The part of the congestion window above the BDP is the number of cells that wait in
+//! queues on the path. The window grows while that number is low, and shrinks while it is high.
+//! The parameters have the names that the proposal gives them, without prefixes such as `cc_`.
 
 use std::time::Duration;
 
 use crate::parameters::VegasParameters;
 
-/// A round trip that differs from the mean by this factor comes from a jump of the clock.
-const JUMP_FACTOR: u64 = 5000;
+/// An RTT that is more than this many times the smoothed RTT is taken for a jump of the clock.
+const CLOCK_JUMP_FACTOR: u64 = 5000;
 
-/// What is known when a SENDME comes.
+/// The congestion signals that are measured when a SENDME arrives.
 pub(super) struct Signals {
     /// The time since the acknowledged cell was sent.
     pub(super) round_trip: Duration,
     /// Cells of the window that are in use.
-    pub(super) used: u32,
-    /// Whether the link takes no cells.
+    pub(super) used_cells: u32,
+    /// Whether the connection to the guard is blocked: it accepts no cells.
     pub(super) is_blocked: bool,
 }
 
-/// The sender's state.
+/// The congestion controller of one circuit.
 pub(super) struct Vegas {
-    /// The consensus's parameters.
+    /// The congestion control parameters from the consensus.
     parameters: VegasParameters,
-    /// The congestion window.
+    /// The congestion window, in cells.
     window: u32,
-    /// Whether the window still grows with each SENDME.
+    /// Whether the circuit is in slow start, in which the window may grow with each SENDME.
     is_slow_start: bool,
-    /// Whether the window was used up lately; only then may it grow.
+    /// Whether the window was fully used recently. The window grows only if it was.
     is_full: bool,
-    /// Whether the link was blocked at the last SENDME.
+    /// Whether the connection to the guard was blocked at the last SENDME.
     was_blocked: bool,
-    /// SENDMEs until the window changes next.
-    until_update: u32,
-    /// SENDMEs until a whole window is acknowledged.
-    until_window: u32,
-    /// The moving mean of the round trips, in microseconds; 0 before the first.
-    mean_us: u64,
-    /// The least mean.
-    least_us: u64,
+    /// SENDMEs that remain until the next update of the window.
+    sendmes_until_update: u32,
+    /// SENDMEs that remain until a whole window of cells has been acknowledged.
+    sendmes_until_window_end: u32,
+    /// The exponentially weighted moving average of the RTT; 0 before the first measurement.
+    smoothed_rtt_us: u64,
+    /// The minimum of `smoothed_rtt_us`: the estimate of the RTT with empty queues.
+    min_rtt_us: u64,
 }
 
 impl Vegas {
-    /// In slow start.
+    /// Returns a controller that is in slow start.
     pub(super) fn new(mut parameters: VegasParameters) -> Vegas {
         parameters.sendme_inc = parameters.sendme_inc.max(1);
         parameters.cwnd_inc_rate = parameters.cwnd_inc_rate.max(1);
-        // A smaller window would never be acknowledged.
+        // With a window below `sendme_inc` cells, the receiver would never send a SENDME.
         parameters.cwnd_min = parameters.cwnd_min.max(parameters.sendme_inc);
         Vegas {
             parameters,
@@ -53,86 +57,94 @@ impl Vegas {
             is_slow_start: true,
             is_full: false,
             was_blocked: false,
-            until_update: 1,
-            until_window: 0,
-            mean_us: 0,
-            least_us: 0,
+            sendmes_until_update: 1,
+            sendmes_until_window_end: 0,
+            smoothed_rtt_us: 0,
+            min_rtt_us: 0,
         }
     }
 
-    /// The consensus's parameters.
+    /// Returns the congestion control parameters.
     pub(super) fn parameters(&self) -> &VegasParameters {
         &self.parameters
     }
 
-    /// The congestion window.
+    /// Returns the congestion window, in cells.
     pub(super) fn window(&self) -> u32 {
         self.window
     }
 
-    /// The least mean of the round trips; 0 before the first.
-    pub(super) fn least_round_trip_us(&self) -> u64 {
-        self.least_us
+    /// Returns the minimum of the smoothed RTT; 0 before the first measurement.
+    pub(super) fn min_round_trip_us(&self) -> u64 {
+        self.min_rtt_us
     }
 
-    /// A SENDME has come.
+    /// Update the RTT estimates and the window for a SENDME that has arrived.
     pub(super) fn acknowledge(&mut self, signals: &Signals) {
-        self.until_update = self.until_update.saturating_sub(1);
-        self.until_window = self.until_window.saturating_sub(1);
-        if !self.measure(signals.round_trip) {
+        self.sendmes_until_update = self.sendmes_until_update.saturating_sub(1);
+        self.sendmes_until_window_end = self.sendmes_until_window_end.saturating_sub(1);
+        if !self.update_rtt(signals.round_trip) {
             return;
         }
         if std::mem::replace(&mut self.was_blocked, signals.is_blocked) != signals.is_blocked {
-            self.until_update = 0;
+            self.sendmes_until_update = 0;
         }
-        let product =
-            u128::from(self.window) * u128::from(self.least_us) / u128::from(self.mean_us);
-        let product = u32::try_from(product).unwrap_or(u32::MAX).min(self.window);
-        self.note_used(signals.used);
+        let bdp = u128::from(self.window) * u128::from(self.min_rtt_us)
+            / u128::from(self.smoothed_rtt_us);
+        let bdp = u32::try_from(bdp).unwrap_or(u32::MAX).min(self.window);
+        self.update_is_full(signals.used_cells);
         if self.is_slow_start {
-            self.start_slowly(product);
-        } else if self.until_update == 0 {
-            self.steer(product);
+            self.update_in_slow_start(bdp);
+        } else if self.sendmes_until_update == 0 {
+            self.update_in_steady_state(bdp);
         }
         self.window = self.window.min(self.parameters.cwnd_max).max(self.parameters.cwnd_min);
-        let is_new_update = self.until_update == 0;
-        let is_new_window = self.until_window == 0;
+        let is_new_update = self.sendmes_until_update == 0;
+        let is_new_window = self.sendmes_until_window_end == 0;
         if is_new_update {
-            self.until_update = self.sendmes_per_update();
+            self.sendmes_until_update = self.sendmes_per_update();
         }
         if is_new_window {
-            self.until_window = self.sendmes_per_window();
+            self.sendmes_until_window_end = self.sendmes_per_window();
         }
-        if if self.parameters.cwnd_full_per_cwnd { is_new_window } else { is_new_update } {
+        let resets_full =
+            if self.parameters.cwnd_full_per_cwnd { is_new_window } else { is_new_update };
+        if resets_full {
             self.is_full = false;
         }
     }
 
-    /// Take a round trip into the means; `false` if the clock has stood still or jumped.
-    fn measure(&mut self, round_trip: Duration) -> bool {
+    /// Update the smoothed and the minimum RTT with a measurement. Returns `false`, and ignores the
+    /// measurement, if the clock has stood still or jumped.
+    fn update_rtt(&mut self, round_trip: Duration) -> bool {
         let sample = u64::from(u32::try_from(round_trip.as_micros()).unwrap_or(u32::MAX));
-        if sample == 0 || !self.is_slow_start && sample > self.mean_us * JUMP_FACTOR {
+        if sample == 0 || !self.is_slow_start && sample > self.smoothed_rtt_us * CLOCK_JUMP_FACTOR {
             return false;
         }
-        if self.mean_us == 0 {
-            (self.mean_us, self.least_us) = (sample, sample);
+        if self.smoothed_rtt_us == 0 {
+            (self.smoothed_rtt_us, self.min_rtt_us) = (sample, sample);
             return true;
         }
         let VegasParameters { ewma_ss, ewma_cwnd_pct, ewma_max, .. } = self.parameters;
-        let steady = (self.sendmes_per_update().saturating_mul(ewma_cwnd_pct) / 100).min(ewma_max);
-        let count = u64::from(if self.is_slow_start { ewma_ss } else { steady }).clamp(2, 1 << 30);
-        self.mean_us = (2 * sample + (count - 1) * self.mean_us) / (count + 1);
-        let (least, most) = (self.mean_us.min(self.least_us), self.mean_us.max(self.least_us));
-        self.least_us = least;
-        // At the smallest window the path has changed, or the least mean was luck.
+        // `count` is the number of measurements that the average spans (the proposal's N).
+        let steady_count =
+            (self.sendmes_per_update().saturating_mul(ewma_cwnd_pct) / 100).min(ewma_max);
+        let count = if self.is_slow_start { ewma_ss } else { steady_count };
+        let count = u64::from(count).clamp(2, 1 << 30);
+        self.smoothed_rtt_us = (2 * sample + (count - 1) * self.smoothed_rtt_us) / (count + 1);
+        let lower = self.smoothed_rtt_us.min(self.min_rtt_us);
+        let higher = self.smoothed_rtt_us.max(self.min_rtt_us);
+        self.min_rtt_us = lower;
+        // If the window has shrunk to its minimum, the minimum RTT is probably too low: the path
+        // has changed, or the measurement was an outlier. So move it towards the smoothed RTT.
         if self.window == self.parameters.cwnd_min && !self.is_slow_start {
-            self.least_us += (most - least) * u64::from(self.parameters.rtt_reset_pct) / 100;
+            self.min_rtt_us += (higher - lower) * u64::from(self.parameters.rtt_reset_pct) / 100;
         }
         true
     }
 
-    /// Note whether the window is used up.
-    fn note_used(&mut self, used: u32) {
+    /// Update `is_full` from the number of the window's cells that are in use.
+    fn update_is_full(&mut self, used: u32) {
         let VegasParameters { sendme_inc, cwnd_full_gap, cwnd_full_minpct, .. } = self.parameters;
         let (used, window) = (u64::from(used), u64::from(self.window));
         if used + u64::from(sendme_inc) * u64::from(cwnd_full_gap) >= window {
@@ -142,11 +154,12 @@ impl Vegas {
         }
     }
 
-    /// One step of slow start, which is limited above `sscap` as in RFC 3742.
-    fn start_slowly(&mut self, product: u32) {
+    /// Update the window in slow start, and leave slow start when that is due. Once the window is
+    /// above `sscap`, its growth is limited as in RFC 3742.
+    fn update_in_slow_start(&mut self, bdp: u32) {
         let VegasParameters { sendme_inc, sscap, gamma, ss_max, .. } = self.parameters;
-        if self.window - product >= gamma || self.was_blocked {
-            (self.window, self.is_slow_start) = (product.saturating_add(gamma), false);
+        if self.window - bdp >= gamma || self.was_blocked {
+            (self.window, self.is_slow_start) = (bdp.saturating_add(gamma), false);
         } else if self.is_full {
             let (increment, window) = (u64::from(sendme_inc), u64::from(self.window));
             let step = match self.window <= sscap {
@@ -154,20 +167,22 @@ impl Vegas {
                 false => ((increment * u64::from(sscap) + window) / (2 * window)).max(1),
             };
             self.window = u32::try_from(window + step).unwrap_or(u32::MAX);
-            let steady = self.parameters.cwnd_inc * self.parameters.cwnd_inc_rate;
-            self.is_slow_start = step * u64::from(self.sendmes_per_window()) > u64::from(steady);
+            // Slow start ends once it grows the window no faster than the steady state would.
+            let steady_growth = self.parameters.cwnd_inc * self.parameters.cwnd_inc_rate;
+            self.is_slow_start =
+                step * u64::from(self.sendmes_per_window()) > u64::from(steady_growth);
         }
         if self.window >= ss_max {
             (self.window, self.is_slow_start) = (ss_max, false);
         }
     }
 
-    /// One step after slow start.
-    fn steer(&mut self, product: u32) {
+    /// Update the window in the steady state, which follows slow start.
+    fn update_in_steady_state(&mut self, bdp: u32) {
         let VegasParameters { alpha, beta, delta, cwnd_inc, .. } = self.parameters;
-        let queued = self.window - product;
+        let queued = self.window - bdp;
         if queued > delta {
-            self.window = (product + delta).saturating_sub(cwnd_inc);
+            self.window = (bdp + delta).saturating_sub(cwnd_inc);
         } else if queued > beta || self.was_blocked {
             self.window = self.window.saturating_sub(cwnd_inc);
         } else if queued < alpha && self.is_full {
@@ -175,13 +190,13 @@ impl Vegas {
         }
     }
 
-    /// SENDMEs from one change of the window to the next.
+    /// Returns the number of SENDMEs from one update of the window to the next.
     fn sendmes_per_update(&self) -> u32 {
         let cells = self.parameters.cwnd_inc_rate * self.parameters.sendme_inc;
         if self.is_slow_start { 1 } else { self.window.saturating_add(cells / 2) / cells }
     }
 
-    /// SENDMEs for a whole window.
+    /// Returns the number of SENDMEs that acknowledge a whole window of cells.
     fn sendmes_per_window(&self) -> u32 {
         self.window.saturating_add(self.parameters.sendme_inc / 2) / self.parameters.sendme_inc
     }
@@ -198,7 +213,7 @@ mod tests {
         let mut next = || {
             let used = vegas.window();
             let round_trip = Duration::from_millis(100) * used.max(product) / product;
-            vegas.acknowledge(&Signals { round_trip, used, is_blocked: false });
+            vegas.acknowledge(&Signals { round_trip, used_cells: used, is_blocked: false });
             vegas.window()
         };
         (0..sendmes).map(|_| next()).collect()
@@ -224,7 +239,7 @@ mod tests {
     fn an_unused_window_a_blocked_link_and_a_stopped_clock_let_nothing_grow() {
         let signals = |ms, used, is_blocked| Signals {
             round_trip: Duration::from_millis(ms),
-            used,
+            used_cells: used,
             is_blocked,
         };
         let mut vegas = Vegas::new(VegasParameters::PUBLIC_NETWORK);

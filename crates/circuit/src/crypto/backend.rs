@@ -1,4 +1,5 @@
-//! The choice of the ciphers' instruction set, made once at run time.
+//! Chooses, once at run time, which implementation (*back end*) of the ciphers runs: the portable
+//! code, or code for the processor's vector instructions. [`Backend`] forwards each call to it.
 
 use super::keccak::{Absorb, States, Step};
 use super::uiv_keys::UivKeys;
@@ -7,7 +8,8 @@ use super::x86::{Avx512F, Extensions};
 use super::{Block, portable};
 use crate::cell::Cell;
 
-/// An instruction set that this processor supports. All back ends produce the same bytes.
+/// An implementation of the ciphers that this processor can run. All back ends produce the same
+/// bytes.
 #[derive(Clone, Copy, Debug)]
 pub struct Backend(Kind);
 
@@ -50,8 +52,9 @@ impl Backend {
         }
     }
 
-    /// UIV+ decryption of each cell. `tweak` is T' of proposal 359; after each cell it becomes that
-    /// cell's left part before decryption.
+    /// Decrypts each cell with UIV+, the cipher of Counter Galois Onion (proposal 359). `tweak` is
+    /// the proposal's T'. After each cell it is set to that cell's left part (the first 16 bytes of
+    /// the body) as it was before decryption.
     pub(super) fn uiv_decrypt(self, keys: &UivKeys, tweak: &mut Block, cells: &mut [Cell]) {
         match self.0 {
             _ if cells.is_empty() => {}
@@ -61,13 +64,13 @@ impl Backend {
         }
     }
 
-    /// Returns a back end that permutes eight Keccak states at a time, if this processor should use
-    /// one.
+    /// Returns a back end that permutes eight Keccak states at a time, if that is faster on this
+    /// processor than four at a time.
     #[cfg(target_arch = "x86_64")]
-    pub(super) fn eight_slots(self) -> Option<Avx512F> {
+    pub(super) fn eight_state_keccak(self) -> Option<Avx512F> {
         match self.0 {
             Kind::Portable => None,
-            Kind::X86(extensions) => extensions.eight_slots(),
+            Kind::X86(extensions) => extensions.eight_state_keccak(),
         }
     }
 

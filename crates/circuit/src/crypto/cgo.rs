@@ -5,8 +5,10 @@
 //!   body = left part: 16 bytes | right part: 493 bytes
 //! ```
 //!
-//! This side applies UIV+ decryption in both directions. A cell's tweak is the previous cell's left
-//! part before decryption, so the cells of a batch can be processed in parallel.
+//! This side applies the decryption of UIV+, the proposal's cipher, both to cells that it sends and
+//! to cells that it receives. A cell's tweak is the previous cell's left part as it was before
+//! decryption. All tweaks are thus known in advance, and the cells of a batch can be processed in
+//! parallel.
 
 use std::slice;
 
@@ -17,7 +19,8 @@ use super::uiv_keys::{LEFT_AT, RIGHT_AT, UivKeys};
 use super::{BLOCK_BYTES, Backend, Block, bytes_at, portable};
 use crate::cell::{CELL_BYTES, Cell};
 
-/// Blocks of the PRF's output that cover the right part; the blocks after them give the new keys.
+/// The number of blocks of the PRF's output that encrypt the right part. The blocks after them
+/// become the new keys when the keys are updated.
 pub(super) const RIGHT_BLOCKS: usize = (CELL_BYTES - RIGHT_AT).div_ceil(BLOCK_BYTES);
 /// Bytes of the keys and the nonce of one direction.
 pub(super) const SEED_BYTES: usize = 5 * BLOCK_BYTES;
@@ -27,7 +30,7 @@ pub(super) const SEED_BYTES: usize = 5 * BLOCK_BYTES;
 pub(super) struct Cgo {
     keys: UivKeys,
     nonce: Block,
-    /// The proposal's T'.
+    /// The tweak for the next cell: the proposal's T'.
     tweak: Block,
 }
 
@@ -41,30 +44,31 @@ impl Cgo {
     /// Authenticates a cell that is addressed to this hop, and applies the layer.
     pub(super) fn originate(&mut self, backend: Backend, cell: &mut Cell) {
         cell[LEFT_AT..RIGHT_AT].copy_from_slice(&self.nonce);
-        self.pass(backend, slice::from_mut(cell));
-        self.update();
+        self.apply_layer(backend, slice::from_mut(cell));
+        self.update_keys();
     }
 
     /// Applies the layer to cells, without authenticating them.
-    pub(super) fn pass(&mut self, backend: Backend, cells: &mut [Cell]) {
+    pub(super) fn apply_layer(&mut self, backend: Backend, cells: &mut [Cell]) {
         backend.uiv_decrypt(&self.keys, &mut self.tweak, cells);
     }
 
     /// Removes the layer; returns the index of the first cell that this hop has sent, if any.
     pub(super) fn receive(&mut self, backend: Backend, cells: &mut [Cell]) -> Option<usize> {
-        self.pass(backend, cells);
+        self.apply_layer(backend, cells);
         let nonce = u128::from_ne_bytes(self.nonce);
-        let left = |cell: &Cell| u128::from_ne_bytes(*bytes_at(cell, LEFT_AT));
-        let index = cells.iter().position(|cell| left(cell).ct_eq(&nonce).into())?;
-        self.update();
+        let left_part = |cell: &Cell| u128::from_ne_bytes(*bytes_at(cell, LEFT_AT));
+        let index = cells.iter().position(|cell| left_part(cell).ct_eq(&nonce).into())?;
+        self.update_keys();
         Some(index)
     }
 
-    /// Derives new keys after a cell for or from this hop. In both directions the PRF's input is
-    /// that cell's left part before decryption, which `tweak` now holds.
-    fn update(&mut self) {
+    /// Derives new keys after a cell that was addressed to this hop, or sent by it. In both
+    /// directions the PRF's input is that cell's left part before decryption, which `tweak` now
+    /// holds.
+    fn update_keys(&mut self) {
         let mut seed = Zeroizing::new([0; SEED_BYTES]);
-        portable::add_prf(&self.keys, &self.tweak, RIGHT_BLOCKS as u128, &mut *seed);
+        portable::xor_prf(&self.keys, &self.tweak, RIGHT_BLOCKS as u128, &mut *seed);
         let tweak = self.tweak;
         *self = Self::new(&seed);
         self.tweak = tweak;

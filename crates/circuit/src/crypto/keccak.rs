@@ -1,11 +1,12 @@
-//! Keccak-f\[1600\] (FIPS 202, section 3, whose names are used), on one state, or on several states
-//! in parallel.
+//! The permutation of SHA-3, Keccak-f\[1600\], on one state or on several states in parallel. Names
+//! follow FIPS 202, section 3. `sponge` uses it to hash the cells of several circuits at once.
 //!
-//! A *lane* is one of a state's 25 words; a *slot* is the position of one state among several.
+//! A *lane* is one of a state's 25 words; a *slot* is the position of one state among several. A
+//! *step* absorbs one block into each state that is in use, which takes one permutation.
 
 use zeroize::Zeroize;
 
-/// Lanes of a state: lane (x, y) is at `x + 5 * y`.
+/// The number of lanes in a state. Lane (x, y) is at `x + 5 * y`.
 pub(super) const LANES: usize = 25;
 /// Bytes that SHA3-256 absorbs for one permutation.
 pub(super) const RATE_BYTES: usize = 136;
@@ -13,7 +14,7 @@ pub(super) const RATE_BYTES: usize = 136;
 /// Rounds of the permutation.
 const ROUNDS: usize = 24;
 
-/// The constant that iota adds in each round: algorithms 5 and 6.
+/// The constant that iota adds in each round (FIPS 202, algorithms 5 and 6).
 const ROUND_CONSTANTS: [u64; ROUNDS] = {
     let (mut constants, mut register, mut step) = ([0; ROUNDS], 1_u8, 0);
     while step < 7 * ROUNDS {
@@ -24,7 +25,7 @@ const ROUND_CONSTANTS: [u64; ROUNDS] = {
     constants
 };
 
-/// How far rho rotates each lane: algorithm 2.
+/// How far rho rotates each lane (FIPS 202, algorithm 2).
 const ROTATIONS: [u32; LANES] = {
     let (mut rotations, mut x, mut y, mut t) = ([0; LANES], 1, 0, 0);
     while t < 24 {
@@ -39,13 +40,13 @@ const ROTATIONS: [u32; LANES] = {
 #[repr(align(64))]
 pub(super) struct States<const SLOTS: usize>(pub [[u64; SLOTS]; LANES]);
 
-/// The input of one permutation of [`States`].
+/// The input of one step: which slots of a [`States`] are permuted, and what they absorb.
 pub(super) struct Step<'a, const SLOTS: usize> {
-    /// For each slot, the slot whose state it starts from. A slot that is the source of another
-    /// slot must start from its own state.
+    /// Slot `s` starts from the state of slot `sources[s]`; this is how a state is copied. A slot
+    /// from which another slot copies must start from its own state.
     pub sources: [u8; SLOTS],
     /// One bit for each slot that is in use.
-    pub used: u8,
+    pub used_slots: u8,
     /// The block that each used slot absorbs.
     pub blocks: [&'a [u8; RATE_BYTES]; SLOTS],
 }
@@ -56,11 +57,13 @@ pub(super) trait Absorb<const SLOTS: usize>: Copy {
     fn absorb(self, states: &mut States<SLOTS>, step: &Step<'_, SLOTS>);
 
     /// Returns the smallest number of used slots at which [`Self::absorb`] runs them in parallel.
-    /// Further slots then cost no time, and a slot may start from the state of another slot.
+    /// From that number on, using more slots costs no extra time, and a slot may start from the
+    /// state of another slot.
     fn parallel_states_min(self) -> usize;
 }
 
-/// Operations on a lane of one state or of several.
+/// The operations that the permutation needs. A `Lane` is a word of one state, or a vector with the
+/// same word of several states.
 pub(super) trait Lanes: Copy {
     type Lane: Copy;
 
@@ -72,12 +75,12 @@ pub(super) trait Lanes: Copy {
     fn rotate(self, a: Self::Lane, bits: u32) -> Self::Lane;
 }
 
-/// One state in general-purpose registers.
+/// Implements [`Lanes`] for one state, in general-purpose registers.
 #[derive(Clone, Copy)]
 struct Scalar;
 
 impl<const SLOTS: usize> Step<'_, SLOTS> {
-    /// Every slot starts from its own state.
+    /// The value of `sources` with which every slot starts from its own state.
     pub(super) const OWN_SOURCES: [u8; SLOTS] =
         *[0, 1, 2, 3, 4, 5, 6, 7].first_chunk().expect("a byte has a bit for each slot");
 }
@@ -128,14 +131,14 @@ impl Lanes for Scalar {
 pub(super) fn absorb_each(states: &mut States<4>, step: &Step<'_, 4>) {
     debug_assert_eq!(step.sources, Step::<4>::OWN_SOURCES);
     for (slot, block) in step.blocks.iter().enumerate() {
-        if step.used & 1 << slot == 0 {
+        if step.used_slots & 1 << slot == 0 {
             continue;
         }
         let mut state = [0; LANES];
         for (lane, lanes) in state.iter_mut().zip(&states.0) {
             *lane = lanes[slot];
         }
-        add_block(&mut state, block);
+        xor_block(&mut state, block);
         permute(Scalar, &mut state);
         for (lane, lanes) in state.into_iter().zip(&mut states.0) {
             lanes[slot] = lane;
@@ -145,18 +148,18 @@ pub(super) fn absorb_each(states: &mut States<4>, step: &Step<'_, 4>) {
 
 /// XORs a block into the first lanes of a state.
 #[inline(always)]
-pub(super) fn add_block(state: &mut [u64; LANES], block: &[u8; RATE_BYTES]) {
+pub(super) fn xor_block(state: &mut [u64; LANES], block: &[u8; RATE_BYTES]) {
     for (lane, bytes) in state.iter_mut().zip(block.as_chunks().0) {
         *lane ^= u64::from_le_bytes(*bytes);
     }
 }
 
-/// Keccak-f\[1600\].
+/// Applies Keccak-f\[1600\] to `state`.
 #[inline(always)]
 pub(super) fn permute<L: Lanes>(lanes: L, state: &mut [L::Lane; LANES]) {
     for [first, second] in ROUND_CONSTANTS.as_chunks().0 {
-        let between = round(lanes, state, *first);
-        *state = round(lanes, &between, *second);
+        let after_first = round(lanes, state, *first);
+        *state = round(lanes, &after_first, *second);
     }
 }
 
@@ -174,6 +177,7 @@ macro_rules! five_times {
     };
 }
 
+/// Returns the state `a` after one round. `c` and `d` are the arrays C and D of theta.
 #[inline(always)]
 fn round<L: Lanes>(lanes: L, a: &[L::Lane; LANES], constant: u64) -> [L::Lane; LANES] {
     let mut c = [a[0]; 5];
@@ -185,8 +189,8 @@ fn round<L: Lanes>(lanes: L, a: &[L::Lane; LANES], constant: u64) -> [L::Lane; L
     // Rotations take two cycles, so each row's rotations begin before chi of the previous row.
     let mut rows = [rotated_row(lanes, a, &d, 0); 5];
     five_times!(y, {
-        if let Some(ahead) = rows.get_mut(y + 1) {
-            *ahead = rotated_row(lanes, a, &d, y + 1);
+        if let Some(next_row) = rows.get_mut(y + 1) {
+            *next_row = rotated_row(lanes, a, &d, y + 1);
         }
         let row = rows[y];
         five_times!(x, { next[x + 5 * y] = lanes.chi(row[x], row[(x + 1) % 5], row[(x + 2) % 5]) });

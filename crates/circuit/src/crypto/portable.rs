@@ -1,5 +1,6 @@
-//! The ciphers, implemented with the crates `aes` and `polyval`. They run on every processor, and
-//! the other back ends use them for rare operations.
+//! The portable implementation of the cell ciphers, with the crates `aes` and `polyval`. It runs on
+//! every processor. Rare operations, such as a key update of Counter Galois Onion (CGO), use it
+//! even where a vector implementation exists.
 
 use aes::cipher::consts::U16;
 use aes::cipher::{Array, BlockCipherDecrypt, BlockCipherEncrypt, KeyInit};
@@ -12,26 +13,29 @@ use super::uiv_keys::{COUNTER_BITS, LEFT_AT, RIGHT_AT, UivKeys};
 use super::{BLOCK_BYTES, Block, bytes_at};
 use crate::cell::{BODY_AT, BODY_BYTES, COMMAND_AT, Cell};
 
-/// Most key stream blocks that a body can span, since it may begin anywhere in a block.
+/// The largest number of key stream blocks that a cell's body can span; a body may begin anywhere
+/// in a block.
 const BLOCKS_MAX: usize = (BODY_BYTES + BLOCK_BYTES - 1).div_ceil(BLOCK_BYTES);
 
 /// XORs the AES-CTR key stream, starting at its byte `at`, into the cells' bodies. The key has 16
 /// or 32 bytes.
 pub(super) fn aes_ctr<const KEY: usize>(key: &[u8; KEY], at: u64, cells: &mut [Cell]) {
     if KEY == 16 {
-        add_to_bodies(&Aes128Enc::new(bytes_at::<16>(key, 0).into()), at, cells);
+        xor_bodies(&Aes128Enc::new(bytes_at::<16>(key, 0).into()), at, cells);
     } else {
-        add_to_bodies(&Aes256Enc::new(bytes_at::<32>(key, 0).into()), at, cells);
+        xor_bodies(&Aes256Enc::new(bytes_at::<32>(key, 0).into()), at, cells);
     }
 }
 
-/// AES-256-CTR from counter 0, over a message that is no longer than a body.
+/// Encrypts or decrypts `message` with AES-256-CTR from counter 0. The message must be no longer
+/// than a cell's body.
 pub(crate) fn aes256_ctr(key: &[u8; 32], message: &mut [u8]) {
-    add_key_stream(&Aes256Enc::new(key.into()), 0, 0, message);
+    xor_key_stream(&Aes256Enc::new(key.into()), 0, 0, message);
 }
 
-/// UIV+ decryption of each cell. `tweak` is T' of proposal 359; after each cell it becomes that
-/// cell's left part before decryption.
+/// Decrypts each cell with UIV+, the cipher of Counter Galois Onion (proposal 359). `tweak` is the
+/// proposal's T'. After each cell it is set to that cell's left part (the first 16 bytes of the
+/// body) as it was before decryption.
 pub(super) fn uiv_decrypt(keys: &UivKeys, tweak: &mut Block, cells: &mut [Cell]) {
     let left_cipher = Aes128Dec::new((&keys.kb).into());
     let right_cipher = Aes128Enc::new((&keys.k).into());
@@ -40,10 +44,10 @@ pub(super) fn uiv_decrypt(keys: &UivKeys, tweak: &mut Block, cells: &mut [Cell])
     for cell in cells {
         let left: Block = *bytes_at(cell, LEFT_AT);
         let counter = first_counter(counter_hash.clone(), &left);
-        add_key_stream(&right_cipher, counter, 0, &mut cell[RIGHT_AT..]);
+        xor_key_stream(&right_cipher, counter, 0, &mut cell[RIGHT_AT..]);
 
-        // The hash covers the command and then the right part, so copy the command there. It
-        // overwrites a byte of the left part, which is saved in `left`.
+        // The hash covers the command and then the right part, so copy the command to just before
+        // the right part. That overwrites a byte of the left part, which is saved in `left`.
         cell[RIGHT_AT - 1] = cell[COMMAND_AT];
         let mut hash = tweak_hash.clone();
         hash.update(&[(*tweak).into()]);
@@ -60,32 +64,34 @@ pub(super) fn uiv_decrypt(keys: &UivKeys, tweak: &mut Block, cells: &mut [Cell])
 }
 
 /// XORs the output of CGO's PRF for `input`, starting at block `skip`, into `bytes`.
-pub(super) fn add_prf(keys: &UivKeys, input: &Block, skip: u128, bytes: &mut [u8]) {
+pub(super) fn xor_prf(keys: &UivKeys, input: &Block, skip: u128, bytes: &mut [u8]) {
     let counter = first_counter(Polyval::new((&keys.b).into()), input) + skip;
-    add_key_stream(&Aes128Enc::new((&keys.k).into()), counter, 0, bytes);
+    xor_key_stream(&Aes128Enc::new((&keys.k).into()), counter, 0, bytes);
 }
 
-/// Runs a Keccak step in general-purpose registers.
+/// Absorbs one block into each Keccak state that is in use, one state after another, in
+/// general-purpose registers.
 #[inline(never)]
 pub(super) fn absorb(states: &mut States<4>, step: &Step<'_, 4>) {
     absorb_each(states, step);
 }
 
+/// Returns the AES-CTR counter at which CGO's PRF starts for `input`.
 fn first_counter(mut hash: Polyval, input: &Block) -> u128 {
     hash.update(&[(*input).into()]);
     u128::from_be_bytes(hash.finalize().into()) & !u128::from(COUNTER_BITS)
 }
 
-fn add_to_bodies(cipher: &impl BlockCipherEncrypt<BlockSize = U16>, at: u64, cells: &mut [Cell]) {
+fn xor_bodies(cipher: &impl BlockCipherEncrypt<BlockSize = U16>, at: u64, cells: &mut [Cell]) {
     for (cell, at) in cells.iter_mut().zip((at..).step_by(BODY_BYTES)) {
         let counter = at / BLOCK_BYTES as u64;
         let skip = at as usize % BLOCK_BYTES;
-        add_key_stream(cipher, counter.into(), skip, &mut cell[BODY_AT..]);
+        xor_key_stream(cipher, counter.into(), skip, &mut cell[BODY_AT..]);
     }
 }
 
 /// XORs into `bytes` the key stream that begins `skip` bytes into the block of `counter`.
-fn add_key_stream(
+fn xor_key_stream(
     cipher: &impl BlockCipherEncrypt<BlockSize = U16>,
     counter: u128,
     skip: usize,

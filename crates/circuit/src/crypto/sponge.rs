@@ -1,10 +1,14 @@
-//! The running SHA3-256 of the virtual hop, for several circuits at once.
+//! Computes the running SHA3-256 digest of the virtual hop (the layer between service and client),
+//! for several circuits at once. `virtual_hop` calls [`digest`] for each batch of cells.
 //!
 //! The bodies of a circuit's cells are one message, so their Keccak permutations (3.74 per cell)
 //! form a *chain*, in which each depends on the previous one. The digest after each cell takes one
-//! more permutation, on a *copy* of the state, and no other permutation depends on it. Up to eight
-//! chains run in parallel, each in a slot (see `keccak`). A copy takes a free slot, or waits in a
-//! second set of states until that set is full.
+//! more permutation, on a *copy* of the state, and no other permutation depends on it.
+//!
+//! The vector code permutes four or eight states at once. One such permutation is a *step*, and the
+//! position of a state in the vectors is its *slot*. Each running chain has a slot. A copy takes a
+//! free slot in the same step. If it cannot, it is deferred to a second set of states, which is
+//! permuted when it is full, and at the end. In the drawing, time runs from left to right.
 //!
 //! ```text
 //!   slot 0   | cell 0         | cell 1         | cell 2 ...     the chain of one circuit
@@ -15,11 +19,11 @@ use std::array;
 
 use zeroize::ZeroizeOnDrop;
 
-use super::keccak::{Absorb, LANES, RATE_BYTES, States, Step, add_block};
+use super::keccak::{Absorb, LANES, RATE_BYTES, States, Step, xor_block};
 use super::{Tag, bytes_at};
 use crate::cell::{BODY_AT, CELL_BYTES, Cell};
 
-/// SHA3-256 in the middle of a message.
+/// The state of a SHA3-256 computation whose message is not finished.
 #[derive(ZeroizeOnDrop)]
 pub(super) struct Sponge {
     /// The Keccak state, with the bytes of the incomplete block already XORed in.
@@ -33,24 +37,25 @@ pub(super) struct Chain<'a> {
     sponge: &'a mut Sponge,
     /// The cell that is being absorbed, and the cells after it.
     cells: &'a [Cell],
-    /// The caller's index of `cells[0]`.
+    /// The index of `cells[0]` in the caller's batch.
     index: usize,
     /// The offset of the first byte of `cells[0]` that is not absorbed yet.
     at: usize,
 }
 
-/// The boundary between two cells: the last [`RATE_BYTES`] bytes of a cell, and as many bytes that
-/// follow them in the message. Both halves are copied with a constant length; the block to absorb
-/// is a window that spans their boundary.
+/// A buffer for a block that spans the end of a cell. Its first half is the cell's last
+/// [`RATE_BYTES`] bytes, and its second half is the bytes that follow them in the message. So both
+/// copies have a constant length, and the block is a contiguous slice across the middle of the
+/// buffer.
 type Joint = [[u8; RATE_BYTES]; 2];
 
 /// The states of the running chains and of their copies, and the input of their next step.
 struct Slots<'a, const SLOTS: usize> {
     states: States<SLOTS>,
-    /// See [`Step::sources`].
+    /// For each slot, the slot whose state it starts from; see [`Step::sources`].
     sources: [u8; SLOTS],
-    /// See [`Step::used`].
-    used: u8,
+    /// One bit for each slot that the next step uses.
+    used_slots: u8,
     /// Each slot's block, if that lies within one cell.
     blocks: [Option<&'a [u8; RATE_BYTES]>; SLOTS],
     /// For a slot whose block spans a cell's end, the block's offset in `joints`.
@@ -59,20 +64,22 @@ struct Slots<'a, const SLOTS: usize> {
     /// cell's end followed by SHA3's padding. Both are written a step early: a load that spans
     /// recent stores would stall.
     joints: [[Joint; 2]; SLOTS],
-    digests: Digests<SLOTS>,
+    digests: DigestSlots<SLOTS>,
 }
 
-/// The second set of states: the copies that found no free slot. They fill it from slot 0 on, and
-/// have their last blocks already XORed in.
+/// The second set of states: the copies that found no free slot. The copies fill this set from slot
+/// 0 on. Each already has its last block XORed in, and lacks only the permutation.
 #[derive(Default)]
-struct Waiting<const SLOTS: usize> {
+struct DeferredCopies<const SLOTS: usize> {
     states: States<SLOTS>,
-    digests: Digests<SLOTS>,
+    digests: DigestSlots<SLOTS>,
 }
 
-/// The slots that hold a digest after their next step, as a bit set, and each slot's cell index.
-struct Digests<const SLOTS: usize> {
+/// A set of slots, each with the index of the cell whose digest it is to compute.
+struct DigestSlots<const SLOTS: usize> {
+    /// One bit for each slot in the set.
     slots: u8,
+    /// For each slot in the set, its cell's index in the caller's batch.
     cells: [usize; SLOTS],
 }
 
@@ -91,18 +98,18 @@ impl Sponge {
     }
 }
 
-/// Absorbs the bodies of each chain into its sponge. Calls `found` with each cell's index and the
-/// start of the digest after that cell, in any order.
+/// Absorbs the bodies of each chain into its sponge. Calls `on_digest` for each cell, in any order,
+/// with the cell's index and the first 20 bytes of the digest after that cell.
 pub(super) fn digest<'a, const SLOTS: usize>(
     backend: impl Absorb<SLOTS>,
     unstarted: impl Iterator<Item = Chain<'a>>,
-    mut found: impl FnMut(usize, Tag),
+    mut on_digest: impl FnMut(usize, Tag),
 ) {
     let mut unstarted = unstarted.filter(|chain| !chain.cells.is_empty()).peekable();
     let mut chains = [const { None::<Chain<'a>> }; SLOTS];
     let mut slots = Slots::new();
-    let mut waiting = None::<Waiting<SLOTS>>;
-    let mut to_copy = Digests::default();
+    let mut deferred = None::<DeferredCopies<SLOTS>>;
+    let mut to_copy = DigestSlots::default();
     let parallel_min = backend.parallel_states_min();
     loop {
         let mut chain_count = 0;
@@ -122,57 +129,58 @@ pub(super) fn digest<'a, const SLOTS: usize>(
             break;
         }
         while let Some((source, index)) = to_copy.pop() {
-            // The window has the same position in the padded joint as in the continued joint.
+            // The copy absorbs the padded joint, which follows the source's continued joint. The
+            // block has the same offset within both.
             let offset = slots.offsets[source] + size_of::<Joint>();
-            let free = slots.used.trailing_ones() as usize;
-            if free < SLOTS && chain_count >= parallel_min {
-                slots.sources[free] = source as u8;
-                slots.choose_joint(free, offset);
-                slots.digests.push(free, index);
+            let free_slot = slots.used_slots.trailing_ones() as usize;
+            if free_slot < SLOTS && chain_count >= parallel_min {
+                slots.sources[free_slot] = source as u8;
+                slots.set_joint_block(free_slot, offset);
+                slots.digests.push(free_slot, index);
             } else {
-                let waiting = waiting.get_or_insert_default();
-                if waiting.digests.slots.trailing_ones() as usize == SLOTS {
-                    waiting.step(backend, &mut found);
+                let deferred = deferred.get_or_insert_default();
+                if deferred.digests.slots.trailing_ones() as usize == SLOTS {
+                    deferred.step(backend, &mut on_digest);
                 }
-                waiting.push(&slots, source, offset, index);
+                deferred.push(&slots, source, offset, index);
             }
         }
-        slots.step(backend, &mut found);
+        slots.step(backend, &mut on_digest);
     }
-    if let Some(waiting) = &mut waiting {
-        waiting.step(backend, &mut found);
+    if let Some(deferred) = &mut deferred {
+        deferred.step(backend, &mut on_digest);
     }
 }
 
 impl<'a> Chain<'a> {
-    /// `index` is the caller's index of the first cell.
+    /// `index` is the index of `cells[0]` in the caller's batch.
     pub(super) fn new(sponge: &'a mut Sponge, cells: &'a [Cell], index: usize) -> Self {
         Self { at: BODY_AT + RATE_BYTES - sponge.pending_bytes, sponge, cells, index }
     }
 
-    /// Loads the sponge's state into `slot`, and chooses the chain's first block.
+    /// Loads the sponge's state into `slot`, and sets the slot's input to the chain's first block.
     fn begin<const SLOTS: usize>(&self, slots: &mut Slots<'a, SLOTS>, slot: usize) {
         for (lanes, lane) in slots.states.0.iter_mut().zip(&self.sponge.state) {
             lanes[slot] = *lane;
         }
         slots.joints[slot][CONTINUED] = [[0; RATE_BYTES], *bytes_at(&self.cells[0], BODY_AT)];
-        slots.choose_joint(slot, joint_offset(slot, CONTINUED, self.sponge.pending_bytes));
+        slots.set_joint_block(slot, joint_offset(slot, CONTINUED, self.sponge.pending_bytes));
     }
 
-    /// Chooses the next block, and returns whether it is the chain's last block. If a cell ends
-    /// within the block and the chain continues, the slot is added to `to_copy`: that cell's digest
-    /// needs a copy of the state.
+    /// Sets the slot's input to the chain's next block, and returns whether it is the chain's last
+    /// block. If a cell ends within the block and the chain continues, the slot is added to
+    /// `to_copy`: that cell's digest needs a copy of the state.
     #[inline(always)]
     fn advance<const SLOTS: usize>(
         &mut self,
         slots: &mut Slots<'a, SLOTS>,
         slot: usize,
-        to_copy: &mut Digests<SLOTS>,
+        to_copy: &mut DigestSlots<SLOTS>,
     ) -> bool {
         let cell = &self.cells[0];
         let rest = CELL_BYTES - self.at;
         if rest >= RATE_BYTES {
-            slots.choose(slot, bytes_at(cell, self.at));
+            slots.set_block(slot, bytes_at(cell, self.at));
             self.at += RATE_BYTES;
             if rest < 2 * RATE_BYTES {
                 self.write_joints(&mut slots.joints[slot]);
@@ -182,11 +190,11 @@ impl<'a> Chain<'a> {
         self.cells = &self.cells[1..];
         if self.cells.is_empty() {
             self.save(&slots.states, slot, &cell[self.at..]);
-            slots.choose_joint(slot, joint_offset(slot, PADDED, rest));
+            slots.set_joint_block(slot, joint_offset(slot, PADDED, rest));
             slots.digests.push(slot, self.index);
             return true;
         }
-        slots.choose_joint(slot, joint_offset(slot, CONTINUED, rest));
+        slots.set_joint_block(slot, joint_offset(slot, CONTINUED, rest));
         to_copy.push(slot, self.index);
         self.index += 1;
         self.at = BODY_AT + RATE_BYTES - rest;
@@ -197,14 +205,14 @@ impl<'a> Chain<'a> {
     #[inline(always)]
     fn write_joints(&self, joints: &mut [Joint; 2]) {
         let end = bytes_at(&self.cells[0], CELL_BYTES - RATE_BYTES);
-        copy(&mut joints[CONTINUED][0], end);
-        copy(&mut joints[PADDED][0], end);
+        copy_block(&mut joints[CONTINUED][0], end);
+        copy_block(&mut joints[PADDED][0], end);
         if let Some(next) = self.cells.get(1) {
-            copy(&mut joints[CONTINUED][1], bytes_at(next, BODY_AT));
+            copy_block(&mut joints[CONTINUED][1], bytes_at(next, BODY_AT));
         }
         let padding = &mut joints[PADDED][1];
         let last = RATE_BYTES - 1 - (CELL_BYTES - self.at);
-        copy(padding, &[0; RATE_BYTES]);
+        copy_block(padding, &[0; RATE_BYTES]);
         padding[0] = 0x06;
         padding[last] = if last == 0 { 0x86 } else { 0x80 };
     }
@@ -216,7 +224,7 @@ impl<'a> Chain<'a> {
         for (lane, lanes) in self.sponge.state.iter_mut().zip(&states.0) {
             *lane = lanes[slot];
         }
-        add_block(&mut self.sponge.state, &block);
+        xor_block(&mut self.sponge.state, &block);
         self.sponge.pending_bytes = pending.len();
     }
 }
@@ -226,27 +234,27 @@ impl<'a, const SLOTS: usize> Slots<'a, SLOTS> {
         Self {
             states: States::default(),
             sources: Step::OWN_SOURCES,
-            used: 0,
+            used_slots: 0,
             blocks: [None; SLOTS],
             offsets: [0; SLOTS],
             joints: [[[[0; RATE_BYTES]; 2]; 2]; SLOTS],
-            digests: Digests::default(),
+            digests: DigestSlots::default(),
         }
     }
 
     /// Sets the block that `slot` absorbs in the next step.
     #[inline(always)]
-    fn choose(&mut self, slot: usize, block: &'a [u8; RATE_BYTES]) {
+    fn set_block(&mut self, slot: usize, block: &'a [u8; RATE_BYTES]) {
         self.blocks[slot] = Some(block);
-        self.used |= 1 << slot;
+        self.used_slots |= 1 << slot;
     }
 
-    /// As [`Self::choose`], for the block at `offset` in `joints`.
+    /// As [`Self::set_block`], for the block at `offset` in `joints`.
     #[inline(always)]
-    fn choose_joint(&mut self, slot: usize, offset: usize) {
+    fn set_joint_block(&mut self, slot: usize, offset: usize) {
         self.blocks[slot] = None;
         self.offsets[slot] = offset;
-        self.used |= 1 << slot;
+        self.used_slots |= 1 << slot;
     }
 
     #[inline(always)]
@@ -254,24 +262,26 @@ impl<'a, const SLOTS: usize> Slots<'a, SLOTS> {
         self.joints.as_flattened().as_flattened().as_flattened()
     }
 
-    /// Absorbs the blocks that were chosen, and passes the digests to `found`. Afterwards all slots
-    /// are free.
+    /// Absorbs the blocks that were set, and passes the finished digests to `on_digest`. Afterwards
+    /// all slots are free.
     #[inline(always)]
-    fn step(&mut self, backend: impl Absorb<SLOTS>, found: &mut impl FnMut(usize, Tag)) {
+    fn step(&mut self, backend: impl Absorb<SLOTS>, on_digest: &mut impl FnMut(usize, Tag)) {
         let joints = self.joints.as_flattened().as_flattened().as_flattened();
         let blocks = array::from_fn(|slot| {
             self.blocks[slot].unwrap_or_else(|| bytes_at(joints, self.offsets[slot]))
         });
-        let step = Step { sources: self.sources, used: self.used, blocks };
+        let step = Step { sources: self.sources, used_slots: self.used_slots, blocks };
         backend.absorb(&mut self.states, &step);
         self.sources = Step::OWN_SOURCES;
-        self.used = 0;
-        self.digests.report(&self.states, found);
+        self.used_slots = 0;
+        self.digests.report(&self.states, on_digest);
     }
 }
 
-impl<const SLOTS: usize> Waiting<SLOTS> {
-    /// Copies a state of `slots` to a free slot, and XORs in the block at `offset` of the joints.
+impl<const SLOTS: usize> DeferredCopies<SLOTS> {
+    /// Copies the state in slot `source` of `slots` to a free slot of this set, and XORs in the
+    /// block at `offset` of the joints. `index` is the index of the cell whose digest the copy will
+    /// give.
     #[inline(always)]
     fn push(&mut self, slots: &Slots<'_, SLOTS>, source: usize, offset: usize, index: usize) {
         let slot = self.digests.slots.trailing_ones() as usize % SLOTS;
@@ -283,27 +293,28 @@ impl<const SLOTS: usize> Waiting<SLOTS> {
         self.digests.push(slot, index);
     }
 
-    fn step(&mut self, backend: impl Absorb<SLOTS>, found: &mut impl FnMut(usize, Tag)) {
+    fn step(&mut self, backend: impl Absorb<SLOTS>, on_digest: &mut impl FnMut(usize, Tag)) {
         let blocks = [&[0; RATE_BYTES]; SLOTS];
-        let step = Step { sources: Step::OWN_SOURCES, used: self.digests.slots, blocks };
+        let step = Step { sources: Step::OWN_SOURCES, used_slots: self.digests.slots, blocks };
         backend.absorb(&mut self.states, &step);
-        self.digests.report(&self.states, found);
+        self.digests.report(&self.states, on_digest);
     }
 }
 
-impl<const SLOTS: usize> Default for Digests<SLOTS> {
+impl<const SLOTS: usize> Default for DigestSlots<SLOTS> {
     fn default() -> Self {
         Self { slots: 0, cells: [0; SLOTS] }
     }
 }
 
-impl<const SLOTS: usize> Digests<SLOTS> {
+impl<const SLOTS: usize> DigestSlots<SLOTS> {
     #[inline(always)]
     fn push(&mut self, slot: usize, index: usize) {
         self.slots |= 1 << slot;
         self.cells[slot] = index;
     }
 
+    /// Removes the lowest slot from the set, and returns it with its cell's index.
     #[inline(always)]
     fn pop(&mut self) -> Option<(usize, usize)> {
         let slot = self.slots.trailing_zeros() as usize;
@@ -311,16 +322,16 @@ impl<const SLOTS: usize> Digests<SLOTS> {
         Some((slot, *self.cells.get(slot)?))
     }
 
-    /// Passes each digest to `found`, with its cell's index, and empties the set.
+    /// Passes each digest to `on_digest`, with its cell's index, and empties the set.
     #[inline(always)]
-    fn report(&mut self, states: &States<SLOTS>, found: &mut impl FnMut(usize, Tag)) {
+    fn report(&mut self, states: &States<SLOTS>, on_digest: &mut impl FnMut(usize, Tag)) {
         while let Some((slot, index)) = self.pop() {
             let mut tag = Tag::default();
             let word = |lane: usize| states.0[lane][slot].to_le_bytes();
             tag[..8].copy_from_slice(&word(0));
             tag[8..16].copy_from_slice(&word(1));
             tag[16..].copy_from_slice(&word(2)[..4]);
-            found(index, tag);
+            on_digest(index, tag);
         }
     }
 }
@@ -334,7 +345,7 @@ fn joint_offset(slot: usize, joint: usize, rest: usize) -> usize {
 /// Copies a block in two parts. An assignment of more than 128 bytes would be a call of `memcpy`,
 /// which takes twice as long.
 #[inline(always)]
-fn copy(to: &mut [u8; RATE_BYTES], from: &[u8; RATE_BYTES]) {
+fn copy_block(to: &mut [u8; RATE_BYTES], from: &[u8; RATE_BYTES]) {
     to[..128].copy_from_slice(&from[..128]);
     to[128..].copy_from_slice(&from[128..]);
 }

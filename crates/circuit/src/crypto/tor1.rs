@@ -1,6 +1,7 @@
-//! One direction of a relay's layer with tor1, on the side that built the circuit: AES-128-CTR and
-//! a running SHA-1 (tor-spec, "Routing relay cells"). The virtual hop uses the same key stream type
-//! and cell fields.
+//! One direction of a relay's layer with tor1, Tor's original relay encryption, on the side that
+//! built the circuit: AES-128-CTR and a running SHA-1 (tor-spec, "Routing relay cells"). The layer
+//! between service and client (`virtual_hop`) reuses [`KeyStream`] and the offsets of the cell's
+//! fields.
 
 use std::ops::Range;
 use std::{hint, slice};
@@ -17,7 +18,7 @@ const RECOGNIZED: Range<usize> = BODY_AT + 1..BODY_AT + 3;
 /// The field `digest`: zero while the digest is computed.
 pub(super) const DIGEST: Range<usize> = BODY_AT + 5..BODY_AT + 9;
 
-/// AES-CTR from counter 0, as one stream over all bodies.
+/// AES-CTR from counter 0, as one key stream that continues from each cell's body to the next.
 pub(super) struct KeyStream<const KEY: usize> {
     key: [u8; KEY],
     used_bytes: u64,
@@ -57,24 +58,25 @@ impl Tor1 {
         cell[DIGEST].fill(0);
         self.digest.update(&cell[BODY_AT..]);
         cell[DIGEST].copy_from_slice(&self.digest.clone().finalize()[..DIGEST.len()]);
-        self.pass(backend, slice::from_mut(cell));
+        self.apply_layer(backend, slice::from_mut(cell));
     }
 
     /// Applies the layer to cells, without authenticating them.
-    pub(super) fn pass(&mut self, backend: Backend, cells: &mut [Cell]) {
+    pub(super) fn apply_layer(&mut self, backend: Backend, cells: &mut [Cell]) {
         self.stream.apply(backend, cells);
     }
 
     /// Removes the layer; returns the index of the first cell that this hop has sent, if any.
     pub(super) fn receive(&mut self, backend: Backend, cells: &mut [Cell]) -> Option<usize> {
-        self.pass(backend, cells);
-        cells.iter().position(|cell| is_marked_recognized(cell) && self.accept(cell))
+        self.apply_layer(backend, cells);
+        cells.iter().position(|cell| is_marked_recognized(cell) && self.verify_digest(cell))
     }
 
-    /// Adds the cell to the running digest only if its digest matches: one in 65,536 cells from
-    /// farther hops is marked as recognized by chance.
+    /// Returns whether the cell's digest is right, and only then adds the cell to the running
+    /// digest. A wrong digest is no error: one in 65,536 cells from farther hops is marked as
+    /// recognized by chance.
     #[cold]
-    fn accept(&mut self, cell: &Cell) -> bool {
+    fn verify_digest(&mut self, cell: &Cell) -> bool {
         let digest = (self.digest.clone())
             .chain_update(&cell[BODY_AT..DIGEST.start])
             .chain_update([0; 4])
@@ -100,8 +102,9 @@ pub(super) fn is_marked_recognized(cell: &Cell) -> bool {
     u16::from_ne_bytes(*bytes_at(cell, RECOGNIZED.start)) == 0
 }
 
-/// Whether the field `digest` is the start of `digest`, in constant time.
-fn has_digest(cell: &Cell, digest: &[u8]) -> bool {
+/// Whether the cell's field `digest` equals the first four bytes of `computed`. The comparison
+/// takes constant time.
+fn has_digest(cell: &Cell, computed: &[u8]) -> bool {
     let field = u32::from_ne_bytes(*bytes_at(cell, DIGEST.start));
-    field.ct_eq(&u32::from_ne_bytes(*bytes_at(digest, 0))).into()
+    field.ct_eq(&u32::from_ne_bytes(*bytes_at(computed, 0))).into()
 }

@@ -1,5 +1,6 @@
-//! The keys of UIV+, the wide-block cipher of Counter Galois Onion (proposal 359), and the parts of
-//! a cell that it works on. `cgo` and each back end use them.
+//! The keys of UIV+, the wide-block cipher of Counter Galois Onion (proposal 359), and the offsets
+//! of its two inputs in a cell: the *left part* is the first 16 bytes of the body, and the *right
+//! part* is the rest. `cgo` and each implementation of the cipher use them.
 
 use zeroize::Zeroize;
 
@@ -12,19 +13,20 @@ pub(super) const LEFT_AT: usize = BODY_AT;
 /// Offset of the right part in a cell.
 pub(super) const RIGHT_AT: usize = LEFT_AT + BLOCK_BYTES;
 
-/// Mask of the low bits that are cleared in the PRF's first counter, so that counting never carries
-/// out of them.
+/// The right part is encrypted by a PRF, which is AES-CTR from a hashed first counter. These low
+/// bits of the first counter are cleared, so that counting a cell's blocks never carries out of
+/// them.
 pub(super) const COUNTER_BITS: u8 = 0x3f;
 
-/// The keys of UIV+.
+/// The keys of UIV+, with the names that the proposal gives them.
 #[derive(Zeroize)]
 pub(super) struct UivKeys {
     /// The AES key for the left part.
     pub kb: Block,
-    /// The POLYVAL key for the tweak and the right part.
+    /// The POLYVAL key that hashes the tweak and the right part.
     pub ku: Block,
     /// The AES key for the PRF.
     pub k: Block,
-    /// The POLYVAL key for the PRF's first counter.
+    /// The POLYVAL key that hashes the PRF's input to get its first counter.
     pub b: Block,
 }

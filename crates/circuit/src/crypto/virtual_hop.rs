@@ -1,5 +1,10 @@
-//! The layer that a service shares with its client: tor1 with AES-256 and SHA3-256 (rend-spec,
-//! "Key expansion"). The client is the initiator, so the service sends with the backward keys.
+//! The *virtual hop*: the layer of encryption that a service shares with its client. It is Tor's
+//! original relay encryption (tor1), with AES-256 and SHA3-256 (rend-spec, "Key expansion"). The
+//! client is the initiator, so the service sends with the backward keys.
+//!
+//! The engine calls [`seal`] and [`open`] on a batch with the cells of several circuits, so that
+//! their digests are computed in parallel. Both also yield each cell's [`Tag`]: the start of the
+//! running digest, which a SENDME quotes.
 
 use std::ops::Range;
 
@@ -25,9 +30,10 @@ struct Direction {
     digest: Sponge,
 }
 
-/// One circuit's cells in a batch. The ranges of a batch's runs are disjoint and ascending.
+/// The consecutive cells of one circuit within a batch. The runs of a batch must be in ascending
+/// order and must not overlap.
 pub struct Run {
-    /// The circuit's hop, which is moved here while the batch is processed.
+    /// The circuit's virtual hop, which the circuit lends to the run while the batch is processed.
     pub hop: Box<VirtualHop>,
     /// The indices of the run's cells in the batch.
     pub cells: Range<usize>,
@@ -46,7 +52,8 @@ impl VirtualHop {
     }
 }
 
-/// Fills in the field `digest` and encrypts. `tags[i]` becomes the tag of `cells[i]`.
+/// Fills in the field `digest` of each run's cells, and encrypts them. `tags[i]` becomes the tag of
+/// `cells[i]`.
 pub fn seal(runs: &mut [Run], cells: &mut [Cell], tags: &mut [Tag]) {
     seal_parts(runs, &mut [cells], tags);
 }
@@ -58,7 +65,7 @@ pub(crate) fn seal_parts(runs: &mut [Run], parts: &mut [&mut [Cell]], tags: &mut
         let (part, cells) = locate(parts, &run.cells);
         parts[part][cells].iter_mut().for_each(|cell| cell[DIGEST].fill(0));
     }
-    digest(runs, |hop| &mut hop.backward, parts, |index, tag| tags[index] = tag);
+    update_digests(runs, |hop| &mut hop.backward, parts, |index, tag| tags[index] = tag);
     for Run { hop, cells: range, .. } in runs {
         let (part, cells) = locate(parts, range);
         let cells = &mut parts[part][cells];
@@ -69,8 +76,9 @@ pub(crate) fn seal_parts(runs: &mut [Run], parts: &mut [&mut [Cell]], tags: &mut
     }
 }
 
-/// Decrypts, and sets [`Run::recognized`]. `tags[i]` becomes the tag of `cells[i]`. After a cell
-/// that is not authentic the hop cannot decrypt further cells: the caller must end the circuit.
+/// Decrypts each run's cells, checks their digests, and sets [`Run::recognized`]. `tags[i]` becomes
+/// the tag of `cells[i]`. After a cell that is not authentic the hop cannot decrypt further cells:
+/// the caller must end the circuit.
 pub fn open(runs: &mut [Run], cells: &mut [Cell], tags: &mut [Tag]) {
     for Run { hop, cells: range, .. } in &mut *runs {
         let cells = &mut cells[range.clone()];
@@ -81,12 +89,12 @@ pub fn open(runs: &mut [Run], cells: &mut [Cell], tags: &mut [Tag]) {
             cell[DIGEST].fill(0);
         }
     }
-    let start = |tag: &Tag| u32::from_ne_bytes(*bytes_at(tag, 0));
+    let prefix = |tag: &Tag| u32::from_ne_bytes(*bytes_at(tag, 0));
     let check = |index: usize, tag: Tag| {
-        let is_right = start(&tags[index]).ct_eq(&start(&tag));
+        let is_right = prefix(&tags[index]).ct_eq(&prefix(&tag));
         tags[index] = if is_right.into() { tag } else { NO_TAG };
     };
-    digest(runs, |hop| &mut hop.forward, &[cells], check);
+    update_digests(runs, |hop| &mut hop.forward, &[cells], check);
     for Run { cells: range, recognized, .. } in runs {
         *recognized = 0;
         for (cell, tag) in cells[range.clone()].iter_mut().zip(&tags[range.clone()]) {
@@ -99,30 +107,33 @@ pub fn open(runs: &mut [Run], cells: &mut [Cell], tags: &mut [Tag]) {
     }
 }
 
-/// Returns the part of a batch that has a run's `cells`, and their range within that part.
+/// Finds a run in a batch that is split into `parts`. `cells` are the run's indices in the whole
+/// batch. Returns the index of the part that contains the run, and the run's range within that
+/// part.
 pub(crate) fn locate(parts: &[&mut [Cell]], cells: &Range<usize>) -> (usize, Range<usize>) {
-    let mut before = 0;
+    let mut part_start = 0;
     let mut part = 0;
-    while before + parts[part].len() < cells.end {
-        before += parts[part].len();
+    while part_start + parts[part].len() < cells.end {
+        part_start += parts[part].len();
         part += 1;
     }
-    (part, cells.start - before..cells.end - before)
+    (part, cells.start - part_start..cells.end - part_start)
 }
 
-/// Adds each run's cells to the running digest of one direction.
-fn digest(
+/// Adds each run's cells to the running digest of one direction, and calls `on_digest` with each
+/// cell's index and tag.
+fn update_digests(
     runs: &mut [Run],
     direction: impl Fn(&mut VirtualHop) -> &mut Direction,
     parts: &[&mut [Cell]],
-    found: impl FnMut(usize, Tag),
+    on_digest: impl FnMut(usize, Tag),
 ) {
     let Some(backend) = runs.first().map(|run| run.hop.backend) else { return };
-    // Permuting eight Keccak states (slots) at once takes longer than permuting four, and the
-    // longest run sets the number of steps. So eight slots are faster only if the batch has more
-    // than four times as many cells as its longest run.
+    // Permuting eight Keccak states at once takes longer than permuting four, and the longest run
+    // sets the number of permutations. So eight states are faster only if the batch has more than
+    // four times as many cells as its longest run.
     #[cfg(target_arch = "x86_64")]
-    let eight_slots = backend.eight_slots().filter(|_| {
+    let eight_state_keccak = backend.eight_state_keccak().filter(|_| {
         let lengths = || runs.iter().map(|run| run.cells.len());
         lengths().sum::<usize>() > 4 * lengths().max().unwrap_or(0)
     });
@@ -131,8 +142,8 @@ fn digest(
         Chain::new(&mut direction(&mut run.hop).digest, &parts[part][cells], run.cells.start)
     });
     #[cfg(target_arch = "x86_64")]
-    if let Some(backend) = eight_slots {
-        return sponge::digest(backend, chains, found);
+    if let Some(backend) = eight_state_keccak {
+        return sponge::digest(backend, chains, on_digest);
     }
-    sponge::digest(backend, chains, found);
+    sponge::digest(backend, chains, on_digest);
 }

@@ -1,11 +1,14 @@
-//! The back ends for x86-64: one source for each cipher, compiled for three vector widths.
+//! The vector implementations (back ends) of the ciphers for x86-64. Each cipher is written once,
+//! as generic code, and compiled for vectors of 128, 256 and 512 bits.
 //!
 //! [`Avx2`], [`Vaes`], [`Avx512F`] and [`Avx512`] are *proofs*, types without data: a value exists
-//! only after feature detection has found the instructions that the type names. In generic code
-//! such a value is named `v`. The methods of these types are therefore safe, and so is all code
-//! that is written with them. That code is `#[inline(always)]` and has no closure around a vector
-//! operation, so that the compiler emits it within the functions of this file, for which the
-//! instructions are enabled.
+//! only after feature detection has found the instructions that the type names. The methods of
+//! these types are therefore safe to call. The generic code takes a proof as its argument `v`, and
+//! needs no `unsafe`.
+//!
+//! The instructions are enabled only for the functions of this file, so the generic code has to be
+//! inlined into them. That is why it is `#[inline(always)]`, and never puts a vector operation into
+//! a closure.
 
 #![expect(unsafe_code, reason = "vector instructions that are chosen at run time")]
 
@@ -37,7 +40,8 @@ pub(super) enum Extensions {
     Avx512(Avx512),
 }
 
-/// Rotations and ternary logic on 256 and 512 bits: AVX-512F and AVX-512VL, which imply AVX2.
+/// The proof for AVX-512F and AVX-512VL, which imply AVX2. They provide rotations and ternary logic
+/// on vectors of 256 and 512 bits.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Avx512F(());
 
@@ -126,6 +130,8 @@ impl Extensions {
         }
     }
 
+    /// Absorbs a block into each of up to four Keccak states, with the fastest code for their
+    /// number.
     #[inline(always)]
     pub(super) fn absorb(self, states: &mut States<4>, step: &Step<'_, 4>) {
         match self.avx512f() {
@@ -133,7 +139,7 @@ impl Extensions {
                 // SAFETY: `proof` stands for AVX-512F and AVX-512VL.
                 unsafe { absorb_avx512(proof, states, step) }
             }
-            _ if step.used.is_power_of_two() => {
+            _ if step.used_slots.is_power_of_two() => {
                 // SAFETY: each variant holds a proof that stands for BMI1 and BMI2.
                 unsafe { absorb_bmi(states, step) }
             }
@@ -142,14 +148,15 @@ impl Extensions {
         }
     }
 
-    /// Without a vector rotate instruction, general-purpose registers are faster for one state.
+    /// Returns the smallest number of Keccak states for which `absorb` uses vectors. Without a
+    /// vector rotate instruction, general-purpose registers are faster for one state.
     pub(super) fn parallel_states_min(self) -> usize {
         if self.avx512f().is_some() { 1 } else { 2 }
     }
 
-    /// Returns the proof for eight states at a time on processors where that is faster. Unit tests
-    /// run that code on every processor that supports it.
-    pub(super) fn eight_slots(self) -> Option<Avx512F> {
+    /// Returns the proof with which eight Keccak states are permuted at a time, on processors where
+    /// that is faster than four. Unit tests run that code on every processor that supports it.
+    pub(super) fn eight_state_keccak(self) -> Option<Avx512F> {
         self.avx512f().filter(|_| cfg!(test) || matches!(self, Self::Avx512(_)))
     }
 

@@ -1,5 +1,6 @@
-//! Handles cells from relays on a circuit without a client: replies to handshakes, and the messages
-//! of an introduction point. Any other cell ends the circuit.
+//! Handles the cells that relays send on a circuit that is not joined with a client. These are
+//! replies to handshakes, and the messages of an introduction point. Any other cell ends the
+//! circuit.
 
 use super::Engine;
 use crate::cell::{self, BODY_AT, COMMAND_AT, Cell};
@@ -15,6 +16,8 @@ impl Engine {
         cell: &mut Cell,
     ) -> Result<(), CloseCause> {
         let Some(circuit) = self.circuits.get_mut(key.0) else { return Ok(()) };
+        // A circuit has one layer of encryption for each relay that has completed its handshake.
+        // The first relay's CREATED2 is treated as an EXTENDED2, which has the same payload.
         let message = match (cell[COMMAND_AT], circuit.layers.len()) {
             (cell::command::CREATED2, 0) => {
                 Message { command: command::EXTENDED2, stream: 0, data: &cell[BODY_AT..] }
@@ -24,7 +27,7 @@ impl Engine {
             (cell::command::RELAY, 1..) => message_of_last_relay(circuit, cell)?,
             _ => return Err(CloseCause::Unexpected),
         };
-        match (message.command, circuit.extending.take(), circuit.point) {
+        match (message.command, circuit.pending_handshake.take(), circuit.point) {
             (command::EXTENDED2, Some((handshake, sendme_inc)), _) => {
                 let data = message::length_prefixed(message.data).ok_or(CloseCause::Handshake)?;
                 let finished = handshake.finish(self.backend, data, sendme_inc);
@@ -40,7 +43,7 @@ impl Engine {
             (command::INTRODUCE2, _, Some(PointState::Established)) => {
                 self.introductions.push_back((key, message.data.to_vec()));
             }
-            _ => return Err(close_cause_of(Some(message))),
+            _ => return Err(close_cause_for(Some(message))),
         }
         Ok(())
     }
@@ -58,17 +61,18 @@ fn message_of_last_relay<'a>(
         Some(message @ Message { stream: 0, .. }) if sender + 1 == circuit.layers.len() => {
             Ok(message)
         }
-        unexpected => Err(close_cause_of(unexpected)),
+        unexpected => Err(close_cause_for(unexpected)),
     }
 }
 
-/// Returns the message in a cell that a relay's layer has recognized.
+/// Parses a cell that a relay has sent, after decryption. `is_cgo` says whether that relay uses the
+/// cell format of Counter Galois Onion (proposal 359).
 pub(super) fn relay_message(cell: &Cell, is_cgo: bool) -> Option<Message<'_>> {
     if is_cgo { Message::of_cgo(cell) } else { Message::of_tor1(cell) }
 }
 
 /// Returns the cause for closing a circuit on which a relay has sent an unexpected message.
-pub(super) fn close_cause_of(message: Option<Message<'_>>) -> CloseCause {
+pub(super) fn close_cause_for(message: Option<Message<'_>>) -> CloseCause {
     match message {
         Some(Message { command: command::TRUNCATED, .. }) => CloseCause::Truncated,
         _ => CloseCause::Unexpected,

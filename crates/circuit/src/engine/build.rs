@@ -1,6 +1,6 @@
-//! Building a circuit (tor-spec, "Creating circuits"), and joining it with a client's circuit or
-//! making its last relay an introduction point (rend-spec). [`super::answers`] handles the relays'
-//! answers.
+//! The engine's methods that build a circuit (tor-spec, "Creating circuits"). A built circuit is
+//! then joined with a client's circuit, or its last relay is made an introduction point
+//! (rend-spec). [`super::answers`] handles the relays' replies.
 
 use std::time::Instant;
 
@@ -19,7 +19,7 @@ use crate::message::{self, Message, command};
 use crate::parameters::Parameters;
 
 /// Our circuit IDs: the side that has opened a link uses the IDs with the high bit set.
-const IDS: std::ops::RangeInclusive<u32> = 0x8000_0000..=u32::MAX;
+const CIRCUIT_IDS: std::ops::RangeInclusive<u32> = 0x8000_0000..=u32::MAX;
 
 /// A relay to add to a circuit.
 #[derive(Clone)]
@@ -41,11 +41,11 @@ pub struct Rendezvous<'a> {
     pub cookie: &'a [u8; 20],
     /// The service's reply in the handshake with the client.
     pub answer: &'a [u8; 64],
-    /// The keys of the virtual hop.
+    /// The keys of the virtual hop: the layer of encryption between service and client.
     pub keys: &'a [u8; 128],
     /// The flow-control parameters of the virtual hop.
     pub parameters: Parameters,
-    /// The client's limit of concurrent streams.
+    /// The most streams that the client may have open at once.
     pub streams_max: u32,
 }
 
@@ -55,7 +55,7 @@ pub enum BuildError {
     /// The link or the circuit has closed.
     #[error("the link or the circuit has closed")]
     Closed,
-    /// The circuit waits for a relay, or is in use.
+    /// The circuit is being extended, or already serves a client or an introduction point.
     #[error("the circuit waits for a relay, or is in use")]
     Busy,
     /// The link specifiers leave no room for the handshake.
@@ -73,33 +73,33 @@ impl Engine {
     /// # Errors
     /// [`BuildError`].
     pub fn create(&mut self, link: LinkKey, hop: &Hop) -> Result<CircuitKey, BuildError> {
-        let state = self.links.get_mut(link.0).ok_or(BuildError::Closed)?;
+        let link_state = self.links.get_mut(link.0).ok_or(BuildError::Closed)?;
         let mut request = Vec::new();
         let handshake = Handshake::begin(hop.handshake, &hop.keys, &mut self.rng, &mut request)?;
-        let mut id = self.rng.random_range(IDS);
-        while state.circuits.contains_key(&id) {
-            id = self.rng.random_range(IDS);
+        let mut id = self.rng.random_range(CIRCUIT_IDS);
+        while link_state.circuits.contains_key(&id) {
+            id = self.rng.random_range(CIRCUIT_IDS);
         }
         let mut cell = cell::empty(id, cell::command::CREATE2);
         cell[BODY_AT..BODY_AT + request.len()].copy_from_slice(&request);
-        state.control.push_back(cell);
-        state.mark_sendable(link, &mut self.sendable);
-        let extending = Some((Box::new(handshake), hop.sendme_inc));
+        link_state.control_cells.push_back(cell);
+        link_state.mark_sendable(link, &mut self.sendable);
+        let pending_handshake = Some((Box::new(handshake), hop.sendme_inc));
         let circuit = Circuit {
             link,
             id,
             layers: Vec::new(),
-            extending,
+            pending_handshake,
             binding: Binding::default(),
             point: None,
             client: None,
         };
         let key = CircuitKey(self.circuits.insert(circuit));
-        state.circuits.insert(id, key);
+        link_state.circuits.insert(id, key);
         Ok(key)
     }
 
-    /// Add a relay. The event `Extended` or `Closed` follows.
+    /// Extend the circuit to one more relay. The event `Extended` or `Closed` follows.
     ///
     /// # Errors
     /// [`BuildError`]; the circuit is unchanged.
@@ -107,7 +107,7 @@ impl Engine {
         let mut data = hop.link_specifiers.clone();
         let handshake = Handshake::begin(hop.handshake, &hop.keys, &mut self.rng, &mut data)?;
         let circuit = self.send_to_last_relay(key, command::EXTEND2, &data)?;
-        circuit.extending = Some((Box::new(handshake), hop.sendme_inc));
+        circuit.pending_handshake = Some((Box::new(handshake), hop.sendme_inc));
         Ok(())
     }
 
@@ -118,20 +118,21 @@ impl Engine {
     pub fn join_client(
         &mut self,
         key: CircuitKey,
-        client: &Rendezvous<'_>,
+        rendezvous: &Rendezvous<'_>,
         now: Instant,
     ) -> Result<(), BuildError> {
-        let hop = VirtualHop::new(self.backend, client.keys);
-        let data = [&client.cookie[..], &padded_answer(client.answer, &mut self.rng)].concat();
+        let hop = VirtualHop::new(self.backend, rendezvous.keys);
+        let data =
+            [&rendezvous.cookie[..], &padded_answer(rendezvous.answer, &mut self.rng)].concat();
         let circuit = self.send_to_last_relay(key, command::RENDEZVOUS1, &data)?;
-        let window = Window::new(&client.parameters, now);
-        let client = Client::new(circuit.id, hop, window, client.streams_max, now);
+        let window = Window::new(&rendezvous.parameters, now);
+        let client = Client::new(circuit.id, hop, window, rendezvous.streams_max, now);
         circuit.client = Some(Box::new(client));
         Ok(())
     }
 
-    /// Returns KH of a circuit's last relay: the handshake's output with which an ESTABLISH_INTRO
-    /// is authenticated.
+    /// Returns tor-spec's KH for the circuit's last relay. That secret comes from the handshake
+    /// with the relay, and authenticates an ESTABLISH_INTRO.
     pub fn binding(&self, key: CircuitKey) -> Option<Binding> {
         Some(self.circuits.get(key.0)?.binding.clone())
     }
@@ -155,14 +156,17 @@ impl Engine {
     ) -> Result<&mut Circuit, BuildError> {
         let circuit = self.circuits.get_mut(key.0).ok_or(BuildError::Closed)?;
         let link = self.links.get_mut(circuit.link.0).ok_or(BuildError::Closed)?;
-        if circuit.extending.is_some() || circuit.client.is_some() || circuit.point.is_some() {
+        if circuit.pending_handshake.is_some()
+            || circuit.client.is_some()
+            || circuit.point.is_some()
+        {
             return Err(BuildError::Busy);
         }
         if data.len() > message::RELAY_DATA_BYTES_MAX {
             return Err(BuildError::TooLong);
         }
         let message = Message { command, stream: 0, data };
-        link.control.extend(circuit.cell_for_last_relay(&message, &mut self.rng));
+        link.control_cells.extend(circuit.cell_for_last_relay(&message, &mut self.rng));
         link.mark_sendable(circuit.link, &mut self.sendable);
         Ok(circuit)
     }

@@ -1,10 +1,15 @@
-//! Cells from links: sorted by circuit, decrypted layer by layer over the batch, and handled.
+//! The engine's receive path. It groups the cells that arrive on links (connections to relays) by
+//! circuit, decrypts them as one batch, and handles the clients' messages.
+//!
+//! The relays' layers of encryption are removed circuit by circuit. The last layer, the client's
+//! virtual hop, is then removed for all circuits together. A *run* is one circuit's cells in the
+//! batch.
 
 use std::ops::Range;
 use std::time::{Duration, Instant};
 
-use super::answers::{close_cause_of, relay_message};
-use super::{Batch, Engine, client, note_end, wake_reader, wake_writer};
+use super::answers::{close_cause_for, relay_message};
+use super::{Batch, Engine, client, mark_ended, wake_reader, wake_writer};
 use crate::buffer::wipe;
 use crate::cell::{self, CELL_BYTES, COMMAND_AT, Cell};
 use crate::circuit::Slot;
@@ -20,20 +25,20 @@ impl Engine {
         self.receive_together(&[(link, cells.as_flattened())], now);
     }
 
-    /// [`Engine::receive`] for several pieces, each a slice of whole cells from one link. All
-    /// pieces are decrypted in the same passes of the vector code.
-    pub fn receive_together(&mut self, pieces: &[(LinkKey, impl AsRef<[u8]>)], now: Instant) {
+    /// [`Engine::receive`] for several inputs, each a link and the bytes of whole cells from it.
+    /// All inputs form one batch, so that the SIMD code can hash several circuits at once.
+    pub fn receive_together(&mut self, inputs: &[(LinkKey, impl AsRef<[u8]>)], now: Instant) {
         self.received_at = Some(now);
         let mut batch = std::mem::take(&mut self.batch);
-        self.group_by_circuit(pieces, &mut batch);
-        let order = std::mem::take(&mut batch.order);
+        self.group_by_circuit(inputs, &mut batch);
+        let segments = std::mem::take(&mut batch.segments);
         let mut start = 0;
-        for of_circuit in order.chunk_by(|entry, next| entry.0 == next.0) {
-            let count: usize = of_circuit.iter().map(|(_, _, range)| range.len()).sum();
-            self.remove_layers(of_circuit[0].0, start..start + count, &mut batch);
+        for same_circuit in segments.chunk_by(|entry, next| entry.0 == next.0) {
+            let count: usize = same_circuit.iter().map(|(_, _, range)| range.len()).sum();
+            self.remove_relay_layers(same_circuit[0].0, start..start + count, &mut batch);
             start += count;
         }
-        batch.order = order;
+        batch.segments = segments;
         batch.tags.resize(batch.cells.len(), Tag::default());
         crypto::open(&mut batch.runs, &mut batch.cells, &mut batch.tags);
         for (run, (key, close_cause)) in batch.runs.drain(..).zip(batch.circuits.drain(..)) {
@@ -44,7 +49,8 @@ impl Engine {
             let authentic = cells.start..cells.start + recognized;
             self.reserve_unread(key, &batch.cells[authentic.clone()]);
             let mut tagged = batch.cells[authentic.clone()].iter().zip(&batch.tags[authentic]);
-            let handled = tagged.try_for_each(|(cell, tag)| self.handle(key, cell, tag, now));
+            let handled =
+                tagged.try_for_each(|(cell, tag)| self.handle_client_cell(key, cell, tag, now));
             let bad_digest = (recognized < cells.len()).then_some(CloseCause::Digest);
             match handled.err().or(bad_digest).or(close_cause) {
                 Some(cause) => self.close_with(key, cause),
@@ -60,32 +66,35 @@ impl Engine {
     }
 
     /// Copy the cells into the batch, grouped by circuit and in their original order.
-    fn group_by_circuit(&self, pieces: &[(LinkKey, impl AsRef<[u8]>)], batch: &mut Batch) {
-        batch.order.clear();
+    fn group_by_circuit(&self, inputs: &[(LinkKey, impl AsRef<[u8]>)], batch: &mut Batch) {
+        batch.segments.clear();
         batch.cells.clear();
-        let cells = |piece: usize| pieces[piece].1.as_ref().as_chunks::<CELL_BYTES>().0;
-        for ((link, _), piece) in pieces.iter().zip(0..) {
+        let cells = |input: usize| inputs[input].1.as_ref().as_chunks::<CELL_BYTES>().0;
+        for ((link, _), input) in inputs.iter().zip(0..) {
             let Some(link) = self.links.get(link.0) else { continue };
             let mut start = 0;
             let groups =
-                cells(piece).chunk_by(|cell, next| cell[..COMMAND_AT] == next[..COMMAND_AT]);
+                cells(input).chunk_by(|cell, next| cell[..COMMAND_AT] == next[..COMMAND_AT]);
             for group in groups {
                 let end = start + group.len();
                 if let Some(key) = link.circuits.get(&cell::circuit_id(&group[0])) {
-                    batch.order.push((*key, piece, start..end));
+                    batch.segments.push((*key, input, start..end));
                 }
                 start = end;
             }
         }
-        batch.order.sort_unstable_by_key(|(key, piece, range)| (key.index(), *piece, range.start));
-        for (_, piece, range) in &batch.order {
-            let parts = cells(*piece)[range.clone()].chunks(copy::PIECE_BYTES / CELL_BYTES);
+        batch
+            .segments
+            .sort_unstable_by_key(|(key, input, range)| (key.index(), *input, range.start));
+        for (_, input, range) in &batch.segments {
+            let parts = cells(*input)[range.clone()].chunks(copy::PIECE_BYTES / CELL_BYTES);
             parts.for_each(|part| batch.cells.extend_from_slice(part));
         }
     }
 
-    /// Reserve buffer space for the leading DATA cells that belong to the first cell's stream. A
-    /// buffer that grew cell by cell would copy its bytes at each step.
+    /// Grow a stream's buffer of unread bytes once, before its cells are handled one by one.
+    /// Otherwise the buffer would grow, and be copied, several times. Only the DATA cells at the
+    /// start of `cells` count, and of these only the cells of the first cell's stream.
     fn reserve_unread(&mut self, key: CircuitKey, cells: &[Cell]) -> Option<()> {
         let messages = cells.iter().map_while(Message::of_tor1);
         let mut data = messages.take_while(|message| message.command == command::DATA).peekable();
@@ -98,14 +107,14 @@ impl Engine {
     }
 
     /// Remove the relays' layers from one circuit's cells, and add a [`Run`] of the client's cells
-    /// to the batch: all cells before the first cell that ends the circuit. If the circuit has no
-    /// client, handle its cells at once.
-    fn remove_layers(&mut self, key: CircuitKey, range: Range<usize>, batch: &mut Batch) {
+    /// to the batch. The run stops before the first cell that ends the circuit: a cell that is not
+    /// RELAY, or that a relay has sent. If the circuit has no client, handle its cells at once.
+    fn remove_relay_layers(&mut self, key: CircuitKey, range: Range<usize>, batch: &mut Batch) {
         let cells = &mut batch.cells[range.clone()];
         let Some(circuit) = self.circuits.get_mut(key.0) else { return };
         let Some(hop) = circuit.client.as_mut().and_then(|client| client.hop.take()) else {
-            let answered = cells.iter_mut().try_for_each(|cell| self.receive_from_relay(key, cell));
-            return answered.unwrap_or_else(|cause| self.close_with(key, cause));
+            let handled = cells.iter_mut().try_for_each(|cell| self.receive_from_relay(key, cell));
+            return handled.unwrap_or_else(|cause| self.close_with(key, cause));
         };
         let non_relay = cells.iter().position(|cell| cell[COMMAND_AT] != cell::command::RELAY);
         let mut count = non_relay.unwrap_or(cells.len());
@@ -115,7 +124,7 @@ impl Engine {
         });
         for layer in &mut circuit.layers {
             if let Some(at) = layer.decrypt(&mut cells[..count]) {
-                close_cause = Some(close_cause_of(relay_message(&cells[at], layer.is_cgo())));
+                close_cause = Some(close_cause_for(relay_message(&cells[at], layer.is_cgo())));
                 count = at;
             }
         }
@@ -124,7 +133,7 @@ impl Engine {
     }
 
     /// Handle one message of a client.
-    fn handle(
+    fn handle_client_cell(
         &mut self,
         key: CircuitKey,
         cell: &Cell,
@@ -140,13 +149,14 @@ impl Engine {
             // A circuit's SENDME must have version 1, which carries a tag.
             (command::SENDME, 0, [1, rest @ ..]) => {
                 let tag = message::length_prefixed(rest).ok_or(CloseCause::Sendme)?;
+                // Congestion control has to know whether our own link holds the cells up.
                 let waited = now.saturating_duration_since(client.served_at);
                 let has_waited_long = waited >= Duration::from_millis(limits::BLOCKED_MS);
                 let is_blocked = client.is_scheduled && has_waited_long;
                 return client.window.acknowledge(tag, is_blocked, now);
             }
             (command::SENDME, 0, _) => return Err(CloseCause::Sendme),
-            (command::BEGIN, 1.., _) => return self.begin(key, &message, now),
+            (command::BEGIN, 1.., _) => return self.handle_begin(key, &message, now),
             (command::DATA, 1.., [_, ..]) => {
                 client.window.note_received(tag)?;
                 client.queue_sendmes(&mut self.memory);
@@ -154,6 +164,8 @@ impl Engine {
             (command::END | command::SENDME | command::XON | command::XOFF, 1.., _) => {}
             _ => return Err(CloseCause::Unexpected),
         }
+        // A half-closed stream is one that we have ended. For a while the client's messages for it
+        // are checked against flow control, and dropped.
         let stream = match client.slots.get_mut(&message.stream) {
             Some(Slot::Open(stream)) => Some(*stream),
             Some(Slot::HalfClosed { until, flow }) if now <= *until => {
@@ -169,11 +181,11 @@ impl Engine {
         if message.command == command::END {
             client.remove_slot(message.stream, &mut self.memory);
         }
-        stream.map_or(Ok(()), |stream| self.deliver(stream, &message, now))
+        stream.map_or(Ok(()), |stream| self.deliver_to_stream(stream, &message, now))
     }
 
     /// Open the stream of a BEGIN, or refuse it.
-    fn begin(
+    fn handle_begin(
         &mut self,
         circuit: CircuitKey,
         begin: &Message<'_>,
@@ -185,20 +197,20 @@ impl Engine {
             return Err(CloseCause::Unexpected);
         }
         let stream = Stream::new(circuit, begin.stream, client.window.congestion_control());
-        if client.streams >= client.streams_max {
+        if client.stream_count >= client.streams_max {
             self.send_end(&stream, reason::RESOURCELIMIT, now);
-            self.events.push_back(Event::Refused(circuit));
+            self.events.push_back(Event::StreamRefused(circuit));
             return Ok(());
         }
         let stream = StreamKey(self.streams.insert(stream));
-        client.streams += 1;
+        client.stream_count += 1;
         client.set_slot(begin.stream, Slot::Open(stream), &mut self.memory, now);
         self.events.push_back(Event::Begin { circuit, stream, port });
         Ok(())
     }
 
     /// Give an open stream its DATA, END, SENDME, XON or XOFF.
-    fn deliver(
+    fn deliver_to_stream(
         &mut self,
         key: StreamKey,
         message: &Message<'_>,
@@ -211,15 +223,15 @@ impl Engine {
                 stream.flow.note_received()?;
                 let unread = stream.unread.reserve(message.data.len(), &mut self.memory);
                 unread.extend_from_slice(message.data);
-                client.queue_signals(stream, &mut self.memory);
+                client.queue_flow_control(stream, &mut self.memory);
                 wake_reader(key, stream, &mut self.events);
             }
             command::END => {
                 // As in arti, the stream no longer counts towards `streams_max`, although the
                 // caller may still read it.
-                client.streams -= 1;
+                client.stream_count -= 1;
                 let reason = message.data.first().copied().unwrap_or(reason::MISC);
-                note_end(key, stream, StreamError::Ended(reason), &mut self.events);
+                mark_ended(key, stream, StreamError::Ended(reason), &mut self.events);
                 client.update_overfull(stream, &mut self.memory);
             }
             _ => {

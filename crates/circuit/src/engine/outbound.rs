@@ -1,8 +1,14 @@
-//! Cells for a link: circuits take turns, and each batch is encrypted layer by layer.
+//! The engine's send path. It collects the queued cells for a link (a connection to a relay) into a
+//! batch, and encrypts the batch layer by layer.
+//!
+//! A link sends its *control cells* first, which build or end circuits. Then the circuits with
+//! cells for their clients are served round-robin, one *turn* each. They wait in one of the link's
+//! two queues: `sparse` for circuits that were idle and have few cells, and `ready` for all others.
+//! The cells that a circuit adds to the batch in one turn are a *run*.
 
 use std::time::{Duration, Instant};
 
-use super::{Batch, Engine, Timer, client, wait_for_pacing, wake_writer};
+use super::{Batch, Engine, Timer, client, set_pacing_timer, wake_writer};
 use crate::cell::{BODY_AT, CELL_BYTES, Cell};
 use crate::crypto::{self, Run, Tag};
 use crate::event::{CircuitKey, LinkKey};
@@ -14,7 +20,7 @@ use crate::message::command;
 pub struct Backlog {
     /// The number of cells.
     pub cells: usize,
-    /// Clients' circuits that wait for the link.
+    /// The number of rendezvous circuits that have cells for the link.
     pub circuits: usize,
 }
 
@@ -22,15 +28,15 @@ impl Engine {
     /// Whether [`Engine::transmit`] may have cells for this link.
     pub fn has_cells(&self, link: LinkKey) -> bool {
         let link = self.links.get(link.0);
-        link.is_some_and(|link| link.control.len() + link.sparse.len() + link.ready.len() > 0)
+        link.is_some_and(|link| link.control_cells.len() + link.sparse.len() + link.ready.len() > 0)
     }
 
     /// Returns the size of the batch that [`Engine::transmit`] would make for `cells_max`.
     pub fn backlog(&self, link: LinkKey, cells_max: usize) -> Backlog {
         let Some(link) = self.links.get(link.0) else { return Backlog::default() };
-        let listed = link.sparse.iter().chain(&link.ready);
-        let mut clients = listed.filter_map(|key| self.circuits.get(key.0)?.client.as_ref());
-        let mut cells = link.control.len();
+        let scheduled = link.sparse.iter().chain(&link.ready);
+        let mut clients = scheduled.filter_map(|key| self.circuits.get(key.0)?.client.as_ref());
+        let mut cells = link.control_cells.len();
         while cells < cells_max
             && let Some(client) = clients.next()
         {
@@ -40,14 +46,14 @@ impl Engine {
     }
 
     /// Whether sending on these links may be delayed by [`limits::GATHER_MS`] to gather a larger
-    /// batch: true if only a few circuits have cells, and all of them are downloads with a long
-    /// round trip. A short answer, a handshake and a circuit whose queue is more than half full are
-    /// never delayed.
+    /// batch. That is so if only a few circuits have cells, and all of them are downloads with a
+    /// long round-trip time. It is not so if a link has control cells, a sparse circuit (such as a
+    /// short reply), or a circuit whose queue is more than half full.
     pub fn may_gather(&self, links: impl Iterator<Item = LinkKey>) -> bool {
         let may_wait = |key: &CircuitKey| {
             let client = self.circuits.get(key.0).and_then(|circuit| circuit.client.as_ref());
             client.is_some_and(|client| {
-                client.window.is_slow()
+                client.window.has_long_round_trip()
                     && client.queued_cells() <= limits::QUEUED_DATA_CELLS_MAX / 2
             })
         };
@@ -55,7 +61,7 @@ impl Engine {
         links.filter_map(|link| self.links.get(link.0)).all(|link| {
             circuits += link.ready.len();
             circuits < limits::GATHERED_CIRCUITS
-                && link.control.is_empty()
+                && link.control_cells.is_empty()
                 && link.sparse.is_empty()
                 && link.ready.iter().all(may_wait)
         })
@@ -74,15 +80,16 @@ impl Engine {
         !self.sendable.is_empty()
     }
 
-    /// Append encrypted cells until `wire` holds `cells_max` cells. The caller must send all of
-    /// them on the link, in order.
+    /// Append the link's encrypted cells to `wire`, until it holds `cells_max` cells or none are
+    /// left. The caller must send all of them on the link, in order.
     pub fn transmit(&mut self, link: LinkKey, wire: &mut Vec<u8>, cells_max: usize, now: Instant) {
         let mut batches = [(link, std::mem::take(wire))];
         self.transmit_together(&mut batches, cells_max, now);
         [(_, *wire)] = batches;
     }
 
-    /// [`Engine::transmit`] for several links, whose circuits share the passes of the vector code.
+    /// [`Engine::transmit`] for several links. Their cells are encrypted together, so that the SIMD
+    /// code can hash several circuits at once.
     pub fn transmit_together(
         &mut self,
         batches: &mut [(LinkKey, Vec<u8>)],
@@ -96,14 +103,14 @@ impl Engine {
                 // Reserve all space now: a later reallocation would leave a copy of plaintext cells
                 // in freed memory.
                 wire.reserve(self.backlog(*link, room(wire)).cells * CELL_BYTES);
-                self.take_control(*link, room(wire), wire);
+                self.dequeue_control(*link, room(wire), wire);
             }
             while batches.iter().any(|(link, wire)| room(wire) > 0 && self.has_cells(*link)) {
                 let mut parts: [&mut [Cell]; CIRCUITS_TOGETHER_MAX] = Default::default();
                 batch.is_data.clear();
                 for ((link, wire), part) in batches.iter_mut().zip(&mut parts) {
                     let start = wire.len();
-                    self.take_turns(*link, room(wire), wire, &mut batch);
+                    self.dequeue_round_robin(*link, room(wire), wire, &mut batch);
                     *part = wire[start..].as_chunks_mut().0;
                 }
                 self.encrypt(&mut parts, &mut batch, now);
@@ -113,13 +120,15 @@ impl Engine {
     }
 
     /// Append the cells that build or end a link's circuits, at most `room`.
-    fn take_control(&mut self, link: LinkKey, room: usize, wire: &mut Vec<u8>) {
+    fn dequeue_control(&mut self, link: LinkKey, room: usize, wire: &mut Vec<u8>) {
         let Some(link) = self.links.get_mut(link.0) else { return };
-        let count = link.control.len().min(room);
-        link.control.drain(..count).for_each(|cell| wire.extend_from_slice(&cell));
+        let count = link.control_cells.len().min(room);
+        link.control_cells.drain(..count).for_each(|cell| wire.extend_from_slice(&cell));
     }
 
-    /// Add all layers to the batch's runs, and move each run's virtual hop back to its circuit.
+    /// Encrypt the batch's runs, first for the client (the virtual hop) and then for each relay.
+    /// `parts` has the new cells of each link. Each circuit gets back the virtual hop that it lent
+    /// to its run, and is queued for another turn if it has more cells.
     fn encrypt(&mut self, parts: &mut [&mut [Cell]], batch: &mut Batch, now: Instant) {
         batch.tags.resize(batch.is_data.len(), Tag::default());
         crypto::seal_parts(&mut batch.runs, parts, &mut batch.tags);
@@ -143,9 +152,10 @@ impl Engine {
         }
     }
 
-    /// Give the circuits with cells one turn each, for at most `room` cells. The circuits in
-    /// `sparse` go first, until half of `room` is used; the remaining circuits get equal shares.
-    fn take_turns(
+    /// Move at most `room` cells from the circuits' queues to `wire`, giving each circuit at most
+    /// one turn. The circuits in `sparse` go first, until half of `room` is used; the remaining
+    /// circuits get equal shares.
+    fn dequeue_round_robin(
         &mut self,
         link: LinkKey,
         mut room: usize,
@@ -153,8 +163,8 @@ impl Engine {
         batch: &mut Batch,
     ) {
         let Some(link) = self.links.get_mut(link.0) else { return };
-        let sharing = (link.sparse.len() + link.ready.len()).clamp(1, CIRCUITS_TOGETHER_MAX);
-        let quantum = room.div_ceil(sharing).max(limits::QUANTUM_CELLS_MIN);
+        let circuit_count = (link.sparse.len() + link.ready.len()).clamp(1, CIRCUITS_TOGETHER_MAX);
+        let quantum = room.div_ceil(circuit_count).max(limits::QUANTUM_CELLS_MIN);
         let half = room / 2;
         while room > 0 {
             let sparse = (room > half || link.ready.is_empty()).then(|| link.sparse.pop_front());
@@ -193,20 +203,24 @@ impl Engine {
     /// streams in the order in which they blocked.
     pub(super) fn wake_writers(&mut self, key: CircuitKey, now: Instant) {
         let Some(client) = client(&mut self.circuits, key) else { return };
-        wait_for_pacing(key, client, &mut self.timers, now);
-        let (room, writers) = (client.room(now), client.writers.len());
+        set_pacing_timer(key, client, &mut self.timers, now);
+        let (room, writers) = (client.room(now), client.blocked_writers.len());
         let is_too_early = client.queued_cells() > limits::QUEUED_DATA_CELLS_LOW
             || client.window.paced_until(now).is_some();
         if room == 0 || writers == 0 || is_too_early {
             return;
         }
+        // With several writers, each may write only its share of the cells before it must yield.
         let turn = (writers > 1).then(|| (room / writers).max(1));
-        for key in client.writers.drain(..room.min(writers)) {
+        for key in client.blocked_writers.drain(..room.min(writers)) {
             let Some(stream) = self.streams.get_mut(key.0) else { continue };
-            (stream.is_queued, stream.turn) = (false, turn);
+            (stream.is_queued, stream.turn_cells_left) = (false, turn);
             wake_writer(key, stream, &mut self.events);
         }
-        if !client.writers.is_empty() && !std::mem::replace(&mut client.has_timer, true) {
+        // Wake the remaining writers later, even if the woken ones write nothing.
+        if !client.blocked_writers.is_empty()
+            && !std::mem::replace(&mut client.has_writers_timer, true)
+        {
             let at = now + Duration::from_millis(limits::TURN_MS_MAX);
             self.timers.insert((at, Timer::Writers(key)));
         }

@@ -1,10 +1,11 @@
-//! The engine's stream operations: accept, read, write and end.
+//! The engine's stream operations: accept, read, write and end. None of them blocks. A read or
+//! write that cannot proceed returns [`StreamError::Blocked`], and an event says when to try again.
 
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 
-use super::{Engine, Timer, client, wait_for_pacing};
+use super::{Engine, Timer, client, set_pacing_timer};
 use crate::circuit::Slot;
 use crate::event::{CircuitKey, CloseCause, Delivery, StreamError, StreamKey};
 use crate::message::{DATA_BYTES_MAX, Message, command, reason};
@@ -12,15 +13,16 @@ use crate::stream::{Allowance, Stream};
 use crate::{copy, limits};
 
 /// The error of a stream that the caller has ended.
-const ENDED_HERE: StreamError = StreamError::Closed(CloseCause::Local);
+const ENDED_LOCALLY: StreamError = StreamError::Closed(CloseCause::Local);
 
 impl Engine {
-    /// Returns the delivery progress of a circuit's cells; the default once the circuit has closed.
+    /// Returns how many of a circuit's cells the client has acknowledged, and how many are
+    /// outstanding. Both are 0 once the circuit has closed.
     pub fn delivery(&self, key: CircuitKey) -> Delivery {
         let client = self.circuits.get(key.0).and_then(|circuit| circuit.client.as_ref());
         client.map_or_else(Delivery::default, |client| Delivery {
-            acknowledged_cells: client.window.acknowledged,
-            unacknowledged_cells: client.queued_cells() + client.window.unacknowledged(),
+            acknowledged_cells: client.window.acknowledged_cells,
+            unacknowledged_cells: client.queued_cells() + client.window.unacknowledged_cells(),
         })
     }
 
@@ -30,7 +32,7 @@ impl Engine {
     /// # Errors
     /// If the circuit has closed.
     pub fn accept(&mut self, key: StreamKey, now: Instant) -> Result<(), StreamError> {
-        let stream = self.streams.get_mut(key.0).ok_or(ENDED_HERE)?;
+        let stream = self.streams.get_mut(key.0).ok_or(ENDED_LOCALLY)?;
         match stream.end {
             Some(StreamError::Ended(_)) => return Ok(()),
             Some(end) => return Err(end),
@@ -38,10 +40,10 @@ impl Engine {
         }
         let circuit = stream.circuit;
         let connected = Message { command: command::CONNECTED, stream: stream.id, data: &[] };
-        let client = client(&mut self.circuits, circuit).ok_or(ENDED_HERE)?;
+        let client = client(&mut self.circuits, circuit).ok_or(ENDED_LOCALLY)?;
         client.queue_message(&connected, &mut self.memory);
         stream.is_accepted = true;
-        client.queue_signals(stream, &mut self.memory);
+        client.queue_flow_control(stream, &mut self.memory);
         self.schedule(circuit, now);
         Ok(())
     }
@@ -57,7 +59,7 @@ impl Engine {
         buffer: &mut [u8],
         now: Instant,
     ) -> Result<usize, StreamError> {
-        let stream = self.streams.get_mut(key.0).ok_or(ENDED_HERE)?;
+        let stream = self.streams.get_mut(key.0).ok_or(ENDED_LOCALLY)?;
         let unread = stream.unread.as_slice();
         if unread.is_empty() {
             stream.reader_waits = stream.end.is_none();
@@ -72,8 +74,9 @@ impl Engine {
         Ok(length)
     }
 
-    /// Take all received bytes, without a copy. Returns `None` if there are few bytes or very many,
-    /// or if some were already read; call [`Engine::read`] then.
+    /// Take all received bytes, without a copy. Returns `None` if their number is outside
+    /// `limits::TAKE_UNREAD_BYTES`, or if a part of the buffer was already read; call
+    /// [`Engine::read`] then.
     pub fn take_unread(&mut self, key: StreamKey, now: Instant) -> Option<Vec<u8>> {
         let unread = &mut self.streams.get_mut(key.0)?.unread;
         if !limits::TAKE_UNREAD_BYTES.contains(&unread.as_slice().len()) {
@@ -89,13 +92,13 @@ impl Engine {
         let Some(stream) = self.streams.get_mut(key.0) else { return };
         let circuit = stream.circuit;
         if let Some(client) = client(&mut self.circuits, circuit) {
-            client.queue_signals(stream, &mut self.memory);
+            client.queue_flow_control(stream, &mut self.memory);
         }
         self.schedule(circuit, now);
     }
 
-    /// Put bytes into cells, as many as the windows allow, and return how many. Later writes fill
-    /// up the last cell until it is sent.
+    /// Queue as many bytes as flow control allows, and return how many. If the last cell is not
+    /// full, later writes add to it as long as it has not been sent.
     ///
     /// # Errors
     /// [`StreamError`].
@@ -105,7 +108,7 @@ impl Engine {
         bytes: &[u8],
         now: Instant,
     ) -> Result<usize, StreamError> {
-        self.queue(key, bytes, None, now)
+        self.queue_write(key, bytes, None, now)
     }
 
     /// [`Engine::write`] that keeps a reference to the bytes until they are sent, instead of a
@@ -119,21 +122,22 @@ impl Engine {
         bytes: &Bytes,
         now: Instant,
     ) -> Result<usize, StreamError> {
-        self.queue(key, bytes, Some(bytes), now)
+        self.queue_write(key, bytes, Some(bytes), now)
     }
 
-    /// Implements both writes. With `owner`, of which `bytes` is a slice, a copy may be avoided.
-    fn queue(
+    /// Implements [`Engine::write`] and [`Engine::write_shared`]. `owner`, if given, is the buffer
+    /// that contains `bytes`; the queue may then keep a reference to it instead of a copy.
+    fn queue_write(
         &mut self,
         key: StreamKey,
         bytes: &[u8],
         owner: Option<&Bytes>,
         now: Instant,
     ) -> Result<usize, StreamError> {
-        let stream = self.streams.get_mut(key.0).ok_or(ENDED_HERE)?;
+        let stream = self.streams.get_mut(key.0).ok_or(ENDED_LOCALLY)?;
         stream.end.map_or(Ok(()), Err)?;
         let circuit = stream.circuit;
-        let client = client(&mut self.circuits, circuit).ok_or(ENDED_HERE)?;
+        let client = client(&mut self.circuits, circuit).ok_or(ENDED_LOCALLY)?;
         if bytes.is_empty() {
             return Ok(0);
         }
@@ -148,9 +152,10 @@ impl Engine {
                 return Err(StreamError::Blocked);
             }
         };
-        // A stream that has used up its turn stays blocked while the circuit has queued cells.
-        // Sending those cells wakes the next writers.
-        let turn = stream.turn.filter(|turn| *turn > 0 || client.queued_cells() > 0);
+        // When several streams share a circuit, each gets a *turn*: a number of cells that it may
+        // write. A stream that has used up its turn stays blocked while the circuit has queued
+        // cells. Sending those cells wakes the next writers.
+        let turn = stream.turn_cells_left.filter(|turn| *turn > 0 || client.queued_cells() > 0);
         let cells_max = client.room(now).min(stream_cells_max).min(turn.unwrap_or(usize::MAX));
         client.window.is_limiting = client.window.room() * DATA_BYTES_MAX < length;
         let memory = &mut self.memory;
@@ -159,12 +164,12 @@ impl Engine {
             client.queue_data(stream.id, &bytes[..length], owner, cells_max, memory, rng);
         client.window.note_paced(cells, now);
         stream.flow.note_sent(cells, length);
-        stream.turn = turn.map(|turn| turn - cells);
+        stream.turn_cells_left = turn.map(|turn| turn - cells);
         if length == 0 {
             if stream_cells_max > 0 && !std::mem::replace(&mut stream.is_queued, true) {
-                client.writers.push_back(key);
+                client.blocked_writers.push_back(key);
             }
-            wait_for_pacing(circuit, client, &mut self.timers, now);
+            set_pacing_timer(circuit, client, &mut self.timers, now);
             return Err(StreamError::Blocked);
         }
         stream.writer_waits = false;
@@ -173,18 +178,18 @@ impl Engine {
         Ok(length)
     }
 
-    /// End a stream after the bytes that were written, and remove it. The client gets an END with
-    /// this reason unless it has ended the stream itself.
+    /// End a stream, and remove it. Bytes that were already written are still sent. The client gets
+    /// an END with this reason unless it has ended the stream itself.
     pub fn end(&mut self, key: StreamKey, reason: u8, now: Instant) {
         let Some(mut stream) = self.streams.remove(key.0) else { return };
         stream.unread.clear(&mut self.memory);
         let Some(client) = client(&mut self.circuits, stream.circuit) else { return };
         client.update_overfull(&mut stream, &mut self.memory);
         if stream.is_queued {
-            client.writers.retain(|writer| *writer != key);
+            client.blocked_writers.retain(|writer| *writer != key);
         }
         if stream.end.is_none() {
-            client.streams -= 1;
+            client.stream_count -= 1;
             self.send_end(&stream, reason, now);
             self.schedule(stream.circuit, now);
         }

@@ -1,4 +1,7 @@
-//! Values by keys that never name a later value in the same place.
+//! A slab with generational keys, in which an engine stores its links, circuits and streams.
+//!
+//! A key is an index and a serial number. When an index is reused, the new value gets another
+//! serial number, so the key of a removed value finds nothing.
 
 use slab::Slab;
 
@@ -6,55 +9,55 @@ use crate::event::Key;
 
 /// The links, circuits or streams of an engine.
 pub(super) struct Table<T> {
-    /// Each value with its serial.
+    /// Each value with its serial number.
     values: Slab<(u32, T)>,
-    /// The serial of the last value.
+    /// The serial number of the value that was inserted last.
     serial: u32,
 }
 
 impl<T> Table<T> {
-    /// Without a value.
+    /// Returns an empty table.
     pub(super) fn new() -> Table<T> {
         Table { values: Slab::new(), serial: 0 }
     }
 
-    /// Add a value.
+    /// Add a value, and return its key.
     pub(super) fn insert(&mut self, value: T) -> Key {
         self.serial = self.serial.wrapping_add(1);
         Key { index: self.values.insert((self.serial, value)) as u32, serial: self.serial }
     }
 
-    /// The value, unless it was removed.
+    /// Returns the key's value, or `None` if it was removed.
     pub(super) fn get(&self, key: Key) -> Option<&T> {
         let (serial, value) = self.values.get(key.index as usize)?;
         (*serial == key.serial).then_some(value)
     }
 
-    /// The same, to change it.
+    /// Returns the key's value mutably, or `None` if it was removed.
     pub(super) fn get_mut(&mut self, key: Key) -> Option<&mut T> {
         let (serial, value) = self.values.get_mut(key.index as usize)?;
         (*serial == key.serial).then_some(value)
     }
 
-    /// Take the value out.
+    /// Remove the key's value, and return it.
     pub(super) fn remove(&mut self, key: Key) -> Option<T> {
         self.get(key)?;
         Some(self.values.remove(key.index as usize).1)
     }
 
-    /// Free the places after the last value.
+    /// Free the unused capacity after the highest index in use.
     pub(super) fn trim(&mut self) {
         self.values.shrink_to_fit();
     }
 
-    /// All values, to change them.
+    /// Iterate mutably over all values.
     pub(super) fn values_mut(&mut self) -> impl Iterator<Item = &mut T> {
         self.values.iter_mut().map(|(_, (_, value))| value)
     }
 
-    /// All values.
+    /// Iterate over all values, with their keys.
     pub(super) fn iter(&self) -> impl Iterator<Item = (Key, &T)> {
-        let keyed = |index: usize, serial| Key { index: index as u32, serial };
-        self.values.iter().map(move |(index, (serial, value))| (keyed(index, *serial), value))
+        let key_of = |index: usize, serial| Key { index: index as u32, serial };
+        self.values.iter().map(move |(index, (serial, value))| (key_of(index, *serial), value))
     }
 }

@@ -3,13 +3,14 @@
 /// Why a handshake failed. Each reason ends the circuit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum HandshakeError {
-    /// The onion key or the key in the reply gives a shared secret of zero.
+    /// The relay's onion key, or the ephemeral key in its reply, gives a shared secret of zero.
     #[error("a key of the relay has small order")]
     WeakKey,
     /// The reply or its extensions have a wrong length.
     #[error("the relay's reply is malformed")]
     Malformed,
-    /// The reply was not made with the onion key for this request.
+    /// The reply's MAC is wrong: it does not prove that the holder of the onion key has answered
+    /// this request.
     #[error("the relay's reply is not authentic")]
     NotAuthentic,
     /// The reply has an extension that was not asked for, or has one twice.

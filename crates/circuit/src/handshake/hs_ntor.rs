@@ -2,8 +2,8 @@
 //! encryption requirements").
 //!
 //! The handshake has two steps. [`Introduced::decrypt`] costs one key agreement.
-//! [`Introduced::answer`] costs a second key agreement and a new key, and is skipped for a client
-//! that is not served.
+//! [`Introduced::answer`] costs a second key agreement and a new key pair. The caller skips that
+//! second step for a client that it does not serve.
 
 use sha3::digest::{ExtendableOutput, FixedOutput, Update};
 use sha3::{Sha3_256, Shake256};
@@ -19,12 +19,13 @@ const T_HSVERIFY: &[u8] = b":hs_verify";
 const T_HSMAC: &[u8] = b":hs_mac";
 const M_HSEXPAND: &[u8] = b":hs_key_expand";
 
-/// Bytes that follow the cookie in a RENDEZVOUS1 of C tor: as many as a version 2 service sent.
+/// The number of bytes that follow the cookie when C tor sends a RENDEZVOUS1. It pads the message
+/// to the length that version 2 onion services sent.
 const PADDED_ANSWER_BYTES: usize = 148;
 
-/// Returns the data that follows the cookie in a RENDEZVOUS1: `answer`, and random bytes up to C
-/// tor's length. The client and the rendezvous point see the length, and most services run C tor,
-/// so another length would stand out.
+/// Returns the data that follows the cookie in a RENDEZVOUS1: the handshake's `answer`, padded with
+/// random bytes to the length that C tor sends. The client and the rendezvous point see the length,
+/// and most services run C tor, so another length would stand out.
 pub fn padded_answer(answer: &[u8; 64], rng: &mut impl rand::Rng) -> [u8; PADDED_ANSWER_BYTES] {
     let mut padded = [0; PADDED_ANSWER_BYTES];
     let (start, padding) = padded.split_at_mut(answer.len());
@@ -44,7 +45,8 @@ pub struct IntroductionKeys<'a> {
     pub public: &'a [u8; 32],
 }
 
-/// A client whose INTRODUCE2 was decrypted. Its secret is wiped when it is dropped.
+/// The state of a handshake after the client's INTRODUCE2 was decrypted, and before it is answered.
+/// Dropping it wipes the shared secret.
 pub struct Introduced {
     auth_key: [u8; 32],
     /// `B`: the introduction point's public encryption key.
@@ -52,7 +54,7 @@ pub struct Introduced {
     /// `X`: the client's public key.
     client_key: [u8; 32],
     /// `EXP(X, b)`: the secret shared by the client's key and the point's key.
-    with_point_key: Secret,
+    shared_secret: Secret,
 }
 
 impl Introduced {
@@ -76,32 +78,34 @@ impl Introduced {
             let info = [PROTOID, T_HSENC, PROTOID, M_HSEXPAND, subcredential];
             kdf(secret_input.into_iter().chain(info), &mut *keys);
             let (encryption_key, mac_key) = keys.split_at(32);
-            let fits = mac(&[mac_key], &[header, x, ciphertext]).ct_eq(claimed_mac);
-            key.iter_mut().zip(encryption_key).for_each(|(a, b)| a.conditional_assign(b, fits));
-            is_authentic |= fits;
+            let is_match = mac(&[mac_key], &[header, x, ciphertext]).ct_eq(claimed_mac);
+            key.iter_mut().zip(encryption_key).for_each(|(a, b)| a.conditional_assign(b, is_match));
+            is_authentic |= is_match;
         }
         bool::from(is_authentic).then(|| {
             let mut plaintext = ciphertext.to_vec();
             aes256_ctr(&key, &mut plaintext);
             let auth_key = *point.auth_key;
             let point_key = *point.public;
-            (Introduced { auth_key, point_key, client_key: *x, with_point_key: xb }, plaintext)
+            (Introduced { auth_key, point_key, client_key: *x, shared_secret: xb }, plaintext)
         })
     }
 
-    /// Fills `keys` for the virtual hop, and returns `Y | AUTH_INPUT_MAC` for RENDEZVOUS1. `None`
-    /// if the key agreement gives zero.
+    /// Completes the handshake. Fills `keys` with the keys of the layer between service and client,
+    /// and returns `Y | AUTH_INPUT_MAC` for RENDEZVOUS1. Returns `None` if the key agreement gives
+    /// zero.
     pub fn answer(self, rng: &mut impl rand::CryptoRng, keys: &mut [u8]) -> Option<[u8; 64]> {
         let mut secret = Secret::default();
         rng.fill_bytes(&mut *secret);
         let auth_key = &self.auth_key;
         let b = &self.point_key;
         let x = &self.client_key;
-        // The client's key `X` takes the place of a relay's onion key.
+        // `Exchange` names its fields for a handshake with a relay. Here its "onion key" is the
+        // client's key `X`.
         let exchange = Exchange::new(secret, x).ok()?;
-        let xy = &exchange.with_onion_key[..];
+        let xy = &exchange.shared_secret[..];
         let y = &exchange.public;
-        let secret_input = [xy, &self.with_point_key[..], auth_key, b, x, y, PROTOID];
+        let secret_input = [xy, &self.shared_secret[..], auth_key, b, x, y, PROTOID];
         let seed = mac(&secret_input, &[PROTOID, T_HSENC]);
         kdf([&seed[..], PROTOID, M_HSEXPAND], keys);
         let verify = mac(&secret_input, &[PROTOID, T_HSVERIFY]);

@@ -1,4 +1,6 @@
-//! The ntor handshake (tor-spec, "The ntor handshake"), for relays without ntor-v3.
+//! The ntor handshake (tor-spec, "The ntor handshake"), for relays without ntor-v3. The *client* is
+//! the side that builds the circuit. Short names such as `b`, `x` and `y` are the specification's
+//! public keys `B`, `X` and `Y`; `xy` and `xb` are shared secrets.
 
 use hkdf::Hkdf;
 use hmac::{Hmac, Mac};
@@ -23,7 +25,7 @@ pub(super) struct Ntor {
 }
 
 impl Ntor {
-    /// Appends `ID | B | X`.
+    /// Starts the handshake, and appends `ID | B | X` to `request`.
     pub(super) fn begin(exchange: Exchange, relay: &RelayKeys, request: &mut Vec<u8>) -> Self {
         request.extend(relay.rsa_identity);
         request.extend(exchange.onion_key);
@@ -31,7 +33,8 @@ impl Ntor {
         Self { exchange, identity: relay.rsa_identity }
     }
 
-    /// Checks `Y | AUTH`, and fills `keys`. Trailing bytes are ignored, as C tor and arti do.
+    /// Checks the relay's reply, `Y | AUTH`, and fills `keys` with the hop's key material. Trailing
+    /// bytes are ignored, as C tor and arti do.
     pub(super) fn finish(&self, reply: &[u8], keys: &mut [u8]) -> Result<(), HandshakeError> {
         let ([y, auth, ..], _) = reply.as_chunks::<32>() else {
             return Err(HandshakeError::Malformed);
@@ -39,8 +42,8 @@ impl Ntor {
         let id = &self.identity;
         let b = &self.exchange.onion_key;
         let x = &self.exchange.public;
-        let xy = self.exchange.with(y)?;
-        let xb = &self.exchange.with_onion_key;
+        let xy = self.exchange.agree_with(y)?;
+        let xb = &self.exchange.shared_secret;
         let secret_input = Zeroizing::new([&xy[..], &xb[..], id, b, x, y, PROTOID].concat());
         let verify = hmac(T_VERIFY, &[&secret_input]);
         let expected = hmac(T_MAC, &[&*verify, id, b, y, x, PROTOID, b"Server"]);
@@ -54,8 +57,8 @@ impl Ntor {
     }
 }
 
-/// The relay's side: returns `Y | AUTH` for `ID | B | X`, and the keys of the layer. Only for
-/// [`crate::speed`], whose simulated relays have no real secrets: nothing is wiped.
+/// Plays the relay: returns the reply `Y | AUTH` to the request `ID | B | X`, and the hop's key
+/// material. It wipes no secrets, so it is only for the simulated relays of [`crate::speed`].
 pub(crate) fn answer_ntor(
     onion_secret: &[u8; 32],
     secret: &[u8; 32],

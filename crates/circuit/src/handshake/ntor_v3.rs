@@ -1,5 +1,8 @@
 //! The ntor-v3 handshake (tor-spec, "The ntor-v3 handshake"), which carries an encrypted message in
 //! each direction. The caller interprets the messages.
+//!
+//! The *client* is the side that builds the circuit. Short names such as `b`, `x` and `y` are the
+//! specification's public keys `B`, `X` and `Y`; `bx` and `yx` are shared secrets.
 
 use sha3::digest::{ExtendableOutput, FixedOutput, Update, XofReader};
 use sha3::{Sha3_256, Shake256};
@@ -21,7 +24,7 @@ pub(super) struct NtorV3 {
 }
 
 impl NtorV3 {
-    /// Appends `ID | B | X | encrypted message | MAC`.
+    /// Starts the handshake, and appends `ID | B | X | encrypted message | MAC` to `request`.
     pub(super) fn begin(
         exchange: Exchange,
         relay: &RelayKeys,
@@ -32,9 +35,9 @@ impl NtorV3 {
         let id = &relay.ed_identity;
         let b = &exchange.onion_key;
         let x = &exchange.public;
-        let bx = &exchange.with_onion_key[..];
+        let bx = &exchange.shared_secret[..];
         let input = [bx, id, x, b, PROTOID, &length(verification), verification];
-        let mut keys = tweaked::<Shake256>("kdf_phase1", &input).finalize_xof();
+        let mut keys = tweaked_hash::<Shake256>("kdf_phase1", &input).finalize_xof();
         let encryption_key = read_key(&mut keys);
         let mac_key = read_key(&mut keys);
 
@@ -48,16 +51,16 @@ impl NtorV3 {
         Self { exchange, identity: *id, verification, message_mac }
     }
 
-    /// Checks `Y | AUTH | encrypted message`, which is no longer than a cell's body; fills `keys`,
-    /// and returns the message.
+    /// Checks the relay's reply, `Y | AUTH | encrypted message`, which must be no longer than a
+    /// cell's body. Fills `keys` with the hop's key material, and returns the decrypted message.
     pub(super) fn finish(&self, reply: &[u8], keys: &mut [u8]) -> Result<Vec<u8>, HandshakeError> {
         let (y, rest) = reply.split_first_chunk::<32>().ok_or(HandshakeError::Malformed)?;
         let (auth, encrypted) = rest.split_first_chunk::<32>().ok_or(HandshakeError::Malformed)?;
         let id = &self.identity;
         let b = &self.exchange.onion_key;
         let x = &self.exchange.public;
-        let yx = self.exchange.with(y)?;
-        let bx = &self.exchange.with_onion_key[..];
+        let yx = self.exchange.agree_with(y)?;
+        let bx = &self.exchange.shared_secret[..];
         let verification = self.verification;
         let mac = &self.message_mac;
 
@@ -70,7 +73,7 @@ impl NtorV3 {
         }
 
         let seed = hash("key_seed", &secret_input);
-        let mut stream = tweaked::<Shake256>("kdf_final", &[&*seed]).finalize_xof();
+        let mut stream = tweaked_hash::<Shake256>("kdf_final", &[&*seed]).finalize_xof();
         let mut message = encrypted.to_vec();
         aes256_ctr(&read_key(&mut stream), &mut message);
         stream.read(keys);
@@ -78,20 +81,20 @@ impl NtorV3 {
     }
 }
 
-/// Returns the length prefix that ENCAP puts before `bytes`.
+/// Returns the length prefix that the specification's `ENCAP` puts before `bytes`.
 fn length(bytes: &[u8]) -> [u8; 8] {
     (bytes.len() as u64).to_be_bytes()
 }
 
 /// Returns a hash that has absorbed `ENCAP(PROTOID | ":" | tweak)` and the parts.
-fn tweaked<H: Default + Update>(tweak: &str, parts: &[&[u8]]) -> H {
+fn tweaked_hash<H: Default + Update>(tweak: &str, parts: &[&[u8]]) -> H {
     let tweak_bytes = (PROTOID.len() + 1 + tweak.len()) as u64;
     let hash = H::default().chain(tweak_bytes.to_be_bytes()).chain(PROTOID).chain(":").chain(tweak);
     parts.iter().fold(hash, H::chain)
 }
 
 fn hash(tweak: &str, parts: &[&[u8]]) -> Secret {
-    Secret::new(tweaked::<Sha3_256>(tweak, parts).finalize_fixed().into())
+    Secret::new(tweaked_hash::<Sha3_256>(tweak, parts).finalize_fixed().into())
 }
 
 fn read_key(stream: &mut impl XofReader) -> Secret {

@@ -109,11 +109,11 @@ fn a_request_has_its_type_and_length_and_a_reply_of_any_length_is_checked() {
 #[test]
 fn both_libraries_agree_and_refuse_keys_of_small_order() {
     let exchange = Exchange::new([5; 32].into(), &[3; 32]).expect("a good key");
-    assert_eq!(agree_portably(&[5; 32], &[3; 32]), exchange.with(&[3; 32]));
+    assert_eq!(agree_portably(&[5; 32], &[3; 32]), exchange.agree_with(&[3; 32]));
     for first_byte in [0, 1] {
         let mut ntor_key = [0; 32];
         ntor_key[0] = first_byte;
-        assert_eq!(exchange.with(&ntor_key), Err(HandshakeError::WeakKey));
+        assert_eq!(exchange.agree_with(&ntor_key), Err(HandshakeError::WeakKey));
         assert_eq!(agree_portably(&[5; 32], &ntor_key), Err(HandshakeError::WeakKey));
         let relay = RelayKeys { ed_identity: [1; 32], rsa_identity: [2; 20], ntor_key };
         let mut request = Vec::new();

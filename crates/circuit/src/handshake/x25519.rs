@@ -1,7 +1,7 @@
-//! The key agreements that all handshakes share (RFC 7748).
+//! The X25519 key agreement (RFC 7748), which all handshakes use.
 //!
-//! `graviola` computes them in half the time of `curve25519-dalek`, which is the fallback on
-//! processors that lack the instructions that `graviola` needs.
+//! The crate `graviola` computes it in half the time of `curve25519-dalek`. The latter is the
+//! fallback on processors that lack the instructions that `graviola` needs.
 
 use curve25519_dalek::MontgomeryPoint;
 use subtle::ConstantTimeEq;
@@ -21,17 +21,17 @@ pub(super) struct Exchange {
     /// `B`: the relay's onion key.
     pub onion_key: [u8; 32],
     /// `EXP(B, x)`: the secret shared with the onion key.
-    pub with_onion_key: Secret,
+    pub shared_secret: Secret,
 }
 
 impl Exchange {
     pub(super) fn new(secret: Secret, onion_key: &[u8; 32]) -> Result<Self, HandshakeError> {
-        let with_onion_key = agree(&secret, onion_key)?;
-        Ok(Self { public: public_key(&secret), secret, onion_key: *onion_key, with_onion_key })
+        let shared_secret = agree(&secret, onion_key)?;
+        Ok(Self { public: public_key(&secret), secret, onion_key: *onion_key, shared_secret })
     }
 
     /// Returns `EXP(Y, x)`: the secret shared with the key `Y` of the relay's reply.
-    pub(super) fn with(&self, reply_key: &[u8; 32]) -> Result<Secret, HandshakeError> {
+    pub(super) fn agree_with(&self, reply_key: &[u8; 32]) -> Result<Secret, HandshakeError> {
         agree(&self.secret, reply_key)
     }
 }
@@ -44,6 +44,8 @@ pub(crate) fn public_key(secret: &[u8; 32]) -> [u8; 32] {
     MontgomeryPoint::mul_base_clamped(*secret).0
 }
 
+/// Returns the shared secret of the private key `secret` and the public key `point`. Fails if it is
+/// zero.
 pub(super) fn agree(secret: &[u8; 32], point: &[u8; 32]) -> Result<Secret, HandshakeError> {
     #[cfg(any(target_arch = "x86_64", target_arch = "aarch64"))]
     if let Some(key) = graviola_key(secret) {
@@ -54,6 +56,7 @@ pub(super) fn agree(secret: &[u8; 32], point: &[u8; 32]) -> Result<Secret, Hands
     agree_portably(secret, point)
 }
 
+/// [`agree`] with `curve25519-dalek`, which runs on every processor.
 pub(super) fn agree_portably(
     secret: &[u8; 32],
     point: &[u8; 32],
@@ -62,8 +65,8 @@ pub(super) fn agree_portably(
     if shared.ct_eq(&[0; 32]).into() { Err(HandshakeError::WeakKey) } else { Ok(shared) }
 }
 
-/// Returns `None` on a processor on which `graviola` would panic. `graviola` uses BMI2, but does
-/// not check for it.
+/// Converts a private key for `graviola`. Returns `None` on a processor on which `graviola` would
+/// panic. BMI2 is checked here because `graviola` uses it without checking for it.
 #[cfg(any(target_arch = "x86_64", target_arch = "aarch64"))]
 fn graviola_key(secret: &[u8; 32]) -> Option<graviola::key_agreement::x25519::StaticPrivateKey> {
     #[cfg(target_arch = "x86_64")]

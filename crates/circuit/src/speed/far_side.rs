@@ -1,5 +1,8 @@
-//! Simulates the relays and the client of one circuit in memory. Each uses the engine's own cipher
-//! layer, with the forward and backward keys swapped. No key here is secret.
+//! Simulates the far side of one circuit in memory: its relays and its client. The parent module
+//! makes the circuit engine send to them, to measure the engine's speed.
+//!
+//! The relays and the client use the engine's own cipher code, with the forward and backward keys
+//! swapped. No key here is secret.
 
 use std::slice;
 use std::time::Instant;
@@ -14,10 +17,10 @@ use crate::handshake::{self, HandshakeKind, RelayKeys};
 use crate::message::{Message, command};
 use crate::{Engine, Event, Hop, LinkKey, Parameters, Rendezvous, StreamKey, VegasParameters};
 
-/// The circuits' congestion control.
+/// The congestion control parameters of every simulated circuit.
 const VEGAS: VegasParameters = VegasParameters::PUBLIC_NETWORK;
-/// The client's only stream.
-const STREAM: u16 = 1;
+/// The ID of the client's only stream.
+const STREAM_ID: u16 = 1;
 /// The offset of the handshake data in a CREATE2 body, after the fields HTYPE and HLEN.
 pub(super) const HANDSHAKE_AT: usize = 4;
 
@@ -27,23 +30,25 @@ pub(super) struct FarCircuit {
     pub(super) id: u32,
     /// The relays, the guard first.
     relays: Vec<RelayLayer>,
-    /// The client's side of the virtual hop.
+    /// The client's ciphers for the virtual hop, the layer that it shares with the service. They
+    /// are wrapped in a [`Run`], because [`crypto::open`] and [`crypto::seal`] take that type.
     client: Run,
     /// The offset of the next expected byte in the payload, which repeats every `PERIOD_BYTES`.
     expected_at: usize,
-    /// DATA cells since the last SENDME.
-    unacknowledged: u32,
+    /// DATA cells that the client has received since it sent its last SENDME.
+    cells_since_sendme: u32,
     /// Generates keys and padding.
     rng: StdRng,
 }
 
 impl FarCircuit {
     /// Makes `engine` build a circuit, complete the rendezvous and accept the client's stream.
+    /// `backend` selects the implementation of the ciphers. Returns `None` if a step fails.
     pub(super) fn build(
         engine: &mut Engine,
         link: LinkKey,
         backend: Backend,
-        relays: u8,
+        relay_count: u8,
     ) -> Option<(FarCircuit, StreamKey)> {
         let now = Instant::now();
         let next_cell = |engine: &mut Engine| {
@@ -63,12 +68,12 @@ impl FarCircuit {
         let keys: [u8; 128] = rng.random();
         let client = Box::new(VirtualHop::new(backend, &swap_directions(keys, 64)));
         let client = Run { hop: client, cells: 0..0, recognized: 0 };
-        let mut far =
-            FarCircuit { id, relays: Vec::new(), client, expected_at: 0, unacknowledged: 0, rng };
+        let relays = Vec::new();
+        let mut far = FarCircuit { id, relays, client, expected_at: 0, cells_since_sendme: 0, rng };
 
         let created = far.add_relay(backend, &onion_secret, &create[BODY_AT..])?;
         engine.receive(link, &[created], now);
-        for _ in 1..relays {
+        for _ in 1..relay_count {
             engine.extend(circuit, &hop).ok()?;
             let mut extend = next_cell(engine)?;
             let request = &far.decrypt_at_relay(&mut extend)?.data[hop.link_specifiers.len()..];
@@ -81,42 +86,42 @@ impl FarCircuit {
         engine.join_client(circuit, &rendezvous, now).ok()?;
         far.decrypt_at_relay(&mut next_cell(engine)?)?;
 
-        let begin = Message { command: command::BEGIN, stream: STREAM, data: b":80\0" };
+        let begin = Message { command: command::BEGIN, stream: STREAM_ID, data: b":80\0" };
         engine.receive(link, &[far.client_cell(&begin)], now);
         let stream = std::iter::from_fn(|| engine.poll_event()).find_map(|event| match event {
             Event::Begin { stream, .. } => Some(stream),
             _ => None,
         })?;
         engine.accept(stream, now).ok()?;
-        far.open(slice::from_mut(&mut next_cell(engine)?), &mut [Tag::default()])?;
+        far.decrypt_at_client(slice::from_mut(&mut next_cell(engine)?), &mut [Tag::default()])?;
         Some((far, stream))
     }
 
-    /// Decrypts the DATA cells of one batch, and appends the SENDMEs that are due to `answers`.
+    /// Decrypts the DATA cells of one batch, and appends to `sendmes` each SENDME that is due.
     /// Returns the number of payload bytes, or `None` if a cell is not authentic or its data
     /// differs from `payload`.
     pub(super) fn receive(
         &mut self,
         cells: &mut [Cell],
         payload: &[u8],
-        answers: &mut Vec<Cell>,
+        sendmes: &mut Vec<Cell>,
     ) -> Option<usize> {
         let mut tags = [Tag::default(); BATCH_CELLS];
         let mut bytes = 0;
-        self.open(cells, &mut tags)?;
+        self.decrypt_at_client(cells, &mut tags)?;
         for (cell, tag) in cells.iter().zip(&tags) {
             let message = Message::of_tor1(cell)?;
             let data = &payload[self.expected_at..][..message.data.len()];
-            if message != (Message { command: command::DATA, stream: STREAM, data }) {
+            if message != (Message { command: command::DATA, stream: STREAM_ID, data }) {
                 return None;
             }
             bytes += data.len();
             self.expected_at = (self.expected_at + data.len()) % PERIOD_BYTES;
-            self.unacknowledged = (self.unacknowledged + 1) % VEGAS.sendme_inc;
-            if self.unacknowledged == 0 {
-                // Version 1, and the length of the tag.
+            self.cells_since_sendme = (self.cells_since_sendme + 1) % VEGAS.sendme_inc;
+            if self.cells_since_sendme == 0 {
+                // Version 1, the tag's length, and the tag: the digest of the acknowledged cell.
                 let data = &[&[1, 0, 20][..], &tag[..]].concat();
-                answers.push(self.client_cell(&Message {
+                sendmes.push(self.client_cell(&Message {
                     command: command::SENDME,
                     stream: 0,
                     data,
@@ -151,7 +156,7 @@ impl FarCircuit {
     }
 
     /// Removes all layers from cells for the client. Returns `None` unless all cells are authentic.
-    fn open(&mut self, cells: &mut [Cell], tags: &mut [Tag]) -> Option<()> {
+    fn decrypt_at_client(&mut self, cells: &mut [Cell], tags: &mut [Tag]) -> Option<()> {
         if self.relays.iter_mut().any(|relay| relay.decrypt(cells).is_some()) {
             return None;
         }
@@ -170,8 +175,8 @@ impl FarCircuit {
     }
 }
 
-/// Turns `Df | Db | Kf | Kb` into `Db | Df | Kb | Kf`. The digest seeds `Df` and `Db` are
-/// `seeds_bytes` long together.
+/// Swaps the forward and backward halves of a hop's key material: `Df | Db | Kf | Kb` becomes
+/// `Db | Df | Kb | Kf`. The digest seeds `Df` and `Db` are `seeds_bytes` long together.
 fn swap_directions<const N: usize>(mut keys: [u8; N], seeds_bytes: usize) -> [u8; N] {
     let (seeds, ciphers) = keys.split_at_mut(seeds_bytes);
     seeds.rotate_left(seeds_bytes / 2);

@@ -63,6 +63,6 @@ pub struct BackendCommandArgs {
 }
 
 /// Parses the value of `--backend` in `run` and `ctor generate`. The error lists the valid forms.
-pub(super) fn backend_address(text: &str) -> Result<BackendAddress, String> {
+pub(super) fn parse_backend_address(text: &str) -> Result<BackendAddress, String> {
     parse_backend_argument(text).map_err(|error| error.to_string())
 }

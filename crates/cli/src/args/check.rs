@@ -4,7 +4,7 @@ use std::path::PathBuf;
 
 use clap::{ArgGroup, Args};
 
-/// `check --help` begins with this.
+/// The description at the top of `check --help`.
 pub(super) const LONG: &str = "Check a configuration and the keys it names; start and write \
     nothing.\n\n\
     Exits with 0, or with 78 and one line on stderr for each mistake: file, line, key, reason and \

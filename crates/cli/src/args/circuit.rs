@@ -1,4 +1,7 @@
 //! The arguments and help text of `rustbalance circuit`.
+//!
+//! An operator can give a client's circuit a *verdict*: banned or preferred. A *lane* is the group
+//! of backends that serves the circuits with one verdict.
 
 use clap::{Args, Subcommand};
 use rustbalance_types::stream::CircuitId;

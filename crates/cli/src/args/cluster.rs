@@ -1,4 +1,9 @@
 //! The arguments and help text of `rustbalance cluster`.
+//!
+//! A *node* is one machine of a cluster, and a *ticket* is a one-time text that admits a new node.
+//! A node is *published* while its introduction points are in the service's descriptor; otherwise
+//! it is a *standby*. *Roulette* changes the published nodes by a random *draw* after each interval
+//! (*epoch*). *Credentials* let a node publish for some time periods without the master key.
 
 use std::os::fd::RawFd;
 use std::time::Duration;
@@ -9,7 +14,7 @@ use rustbalance_types::clock;
 use super::target::Target;
 use crate::limits::CLUSTER_TICKET_SECONDS_MAX;
 
-/// `cluster --help` begins with this.
+/// The description at the top of `cluster --help`.
 pub(super) const LONG: &str = "Several machines serve one onion address, and any of them may die. \
     One of them publishes at a time, with the introduction points of all.\n\nEach machine has \
     [cluster] in its configuration, and the same services with the same keys.";
@@ -38,8 +43,8 @@ pub enum RouletteSubcommand {
     Status,
 }
 
-/// How long a ticket is good for.
-fn lifetime(text: &str) -> Result<Duration, String> {
+/// Parses `--ttl`, the time for which a ticket is valid.
+fn parse_ttl(text: &str) -> Result<Duration, String> {
     let length = clock::length(text).map_err(|error| error.to_string())?;
     let longest = Duration::from_secs(CLUSTER_TICKET_SECONDS_MAX);
     match length {
@@ -49,8 +54,8 @@ fn lifetime(text: &str) -> Result<Duration, String> {
     }
 }
 
-/// A node's public identity key, as `cluster identity` prints it.
-fn identity(text: &str) -> Result<String, &'static str> {
+/// Parses a node's public identity key, in the form that `cluster identity` prints.
+fn parse_identity(text: &str) -> Result<String, &'static str> {
     match text.len() == 64 && text.bytes().all(|byte| byte.is_ascii_hexdigit()) {
         true => Ok(text.to_lowercase()),
         false => Err(
@@ -106,11 +111,11 @@ pub(crate) enum ClusterSubcommand {
     /// sends granted keys to the joining node, so it has to be running then.
     Ticket {
         /// The only node that may use it, by its identity
-        #[arg(long = "for", value_name = "IDENTITY", value_parser = identity)]
+        #[arg(long = "for", value_name = "IDENTITY", value_parser = parse_identity)]
         holder: Option<String>,
 
         /// How long the ticket is valid, an hour at most
-        #[arg(long, value_name = "TIME", default_value = "10m", value_parser = lifetime)]
+        #[arg(long, value_name = "TIME", default_value = "10m", value_parser = parse_ttl)]
         ttl: Duration,
 
         /// What the node gets of the services' keys, where its configuration has key = "cluster"

@@ -1,11 +1,14 @@
 //! The arguments and help text of `rustbalance ctor`.
+//!
+//! `ctor` stands for C tor. The command writes the files for the *classic stack*, which serves an
+//! onion address with C tor daemons, OnionBalance and HAProxy instead of RustBalance.
 
 use std::path::PathBuf;
 
 use clap::{ArgGroup, Args, Subcommand};
 use rustbalance_proxy::config::BackendAddress;
 
-use super::backend::backend_address;
+use super::backend::parse_backend_address;
 use crate::limits;
 
 /// Arguments of `ctor`.
@@ -24,7 +27,7 @@ pub enum CtorSubcommand {
     Generate(GenerateArgs),
 }
 
-/// `ctor generate --help` begins with this.
+/// The description at the top of `ctor generate --help`.
 const GENERATE_LONG: &str = "Write the classic stack for an onion service into a new directory: \
     a torrc and keys for each C tor daemon, OnionBalance's config.yaml with the master key, \
     haproxy.cfg, and a README.md with every command to run them.\n\n\
@@ -53,7 +56,7 @@ pub struct GenerateArgs {
 
     /// A server for virtual port 80 of a new service: IP:PORT, [IPV6]:PORT, localhost:PORT or
     /// unix:/PATH
-    #[arg(long, value_name = "ADDR", value_parser = backend_address)]
+    #[arg(long, value_name = "ADDR", value_parser = parse_backend_address)]
     pub backend: Vec<BackendAddress>,
 
     /// C tor daemons [default: one for each CPU, at most 8]

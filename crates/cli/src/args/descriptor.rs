@@ -1,4 +1,7 @@
 //! The arguments and help text of `rustbalance descriptor`.
+//!
+//! An *instance* is a set of introduction points (*points*) that carries a part of a service. One
+//! descriptor lists points of several instances.
 
 use clap::{Args, Subcommand};
 

@@ -4,7 +4,7 @@ use std::path::PathBuf;
 
 use clap::Args;
 
-/// `doctor --help` begins with this.
+/// The description at the top of `doctor --help`.
 pub(super) const LONG: &str = "Look for what would go wrong on this machine: clock, cores, limits, \
     memory locking, directories.\n\nSays what to do about each, and changes nothing.";
 

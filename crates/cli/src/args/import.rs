@@ -4,7 +4,7 @@ use std::path::PathBuf;
 
 use clap::{Args, Subcommand};
 
-/// `import --help` begins with this.
+/// The description at the top of `import --help`.
 pub(super) const LONG: &str = "Convert another program's configuration and print the result, with \
     comments on the differences; start and write nothing.\n\n\
     Warnings go to stderr. Exits with 0, or with 78 and one line on stderr for each thing that \

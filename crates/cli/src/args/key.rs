@@ -1,4 +1,7 @@
 //! The arguments and help text of `rustbalance key`.
+//!
+//! A *sealed* key file is encrypted in age's format, and to *open* it is to decrypt it.
+//! *Credentials* are derived from a master key, and suffice to publish for some time periods.
 
 use std::path::PathBuf;
 use std::time::{Duration, SystemTime};
@@ -80,7 +83,7 @@ pub(crate) enum KeySubcommand {
         periods: u32,
         /// From this day on, as in 2026-01-31, or from a time, as in 2026-01-31T12:00:00Z; from now
         /// on unless given. The period before is added, since it is published as well
-        #[arg(long, value_name = "DATE", value_parser = date)]
+        #[arg(long, value_name = "DATE", value_parser = parse_date)]
         from: Option<SystemTime>,
         /// Minutes of a time period (the consensus's hsdir_interval)
         #[arg(long, value_name = "N", default_value_t = 1440, value_parser = value_parser!(u32)
@@ -136,10 +139,10 @@ pub enum PublishedBy {
     Gobalance,
 }
 
-/// A day, or a time of a day, in UTC.
-fn date(text: &str) -> Result<SystemTime, String> {
-    let whole = if text.contains('T') { text.to_owned() } else { format!("{text}T00:00:00Z") };
-    let seconds = unix_seconds(&whole)
+/// Parses a date, or a date with a time, in UTC. A date alone means its midnight.
+fn parse_date(text: &str) -> Result<SystemTime, String> {
+    let timestamp = if text.contains('T') { text.to_owned() } else { format!("{text}T00:00:00Z") };
+    let seconds = unix_seconds(&timestamp)
         .ok_or("write a day as in 2026-01-31, or a time as in 2026-01-31T12:00:00Z")?;
     Ok(SystemTime::UNIX_EPOCH + Duration::from_secs(seconds))
 }

@@ -7,10 +7,10 @@ use rustbalance_config::Overrides;
 use rustbalance_proxy::config::BackendAddress;
 use rustbalance_runtime::IoChoice;
 
-use super::backend::backend_address;
+use super::backend::parse_backend_address;
 use crate::limits::INSTANCES_MAX;
 
-/// `run --help` begins with this.
+/// The description at the top of `run --help`.
 pub(super) const LONG: &str = "Run the onion service until SIGTERM or SIGINT.\n\n\
     Prints the onion address as soon as it is known, and `ready` when the descriptor is on the \
     HSDirs. The first SIGTERM lets open connections end and exits with 0; a second one exits at \
@@ -48,7 +48,12 @@ pub struct RunArgs {
 
     /// A server: IP:PORT, [IPV6]:PORT, localhost:PORT, unix:/PATH, unix:@ABSTRACT or
     /// ADDRESS.onion:PORT; may be given several times
-    #[arg(long, value_name = "ADDR", value_parser = backend_address, conflicts_with = "hello")]
+    #[arg(
+        long,
+        value_name = "ADDR",
+        value_parser = parse_backend_address,
+        conflicts_with = "hello"
+    )]
     pub backend: Vec<BackendAddress>,
 
     /// Serve a built-in page that names the instance that carried it
@@ -56,11 +61,11 @@ pub struct RunArgs {
     pub hello: bool,
 
     /// Tor instances in this process [default: one for each core, less some for backends]
-    #[arg(long, value_name = "N", value_parser = instance_count())]
+    #[arg(long, value_name = "N", value_parser = instance_count_parser())]
     pub instances: Option<u16>,
 
     /// How sockets are driven: auto (io_uring if the kernel has it), uring or epoll
-    #[arg(long, value_name = "IO", default_value = "auto", value_parser = io)]
+    #[arg(long, value_name = "IO", default_value = "auto", value_parser = parse_io_choice)]
     pub io: IoChoice,
 
     /// The directory for keys, sockets and Tor's state
@@ -83,11 +88,11 @@ impl RunArgs {
     }
 }
 
-fn instance_count() -> clap::builder::RangedI64ValueParser<u16> {
+fn instance_count_parser() -> clap::builder::RangedI64ValueParser<u16> {
     clap::value_parser!(u16).range(1..=i64::from(INSTANCES_MAX))
 }
 
-fn io(text: &str) -> Result<IoChoice, String> {
+fn parse_io_choice(text: &str) -> Result<IoChoice, String> {
     match text {
         "auto" => Ok(IoChoice::Auto),
         "epoll" => Ok(IoChoice::Epoll),

@@ -84,9 +84,10 @@ pub(crate) struct AddServiceArgs {
     pub(crate) target: Target,
 }
 
+/// Parses `PORT=BACKEND` into a virtual port and the address of its backend.
 fn parse_port(text: &str) -> Result<(u16, BackendAddress), String> {
-    let wrong = || "write a port from 1 to 65535, = and a backend, as in 80=127.0.0.1:8080";
-    let (port, backend) = text.split_once('=').ok_or_else(wrong)?;
-    let port = port.parse().ok().filter(|port| *port != 0).ok_or_else(wrong)?;
+    let syntax_error = || "write a port from 1 to 65535, = and a backend, as in 80=127.0.0.1:8080";
+    let (port, backend) = text.split_once('=').ok_or_else(syntax_error)?;
+    let port = port.parse().ok().filter(|port| *port != 0).ok_or_else(syntax_error)?;
     Ok((port, parse_backend_argument(backend).map_err(|error| error.to_string())?))
 }

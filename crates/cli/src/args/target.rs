@@ -1,4 +1,5 @@
-//! Which running service is meant, by the options that it was started with.
+//! The options with which a subcommand finds the admin socket of a running RustBalance process. The
+//! user names either the socket, or the configuration files that the process was started with.
 
 use std::path::PathBuf;
 

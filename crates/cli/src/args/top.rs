@@ -5,7 +5,7 @@ use clap::Args;
 use super::target::Target;
 use crate::limits;
 
-/// `top --help` begins with this.
+/// The description at the top of `top --help`.
 pub(super) const LONG: &str = "Watch instances, backends and links live, with rates computed from \
     two polls.\n\nPress ? for the keys. A backend can be drained and put back from here.";
 

@@ -4,7 +4,7 @@ use std::path::PathBuf;
 
 use clap::{Args, Subcommand};
 
-/// `tune --help` begins with this.
+/// The description at the top of `tune --help`.
 pub(super) const LONG: &str = "Tune this machine for an onion service: show what would change, \
     change it, check it, put it back.\n\nWithout a command it shows the plan, and changes nothing.";
 

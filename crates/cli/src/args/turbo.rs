@@ -1,4 +1,7 @@
 //! The arguments and help text of `rustbalance turbo`.
+//!
+//! *Turbo* runs several Tor instances for one onion address in one process. This command changes
+//! their number at run time.
 
 use clap::{Args, Subcommand};
 

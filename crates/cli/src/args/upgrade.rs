@@ -5,7 +5,7 @@ use clap::{Args, value_parser};
 use super::target::Target;
 use crate::limits::HANDOVER_SECONDS_MAX;
 
-/// `upgrade --help` begins with this.
+/// The description at the top of `upgrade --help`.
 pub(super) const LONG: &str = "Replace the running process with the installed program, without a \
     gap.\n\n\
     The running process starts the program that is now at its path, as at SIGUSR2. The command \

@@ -1,4 +1,8 @@
 //! The arguments and help text of `rustbalance vault`.
+//!
+//! The *vault* holds the services' keys in the running process. A *sealed* key is encrypted on
+//! disk; it is *open* while its decrypted form is in memory, and *locked* otherwise. *Credentials*
+//! are derived from a master key, and suffice to publish for some time periods.
 
 use clap::{Args, Subcommand};
 

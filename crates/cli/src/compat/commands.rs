@@ -1,4 +1,9 @@
-//! The released arguments of `check`, `doctor`, `key`, `import`, `vault` and `cluster`.
+//! The argument types of `check`, `doctor`, `key`, `import`, `vault` and `cluster`, frozen as the
+//! library's API has released them. These commands have since gained flags or subcommands, so
+//! each type here converts to and from its current counterpart in [`crate::args`].
+//!
+//! `implement!` implements clap's traits through that counterpart. `released_subcommands!` declares
+//! a frozen enum of subcommands; its `with { .. }` gives the defaults of fields added since.
 
 use std::os::fd::RawFd;
 use std::path::PathBuf;

@@ -1,9 +1,12 @@
-//! Implements clap's traits for a released type by means of its current counterpart.
+//! Implements clap's traits for the *released* argument types, which are frozen because they belong
+//! to the library's API. Each has a *current* counterpart that the program uses, and that may have
+//! *newer* flags and subcommands. The counterpart parses the command line, and the result is
+//! converted to the released type.
 
 use clap::error::ErrorKind;
 use clap::{ArgMatches, Command, FromArgMatches};
 
-/// A released type of arguments, which holds a part of what its current counterpart holds.
+/// A released argument type. It has a subset of its current counterpart's flags and subcommands.
 pub(super) trait Released: Clone {
     /// The counterpart in [`crate::args`].
     type Current: FromArgMatches;
@@ -11,28 +14,29 @@ pub(super) trait Released: Clone {
     /// The names of the direct subcommands that the released type can hold.
     const SUBCOMMANDS: &[&str] = &[];
 
-    /// Drops later flags; returns `None` for a later subcommand.
+    /// Converts from the current type, dropping newer flags. Returns `None` for a newer subcommand.
     fn from_current(current: Self::Current) -> Option<Self>;
 
-    /// Gives later flags their defaults.
+    /// Converts to the current type. Newer flags get their defaults.
     fn into_current(self) -> Self::Current;
 }
 
-/// Converts the value that was parsed from `matches`. A later subcommand gets clap's error for an
-/// unknown one.
+/// Converts `current`, which was parsed from `matches`, to the released type. For a newer
+/// subcommand, returns the error that clap gives for an unknown subcommand.
 pub(super) fn convert<T: Released>(
     current: T::Current,
     matches: &ArgMatches,
 ) -> Result<T, clap::Error> {
     T::from_current(current).ok_or_else(|| {
         let path = std::iter::successors(matches.subcommand(), |(_, inner)| inner.subcommand());
-        let later = path.map(|(name, _)| name).find(|name| !T::SUBCOMMANDS.contains(name));
-        let text = format!("the subcommand '{}' wasn't recognized", later.unwrap_or_default());
+        let newer = path.map(|(name, _)| name).find(|name| !T::SUBCOMMANDS.contains(name));
+        let text = format!("the subcommand '{}' wasn't recognized", newer.unwrap_or_default());
         clap::Error::raw(ErrorKind::InvalidSubcommand, text)
     })
 }
 
-/// Adds to `parent` the subcommands of `augment` that `T` can hold. The later ones stay out,
+/// Adds the subcommands of the released type `T` to `parent`. Takes their definitions from
+/// `augment`, which adds all subcommands of the current type. Newer subcommands are left out,
 /// because a program that flattens `T` into its own enum may use their names.
 pub(super) fn add_subcommands<T: Released>(
     parent: Command,
@@ -102,13 +106,14 @@ macro_rules! implement {
     };
 }
 
-/// Declares a released enum whose variants and fields have the names that they have in the current
-/// enum. A line has the subcommand's name, its variant, and after `with` the defaults of later
-/// fields.
+/// Declares a released enum of subcommands, and its conversions to and from the current enum.
+/// Variants and fields must have the same names in both enums. Each entry has the form
+/// `"subcommand" => Variant { fields }`. If the current variant has newer fields,
+/// `with { field: default }` follows.
 macro_rules! released_subcommands {
     ($released:ident from $current:ident {
         $($name:literal => $variant:ident { $($field:ident: $type:ty),* $(,)? }
-            $(with { $($later:ident: $default:expr),* })?,)*
+            $(with { $($newer:ident: $default:expr),* })?,)*
     }) => {
         #[derive(Clone, Debug)]
         pub enum $released {
@@ -130,7 +135,7 @@ macro_rules! released_subcommands {
             fn into_current(self) -> $current {
                 match self {
                     $(Self::$variant { $($field),* } => {
-                        $current::$variant { $($field,)* $($($later: $default),*)? }
+                        $current::$variant { $($field,)* $($($newer: $default),*)? }
                     })*
                 }
             }

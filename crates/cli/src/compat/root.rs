@@ -1,4 +1,5 @@
-//! The released command line as a whole: the subcommands from `run` to `man`.
+//! The top-level command line types, frozen as the library's API has released them. They lack the
+//! subcommands added since, and convert to and from their current counterparts in [`crate::args`].
 
 use clap::{Command, CommandFactory, Parser};
 
@@ -9,7 +10,7 @@ use super::commands::{
 use super::conversion::{Released, implement};
 use crate::args::{self, Cli, CliCommand};
 
-/// The command line of `rustbalance`.
+/// The command line of `rustbalance`, as released.
 #[derive(Clone, Debug)]
 pub struct ReleasedCli {
     pub command: ReleasedCliCommand,
@@ -43,7 +44,7 @@ impl CommandFactory for ReleasedCli {
 
 impl Parser for ReleasedCli {}
 
-/// The subcommands of `rustbalance`.
+/// The subcommands of `rustbalance`, as released.
 #[derive(Clone, Debug)]
 pub enum ReleasedCliCommand {
     Run(args::RunArgs),

@@ -12,13 +12,16 @@ use rustbalance_vault::{Credentials, MasterKey};
 use super::error::one_line;
 use crate::limits::CREDENTIALS_FILE_BYTES_MAX;
 
+/// Prints a request with the certificate authority's `nonce`, signed by the master key in
+/// `key_file`. `unlocker` decrypts that file if it is encrypted.
 pub(super) fn print_request(
     key_file: &Path,
     nonce: &CaNonce,
     unlocker: &Unlocker,
     out: &mut impl Write,
 ) -> anyhow::Result<()> {
-    // Use the size limit of credentials, so that such a file gets the error below, not "too large".
+    // The file may hold credentials (keys derived from the master key) by mistake. Use their larger
+    // size limit, so that such a file gets the error below instead of "too large".
     let read = unlocker.read(key_file, CREDENTIALS_FILE_BYTES_MAX);
     let (bytes, protection) = read.map_err(one_line)?;
     ensure!(

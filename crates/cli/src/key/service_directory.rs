@@ -1,15 +1,15 @@
-//! `key import` of C tor's `HiddenServiceDir`. Copies the key and also the authorized clients, so
-//! that a private service is not mistaken for a public service afterwards.
+//! Imports a `HiddenServiceDir` of C tor for `rustbalance key import`. Copies the key and also the
+//! authorized clients, so that a private service is not mistaken for a public service afterwards.
 //!
-//! The directory may belong to tor's user. Its key then has to belong to that user too, so root
-//! copies no key that tor could not read. Nothing in the directory is changed.
+//! The directory may belong to tor's user. The key file must have the same owner as the directory,
+//! so that root never copies a key that tor could not read. Nothing in the directory is changed.
 
 use std::fs::{DirBuilder, Metadata};
 use std::os::unix::fs::{DirBuilderExt as _, MetadataExt as _};
 use std::path::Path;
 
 use anyhow::{Context as _, anyhow, bail, ensure};
-use rustbalance_config::import::escape::shown_path;
+use rustbalance_config::import::escape::printable_path;
 use rustbalance_config::import::{AUTHORIZED_CLIENTS, client_files};
 use rustbalance_types::bounded_file;
 use rustbalance_types::secret;
@@ -23,7 +23,7 @@ use crate::limits::KEY_FILE_BYTES_MAX;
 pub(super) const KEY_FILE: &str = "hs_ed25519_secret_key";
 
 /// The advice for a "permission denied" error.
-const AS_ROOT: &str = "import as root, or as tor's user";
+const PERMISSION_ADVICE: &str = "import as root, or as tor's user";
 
 /// The contents of a `HiddenServiceDir` that are copied.
 pub(super) struct ServiceDirectory {
@@ -34,21 +34,24 @@ pub(super) struct ServiceDirectory {
 }
 
 impl ServiceDirectory {
-    /// Read and check everything that is copied.
+    /// Reads and validates the key and the authorized clients in `directory`.
     pub(super) fn read(directory: &Path) -> anyhow::Result<ServiceDirectory> {
-        let key = key(directory)?;
+        let key = read_master_key(directory)?;
         let clients_dir = directory.join(AUTHORIZED_CLIENTS);
-        let clients = client_files(directory).map_err(|error| match error.unlisted() {
+        let clients = client_files(directory).map_err(|error| match error.listing_error() {
             Some(cause) => {
-                anyhow!("cannot list {}: {cause}; {AS_ROOT}", shown_path(&clients_dir))
+                anyhow!(
+                    "cannot list {}: {cause}; {PERMISSION_ADVICE}",
+                    printable_path(&clients_dir)
+                )
             }
             None => anyhow!("{error}"),
         })?;
         Ok(ServiceDirectory { key, clients })
     }
 
-    /// Make the key's file, with its directory if necessary. The clients are written first, so a
-    /// crash leaves no key without them.
+    /// Writes the key to `key_file` and the authorized clients next to it, creating the directory
+    /// if necessary. The clients are written first, so a crash leaves no key without them.
     pub(super) fn write(&self, key_file: &Path) -> anyhow::Result<()> {
         if key_file.symlink_metadata().is_ok() {
             return Err(one_line(KeyError::Exists { path: key_file.to_owned() }));
@@ -60,7 +63,7 @@ impl ServiceDirectory {
         let directory = key_file.with_file_name(AUTHORIZED_CLIENTS);
         DirBuilder::new().mode(0o700).create(&directory).map_err(|error| {
             let fix = "give the key of each private service a directory of its own";
-            anyhow!("cannot make {}: {error}; {fix}", shown_path(&directory))
+            anyhow!("cannot make {}: {error}; {fix}", printable_path(&directory))
         })?;
         // Only the client's parsed key is written, so a symbolic link cannot make root copy another
         // file's contents.
@@ -71,7 +74,8 @@ impl ServiceDirectory {
         let written = self.clients.iter().try_for_each(write_client);
         let written = written.and_then(|()| self.key.create_new(key_file));
         if written.is_err() && key_file.symlink_metadata().is_err() {
-            // The directory holds only copies. If it cannot be removed, the next import reports it.
+            // The key was not written, so remove the copies of the clients. If that fails, the next
+            // import reports that their directory exists.
             let _ = std::fs::remove_dir_all(&directory);
         }
         written.map_err(one_line)
@@ -80,9 +84,9 @@ impl ServiceDirectory {
 
 /// Reads the master key. Fails unless only the directory's owner can read the key, and the
 /// `hostname` file, if any, has the key's address.
-fn key(directory: &Path) -> anyhow::Result<MasterKey> {
+fn read_master_key(directory: &Path) -> anyhow::Result<MasterKey> {
     let path = directory.join(KEY_FILE);
-    let (shown_directory, shown_key) = (shown_path(directory), shown_path(&path));
+    let (shown_directory, shown_key) = (printable_path(directory), printable_path(&path));
     if !path.try_exists().unwrap_or(true) {
         match directory.join("private_key").exists() {
             true => bail!("{shown_directory} has a version 2 key, which Tor serves no more"),
@@ -90,7 +94,7 @@ fn key(directory: &Path) -> anyhow::Result<MasterKey> {
         }
     }
     let directory_metadata = directory.metadata().with_context(|| shown_directory.clone())?;
-    let (bytes, key_metadata) = read(&path)?;
+    let (bytes, key_metadata) = read_small_file(&path)?;
     ensure!(
         directory_metadata.mode() & 0o022 == 0,
         "{shown_directory}: other users can write to it; see what they changed, and chmod 700 it"
@@ -108,21 +112,21 @@ fn key(directory: &Path) -> anyhow::Result<MasterKey> {
     if hostname.exists() {
         let address = key.onion_address().to_string();
         ensure!(
-            read(&hostname)?.0.trim_ascii().eq_ignore_ascii_case(address.as_bytes()),
+            read_small_file(&hostname)?.0.trim_ascii().eq_ignore_ascii_case(address.as_bytes()),
             "{}: it is not {address}, the address of the key; put the right key back, or remove \
              this file",
-            shown_path(&hostname)
+            printable_path(&hostname)
         );
     }
     Ok(key)
 }
 
 /// Returns the contents and the metadata of a small regular file.
-fn read(path: &Path) -> anyhow::Result<(Zeroizing<Vec<u8>>, Metadata)> {
+fn read_small_file(path: &Path) -> anyhow::Result<(Zeroizing<Vec<u8>>, Metadata)> {
     let failed = |error: std::io::Error| {
         let is_denied = error.kind() == std::io::ErrorKind::PermissionDenied;
-        let fix = if is_denied { AS_ROOT } else { "correct that, or move it away" };
-        anyhow!("cannot read {}: {error}; {fix}", shown_path(path))
+        let fix = if is_denied { PERMISSION_ADVICE } else { "correct that, or move it away" };
+        anyhow!("cannot read {}: {error}; {fix}", printable_path(path))
     };
     let file = bounded_file::open_regular(path).map_err(failed)?;
     let metadata = file.metadata().map_err(failed)?;
@@ -130,7 +134,7 @@ fn read(path: &Path) -> anyhow::Result<(Zeroizing<Vec<u8>>, Metadata)> {
     ensure!(
         bytes.len() <= KEY_FILE_BYTES_MAX,
         "{}: it has more than {KEY_FILE_BYTES_MAX} bytes; give a HiddenServiceDir of tor",
-        shown_path(path)
+        printable_path(path)
     );
     Ok((bytes, metadata))
 }

@@ -1,10 +1,11 @@
-//! The parts of a table of `rustbalance top`: columns, rows, and cells that know how they sort.
+//! The building blocks of the tables of `rustbalance top`: columns, rows and cells. Also filters
+//! and sorts rows.
 
 use std::cmp::Ordering;
 
 use rustbalance_admin::BackendRequest;
 
-/// What a cell tells besides its words.
+/// The kind of state that a cell shows. It determines the cell's colour.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) enum Tone {
     #[default]
@@ -18,42 +19,42 @@ pub(super) enum Tone {
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(super) struct Cell {
     pub(super) text: String,
-    /// What it sorts by, for a number; unknown ones sort below 0.
-    weight: Option<f64>,
+    /// The number by which the cell sorts; `None` if it sorts by its text. An unknown number is -1.
+    sort_value: Option<f64>,
     pub(super) tone: Tone,
 }
 
 impl Cell {
-    /// Words. Characters that would move the cursor are replaced.
+    /// Returns a text cell. Control characters, which could move the cursor, are replaced by `?`.
     pub(super) fn text(text: &str, tone: Tone) -> Cell {
-        let printable = |letter: char| if letter.is_control() { '?' } else { letter };
-        Cell { text: text.chars().map(printable).collect(), weight: None, tone }
+        let printable = |character: char| if character.is_control() { '?' } else { character };
+        Cell { text: text.chars().map(printable).collect(), sort_value: None, tone }
     }
 
-    /// Words that sort by a number, the largest first.
-    pub(super) fn ranked(text: &str, weight: f64) -> Cell {
-        Cell { weight: Some(weight), ..Cell::text(text, Tone::Plain) }
+    /// Returns a text cell that sorts by `sort_value`, the largest first.
+    pub(super) fn text_sorted_by(text: &str, sort_value: f64) -> Cell {
+        Cell { sort_value: Some(sort_value), ..Cell::text(text, Tone::Plain) }
     }
 
-    /// A number that may not be known, as `show` writes it.
-    pub(super) fn number(value: Option<f64>, show: fn(f64) -> String) -> Cell {
-        let text = value.map_or_else(|| "-".to_owned(), show);
-        Cell { text, weight: Some(value.unwrap_or(-1.0)), tone: Tone::Plain }
+    /// Returns a cell that shows `value` as `format_value` formats it, or `-` if it is unknown.
+    pub(super) fn number(value: Option<f64>, format_value: fn(f64) -> String) -> Cell {
+        let text = value.map_or_else(|| "-".to_owned(), format_value);
+        Cell { text, sort_value: Some(value.unwrap_or(-1.0)), tone: Tone::Plain }
     }
 
     pub(super) fn count(value: Option<u64>) -> Cell {
         Cell::number(value.map(|value| value as f64), |value| format!("{value:.0}"))
     }
 
-    /// With another tone where `is` says so.
-    pub(super) fn with(self, tone: Tone, is: bool) -> Cell {
-        if is { Cell { tone, ..self } } else { self }
+    /// Returns the cell with `tone` if `condition` holds, and unchanged otherwise.
+    pub(super) fn with_tone_if(self, tone: Tone, condition: bool) -> Cell {
+        if condition { Cell { tone, ..self } } else { self }
     }
 
-    /// Numbers come with the largest first, words as in a dictionary.
-    fn order(&self, other: &Cell) -> Ordering {
-        match (self.weight, other.weight) {
-            (Some(one), Some(two)) => two.total_cmp(&one),
+    /// Orders numbers from the largest to the smallest, and texts in ascending order.
+    fn compare(&self, other: &Cell) -> Ordering {
+        match (self.sort_value, other.sort_value) {
+            (Some(left), Some(right)) => right.total_cmp(&left),
             _ => self.text.cmp(&other.text),
         }
     }
@@ -62,61 +63,74 @@ impl Cell {
 #[derive(Debug)]
 pub(super) struct Column {
     pub(super) title: &'static str,
-    /// Its least width, so that it does not move whenever a number gets a digit.
-    pub(super) width: usize,
-    /// Whether its cells may be cut down to this width.
-    pub(super) is_elastic: bool,
-    /// Which columns go first where there is no room: those with the highest number.
-    pub(super) rank: u8,
-    /// Whether its cells end at its right side.
+    /// The minimum width. It keeps the layout from shifting whenever a number gains a digit.
+    pub(super) min_width: usize,
+    /// Whether cells may be truncated down to `min_width` on a narrow screen.
+    pub(super) can_shrink: bool,
+    /// On a narrow screen, the columns with the highest value are dropped first.
+    pub(super) drop_priority: u8,
+    /// Whether the column holds numbers, which are right-aligned.
     pub(super) is_number: bool,
 }
 
-pub(super) const fn words(title: &'static str, width: usize, rank: u8) -> Column {
-    Column { title, width, is_elastic: false, rank, is_number: false }
+pub(super) const fn text_column(
+    title: &'static str,
+    min_width: usize,
+    drop_priority: u8,
+) -> Column {
+    Column { title, min_width, can_shrink: false, drop_priority, is_number: false }
 }
 
-/// A column of words that may be long.
-pub(super) const fn names(title: &'static str, width: usize, rank: u8) -> Column {
-    Column { title, width, is_elastic: true, rank, is_number: false }
+/// Returns a column whose texts may be long, and are truncated on a narrow screen.
+pub(super) const fn long_text_column(
+    title: &'static str,
+    min_width: usize,
+    drop_priority: u8,
+) -> Column {
+    Column { title, min_width, can_shrink: true, drop_priority, is_number: false }
 }
 
-pub(super) const fn numbers(title: &'static str, width: usize, rank: u8) -> Column {
-    Column { title, width, is_elastic: false, rank, is_number: true }
+pub(super) const fn number_column(
+    title: &'static str,
+    min_width: usize,
+    drop_priority: u8,
+) -> Column {
+    Column { title, min_width, can_shrink: false, drop_priority, is_number: true }
 }
 
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(super) struct Row {
     /// Identifies the row across polls.
     pub(super) key: String,
-    /// One for each column.
+    /// One cell for each column.
     pub(super) cells: Vec<Cell>,
-    /// The backend that it shows; its command is `ready`.
+    /// In a backend's row, a request that addresses that backend. Its command is a placeholder,
+    /// which is replaced by the one that the user chooses.
     pub(super) backend: Option<BackendRequest>,
 }
 
 impl Row {
-    /// Whether one of its cells has `text` in it, which is in small letters.
-    fn has(&self, text: &str) -> bool {
+    /// Whether any cell contains `text`, ignoring the cell's case. `text` must be lowercase.
+    fn contains_text(&self, text: &str) -> bool {
         text.is_empty() || self.cells.iter().any(|cell| cell.text.to_lowercase().contains(text))
     }
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct Sort {
-    /// The column; `None` for the order of the status document.
+    /// The index of the column to sort by; `None` keeps the order in which the service lists rows.
     pub(super) column: Option<usize>,
     pub(super) reversed: bool,
 }
 
-/// Leave out the rows without `filter`, and sort the others.
-pub(super) fn arrange(mut rows: Vec<Row>, filter: &str, sort: Sort) -> Vec<Row> {
+/// Keeps the rows that contain `filter`, ignoring case, and sorts them.
+pub(super) fn filter_and_sort(mut rows: Vec<Row>, filter: &str, sort: Sort) -> Vec<Row> {
     let filter = filter.to_lowercase();
-    rows.retain(|row| row.has(&filter));
+    rows.retain(|row| row.contains_text(&filter));
     if let Some(column) = sort.column {
         // A stable sort: equal rows do not change places at every sample.
-        rows.sort_by(|one, two| match (one.cells.get(column), two.cells.get(column)) {
-            (Some(one), Some(two)) => one.order(two),
+        rows.sort_by(|left, right| match (left.cells.get(column), right.cells.get(column)) {
+            (Some(left), Some(right)) => left.compare(right),
             _ => Ordering::Equal,
         });
     }
@@ -128,7 +142,7 @@ pub(super) fn arrange(mut rows: Vec<Row>, filter: &str, sort: Sort) -> Vec<Row> 
 
 #[cfg(test)]
 mod tests {
-    use super::{Cell, Row, Sort, Tone, arrange};
+    use super::{Cell, Row, Sort, Tone, filter_and_sort};
 
     #[test]
     fn rows_sort_by_size_or_by_letter_and_a_filter_checks_every_cell() {
@@ -139,7 +153,7 @@ mod tests {
         };
         let rows = vec![row("b", Some(9)), row("a", None), row("C", Some(10)), row("d", Some(9))];
         let keys = |filter: &str, column, reversed| -> String {
-            let rows = arrange(rows.clone(), filter, Sort { column, reversed });
+            let rows = filter_and_sort(rows.clone(), filter, Sort { column, reversed });
             rows.into_iter().map(|row| row.key).collect()
         };
         assert_eq!(keys("", None, false), "baCd");

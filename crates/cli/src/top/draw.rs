@@ -1,7 +1,8 @@
-//! Draws a picture of the state: what matters first, then the tables, then the keys.
+//! Draws one frame of `rustbalance top`. From top to bottom it has a summary of the services, the
+//! tables, and a footer with key hints or a message.
 //!
-//! Everything is drawn for the size that there is. A small screen has one table, and the columns
-//! that matter most; a large one has the newest events as well.
+//! The layout adapts to the terminal's size. A small screen shows one table, with only its most
+//! important columns. A large screen also shows the newest log events.
 
 mod head;
 mod table;
@@ -14,18 +15,19 @@ use ratatui_core::style::Style;
 use rustbalance_admin::status::EventStatus;
 use rustbalance_admin::{BackendCommand, BackendRequest};
 
-use super::cells::{Tone, arrange};
+use super::cells::{Tone, filter_and_sort};
 use super::palette::Palette;
 use super::rows::TABLES;
 use super::sample::StatusSamples;
-use super::text::{fit, width, wrap};
+use super::text::{truncate, width, wrap};
 use super::view::{InputMode, View};
 
-/// Lines of a table: its head, a row, and what the last line says of the others.
+/// The minimum height of a table: its header, one row, and a line that counts the hidden rows.
 const TABLE_LINES_MIN: usize = 3;
 
-/// Keys, and what they do. Nine, so that they fit on a screen of ten lines.
-const KEYS: [(&str, &str); 9] = [
+/// The help screen: each key and its action. There are only nine, so that they fit on a screen of
+/// ten lines.
+const KEY_BINDINGS: [(&str, &str); 9] = [
     ("q", "end"),
     ("Tab", "next table"),
     ("up, down", "select a row"),
@@ -37,108 +39,117 @@ const KEYS: [(&str, &str); 9] = [
     ("r", "give it streams again"),
 ];
 
+/// Draws the whole screen into `buffer`, and updates the scroll positions in `view`.
 pub(super) fn draw(view: &mut View, palette: Palette, now: Instant, buffer: &mut Buffer) {
     let whole = buffer.area;
     buffer.reset();
-    let foot = foot(view, palette, whole.width.into());
-    let foot_lines = u16::try_from(foot.len()).unwrap_or(u16::MAX).min(whole.height);
-    let body = Rect { height: whole.height - foot_lines, ..whole };
-    for (line, (text, style)) in (body.bottom()..).zip(foot.iter().take(foot_lines.into())) {
+    let footer = footer_lines(view, palette, whole.width.into());
+    let footer_height = u16::try_from(footer.len()).unwrap_or(u16::MAX).min(whole.height);
+    let body = Rect { height: whole.height - footer_height, ..whole };
+    for (line, (text, style)) in (body.bottom()..).zip(footer.iter().take(footer_height.into())) {
         buffer.set_stringn(whole.x, line, text, whole.width.into(), *style);
     }
-    if matches!(view.mode, InputMode::Watch) && view.notice.is_none() && view.filter.is_empty() {
-        keys_in_foot(palette, Rect { y: body.bottom(), height: foot_lines, ..whole }, buffer);
+    if matches!(view.mode, InputMode::Browse) && view.notice.is_none() && view.filter.is_empty() {
+        draw_key_hints(palette, Rect { y: body.bottom(), height: footer_height, ..whole }, buffer);
     }
     if view.mode == InputMode::Help {
-        return help(palette, body, buffer);
+        return draw_help(palette, body, buffer);
     }
-    // Taken out while the tables are drawn, which changes how they are scrolled.
+    // Move the samples out for now: drawing the tables borrows `view` mutably, to scroll them.
     let Some(samples) = view.samples.take() else {
-        return waiting(view, palette, body, buffer);
+        return draw_waiting(view, palette, body, buffer);
     };
-    let head = head::lines(view.trouble.as_deref(), &samples, palette, now, body);
-    let lines = u16::try_from(head.len()).unwrap_or(u16::MAX).min(body.height);
-    for (line, text) in (body.y..).zip(head.iter().take(lines.into())) {
+    let summary = head::lines(view.poll_error.as_deref(), &samples, palette, now, body);
+    let lines = u16::try_from(summary.len()).unwrap_or(u16::MAX).min(body.height);
+    for (line, text) in (body.y..).zip(summary.iter().take(lines.into())) {
         buffer.set_line(body.x, line, text, body.width);
     }
     let rest = Rect { y: body.y + lines, height: body.height - lines, ..body };
-    tables(view, &samples, palette, rest, buffer);
+    draw_tables(view, &samples, palette, rest, buffer);
     view.samples = Some(samples);
 }
 
-/// The lines that a picture with every row would have.
-pub(super) fn lines_of_all(view: &View) -> usize {
-    let rows: usize = (0..TABLES.len()).map(|place| view.rows(place).len().max(1) + 2).sum();
-    let services = view.samples.as_ref().map_or(0, |samples| samples.now.status.services.len());
-    // Services take only a part of the screen, whatever its size.
-    (rows + 2 * services + head::OTHER_LINES_MAX).max((2 * services + 1) * head::SERVICES_PART)
+/// Returns a screen height, in lines, at which every row of every table is visible.
+pub(super) fn full_height(view: &View) -> usize {
+    let rows: usize =
+        (0..TABLES.len()).map(|table_index| view.rows(table_index).len().max(1) + 2).sum();
+    let services = view.samples.as_ref().map_or(0, |samples| samples.latest.status.services.len());
+    // The services get only a fraction of the height, so the screen must be a multiple of their
+    // lines.
+    (rows + 2 * services + head::OTHER_LINES_MAX)
+        .max((2 * services + 1) * head::SERVICES_HEIGHT_DIVISOR)
 }
 
-/// The tables that there is room for, and events where there is more.
-fn tables(
+/// Draws the tables that fit into `area`, and the newest log events if lines are left over.
+fn draw_tables(
     view: &mut View,
     samples: &StatusSamples,
     palette: Palette,
     area: Rect,
     buffer: &mut Buffer,
 ) {
-    let needs: Vec<usize> = (0..TABLES.len())
-        .map(|place| view_rows(view, samples, place).max(1) + TABLE_LINES_MIN - 1)
+    let needed_lines: Vec<usize> = (0..TABLES.len())
+        .map(|table_index| {
+            filtered_row_count(view, samples, table_index).max(1) + TABLE_LINES_MIN - 1
+        })
         .collect();
-    let mut at = area.y;
-    for (place, lines) in share(area.height.into(), &needs, view.active).into_iter().enumerate() {
+    let mut y = area.y;
+    for (table_index, lines) in
+        distribute_lines(area.height.into(), &needed_lines, view.active).into_iter().enumerate()
+    {
         let lines = u16::try_from(lines).unwrap_or(u16::MAX);
-        let part = Rect { y: at, height: lines, ..area };
+        let table_area = Rect { y, height: lines, ..area };
         if lines > 0 {
-            table::draw(view, samples, place, palette, part, buffer);
+            table::draw(view, samples, table_index, palette, table_area, buffer);
         }
-        at += lines;
+        y += lines;
     }
-    let rest = Rect { y: at, height: area.bottom().saturating_sub(at), ..area };
-    if usize::from(rest.height) >= TABLE_LINES_MIN && !samples.now.events.is_empty() {
-        events(&samples.now.events, palette, rest, buffer);
+    let rest = Rect { y, height: area.bottom().saturating_sub(y), ..area };
+    if usize::from(rest.height) >= TABLE_LINES_MIN && !samples.latest.events.is_empty() {
+        draw_events(&samples.latest.events, palette, rest, buffer);
     }
 }
 
-/// How many rows a table has with the filter.
-fn view_rows(view: &View, samples: &StatusSamples, place: usize) -> usize {
-    arrange(TABLES[place].rows(samples), &view.filter, Default::default()).len()
+/// Returns the number of a table's rows that match the user's filter.
+fn filtered_row_count(view: &View, samples: &StatusSamples, table_index: usize) -> usize {
+    filter_and_sort(TABLES[table_index].rows(samples), &view.filter, Default::default()).len()
 }
 
-/// How many lines each table gets: what it needs, as far as there is room; where there is very
-/// little, the active one gets all.
-fn share(room: usize, needs: &[usize], active: usize) -> Vec<usize> {
-    let mut given = vec![0; needs.len()];
-    if room < TABLE_LINES_MIN * needs.len() {
-        given[active] = room;
-        return given;
+/// Divides the `available` lines among the tables, and returns each table's height. A table grows
+/// up to its entry in `needed`. If the lines do not suffice for the minimum height of every table,
+/// the table with the index `active` gets them all.
+fn distribute_lines(available: usize, needed: &[usize], active: usize) -> Vec<usize> {
+    let mut heights = vec![0; needed.len()];
+    if available < TABLE_LINES_MIN * needed.len() {
+        heights[active] = available;
+        return heights;
     }
-    given.fill(TABLE_LINES_MIN);
-    let mut spare = room - TABLE_LINES_MIN * needs.len();
-    while spare > 0 {
-        let before = spare;
-        for place in (active..needs.len()).chain(0..active) {
-            if given[place] < needs[place] && spare > 0 {
-                given[place] += 1;
-                spare -= 1;
+    heights.fill(TABLE_LINES_MIN);
+    let mut unassigned = available - TABLE_LINES_MIN * needed.len();
+    while unassigned > 0 {
+        let unassigned_before = unassigned;
+        for table_index in (active..needed.len()).chain(0..active) {
+            if heights[table_index] < needed[table_index] && unassigned > 0 {
+                heights[table_index] += 1;
+                unassigned -= 1;
             }
         }
-        if spare == before {
+        if unassigned == unassigned_before {
             break;
         }
     }
-    given
+    heights
 }
 
-fn events(events: &[EventStatus], palette: Palette, area: Rect, buffer: &mut Buffer) {
+fn draw_events(events: &[EventStatus], palette: Palette, area: Rect, buffer: &mut Buffer) {
     let columns = usize::from(area.width);
     buffer.set_stringn(area.x, area.y, "events", columns, palette.plain());
-    buffer.set_style(Rect { height: 1, ..area }, palette.head(false));
-    // Their head, and a blank line as below the tables.
-    let room = usize::from(area.height) - 2;
-    let newest = events.iter().skip(events.len().saturating_sub(room));
+    buffer.set_style(Rect { height: 1, ..area }, palette.header(false));
+    // Reserve two lines: the heading, and a blank line at the bottom.
+    let visible_count = usize::from(area.height) - 2;
+    let newest = events.iter().skip(events.len().saturating_sub(visible_count));
     for (line, event) in (area.y + 1..).zip(newest) {
-        // The time of day is what matters here.
+        // Show only `HH:MM:SS` of the RFC 3339 timestamp.
         let time = event.at.get(11..19).unwrap_or(&event.at);
         let service = event.service.as_ref().map(|name| format!("{name}: ")).unwrap_or_default();
         let text = format!("{time}  {:<5}  {service}{}", event.level, event.text);
@@ -147,54 +158,60 @@ fn events(events: &[EventStatus], palette: Palette, area: Rect, buffer: &mut Buf
             "warn" => palette.tone(Tone::Busy),
             _ => Style::new(),
         };
-        buffer.set_stringn(area.x, line, fit(&text, columns, palette.more()), columns, style);
+        buffer.set_stringn(
+            area.x,
+            line,
+            truncate(&text, columns, palette.ellipsis()),
+            columns,
+            style,
+        );
     }
 }
 
-/// What stands there before the first answer.
-fn waiting(view: &View, palette: Palette, area: Rect, buffer: &mut Buffer) {
+/// Draws the screen that is shown until the service has answered for the first time.
+fn draw_waiting(view: &View, palette: Palette, area: Rect, buffer: &mut Buffer) {
     let mut lines = vec!["Waiting for the service".to_owned(), String::new()];
-    if let Some(trouble) = &view.trouble {
-        lines.extend(wrap(trouble, area.width.into()));
+    if let Some(error) = &view.poll_error {
+        lines.extend(wrap(error, area.width.into()));
     }
     for (line, (number, text)) in (area.y..area.bottom()).zip(lines.iter().enumerate()) {
-        let style = if number == 0 { palette.key() } else { Style::new() };
+        let style = if number == 0 { palette.emphasis() } else { Style::new() };
         buffer.set_stringn(area.x, line, text, area.width.into(), style);
     }
 }
 
-fn help(palette: Palette, area: Rect, buffer: &mut Buffer) {
-    for (line, (key, meaning)) in (area.y..area.bottom()).zip(KEYS) {
-        let (x, _) = buffer.set_stringn(area.x, line, key, area.width.into(), palette.key());
+fn draw_help(palette: Palette, area: Rect, buffer: &mut Buffer) {
+    for (line, (key, description)) in (area.y..area.bottom()).zip(KEY_BINDINGS) {
+        let (x, _) = buffer.set_stringn(area.x, line, key, area.width.into(), palette.emphasis());
         let x = x.max(area.x + 10);
         buffer.set_stringn(
             x,
             line,
-            meaning,
+            description,
             area.right().saturating_sub(x).into(),
             palette.plain(),
         );
     }
 }
 
-/// The lines at the foot: a question, what a command has led to, or the filter.
-fn foot(view: &View, palette: Palette, columns: usize) -> Vec<(String, Style)> {
+/// Returns the footer's lines, such as a confirmation prompt, a command's result or the filter.
+fn footer_lines(view: &View, palette: Palette, columns: usize) -> Vec<(String, Style)> {
     let (text, style) = match (&view.mode, &view.notice) {
-        (InputMode::Confirm(request), _) => (question(request), palette.selected()),
-        (InputMode::Filter, _) => (format!("filter: {}_", view.filter), palette.key()),
-        (InputMode::Help, _) => ("any key goes back".to_owned(), palette.quiet()),
-        (InputMode::Watch, Some(Ok(text))) => (text.clone(), palette.key()),
-        (InputMode::Watch, Some(Err(text))) => (text.clone(), palette.tone(Tone::Bad)),
-        (InputMode::Watch, None) if !view.filter.is_empty() => {
-            (format!("with {:?} alone; Esc shows all", view.filter), palette.key())
+        (InputMode::Confirm(request), _) => (confirmation_prompt(request), palette.selected()),
+        (InputMode::Filter, _) => (format!("filter: {}_", view.filter), palette.emphasis()),
+        (InputMode::Help, _) => ("any key goes back".to_owned(), palette.dim()),
+        (InputMode::Browse, Some(Ok(text))) => (text.clone(), palette.emphasis()),
+        (InputMode::Browse, Some(Err(text))) => (text.clone(), palette.tone(Tone::Bad)),
+        (InputMode::Browse, None) if !view.filter.is_empty() => {
+            (format!("with {:?} alone; Esc shows all", view.filter), palette.emphasis())
         }
-        (InputMode::Watch, None) => (String::new(), palette.plain()),
+        (InputMode::Browse, None) => (String::new(), palette.plain()),
     };
     wrap(&text, columns).into_iter().map(|line| (line, style)).collect()
 }
 
-/// The most used keys.
-fn keys_in_foot(palette: Palette, area: Rect, buffer: &mut Buffer) {
+/// Draws the most used key bindings into the footer, as many as fit.
+fn draw_key_hints(palette: Palette, area: Rect, buffer: &mut Buffer) {
     let keys = [
         ("q", "end"),
         ("?", "keys"),
@@ -205,42 +222,43 @@ fn keys_in_foot(palette: Palette, area: Rect, buffer: &mut Buffer) {
         ("r", "ready"),
     ];
     let mut x = area.x;
-    for (key, meaning) in keys {
-        let columns = width(key) + 1 + width(meaning);
+    for (key, description) in keys {
+        let columns = width(key) + 1 + width(description);
         if area.height == 0 || usize::from(x) + columns > area.right().into() {
             return;
         }
-        let (after, _) = buffer.set_stringn(x, area.y, key, columns, palette.key());
-        let (after, _) = buffer.set_stringn(after + 1, area.y, meaning, columns, palette.quiet());
+        let (after, _) = buffer.set_stringn(x, area.y, key, columns, palette.emphasis());
+        let (after, _) = buffer.set_stringn(after + 1, area.y, description, columns, palette.dim());
         x = after + 3;
     }
 }
 
-fn question(request: &BackendRequest) -> String {
+/// Returns the question with which the user is asked to confirm a backend command.
+fn confirmation_prompt(request: &BackendRequest) -> String {
     let BackendRequest { address, service, port, order } = request;
     let port = port.map(|port| format!(", port {port}")).unwrap_or_default();
     let service = service.as_deref().unwrap_or("every service");
-    let (what, then) = match order {
+    let (action, effect) = match order {
         BackendCommand::Drain => ("Drain", "It gets no new stream; open ones go on."),
         BackendCommand::Maintenance => {
             ("Maintenance of", "It gets no new stream and is not checked.")
         }
         BackendCommand::Ready => ("Put back", "It gets streams again."),
     };
-    format!("{what} {address} ({service}{port})? {then} y: yes, any other key: no")
+    format!("{action} {address} ({service}{port})? {effect} y: yes, any other key: no")
 }
 
 #[cfg(test)]
 mod tests {
-    use super::share;
+    use super::distribute_lines;
 
     #[test]
     fn tables_share_the_room_and_the_active_one_comes_first() {
-        assert_eq!(share(20, &[6, 4, 4], 0), [6, 4, 4]);
-        assert_eq!(share(12, &[34, 4, 4], 0), [4, 4, 4]);
-        assert_eq!(share(13, &[34, 4, 4], 0), [5, 4, 4]);
-        assert_eq!(share(10, &[34, 10, 10], 2), [3, 3, 4]);
-        assert_eq!(share(8, &[34, 4, 4], 1), [0, 8, 0]);
-        assert_eq!(share(0, &[34, 4, 4], 1), [0, 0, 0]);
+        assert_eq!(distribute_lines(20, &[6, 4, 4], 0), [6, 4, 4]);
+        assert_eq!(distribute_lines(12, &[34, 4, 4], 0), [4, 4, 4]);
+        assert_eq!(distribute_lines(13, &[34, 4, 4], 0), [5, 4, 4]);
+        assert_eq!(distribute_lines(10, &[34, 10, 10], 2), [3, 3, 4]);
+        assert_eq!(distribute_lines(8, &[34, 4, 4], 1), [0, 8, 0]);
+        assert_eq!(distribute_lines(0, &[34, 4, 4], 1), [0, 0, 0]);
     }
 }

@@ -1,11 +1,11 @@
-//! Styles and signs of `rustbalance top`: colours of the terminal's own theme, or none at all. What
-//! a colour says stands in words as well.
+//! The text styles and symbols of `rustbalance top`. Colours come from the terminal's own theme,
+//! and can be turned off. No information is lost without them, because the text says the same.
 
 use ratatui_core::style::{Color, Modifier, Style};
 
 use super::cells::Tone;
 
-/// What the terminal can show.
+/// The terminal's capabilities, which determine the styles and symbols.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Palette {
     pub(super) has_colours: bool,
@@ -13,16 +13,17 @@ pub(super) struct Palette {
 }
 
 impl Palette {
-    /// As the environment asks for (<https://no-color.org>, locale(7), `$TERM`).
-    pub(super) fn of(variable: impl Fn(&str) -> Option<String>) -> Palette {
-        let set = |name: &str| variable(name).filter(|value| !value.is_empty());
-        let terminal = set("TERM").unwrap_or_default();
-        let has_none = ["dumb", "vt100", "vt102", "vt220"].contains(&&*terminal)
-            || ["-m", "-mono"].iter().any(|end| terminal.ends_with(end));
-        let locale = ["LC_ALL", "LC_CTYPE", "LANG"].into_iter().find_map(set);
+    /// Detects the capabilities from `NO_COLOR` (<https://no-color.org>), `TERM` and the locale.
+    /// `variable` looks up an environment variable.
+    pub(super) fn from_environment(variable: impl Fn(&str) -> Option<String>) -> Palette {
+        let non_empty = |name: &str| variable(name).filter(|value| !value.is_empty());
+        let terminal = non_empty("TERM").unwrap_or_default();
+        let is_monochrome = ["dumb", "vt100", "vt102", "vt220"].contains(&&*terminal)
+            || ["-m", "-mono"].iter().any(|suffix| terminal.ends_with(suffix));
+        let locale = ["LC_ALL", "LC_CTYPE", "LANG"].into_iter().find_map(non_empty);
         let locale = locale.unwrap_or_default().to_lowercase().replace('-', "");
         Palette {
-            has_colours: set("NO_COLOR").is_none() && !has_none,
+            has_colours: non_empty("NO_COLOR").is_none() && !is_monochrome,
             has_unicode: locale.contains("utf8"),
         }
     }
@@ -44,35 +45,36 @@ impl Palette {
         Style::new()
     }
 
-    pub(super) fn quiet(self) -> Style {
-        // Themes give the darkest grey the colour of the background.
+    pub(super) fn dim(self) -> Style {
+        // Not dark grey, because some themes use that colour for the background.
         Style::new().add_modifier(Modifier::DIM)
     }
 
-    pub(super) fn head(self, is_active: bool) -> Style {
+    /// The style of a table's header. The active table is the one that key presses act on.
+    pub(super) fn header(self, is_active: bool) -> Style {
         match is_active {
             true => self.coloured(Color::Cyan).add_modifier(Modifier::BOLD | Modifier::UNDERLINED),
             false => Style::new().add_modifier(Modifier::UNDERLINED),
         }
     }
 
-    /// Of the selected row, and of a question.
+    /// The style of the selected row and of a confirmation prompt.
     pub(super) fn selected(self) -> Style {
         Style::new().add_modifier(Modifier::REVERSED)
     }
 
-    /// Of a key that can be pressed.
-    pub(super) fn key(self) -> Style {
+    /// The style of key names and of other text that should stand out.
+    pub(super) fn emphasis(self) -> Style {
         Style::new().add_modifier(Modifier::BOLD)
     }
 
-    /// Ends a text that was cut.
-    pub(super) fn more(self) -> &'static str {
+    /// The symbol that marks where a text was truncated.
+    pub(super) fn ellipsis(self) -> &'static str {
         if self.has_unicode { "…" } else { "~" }
     }
 
-    /// Behind the title of the column that rows are sorted by.
-    pub(super) fn sorted(self, is_reversed: bool) -> &'static str {
+    /// The symbol after the title of the column that the rows are sorted by.
+    pub(super) fn sort_marker(self, is_reversed: bool) -> &'static str {
         match (self.has_unicode, is_reversed) {
             (true, false) => "▾",
             (true, true) => "▴",
@@ -89,7 +91,7 @@ mod tests {
     #[test]
     fn colours_and_signs_are_those_that_the_terminal_has() {
         let of = |variables: &[(&str, &str)]| {
-            let palette = Palette::of(|name| {
+            let palette = Palette::from_environment(|name| {
                 let found = variables.iter().find(|(known, _)| *known == name);
                 found.map(|(_, value)| (*value).to_owned())
             });

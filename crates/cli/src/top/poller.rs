@@ -1,7 +1,7 @@
 //! Polls the service on a thread of its own, so that a slow answer does not delay key presses.
 //!
-//! The thread sends status samples to the event loop of `top`. It also passes the loop's backend
-//! commands on to the service, and sends their results back.
+//! The thread sends status samples to the event loop of `rustbalance top`. It also forwards the
+//! user's backend commands, such as drain, to the service, and sends their results to the loop.
 
 use std::path::{Path, PathBuf};
 use std::sync::mpsc::{Receiver, RecvTimeoutError, SyncSender, sync_channel};
@@ -14,18 +14,18 @@ use rustbalance_admin::{BackendCommand, BackendRequest};
 use super::sample::StatusSample;
 use super::view::TopEvent;
 
-/// As many events as a screen has room for.
-const EVENTS: u64 = 50;
+/// How many past log events a poll asks for: enough to fill a screen.
+const LOG_EVENTS_MAX: u64 = 50;
 
 pub(super) struct StatusPoller {
     socket: PathBuf,
-    /// The number of the newest event so far.
-    newest: u64,
+    /// The sequence number of the newest log event received so far.
+    newest_event: u64,
 }
 
 impl StatusPoller {
     pub(super) fn new(socket: &Path) -> StatusPoller {
-        StatusPoller { socket: socket.to_owned(), newest: 0 }
+        StatusPoller { socket: socket.to_owned(), newest_event: 0 }
     }
 
     /// Fetches the status and the newest events.
@@ -35,19 +35,21 @@ impl StatusPoller {
     pub(super) fn poll(&mut self) -> Result<StatusSample, AskError> {
         let status = client::status(&self.socket)?.process;
         // An earlier version of the service has no event log.
-        let events = self.events().unwrap_or_default();
+        let events = self.fetch_log_events().unwrap_or_default();
         Ok(StatusSample { at: Instant::now(), status, events })
     }
 
-    /// Fetches the newest events. The list is empty if the service has restarted its numbering; the
-    /// next poll then gets the events.
-    fn events(&mut self) -> Result<Vec<EventStatus>, AskError> {
-        let events = client::events(&self.socket, self.newest.saturating_sub(EVENTS))?;
-        self.newest = events.last().map_or(0, |last| last.number);
+    /// Fetches the newest log events. The list is empty if the service has begun to number its
+    /// events anew, as after a restart. The next poll then gets the events.
+    fn fetch_log_events(&mut self) -> Result<Vec<EventStatus>, AskError> {
+        let events =
+            client::events(&self.socket, self.newest_event.saturating_sub(LOG_EVENTS_MAX))?;
+        self.newest_event = events.last().map_or(0, |last| last.number);
         Ok(events)
     }
 
-    /// Polls once per `interval`, and at once after a command, until either queue is closed.
+    /// Polls once per `interval`, and also right after each command. Returns when `commands` or
+    /// `events` is closed.
     pub(super) fn run(
         mut self,
         interval: Duration,
@@ -62,7 +64,7 @@ impl StatusPoller {
             }
             match commands.recv_timeout(interval.saturating_sub(begun.elapsed())) {
                 Ok(command) => {
-                    if events.send(TopEvent::Answered(self.send(&command))).is_err() {
+                    if events.send(TopEvent::CommandResult(self.send_command(&command))).is_err() {
                         return;
                     }
                 }
@@ -73,7 +75,7 @@ impl StatusPoller {
     }
 
     /// Sends a backend command to the service. Returns a message about the result.
-    fn send(&self, request: &BackendRequest) -> Result<String, String> {
+    fn send_command(&self, request: &BackendRequest) -> Result<String, String> {
         client::order_backend(&self.socket, request).map_err(|error| error.to_string())?;
         let state = match request.order {
             BackendCommand::Ready => "gets streams",
@@ -84,7 +86,8 @@ impl StatusPoller {
     }
 }
 
-/// Start the polling thread; returns its queue of commands. It ends once either queue is dropped.
+/// Starts the polling thread, and returns the sender for backend commands. The thread ends once
+/// that sender or the receiver of `events` is dropped.
 ///
 /// # Errors
 /// When no thread can be started.
@@ -93,8 +96,8 @@ pub(super) fn start(
     interval: Duration,
     events: SyncSender<TopEvent>,
 ) -> std::io::Result<SyncSender<BackendRequest>> {
-    let (command, commands) = sync_channel(1);
+    let (command_sender, commands) = sync_channel(1);
     let thread = std::thread::Builder::new().name("poller".to_owned());
     thread.spawn(move || poller.run(interval, &commands, &events))?;
-    Ok(command)
+    Ok(command_sender)
 }

@@ -1,11 +1,12 @@
-//! The tables of `rustbalance top`: instances, backends, links.
+//! Defines the three tables of `rustbalance top`, and builds their rows from the polled status. The
+//! tables list the services' instances, their backends, and the links (TLS connections) to guards.
 
 use rustbalance_admin::status::{
     BackendState, BackendStatus, Engine, InstanceRole, InstanceState, InstanceStatus, ServiceStatus,
 };
 use rustbalance_admin::{BackendCommand, BackendRequest};
 
-use super::cells::{Cell, Column, Row, Tone, names, numbers, words};
+use super::cells::{Cell, Column, Row, Tone, long_text_column, number_column, text_column};
 use super::sample::StatusSamples;
 use crate::status::bytes;
 
@@ -16,44 +17,46 @@ pub(super) enum TopTable {
     Links,
 }
 
-/// All, from the top of the screen to its foot.
+/// All tables, in their order on the screen.
 pub(super) const TABLES: [TopTable; 3] = [TopTable::Instances, TopTable::Backends, TopTable::Links];
 
+// A column's arguments are its title, its minimum width and its drop priority. On a narrow screen,
+// the columns with the highest drop priority are dropped first.
 const INSTANCES: &[Column] = &[
-    names("instance", 8, 0),
-    names("service", 7, 3),
-    words("engine", 6, 10),
-    numbers("core", 4, 6),
-    words("state", 8, 1),
-    numbers("points", 6, 7),
-    numbers("circuits", 8, 5),
-    numbers("streams", 7, 4),
-    numbers("new/s", 6, 9),
-    numbers("in/s", 8, 3),
-    numbers("out/s", 8, 2),
-    numbers("failed", 6, 11),
-    names("reason", 10, 8),
+    long_text_column("instance", 8, 0),
+    long_text_column("service", 7, 3),
+    text_column("engine", 6, 10),
+    number_column("core", 4, 6),
+    text_column("state", 8, 1),
+    number_column("points", 6, 7),
+    number_column("circuits", 8, 5),
+    number_column("streams", 7, 4),
+    number_column("new/s", 6, 9),
+    number_column("in/s", 8, 3),
+    number_column("out/s", 8, 2),
+    number_column("failed", 6, 11),
+    long_text_column("reason", 10, 8),
 ];
 
 const BACKENDS: &[Column] = &[
-    names("backend", 15, 0),
-    names("service", 7, 5),
-    numbers("port", 5, 3),
-    words("state", 11, 1),
-    numbers("open", 5, 2),
-    numbers("queued", 6, 7),
-    numbers("failed", 6, 4),
-    names("check", 5, 6),
+    long_text_column("backend", 15, 0),
+    long_text_column("service", 7, 5),
+    number_column("port", 5, 3),
+    text_column("state", 11, 1),
+    number_column("open", 5, 2),
+    number_column("queued", 6, 7),
+    number_column("failed", 6, 4),
+    long_text_column("check", 5, 6),
 ];
 
 const LINKS: &[Column] = &[
-    words("link to guard", 13, 0),
-    numbers("stack", 5, 6),
-    words("core", 7, 4),
-    numbers("circuits", 8, 3),
-    numbers("in/s", 8, 2),
-    numbers("out/s", 8, 1),
-    numbers("refused", 7, 5),
+    text_column("link to guard", 13, 0),
+    number_column("stack", 5, 6),
+    text_column("core", 7, 4),
+    number_column("circuits", 8, 3),
+    number_column("in/s", 8, 2),
+    number_column("out/s", 8, 1),
+    number_column("refused", 7, 5),
 ];
 
 impl TopTable {
@@ -65,9 +68,10 @@ impl TopTable {
         }
     }
 
-    /// Columns that say nothing here: the service where there is one, the reason where there is
-    /// none.
-    pub(super) fn is_idle(self, column: usize, rows: &[Row]) -> bool {
+    /// Whether a column adds no information and is therefore hidden. That holds for "service" if
+    /// all rows have the same service, for "reason" if no row has one, and for "engine" if all are
+    /// arti.
+    pub(super) fn is_redundant(self, column: usize, rows: &[Row]) -> bool {
         let mut cells = rows.iter().filter_map(|row| row.cells.get(column));
         let title = self.columns()[column].title;
         match (self, title) {
@@ -83,49 +87,58 @@ impl TopTable {
     }
 
     pub(super) fn rows(self, samples: &StatusSamples) -> Vec<Row> {
-        let status = &samples.now.status;
+        let status = &samples.latest.status;
         let services = status.services.iter();
         match self {
             TopTable::Instances => services
-                .flat_map(|service| service.instances.iter().map(move |one| (service, one)))
-                .map(|(service, one)| instance(samples, service, one))
+                .flat_map(|service| {
+                    service.instances.iter().map(move |instance| (service, instance))
+                })
+                .map(|(service, instance)| instance_row(samples, service, instance))
                 .collect(),
             TopTable::Backends => services
-                .flat_map(|service| service.backends.iter().map(move |one| (service, one)))
-                .map(|(service, one)| backend(service, one))
+                .flat_map(|service| service.backends.iter().map(move |backend| (service, backend)))
+                .map(|(service, backend)| backend_row(service, backend))
                 .collect(),
-            TopTable::Links => (0..status.links.len()).map(|place| link(samples, place)).collect(),
+            TopTable::Links => {
+                (0..status.links.len()).map(|index| link_row(samples, index)).collect()
+            }
         }
     }
 }
 
-/// A number of bytes a second.
-fn speed(value: Option<f64>) -> Cell {
-    Cell::number(value, amount)
+/// Returns a cell for a rate in bytes per second.
+fn byte_rate_cell(value: Option<f64>) -> Cell {
+    Cell::number(value, format_bytes)
 }
 
-pub(super) fn amount(value: f64) -> String {
+pub(super) fn format_bytes(value: f64) -> String {
     bytes(Some(value.round() as u64))
 }
 
-/// Things a second, with a decimal while there are few.
-pub(super) fn frequency(value: f64) -> String {
+/// Formats a rate per second, with one decimal if it is below 10.
+pub(super) fn format_rate(value: f64) -> String {
     match value {
         9.95.. => format!("{value:.0}"),
         _ => format!("{value:.1}"),
     }
 }
 
-fn instance(samples: &StatusSamples, service: &ServiceStatus, one: &InstanceStatus) -> Row {
+fn instance_row(
+    samples: &StatusSamples,
+    service: &ServiceStatus,
+    instance: &InstanceStatus,
+) -> Row {
     let rate = |counter: fn(&InstanceStatus) -> Option<u64>| {
-        samples.of_instance(&service.name, one.id, counter)
+        samples.instance_rate(&service.name, instance.id, counter)
     };
-    let name = match &one.name {
-        Some(name) => format!("{} {name}", one.id),
-        None => one.id.to_string(),
+    let name = match &instance.name {
+        Some(name) => format!("{} {name}", instance.id),
+        None => instance.id.to_string(),
     };
-    let (state, tone) = match (one.state, one.role) {
-        // Without points it starts, as status says.
+    let (state, tone) = match (instance.state, instance.role) {
+        // A replaced instance closes its introduction points, and the status reports an instance
+        // without points as starting. So the role decides here.
         (InstanceState::Starting | InstanceState::Serving, Some(InstanceRole::Out)) => {
             ("replaced", Tone::Busy)
         }
@@ -136,81 +149,83 @@ fn instance(samples: &StatusSamples, service: &ServiceStatus, one: &InstanceStat
         (InstanceState::Draining, _) => ("draining", Tone::Busy),
         (InstanceState::Failed, _) => ("failed", Tone::Bad),
     };
-    let engine = match one.engine {
+    let engine = match instance.engine {
         Engine::Arti => "arti",
         Engine::Ctor => "ctor",
         Engine::Remote => "remote",
         Engine::Node => "node",
     };
     let cells = vec![
-        // "10" comes after "9".
-        Cell::ranked(&name, -f64::from(one.id)),
+        // Sort by id, not by text, so that 10 follows 9. The id is negated because the largest
+        // value sorts first.
+        Cell::text_sorted_by(&name, -f64::from(instance.id)),
         Cell::text(&service.name, Tone::Plain),
         Cell::text(engine, Tone::Plain),
-        Cell::count(one.core.map(u64::from)),
+        Cell::count(instance.core.map(u64::from)),
         Cell::text(state, tone),
-        Cell::count(Some(one.intro_points)),
-        Cell::count(one.rendezvous_open),
-        Cell::count(one.streams_open),
-        Cell::number(rate(|one| one.introductions_total), frequency),
-        speed(rate(|one| one.bytes_in_total)),
-        speed(rate(|one| one.bytes_out_total)),
-        Cell::count(one.rendezvous_failed_total),
-        Cell::text(one.reason.as_deref().unwrap_or_default(), Tone::Busy),
+        Cell::count(Some(instance.intro_points)),
+        Cell::count(instance.rendezvous_open),
+        Cell::count(instance.streams_open),
+        Cell::number(rate(|instance| instance.introductions_total), format_rate),
+        byte_rate_cell(rate(|instance| instance.bytes_in_total)),
+        byte_rate_cell(rate(|instance| instance.bytes_out_total)),
+        Cell::count(instance.rendezvous_failed_total),
+        Cell::text(instance.reason.as_deref().unwrap_or_default(), Tone::Busy),
     ];
-    Row { key: format!("{}/{}", service.name, one.id), cells, backend: None }
+    Row { key: format!("{}/{}", service.name, instance.id), cells, backend: None }
 }
 
-fn backend(service: &ServiceStatus, one: &BackendStatus) -> Row {
-    let (state, tone) = match one.state {
+fn backend_row(service: &ServiceStatus, backend: &BackendStatus) -> Row {
+    let (state, tone) = match backend.state {
         BackendState::Up => ("up", Tone::Good),
         BackendState::Down => ("down", Tone::Bad),
         BackendState::Draining => ("draining", Tone::Busy),
         BackendState::Maintenance => ("maintenance", Tone::Busy),
     };
-    let check = one.check.as_deref().unwrap_or("-");
+    let check = backend.check.as_deref().unwrap_or("-");
     let cells = vec![
-        Cell::text(&one.address, Tone::Plain),
+        Cell::text(&backend.address, Tone::Plain),
         Cell::text(&service.name, Tone::Plain),
-        Cell::count(Some(one.virtual_port.into())),
+        Cell::count(Some(backend.virtual_port.into())),
         Cell::text(state, tone),
-        Cell::count(Some(one.open)),
-        Cell::count(Some(one.queued.into())).with(Tone::Busy, one.queued > 0),
-        Cell::count(Some(one.failed_total)),
-        Cell::text(check, Tone::Plain).with(Tone::Bad, one.check.is_some() && check != "ok"),
+        Cell::count(Some(backend.open)),
+        Cell::count(Some(backend.queued.into())).with_tone_if(Tone::Busy, backend.queued > 0),
+        Cell::count(Some(backend.failed_total)),
+        Cell::text(check, Tone::Plain)
+            .with_tone_if(Tone::Bad, backend.check.is_some() && check != "ok"),
     ];
-    let backend = BackendRequest {
-        address: one.address.clone(),
+    let request = BackendRequest {
+        address: backend.address.clone(),
         service: Some(service.name.clone()),
-        port: Some(one.virtual_port),
+        port: Some(backend.virtual_port),
         order: BackendCommand::Ready,
     };
-    let key = format!("{}/{}/{}", service.name, one.virtual_port, one.address);
-    Row { key, cells, backend: Some(backend) }
+    let key = format!("{}/{}/{}", service.name, backend.virtual_port, backend.address);
+    Row { key, cells, backend: Some(request) }
 }
 
-fn link(samples: &StatusSamples, place: usize) -> Row {
-    let one = &samples.now.status.links[place];
-    let refused = one.creates_refused_total;
+fn link_row(samples: &StatusSamples, index: usize) -> Row {
+    let link = &samples.latest.status.links[index];
+    let refused = link.creates_refused_total;
     let cells = vec![
-        Cell::count(Some(one.guard)),
-        Cell::count(Some(one.stack.into())),
-        Cell::text(&one.core.map_or("control".to_owned(), |core| core.to_string()), Tone::Plain),
-        Cell::count(one.circuits),
-        speed(samples.of_link(place, |one| Some(one.bytes_in_total))),
-        speed(samples.of_link(place, |one| Some(one.bytes_out_total))),
-        Cell::count(refused).with(Tone::Bad, refused.is_some_and(|refused| refused > 0)),
+        Cell::count(Some(link.guard)),
+        Cell::count(Some(link.stack.into())),
+        Cell::text(&link.core.map_or("control".to_owned(), |core| core.to_string()), Tone::Plain),
+        Cell::count(link.circuits),
+        byte_rate_cell(samples.link_rate(index, |link| Some(link.bytes_in_total))),
+        byte_rate_cell(samples.link_rate(index, |link| Some(link.bytes_out_total))),
+        Cell::count(refused).with_tone_if(Tone::Bad, refused.is_some_and(|refused| refused > 0)),
     ];
-    Row { key: format!("{}/{}/{place}", one.stack, one.guard), cells, backend: None }
+    Row { key: format!("{}/{}/{index}", link.stack, link.guard), cells, backend: None }
 }
 
 #[cfg(test)]
 mod tests {
-    use super::{amount, frequency};
+    use super::{format_bytes, format_rate};
 
     #[test]
     fn numbers_are_short() {
-        assert_eq!([0.0, 0.26, 9.9, 12.4].map(frequency), ["0.0", "0.3", "9.9", "12"]);
-        assert_eq!(amount(1234.4), "1.2 kB");
+        assert_eq!([0.0, 0.26, 9.9, 12.4].map(format_rate), ["0.0", "0.3", "9.9", "12"]);
+        assert_eq!(format_bytes(1234.4), "1.2 kB");
     }
 }

@@ -1,4 +1,5 @@
-//! The result of one poll of the service, and the rates that follow from two.
+//! A status sample is the result of one poll of the service by `rustbalance top`. This file keeps
+//! the last two samples, and computes rates per second from their counters.
 
 use std::time::Instant;
 
@@ -8,70 +9,89 @@ use rustbalance_admin::status::{EventStatus, InstanceStatus, LinkStatus, Process
 pub(super) struct StatusSample {
     pub(super) at: Instant,
     pub(super) status: ProcessStatus,
-    /// The newest events, the oldest first.
+    /// The newest log events, the oldest first.
     pub(super) events: Vec<EventStatus>,
 }
 
 /// The newest sample, and the one before it from the same process.
 #[derive(Clone, Debug)]
 pub(super) struct StatusSamples {
-    pub(super) now: StatusSample,
-    before: Option<StatusSample>,
+    pub(super) latest: StatusSample,
+    previous: Option<StatusSample>,
 }
 
+/// Reads one counter from the status of an instance or a link; `None` if it is unknown.
 type Counter<T> = fn(&T) -> Option<u64>;
 
 impl StatusSamples {
-    /// After `now`, where `earlier` was known before.
-    pub(super) fn after(earlier: Option<StatusSamples>, now: StatusSample) -> StatusSamples {
-        let same =
-            |before: &StatusSample| before.status.pid == now.status.pid && before.at < now.at;
-        let before = earlier.map(|earlier| earlier.now).filter(same);
-        StatusSamples { now, before }
+    /// Adds the sample `latest`. The newest of the old `samples` becomes the previous sample, if it
+    /// is older and comes from the same process.
+    pub(super) fn advance(samples: Option<StatusSamples>, latest: StatusSample) -> StatusSamples {
+        let is_comparable = |previous: &StatusSample| {
+            previous.status.pid == latest.status.pid && previous.at < latest.at
+        };
+        let previous = samples.map(|samples| samples.latest).filter(is_comparable);
+        StatusSamples { latest, previous }
     }
 
-    /// By how much a counter grew, in a second. `None` where that is not known, also after it began
-    /// anew.
-    fn rate(&self, before: Option<u64>, now: Option<u64>) -> Option<f64> {
-        let seconds = (self.now.at - self.before.as_ref()?.at).as_secs_f64();
-        let grown = now?.checked_sub(before?)?;
-        Some(grown as f64 / seconds)
+    /// Returns a counter's increase per second between the two samples. Returns `None` if a value
+    /// is unknown, or if the counter has decreased because it was reset.
+    fn rate(&self, previous: Option<u64>, latest: Option<u64>) -> Option<f64> {
+        let seconds = (self.latest.at - self.previous.as_ref()?.at).as_secs_f64();
+        let increase = latest?.checked_sub(previous?)?;
+        Some(increase as f64 / seconds)
     }
 
-    pub(super) fn of_instance(
+    /// Returns the rate per second of a counter of the instance `id` of `service`.
+    pub(super) fn instance_rate(
         &self,
         service: &str,
         id: u16,
         counter: Counter<InstanceStatus>,
     ) -> Option<f64> {
-        let find = |sample: &StatusSample| {
-            let service = sample.status.services.iter().find(|one| one.name == service)?;
-            counter(service.instances.iter().find(|one| one.id == id)?)
+        let read_counter = |sample: &StatusSample| {
+            let service = sample.status.services.iter().find(|status| status.name == service)?;
+            counter(service.instances.iter().find(|instance| instance.id == id)?)
         };
-        self.rate(find(self.before.as_ref()?), find(&self.now))
+        self.rate(read_counter(self.previous.as_ref()?), read_counter(&self.latest))
     }
 
-    /// A rate of the link at this place of the list. Links have no number: the list has them in the
-    /// order in which they opened, and equal guards are told apart by that.
-    pub(super) fn of_link(&self, place: usize, counter: Counter<LinkStatus>) -> Option<f64> {
-        let now = self.now.status.links.get(place)?;
-        let same = |other: &&LinkStatus| other.guard == now.guard && other.stack == now.stack;
-        let earlier_ones = self.now.status.links.iter().take(place).filter(same).count();
-        let before = self.before.as_ref()?.status.links.iter().filter(same).nth(earlier_ones)?;
-        self.rate(counter(before), counter(now))
+    /// Returns the rate per second of a counter of the link at `index` in the latest sample. Links
+    /// have no id, so the link is found in the previous sample by its guard and its Tor stack.
+    /// Links that share both are matched by position, because they are listed in the order of
+    /// opening.
+    pub(super) fn link_rate(&self, index: usize, counter: Counter<LinkStatus>) -> Option<f64> {
+        let latest = self.latest.status.links.get(index)?;
+        let has_same_guard_and_stack =
+            |other: &&LinkStatus| other.guard == latest.guard && other.stack == latest.stack;
+        let position =
+            self.latest.status.links.iter().take(index).filter(has_same_guard_and_stack).count();
+        let previous = self
+            .previous
+            .as_ref()?
+            .status
+            .links
+            .iter()
+            .filter(has_same_guard_and_stack)
+            .nth(position)?;
+        self.rate(counter(previous), counter(latest))
     }
 
-    /// The rates of all instances together; `None` where none is known.
-    pub(super) fn of_all(&self, counter: Counter<InstanceStatus>) -> Option<f64> {
-        let services = self.now.status.services.iter();
-        let all = services.flat_map(|service| service.instances.iter().map(move |i| (service, i)));
-        all.filter_map(|(service, one)| self.of_instance(&service.name, one.id, counter))
+    /// Returns the sum of a counter's rates over all instances, or `None` if no rate is known.
+    pub(super) fn total_rate(&self, counter: Counter<InstanceStatus>) -> Option<f64> {
+        let services = self.latest.status.services.iter();
+        let instances = services
+            .flat_map(|service| service.instances.iter().map(move |instance| (service, instance)));
+        instances
+            .filter_map(|(service, instance)| {
+                self.instance_rate(&service.name, instance.id, counter)
+            })
             .fold(None, |sum: Option<f64>, rate| Some(sum.unwrap_or(0.0) + rate))
     }
 
-    /// A count of all instances together.
-    pub(super) fn sum(&self, counter: Counter<InstanceStatus>) -> u64 {
-        let services = self.now.status.services.iter();
+    /// Returns the sum of a counter's latest values over all instances.
+    pub(super) fn total_count(&self, counter: Counter<InstanceStatus>) -> u64 {
+        let services = self.latest.status.services.iter();
         services.flat_map(|service| &service.instances).filter_map(counter).sum()
     }
 }

@@ -1,5 +1,6 @@
-//! The terminal while `rustbalance top` has it. It is given back when [`Screen`] is dropped, also
-//! after a panic; signals that would end the process end the loop instead.
+//! Switches the terminal to full-screen mode for `rustbalance top`, and restores it when [`Screen`]
+//! is dropped or the program panics. Signals that would kill the process end the event loop
+//! instead, so that the terminal is restored then too.
 
 use std::io;
 use std::sync::mpsc::SyncSender;
@@ -20,52 +21,56 @@ pub(super) struct Screen {
 }
 
 impl Screen {
-    /// Take the terminal. Call [`catch_signals`] before.
+    /// Switches the terminal to raw mode and its alternate screen. Call [`catch_signals`] first.
     ///
     /// # Errors
-    /// What the terminal says.
-    pub(super) fn take() -> io::Result<Screen> {
-        // Leave the alternate screen first, so that the panic message stays visible.
-        let before = std::panic::take_hook();
+    /// The I/O error, if the terminal cannot be set up.
+    pub(super) fn enter() -> io::Result<Screen> {
+        // On a panic, leave the alternate screen before the message is printed, so that it stays
+        // visible.
+        let previous_hook = std::panic::take_hook();
         std::panic::set_hook(Box::new(move |panic| {
-            let _ = give_back();
-            before(panic);
+            let _ = restore_terminal();
+            previous_hook(panic);
         }));
-        let taken = enable_raw_mode()
+        let entered = enable_raw_mode()
             .and_then(|()| execute!(io::stdout(), EnterAlternateScreen))
             .and_then(|()| Terminal::new(CrosstermBackend::new(io::stdout())));
-        // It may be taken in part.
-        taken.map(|terminal| Screen { terminal }).inspect_err(|_| drop(give_back()))
+        // After an error, undo the steps that have succeeded.
+        entered.map(|terminal| Screen { terminal }).inspect_err(|_| drop(restore_terminal()))
     }
 }
 
-/// Have the terminal as it was before.
-fn give_back() -> io::Result<()> {
+/// Leaves raw mode and the alternate screen.
+fn restore_terminal() -> io::Result<()> {
     disable_raw_mode()?;
     execute!(io::stdout(), LeaveAlternateScreen)
 }
 
 impl Drop for Screen {
     fn drop(&mut self) {
-        // The terminal may have gone.
+        // Errors are ignored, because the terminal may have been closed.
         let _ = self.terminal.show_cursor();
-        // The panic hook has given it back, and what it says stands below the command.
+        // In a panic, the hook has already restored the terminal and printed the message on it.
         if !std::thread::panicking() {
-            let _ = give_back();
+            let _ = restore_terminal();
         }
     }
 }
 
-/// Have the signals that end a process reported as [`TopEvent::End`]. Call it before any other
-/// thread is started: that thread would end the process.
+/// Turns the signals that would kill the process into [`TopEvent::End`]. Call this before any other
+/// thread is started. An earlier thread would not block these signals, so they could still kill the
+/// process.
 ///
 /// # Errors
 /// When signals cannot be blocked, or no thread can be started.
 pub(super) fn catch_signals(events: SyncSender<TopEvent>) -> io::Result<()> {
-    let ending = [Signal::SIGTERM, Signal::SIGINT, Signal::SIGHUP, Signal::SIGQUIT];
-    let ending: SigSet = ending.into_iter().collect();
-    ending.thread_block()?;
+    let fatal_signals = [Signal::SIGTERM, Signal::SIGINT, Signal::SIGHUP, Signal::SIGQUIT];
+    let fatal_signals: SigSet = fatal_signals.into_iter().collect();
+    fatal_signals.thread_block()?;
     let thread = std::thread::Builder::new().name("signals".to_owned());
-    thread.spawn(move || while ending.wait().is_ok() && events.send(TopEvent::End).is_ok() {})?;
+    thread.spawn(
+        move || while fatal_signals.wait().is_ok() && events.send(TopEvent::End).is_ok() {},
+    )?;
     Ok(())
 }

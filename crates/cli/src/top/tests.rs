@@ -12,8 +12,8 @@ use serde_json::json;
 
 use super::palette::Palette;
 use super::sample::StatusSample;
-use super::view::{InputMode, Task, TopEvent, View};
-use super::{draw, picture};
+use super::view::{InputMode, LoopAction, TopEvent, View};
+use super::{draw, render_as_text};
 
 /// An onion address.
 const ONION: &str = "pg6mmjiyjmcrsslvykfwnntlaru7p5svn6y2ymmju6nubxndf4pscryd.onion";
@@ -99,7 +99,7 @@ fn frame(view: &mut View, now: Instant, palette: Palette, size: (u16, u16)) -> V
 }
 
 /// Press a key.
-fn press(view: &mut View, code: KeyCode) -> Task {
+fn press(view: &mut View, code: KeyCode) -> LoopAction {
     view.apply(TopEvent::Key(KeyEvent::new(code, KeyModifiers::NONE)))
 }
 
@@ -193,8 +193,8 @@ fn a_node_of_a_cluster_shows_who_publishes_and_who_is_silent() {
         "members": [node("node-a", 0, "serving"), node("node-b", 4, "serving"),
             node("node-c", 9, "suspect")] });
     let samples = view.samples.as_mut().expect("it has polled");
-    samples.now.status.cluster = Some(serde_json::from_value(cluster).expect("the contract"));
-    samples.now.status.services[0].instances[0].role = Some(InstanceRole::Standby);
+    samples.latest.status.cluster = Some(serde_json::from_value(cluster).expect("the contract"));
+    samples.latest.status.services[0].instances[0].role = Some(InstanceRole::Standby);
     let lines = frame(&mut view, now, PLAIN, (80, 24));
     assert_eq!(
         lines[3],
@@ -209,13 +209,13 @@ fn long_names_are_cut_and_numbers_stay() {
     let (mut view, now) = view(&"long-name-".repeat(6), 2);
     let name = "x".repeat(60);
     let samples = view.samples.as_mut().expect("it has polled");
-    let service = &mut samples.now.status.services[0];
+    let service = &mut samples.latest.status.services[0];
     service.instances[1].name = Some(name.clone());
     service.instances[1].reason = Some("\u{1b}[31mred ".repeat(20));
     service.backends[0].address = format!("unix:/{name}/{name}.sock");
     let mut other = service.clone();
     other.name = "second".to_owned();
-    samples.now.status.services.push(other);
+    samples.latest.status.services.push(other);
     for size in [(80, 24), (40, 10), (200, 50)] {
         let lines = frame(&mut view, now, RICH, size);
         let text = lines.join("\n");
@@ -269,7 +269,7 @@ fn of_many_instances_the_selected_one_is_on_the_screen() {
 #[test]
 fn one_picture_as_text_has_every_row_and_the_rates() {
     let (mut view, _) = view("main", 32);
-    let text = picture(&mut view, RICH, 120);
+    let text = render_as_text(&mut view, RICH, 120);
     let rows: Vec<&str> = text.lines().filter(|line| line.contains("serving")).collect();
     assert_eq!(rows.len(), 32, "{text}");
     // The first has 1.5 MB a second, each other one that much more.
@@ -281,7 +281,7 @@ fn one_picture_as_text_has_every_row_and_the_rates() {
 #[test]
 fn a_terminal_of_any_size_is_drawn_on() {
     let (mut view, now) = view("main", 5);
-    for mode in [InputMode::Watch, InputMode::Help, InputMode::Filter] {
+    for mode in [InputMode::Browse, InputMode::Help, InputMode::Filter] {
         for size in (1..50).flat_map(|columns| (1..20).map(move |lines| (columns, lines))) {
             view.mode = mode.clone();
             view.active = usize::from(size.0) % 3;
@@ -320,7 +320,7 @@ fn rows_are_sorted_and_filtered_by_keys() {
 fn a_backend_is_drained_after_a_question_and_any_other_key_is_a_no() {
     let (mut view, now) = view("main", 4);
     press(&mut view, KeyCode::Char('d'));
-    assert_eq!(view.mode, InputMode::Watch, "no backend was selected yet");
+    assert_eq!(view.mode, InputMode::Browse, "no backend was selected yet");
     press(&mut view, KeyCode::Down);
     press(&mut view, KeyCode::Char('d'));
     for size in [(80, 24), (40, 10)] {
@@ -328,17 +328,21 @@ fn a_backend_is_drained_after_a_question_and_any_other_key_is_a_no() {
         assert!(text.contains("second.sock (main, port"), "{text}");
         assert!(text.contains("y: yes"), "{text}");
     }
-    assert_eq!(press(&mut view, KeyCode::Enter), Task::Nothing);
-    assert_eq!(view.mode, InputMode::Watch);
+    assert_eq!(press(&mut view, KeyCode::Enter), LoopAction::Nothing);
+    assert_eq!(view.mode, InputMode::Browse);
     press(&mut view, KeyCode::Char('d'));
-    let Task::Send(request) = press(&mut view, KeyCode::Char('y')) else { panic!("no command") };
+    let LoopAction::Send(request) = press(&mut view, KeyCode::Char('y')) else {
+        panic!("no command")
+    };
     assert_eq!(request.address, "unix:/run/app/second.sock");
     assert_eq!((request.port, request.order), (Some(80), BackendCommand::Drain));
-    view.apply(TopEvent::Answered(Ok("it gets no new stream".to_owned())));
+    view.apply(TopEvent::CommandResult(Ok("it gets no new stream".to_owned())));
     let lines = frame(&mut view, now, RICH, (80, 24));
     assert_eq!(lines[23], "it gets no new stream");
     press(&mut view, KeyCode::Char('r'));
-    let Task::Send(request) = press(&mut view, KeyCode::Char('y')) else { panic!("no command") };
+    let LoopAction::Send(request) = press(&mut view, KeyCode::Char('y')) else {
+        panic!("no command")
+    };
     assert_eq!(request.order, BackendCommand::Ready);
-    assert_eq!(press(&mut view, KeyCode::Char('q')), Task::End);
+    assert_eq!(press(&mut view, KeyCode::Char('q')), LoopAction::End);
 }

@@ -1,17 +1,17 @@
-//! Texts that have to fit into so many columns of a terminal.
+//! Measures, truncates and wraps text for `rustbalance top`. All widths are in terminal columns.
 
 use ratatui_core::text::Span;
 
-/// Columns that a text takes: some letters take two, some none.
+/// Returns the width of `text` in columns. Some characters take two columns, and some take none.
 pub(super) fn width(text: &str) -> usize {
     Span::raw(text).width()
 }
 
-/// The beginning of a text that takes at most so many columns.
-fn beginning(text: &str, columns: usize) -> &str {
+/// Returns the longest prefix of `text` that fits into `columns`.
+fn longest_prefix(text: &str, columns: usize) -> &str {
     let mut end = 0;
-    for (at, letter) in text.char_indices() {
-        let next = at + letter.len_utf8();
+    for (offset, character) in text.char_indices() {
+        let next = offset + character.len_utf8();
         if width(&text[..next]) > columns {
             break;
         }
@@ -20,26 +20,31 @@ fn beginning(text: &str, columns: usize) -> &str {
     &text[..end]
 }
 
-/// A text that takes at most so many columns; `more` ends one that was cut.
-pub(super) fn fit(text: &str, columns: usize, more: &str) -> String {
+/// Truncates `text` to `columns`. A truncated text ends with `ellipsis`, which is one column wide.
+pub(super) fn truncate(text: &str, columns: usize, ellipsis: &str) -> String {
     match width(text) <= columns {
         true => text.to_owned(),
         false if columns == 0 => String::new(),
-        false => format!("{}{more}", beginning(text, columns - 1)),
+        false => format!("{}{ellipsis}", longest_prefix(text, columns - 1)),
     }
 }
 
-/// As [`fit`], with the cut before the last letters of an ASCII text: an onion address is known by
-/// both ends.
-pub(super) fn fit_middle(text: &str, columns: usize, more: &str) -> String {
-    const END: usize = ".onion".len() + 6;
-    match text.is_ascii() && text.len() > columns && columns >= 2 * END {
-        true => format!("{}{more}{}", &text[..columns - END - 1], &text[text.len() - END..]),
-        false => fit(text, columns, more),
+/// Like [`truncate`], but cuts out the middle of an ASCII text if there is room for both ends.
+/// People recognize an onion address by its two ends.
+pub(super) fn truncate_middle(text: &str, columns: usize, ellipsis: &str) -> String {
+    const TAIL_LEN: usize = ".onion".len() + 6;
+    match text.is_ascii() && text.len() > columns && columns >= 2 * TAIL_LEN {
+        true => format!(
+            "{}{ellipsis}{}",
+            &text[..columns - TAIL_LEN - 1],
+            &text[text.len() - TAIL_LEN..]
+        ),
+        false => truncate(text, columns, ellipsis),
     }
 }
 
-/// The lines of a text, broken between words; a word that is too long is broken as well.
+/// Wraps `text` into lines of at most `columns`. Breaks between words, and inside a word only if
+/// the word is longer than a line.
 pub(super) fn wrap(text: &str, columns: usize) -> Vec<String> {
     let columns = columns.max(2);
     let mut lines = vec![String::new()];
@@ -53,7 +58,7 @@ pub(super) fn wrap(text: &str, columns: usize) -> Vec<String> {
                 break;
             }
             if last.is_empty() {
-                let part = beginning(word, columns);
+                let part = longest_prefix(word, columns);
                 last.push_str(part);
                 word = &word[part.len()..];
             }
@@ -63,32 +68,32 @@ pub(super) fn wrap(text: &str, columns: usize) -> Vec<String> {
     lines
 }
 
-/// As many of these facts as fit, the first ones first, with blanks between.
-pub(super) fn facts(all: &[String], columns: usize) -> String {
+/// Joins `items` with blanks into one line. Stops at the first item that does not fit `columns`.
+pub(super) fn join_fitting(items: &[String], columns: usize) -> String {
     let mut line = String::new();
-    for fact in all {
+    for item in items {
         let gap = if line.is_empty() { "" } else { "   " };
-        if width(&line) + gap.len() + width(fact) > columns {
+        if width(&line) + gap.len() + width(item) > columns {
             break;
         }
         line.push_str(gap);
-        line.push_str(fact);
+        line.push_str(item);
     }
     line
 }
 
 #[cfg(test)]
 mod tests {
-    use super::{facts, fit, fit_middle, width, wrap};
+    use super::{join_fitting, truncate, truncate_middle, width, wrap};
 
     #[test]
     fn a_text_is_cut_to_its_columns_and_says_so() {
-        assert_eq!(fit("short", 5, "…"), "short");
-        assert_eq!(fit("longer", 5, "…"), "long…");
-        assert_eq!(fit("日本語", 4, "…"), "日…", "each takes two columns");
-        assert_eq!(fit("longer", 0, "…"), "");
+        assert_eq!(truncate("short", 5, "…"), "short");
+        assert_eq!(truncate("longer", 5, "…"), "long…");
+        assert_eq!(truncate("日本語", 4, "…"), "日…", "each takes two columns");
+        assert_eq!(truncate("longer", 0, "…"), "");
         let onion = format!("abcdef{}uvwxyz.onion", "x".repeat(44));
-        let short = fit_middle(&onion, 30, "…");
+        let short = truncate_middle(&onion, 30, "…");
         assert_eq!((short.as_str(), width(&short)), ("abcdefxxxxxxxxxxx…uvwxyz.onion", 30));
     }
 
@@ -103,7 +108,7 @@ mod tests {
     #[test]
     fn facts_that_do_not_fit_are_left_out_whole() {
         let all = ["in 1 kB".to_owned(), "out 2 kB".to_owned(), "x".to_owned()];
-        assert_eq!(facts(&all, 18), "in 1 kB   out 2 kB");
-        assert_eq!(facts(&all, 17), "in 1 kB");
+        assert_eq!(join_fitting(&all, 18), "in 1 kB   out 2 kB");
+        assert_eq!(join_fitting(&all, 17), "in 1 kB");
     }
 }

@@ -1,39 +1,47 @@
-//! The state of `rustbalance top`, and what keys and samples do to it. Reads no clock, no terminal
-//! and no socket: the loop of [`super`] does, and tests drive this by events.
+//! The state of the screen of `rustbalance top`, and how key presses and status samples change it.
+//! This file does no I/O and reads no clock. The event loop in [`super`] does that, so tests can
+//! drive a [`View`] with events alone.
 
 use ratatui_crossterm::crossterm::event::{KeyCode, KeyEvent, KeyModifiers};
 use rustbalance_admin::{BackendCommand, BackendRequest};
 
-use super::cells::{Row, Sort, arrange};
+use super::cells::{Row, Sort, filter_and_sort};
 use super::rows::{TABLES, TopTable};
 use super::sample::{StatusSample, StatusSamples};
 use crate::limits;
 
+/// An input to [`View::apply`].
 #[derive(Debug)]
 pub(super) enum TopEvent {
+    /// The result of polling the service: a status sample, or an error message.
     Polled(Result<Box<StatusSample>, String>),
-    /// A command was carried out, or refused.
-    Answered(Result<String, String>),
+    /// The service has carried out or refused a backend command. Both cases have a message to show.
+    CommandResult(Result<String, String>),
     Key(KeyEvent),
     End,
 }
 
+/// The action that the event loop has to take after [`View::apply`].
 #[derive(Debug, PartialEq)]
-pub(super) enum Task {
+pub(super) enum LoopAction {
     Nothing,
-    /// Draw everything anew: another program has written to the terminal.
+    /// Clear and redraw the screen (Ctrl-L), in case another program has written to the terminal.
     Redraw,
+    /// Send this backend command to the service.
     Send(BackendRequest),
     End,
 }
 
+/// Determines how the next key press is interpreted.
 #[derive(Clone, Debug, PartialEq)]
 pub(super) enum InputMode {
     /// Browse the tables.
-    Watch,
+    Browse,
+    /// Type the text by which rows are filtered.
     Filter,
+    /// Read the list of key bindings.
     Help,
-    /// Answer whether this command is meant.
+    /// Confirm or cancel this backend command.
     Confirm(BackendRequest),
 }
 
@@ -41,27 +49,27 @@ pub(super) enum InputMode {
 #[derive(Debug, Default)]
 pub(super) struct TableView {
     pub(super) sort: Sort,
-    /// The key of the selected row; the first one where it is not there.
-    pub(super) selected: String,
-    /// How many rows are above the screen.
-    pub(super) above: usize,
+    /// The [`Row::key`] of the selected row. If no row has this key, the first row is selected.
+    pub(super) selected_key: String,
+    /// The number of rows that are scrolled off the top.
+    pub(super) rows_above: usize,
 }
 
 /// Everything that a frame is drawn from.
 #[derive(Debug)]
 pub(super) struct View {
-    /// What is known of the service; `None` before the first answer.
+    /// The last two status samples; `None` before the service's first answer.
     pub(super) samples: Option<StatusSamples>,
-    /// Why there is no newer sample.
-    pub(super) trouble: Option<String>,
+    /// The error of the last poll, if that has failed.
+    pub(super) poll_error: Option<String>,
     pub(super) mode: InputMode,
-    /// Which table keys are for.
+    /// The index in [`TABLES`] of the table that key presses act on.
     pub(super) active: usize,
-    /// One for each of [`TABLES`].
-    pub(super) shown: [TableView; TABLES.len()],
-    /// What a row must contain.
+    /// The state of each table, in the order of [`TABLES`].
+    pub(super) tables: [TableView; TABLES.len()],
+    /// Only rows that contain this text are shown.
     pub(super) filter: String,
-    /// What the last command has led to.
+    /// A message for the footer, such as the result of the last command. A key press clears it.
     pub(super) notice: Option<Result<String, String>>,
 }
 
@@ -69,131 +77,146 @@ impl View {
     pub(super) fn new() -> View {
         View {
             samples: None,
-            trouble: None,
-            mode: InputMode::Watch,
+            poll_error: None,
+            mode: InputMode::Browse,
             active: 0,
-            shown: Default::default(),
+            tables: Default::default(),
             filter: String::new(),
             notice: None,
         }
     }
 
-    pub(super) fn apply(&mut self, event: TopEvent) -> Task {
+    pub(super) fn apply(&mut self, event: TopEvent) -> LoopAction {
         match event {
             TopEvent::Polled(Ok(sample)) => {
-                self.samples = Some(StatusSamples::after(self.samples.take(), *sample));
-                self.trouble = None;
+                self.samples = Some(StatusSamples::advance(self.samples.take(), *sample));
+                self.poll_error = None;
             }
-            TopEvent::Polled(Err(trouble)) => self.trouble = Some(trouble),
-            TopEvent::Answered(result) => self.notice = Some(result),
-            TopEvent::Key(key) => return self.key(key),
-            TopEvent::End => return Task::End,
+            TopEvent::Polled(Err(error)) => self.poll_error = Some(error),
+            TopEvent::CommandResult(result) => self.notice = Some(result),
+            TopEvent::Key(key) => return self.handle_key(key),
+            TopEvent::End => return LoopAction::End,
         }
-        Task::Nothing
+        LoopAction::Nothing
     }
 
-    pub(super) fn rows(&self, place: usize) -> Vec<Row> {
-        let rows =
-            self.samples.as_ref().map(|samples| TABLES[place].rows(samples)).unwrap_or_default();
-        arrange(rows, &self.filter, self.shown[place].sort)
+    /// Returns the filtered and sorted rows of `TABLES[table_index]`.
+    pub(super) fn rows(&self, table_index: usize) -> Vec<Row> {
+        let rows = self
+            .samples
+            .as_ref()
+            .map(|samples| TABLES[table_index].rows(samples))
+            .unwrap_or_default();
+        filter_and_sort(rows, &self.filter, self.tables[table_index].sort)
     }
 
-    pub(super) fn selected(&self, place: usize, rows: &[Row]) -> usize {
-        rows.iter().position(|row| row.key == self.shown[place].selected).unwrap_or_default()
+    pub(super) fn selected_index(&self, table_index: usize, rows: &[Row]) -> usize {
+        rows.iter()
+            .position(|row| row.key == self.tables[table_index].selected_key)
+            .unwrap_or_default()
     }
 
-    fn key(&mut self, key: KeyEvent) -> Task {
+    fn handle_key(&mut self, key: KeyEvent) -> LoopAction {
         if key.modifiers.contains(KeyModifiers::CONTROL) {
             return match key.code {
-                KeyCode::Char('c') => Task::End,
-                KeyCode::Char('l') => Task::Redraw,
-                _ => Task::Nothing,
+                KeyCode::Char('c') => LoopAction::End,
+                KeyCode::Char('l') => LoopAction::Redraw,
+                _ => LoopAction::Nothing,
             };
         }
         self.notice = None;
-        match std::mem::replace(&mut self.mode, InputMode::Watch) {
-            InputMode::Watch => return self.watch(key.code),
-            InputMode::Filter => self.type_filter(key.code),
-            // Any key closes it.
+        match std::mem::replace(&mut self.mode, InputMode::Browse) {
+            InputMode::Browse => return self.handle_browse_key(key.code),
+            InputMode::Filter => self.handle_filter_key(key.code),
+            // Any key closes the help.
             InputMode::Help => {}
             InputMode::Confirm(request) => {
                 if matches!(key.code, KeyCode::Char('y' | 'Y')) {
-                    return Task::Send(request);
+                    return LoopAction::Send(request);
                 }
             }
         }
-        Task::Nothing
+        LoopAction::Nothing
     }
 
-    /// A key while nothing is asked.
-    fn watch(&mut self, code: KeyCode) -> Task {
+    /// Handles a key press in [`InputMode::Browse`].
+    fn handle_browse_key(&mut self, code: KeyCode) -> LoopAction {
         match code {
-            KeyCode::Char('q') => return Task::End,
+            KeyCode::Char('q') => return LoopAction::End,
             KeyCode::Char('?' | 'h') | KeyCode::F(1) => self.mode = InputMode::Help,
             KeyCode::Char('/') => self.mode = InputMode::Filter,
             KeyCode::Esc => self.filter.clear(),
             KeyCode::Tab => self.active = (self.active + 1) % TABLES.len(),
             KeyCode::BackTab => self.active = (self.active + TABLES.len() - 1) % TABLES.len(),
             KeyCode::Char(digit @ '1'..='3') => self.active = digit as usize - '1' as usize,
-            KeyCode::Up | KeyCode::Char('k') => self.select(|at| at.saturating_sub(1)),
-            KeyCode::Down | KeyCode::Char('j') => self.select(|at| at + 1),
-            KeyCode::PageUp => self.select(|at| at.saturating_sub(10)),
-            KeyCode::PageDown => self.select(|at| at + 10),
-            KeyCode::Home | KeyCode::Char('g') => self.select(|_| 0),
-            KeyCode::End | KeyCode::Char('G') => self.select(|_| usize::MAX),
-            KeyCode::Char('s') => self.sort_by_next(),
-            KeyCode::Char('S') => self.shown[self.active].sort.reversed ^= true,
-            KeyCode::Char('d') => self.ask(BackendCommand::Drain),
-            KeyCode::Char('m') => self.ask(BackendCommand::Maintenance),
-            KeyCode::Char('r') => self.ask(BackendCommand::Ready),
+            KeyCode::Up | KeyCode::Char('k') => {
+                self.move_selection(|index| index.saturating_sub(1))
+            }
+            KeyCode::Down | KeyCode::Char('j') => self.move_selection(|index| index + 1),
+            KeyCode::PageUp => self.move_selection(|index| index.saturating_sub(10)),
+            KeyCode::PageDown => self.move_selection(|index| index + 10),
+            KeyCode::Home | KeyCode::Char('g') => self.move_selection(|_| 0),
+            KeyCode::End | KeyCode::Char('G') => self.move_selection(|_| usize::MAX),
+            KeyCode::Char('s') => self.sort_by_next_column(),
+            KeyCode::Char('S') => self.tables[self.active].sort.reversed ^= true,
+            KeyCode::Char('d') => self.ask_to_confirm(BackendCommand::Drain),
+            KeyCode::Char('m') => self.ask_to_confirm(BackendCommand::Maintenance),
+            KeyCode::Char('r') => self.ask_to_confirm(BackendCommand::Ready),
             _ => {}
         }
-        Task::Nothing
+        LoopAction::Nothing
     }
 
-    fn type_filter(&mut self, code: KeyCode) {
+    fn handle_filter_key(&mut self, code: KeyCode) {
         match code {
             KeyCode::Enter | KeyCode::Tab => return,
             KeyCode::Esc => return self.filter.clear(),
             KeyCode::Backspace => {
                 self.filter.pop();
             }
-            KeyCode::Char(letter) if self.filter.chars().count() < limits::TOP_FILTER_CHARS_MAX => {
-                self.filter.push(letter);
+            KeyCode::Char(character)
+                if self.filter.chars().count() < limits::TOP_FILTER_CHARS_MAX =>
+            {
+                self.filter.push(character);
             }
             _ => {}
         }
         self.mode = InputMode::Filter;
     }
 
-    fn select(&mut self, step: impl FnOnce(usize) -> usize) {
+    /// Moves the active table's selection. `step` maps the selected row's index to the new index.
+    fn move_selection(&mut self, step: impl FnOnce(usize) -> usize) {
         let rows = self.rows(self.active);
-        let to = step(self.selected(self.active, &rows)).min(rows.len().saturating_sub(1));
-        if let Some(row) = rows.get(to) {
-            self.shown[self.active].selected.clone_from(&row.key);
+        let new_index =
+            step(self.selected_index(self.active, &rows)).min(rows.len().saturating_sub(1));
+        if let Some(row) = rows.get(new_index) {
+            self.tables[self.active].selected_key.clone_from(&row.key);
         }
     }
 
-    /// Sort by the next column that is shown; after the last one, not at all.
-    fn sort_by_next(&mut self) {
+    /// Sorts the active table by its next column, skipping redundant ones. After the last column,
+    /// the table returns to its unsorted order.
+    fn sort_by_next_column(&mut self) {
         let table = TABLES[self.active];
         let rows = self.samples.as_ref().map(|samples| table.rows(samples)).unwrap_or_default();
-        let sort = &mut self.shown[self.active].sort;
+        let sort = &mut self.tables[self.active].sort;
         let first = sort.column.map_or(0, |column| column + 1);
-        let next = (first..table.columns().len()).find(|column| !table.is_idle(*column, &rows));
+        let next =
+            (first..table.columns().len()).find(|column| !table.is_redundant(*column, &rows));
         *sort = Sort { column: next, reversed: false };
     }
 
-    /// Ask whether the selected backend shall get this command.
-    fn ask(&mut self, order: BackendCommand) {
+    /// Asks the user to confirm the command `order` for the selected backend.
+    fn ask_to_confirm(&mut self, order: BackendCommand) {
         let rows = self.rows(self.active);
-        let row = rows.get(self.selected(self.active, &rows));
+        let row = rows.get(self.selected_index(self.active, &rows));
         match row.and_then(|row| row.backend.clone()) {
             Some(backend) => self.mode = InputMode::Confirm(BackendRequest { order, ..backend }),
             None if TABLES[self.active] == TopTable::Backends => {
                 self.notice = Some(Err("there is no backend here".to_owned()));
             }
-            // The next time it means the row that can be seen.
+            // Another table is active. Switch to the backends first, so that the user sees which
+            // row the command would apply to.
             None => {
                 let backends = TABLES.iter().position(|table| *table == TopTable::Backends);
                 self.active = backends.unwrap_or_default();

@@ -1,29 +1,32 @@
-//! What `tune` prints: a paragraph for each setting, or JSON.
+//! Formats the output of `rustbalance tune`, as text or as JSON. Each [`PlanLine`] describes one
+//! kernel setting: its current value, its wanted value, and what `tune` does about it.
 
-use rustbalance_host::tune::MEND;
+use rustbalance_host::tune::APPLY_COMMAND;
 use rustbalance_host::tune::plan::{PlanLine, TuneStep};
 
 use crate::args::TuneSubcommand;
 
-/// A JSON list, an object for each line.
+/// Formats the lines as a JSON array of objects.
 pub(super) fn json(lines: &[PlanLine]) -> String {
     format!("{}\n", serde_json::json!(lines))
 }
 
+/// Formats the lines as text: a paragraph for each setting, and then a summary.
 pub(super) fn human(command: TuneSubcommand, lines: &[PlanLine]) -> String {
     let mut text = String::new();
     let mut rest = lines;
     while let Some(first) = rest.first() {
-        // A machine has as many clock rates as CPUs: equal lines are one.
-        let alike = |line: &PlanLine| {
+        // Merge consecutive equal lines. A CPU frequency setting, for example, has one for each
+        // CPU.
+        let is_same_as_first = |line: &PlanLine| {
             let key = |line: &PlanLine| {
                 (line.name.clone(), line.step, line.now.clone(), line.note.clone())
             };
             key(line) == key(first) && line.wanted == first.wanted
         };
-        let count = rest.iter().take_while(|line| alike(line)).count();
+        let count = rest.iter().take_while(|line| is_same_as_first(line)).count();
         rest = &rest[count..];
-        // `verify` tells of drift alone.
+        // `verify` prints only the settings that `apply` would change.
         if command != TuneSubcommand::Verify || first.step == TuneStep::Change {
             text.push_str(&paragraph(first, count));
         }
@@ -32,8 +35,9 @@ pub(super) fn human(command: TuneSubcommand, lines: &[PlanLine]) -> String {
     text
 }
 
+/// Formats one setting. `count` is the number of equal lines that `line` stands for.
 fn paragraph(line: &PlanLine, count: usize) -> String {
-    let word = format!("{:?}", line.step).to_lowercase();
+    let step_label = format!("{:?}", line.step).to_lowercase();
     let now = line.now.as_deref().unwrap_or("?");
     let values = match line.step {
         TuneStep::Ok | TuneStep::Restored => now.to_owned(),
@@ -41,31 +45,32 @@ fn paragraph(line: &PlanLine, count: usize) -> String {
         TuneStep::Skipped if line.now.is_none() => "?".to_owned(),
         _ => format!("{now} -> {}", line.wanted),
     };
-    let many = if count > 1 { format!(" ({count} times)") } else { String::new() };
-    let mut text = format!("{word:<9} {} = {values}{many}\n", line.name);
-    let mut below = |what: &str| {
-        if !what.is_empty() {
-            text.push_str(&format!("          {what}\n"));
+    let repeats = if count > 1 { format!(" ({count} times)") } else { String::new() };
+    let mut text = format!("{step_label:<9} {} = {values}{repeats}\n", line.name);
+    let mut add_detail = |detail: &str| {
+        if !detail.is_empty() {
+            text.push_str(&format!("          {detail}\n"));
         }
     };
-    below(&line.note);
+    add_detail(&line.note);
     if line.step == TuneStep::Ok || line.step == TuneStep::Restored {
         return text;
     }
+    // Show the setting's path, unless it follows from the name, as a sysctl's does.
     if !line.attribute.ends_with(&line.name.replace('.', "/")) {
-        below(&line.attribute);
+        add_detail(&line.attribute);
     }
-    below(&line.why);
-    if let Some(place) = line.set_by.as_ref().filter(|place| !line.note.contains(*place)) {
-        below(&format!("set by {place}"));
+    add_detail(&line.why);
+    if let Some(source) = line.set_by.as_ref().filter(|source| !line.note.contains(*source)) {
+        add_detail(&format!("set by {source}"));
     }
     text
 }
 
-/// How many lines of each kind there are, and what to do next.
+/// Formats the last line: the number of settings with each outcome, and the command to run next.
 fn summary(command: TuneSubcommand, lines: &[PlanLine]) -> String {
     let count = |step| lines.iter().filter(|line| line.step == step).count();
-    let told = [
+    let labels = [
         (TuneStep::Ok, "as wanted"),
         (TuneStep::Change, "to change"),
         (TuneStep::Changed, "changed"),
@@ -76,19 +81,20 @@ fn summary(command: TuneSubcommand, lines: &[PlanLine]) -> String {
         (TuneStep::Refused, "refused by the system"),
         (TuneStep::Skipped, "skipped"),
     ];
-    let told = told.into_iter().filter(|(step, _)| count(*step) > 0);
-    let told: Vec<String> = told.map(|(step, words)| format!("{} {words}", count(step))).collect();
-    let next = match command {
+    let labels = labels.into_iter().filter(|(step, _)| count(*step) > 0);
+    let counts: Vec<String> =
+        labels.map(|(step, label)| format!("{} {label}", count(step))).collect();
+    let next_step = match command {
         TuneSubcommand::Plan | TuneSubcommand::Verify if count(TuneStep::Change) > 0 => {
-            format!("; to change them: {MEND}")
+            format!("; to change them: {APPLY_COMMAND}")
         }
         TuneSubcommand::Apply if count(TuneStep::Changed) > 0 => {
             "; to put them back: sudo rustbalance tune rollback".to_owned()
         }
         _ => String::new(),
     };
-    match told.is_empty() {
+    match counts.is_empty() {
         true => "nothing is left to restore\n".to_owned(),
-        false => format!("{}{next}\n", told.join(", ")),
+        false => format!("{}{next_step}\n", counts.join(", ")),
     }
 }

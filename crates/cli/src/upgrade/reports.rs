@@ -1,9 +1,12 @@
-//! The new process of an upgrade reports to `rustbalance upgrade`, in lines of JSON.
+//! Carries progress reports, as lines of JSON, from the new process of an upgrade to the command
+//! `rustbalance upgrade`.
 //!
-//! The command listens on an abstract unix socket whose name has the old process's id. The old
-//! process is the new one's parent, so the new process finds the socket even if it cannot read its
-//! configuration. Abstract sockets have no permissions: each side checks the other's user. The new
-//! process never waits for the command, and drops a report that the socket has no room for.
+//! The command listens on an abstract unix socket whose name contains the old process's ID. The old
+//! process is the parent of the new process. So the new process can derive the socket's name even
+//! if it cannot read its configuration.
+//!
+//! Abstract sockets have no permissions, so each side checks the user ID of its peer. The new
+//! process never waits for the command: it stops reporting if the socket's buffer is full.
 
 use std::io::{self, BufRead as _, BufReader, Read as _, Write as _};
 use std::os::fd::AsRawFd as _;
@@ -19,7 +22,8 @@ use serde::{Deserialize, Serialize};
 use crate::limits::UPGRADE_REPORTS_BYTES_MAX;
 use crate::procfs::ProcessId;
 
-/// One line. The two sides may be of different versions: the command skips unknown lines.
+/// One report, sent as one line. The command and the new process may be of different versions, so
+/// the command skips lines that it cannot parse.
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub(super) enum UpgradeReport {
@@ -28,19 +32,22 @@ pub(super) enum UpgradeReport {
     Failed(String),
 }
 
-/// The new process's side. Does nothing if no command listens.
+/// Sends the new process's reports. Does nothing if no `rustbalance upgrade` listens.
 #[derive(Default)]
 pub(crate) struct ReportSender {
     stream: Option<UnixStream>,
+    /// The last progress text that was sent. The same text is not sent twice in a row.
     last_text: String,
 }
 
 impl ReportSender {
+    /// Connects to the command, if the command runs as root or as the user of this process.
     pub(crate) fn connect() -> ReportSender {
         let open = || -> nix::Result<Option<UnixStream>> {
             let flags = SockFlag::SOCK_CLOEXEC | SockFlag::SOCK_NONBLOCK;
             let fd = socket(AddressFamily::Unix, SockType::Stream, flags, None)?;
-            let address = UnixAddr::new_abstract(name(ProcessId::own_parent()).as_bytes())?;
+            let name = socket_name(ProcessId::own_parent());
+            let address = UnixAddr::new_abstract(name.as_bytes())?;
             connect(fd.as_raw_fd(), &address)?;
             let uid = getsockopt(&fd, PeerCredentials)?.uid();
             Ok([0, nix::unistd::geteuid().as_raw()].contains(&uid).then(|| fd.into()))
@@ -48,6 +55,7 @@ impl ReportSender {
         ReportSender { stream: open().ok().flatten(), last_text: String::new() }
     }
 
+    /// Reports the progress of this process's start. `TookOver` is the last report.
     pub(crate) fn progress(&mut self, progress: &Progress) {
         if crate::systemd::has_started(progress) {
             self.send(&UpgradeReport::TookOver);
@@ -58,8 +66,9 @@ impl ReportSender {
         }
     }
 
+    /// Reports why this process has failed.
     pub(crate) fn failed(&mut self, reason: &str) {
-        // Redact the reason, because apt keeps the command's output in its log.
+        // Redact the reason: when apt runs `rustbalance upgrade`, it logs the command's output.
         self.send(&UpgradeReport::Failed(scrub(reason).into_owned()));
     }
 
@@ -68,29 +77,30 @@ impl ReportSender {
             return;
         };
         if stream.write_all((line + "\n").as_bytes()).is_err() {
-            // The command, if it still runs, falls back to `/proc` and the admin socket.
+            // Without reports, the command follows the upgrade in `/proc` and on the admin socket.
             self.stream = None;
         }
     }
 }
 
-/// The command's side.
+/// Receives the reports in `rustbalance upgrade`. Never blocks.
 pub(super) struct ReportReceiver {
-    /// `None` if another process has bound the name, and once the new process has connected.
+    /// `None` if the socket's name was taken, or if the new process has already connected.
     listener: Option<UnixListener>,
-    /// The user of both processes.
+    /// The old process's user ID. The new process must have the same user ID.
     uid: Option<u32>,
     stream: Option<BufReader<io::Take<UnixStream>>>,
-    /// The part of a line that has arrived.
+    /// The bytes received so far of an incomplete line.
     line: Vec<u8>,
 }
 
 impl ReportReceiver {
-    /// Listens for the successor of `old`. Any user can bind the socket's name first; the upgrade
-    /// then proceeds without reports.
+    /// Listens for the process that will replace the process `old`. Any user can bind the socket's
+    /// name first; the upgrade then proceeds without reports.
     pub(super) fn listen(old: ProcessId) -> ReportReceiver {
         let bind = || {
-            let listener = UnixListener::bind_addr(&SocketAddr::from_abstract_name(name(old))?)?;
+            let address = SocketAddr::from_abstract_name(socket_name(old))?;
+            let listener = UnixListener::bind_addr(&address)?;
             listener.set_nonblocking(true).map(|()| listener)
         };
         ReportReceiver { listener: bind().ok(), uid: old.uid(), stream: None, line: Vec::new() }
@@ -129,7 +139,7 @@ impl ReportReceiver {
     }
 }
 
-/// Returns the name of the abstract socket.
-fn name(old: ProcessId) -> String {
+/// Returns the name of the abstract socket for an upgrade of the process `old`.
+fn socket_name(old: ProcessId) -> String {
     format!("rustbalance/upgrade/{old}")
 }

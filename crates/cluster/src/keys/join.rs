@@ -1,12 +1,13 @@
-//! Hands the keys of services to a joining machine whose ticket grants them (`hand_out`).
+//! Hands the keys of services to a machine that joins the cluster (`hand_out`).
 //!
-//! The joiner sends a `KeyRequest` to the node that has signed its ticket. The request has the
-//! ticket, a new public key, a nonce and the names of the services. The answer has each service's
-//! keys, sealed to that public key.
+//! A machine joins with a *ticket*: a one-time text that a node of the cluster has signed. A ticket
+//! may grant one named machine the services' keys. That machine sends a `KeyRequest` to the node
+//! that has signed the ticket. The request has the ticket, a new public key, a nonce and the names
+//! of the services. The answer has each service's keys, *sealed* (encrypted) to that public key.
 //!
 //! Keys are never in a ticket, in the Raft log or in a snapshot. Only the node that made a ticket
-//! gives keys for it, and only over a link to the machine that the ticket names. So a member
-//! without keys gains none by making a ticket or by writing to the log.
+//! gives keys for it, and only to a peer that has authenticated as the machine named in the ticket.
+//! So a member without keys gains none by making a ticket or by writing to the log.
 
 use std::fmt;
 use std::sync::Arc;
@@ -29,19 +30,21 @@ use crate::services::Configured;
 use crate::state::State;
 use crate::ticket::{Grant, Ticket, TicketError};
 
-/// A member's access to its services and their keys.
+/// The interface through which the cluster's code reaches this node's services and their keys.
 pub trait Keeper: fmt::Debug + Send + Sync {
     /// Returns the configured services, including services that still wait for keys.
     fn services(&self) -> Vec<Configured>;
 
-    /// Returns the keys of a service that `grant` allows. May take some seconds.
+    /// Returns a service's keys for another node. `grant` says which kind of keys that node may
+    /// have. May take some seconds.
     ///
     /// # Errors
     /// The reason why the keys cannot be given.
     fn give(&self, service: &str, grant: Grant) -> Result<Handed, NotGiven>;
 
-    /// Serves a client whose introduction another member has received. Returns whether this member
-    /// serves the client, by this call or an earlier call. The default returns `false`.
+    /// Serves a client whose introduction another member has received. `client` is the client's
+    /// request, encoded as text. Returns whether this member now serves the client, or already did.
+    /// The default returns `false`.
     fn serve(&self, onion: &str, client: &str) -> bool {
         let _ = (onion, client);
         false
@@ -75,12 +78,13 @@ pub(crate) struct Sealed {
     kind: KeysKind,
     /// The sealed contents, in Base64.
     sealed: String,
-    /// How the receiver has to store the keys.
+    /// The signed permission to have the keys, and whether they must be stored encrypted.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) terms: Option<GrantTerms>,
 }
 
-/// Returns the context to which sender and receiver bind the sealed keys.
+/// Returns the context that the encryption of the keys is bound to. The receiver can decrypt the
+/// keys only with the same context.
 fn purpose<'a>(
     cluster: &'a ClusterId,
     sender: &'a Name32,
@@ -97,7 +101,7 @@ fn purpose<'a>(
     }
 }
 
-/// The joiner's state for opening the answer to its [`KeyRequest`].
+/// The state that a joining machine needs to decrypt the answer to its [`KeyRequest`].
 pub(crate) struct PendingKeyRequest {
     cluster: ClusterId,
     /// The sender of the keys: the ticket's signer.
@@ -109,8 +113,8 @@ pub(crate) struct PendingKeyRequest {
 }
 
 impl PendingKeyRequest {
-    /// Creates the request of `machine` for the keys of these services. `text` is `ticket` in its
-    /// signed form.
+    /// Creates a request for the keys of `services`, and the state for decrypting its answer.
+    /// `machine` is this machine. `text` is the signed text from which `ticket` was parsed.
     pub(crate) fn new(
         cluster: ClusterId,
         machine: Name32,
@@ -126,7 +130,7 @@ impl PendingKeyRequest {
         (PendingKeyRequest { cluster, sender, receiver: machine, nonce, key }, request)
     }
 
-    /// Open the keys of one service.
+    /// Decrypts the keys of one service.
     ///
     /// # Errors
     /// [`TransferError::Refused`].
@@ -164,15 +168,15 @@ pub(crate) fn hand_out(
     if request.services.len() > SERVICES_MAX {
         return Err(HandOutError::TooMany);
     }
-    let give = |service: &String| {
-        let given = keeper.give(service, ticket.grant)?;
+    let seal_keys = |service: &String| {
+        let keys = keeper.give(service, ticket.grant)?;
         let purpose = purpose(&cluster, &me, &machine, service, &request.nonce);
-        let sealed = seal(&request.to.0, &purpose, &given.contents);
+        let sealed = seal(&request.to.0, &purpose, &keys.contents);
         let sealed = STANDARD.encode(sealed.map_err(|error| NotGiven(error.to_string()))?);
-        let terms = keeper.vault().map(|vault| vault.terms(&given, machine, request.asker));
-        Ok(Sealed { service: service.clone(), kind: given.kind, sealed, terms: terms.transpose()? })
+        let terms = keeper.vault().map(|vault| vault.grant_terms(&keys, machine, request.asker));
+        Ok(Sealed { service: service.clone(), kind: keys.kind, sealed, terms: terms.transpose()? })
     };
-    Ok(request.services.iter().map(give).collect())
+    Ok(request.services.iter().map(seal_keys).collect())
 }
 
 #[cfg(test)]

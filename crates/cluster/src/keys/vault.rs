@@ -1,23 +1,26 @@
-//! Connects the vaults of a cluster's nodes: unlocking one node unlocks all, and a restarted node
-//! gets its keys from another node.
+//! Connects the *vaults* of a cluster's nodes, which hold the services' keys. Unlocking one node
+//! unlocks all nodes, and a restarted node gets its keys from another node.
 //!
-//! * An *open* node is one whose keys are unlocked.
+//! * A *sealed* key is encrypted on disk. An *open* node is one whose keys are unlocked.
+//! * *Credentials* allow publishing for some time periods without the master key.
 //! * A *report* is a message with the state of a node's vault. In a *call*, two nodes exchange
 //!   their reports.
 //! * A *grant* is a statement, signed by the master key, that a machine at an address may have a
-//!   service's keys.
-//! * A *strict* node has `[vault] rejoin = "approve"`.
+//!   service's keys. Evicting the machine from the cluster voids its grants.
+//! * A node is *informed* if it knows of all evictions. Otherwise it sends keys to a restarted node
+//!   only if the operator approves the request.
+//! * A *strict* node has `[vault] rejoin = "approve"`, which always requires that approval.
 //!
 //! A locked node gets its keys in three steps:
 //!
 //! 1. It calls an open node. Its report contains a request for keys, and its grants.
 //! 2. The open node calls back, at the address under which the cluster has admitted the machine.
-//! 3. If the open node's [`record`] allows it, that node sends the keys on the same link, sealed to
-//!    the public key in the request.
+//! 3. If the open node's [`record`] of grants and evictions allows it, that node sends the keys on
+//!    the same connection, encrypted to the public key in the request.
 //!
-//! A report is trusted only if it answers a call to that address. So a copy of the machine's disk
-//! can call other nodes from elsewhere, but gets no keys. This module does not use the Raft log: it
-//! works without a majority, and a member cannot obtain keys by writing to the log.
+//! A report is trusted only if it answers a call to the admitted address. So a copy of the
+//! machine's disk can call other nodes from elsewhere, but gets no keys. This module does not use
+//! the Raft log: it works without a majority, and a member cannot get keys by writing to the log.
 
 mod commands;
 mod exchange;
@@ -38,8 +41,8 @@ use rustbalance_vault::{KeysKind, MasterKey, ServiceKeys};
 use tokio::sync::{Notify, watch};
 use tokio::task::{AbortHandle, JoinSet};
 
-pub use self::commands::ClosingCommand;
 pub use self::commands::CommandResults;
+pub use self::commands::LockOrWipe;
 use self::record::VaultRecord;
 use crate::clock;
 use crate::command::Name32;
@@ -48,7 +51,7 @@ use crate::keys::{Handed, NotGiven};
 use crate::limits::{VAULT_HAND_OVERS_MAX, VAULT_PAUSE_SECONDS_MAX, VAULT_POLL_MS};
 use crate::link::Identity;
 use crate::protections::{ComparedNode, PointSupply, ServiceProtections};
-use crate::protocol::vault::{GrantTerms, KeysRefusal, KeysRequest, VaultReport};
+use crate::protocol::vault::{GrantTerms, KeysRefusal, VaultKeyRequest, VaultReport};
 use crate::ticket::Grant;
 
 /// A service of this node.
@@ -86,7 +89,7 @@ pub trait LocalKeys: Send + Sync {
     /// Whether the configuration has `[vault] rejoin = "approve"`.
     fn is_strict(&self) -> bool;
 
-    /// Returns the keys of a service that `grant` allows.
+    /// Returns a service's keys for another node: the master key or credentials, as `grant` says.
     fn keys_for(&self, service: &str, grant: Grant) -> Result<Handed, NotGiven>;
 
     /// Returns the contents of the sealed file that holds a service's master key.
@@ -101,12 +104,12 @@ pub trait LocalKeys: Send + Sync {
         is_wanted: &dyn Fn() -> bool,
     ) -> Result<(), NotGiven>;
 
-    /// Merges the authorized clients that another node has for an onion address.
+    /// Merges another node's list of authorized clients for an onion address into this node's list.
     fn merge_clients(&self, onion: &str, theirs: &ClientEntries);
 
     /// Locks or wipes the sealed keys, if there are any. Returns `false` if the keys are locked but
     /// a file could not be removed.
-    fn obey(&self, command: ClosingCommand) -> Result<bool, NotGiven>;
+    fn obey(&self, command: LockOrWipe) -> Result<bool, NotGiven>;
 }
 
 /// This node's identity, address and files.
@@ -124,7 +127,7 @@ pub struct VaultHost {
 /// This node's side of the protocol between the vaults of a cluster.
 pub struct ClusterVault {
     host: VaultHost,
-    /// Its methods are never called while `state` is locked.
+    /// This node's keys. Never call their methods while `state` is locked.
     keys: Arc<dyn LocalKeys>,
     state: Mutex<VaultState>,
     /// The record as it is on the disk. The mutex stays locked while the file is written.
@@ -137,18 +140,18 @@ pub struct ClusterVault {
 
 #[derive(Default)]
 struct VaultState {
-    /// The state that is stored on disk.
+    /// The grants, evictions and commands that this node knows. Only this field is stored on disk.
     record: VaultRecord,
     peers: BTreeMap<Name32, VaultPeer>,
     /// This node's request for keys, and the key that decrypts the answer.
-    request: Option<(KeysRequest, Arc<ReceiverKey>)>,
-    /// The last advice that was logged about a refusal of `request`.
+    request: Option<(VaultKeyRequest, Arc<ReceiverKey>)>,
+    /// The last warning that was logged about a refusal of `request`, so that it is not repeated.
     logged_advice: Option<String>,
     /// This node's recent hand-overs of keys: the time, and the receiver's name.
     hand_overs: VecDeque<(u64, String)>,
     /// The latest timestamp that this node has issued or another node has reported.
     latest_ms: u64,
-    /// When the membership was last read.
+    /// When `cluster.json` was last read. A long gap shows that the process was suspended.
     polled_ms: Option<u64>,
     /// Whether the last lock or wipe could not remove a file.
     has_files_left: bool,
@@ -158,7 +161,7 @@ struct VaultState {
 #[derive(Default)]
 struct VaultPeer {
     name: String,
-    /// The address in the stored membership.
+    /// The machine's address in `cluster.json`.
     address: Option<SocketAddr>,
     /// The report with which the machine last answered a call to `address`.
     report: Option<VaultReport>,
@@ -167,29 +170,30 @@ struct VaultPeer {
     /// Why this node refuses the machine's request for keys.
     refusal: Option<KeysRefusal>,
     /// The approval code that the operator has entered for the machine's request.
-    approved: Option<String>,
+    approved_code: Option<String>,
     /// The approval code of the last request for which this node sent keys, and when it did.
-    served: Option<(String, Duration)>,
+    last_sent: Option<(String, Duration)>,
     /// Triggers an immediate call to the machine.
     call_now: Arc<Notify>,
 }
 
 impl VaultState {
     /// Returns a timestamp for a new event: the current time, raised above every known timestamp.
-    fn stamp(&mut self) -> u64 {
+    fn timestamp(&mut self) -> u64 {
         let latest_ms = self.record.latest_ms().max(self.latest_ms);
         self.latest_ms = clock::wall_ms().max(latest_ms.saturating_add(1));
         self.latest_ms
     }
 
-    /// Discards the peers' reports, because this node may have missed an eviction.
+    /// Marks this node as not informed, and discards the peers' reports so that they are fetched
+    /// again. Called when this node may have missed an eviction.
     fn forget_reports(&mut self) {
         self.record.is_informed = false;
         self.peers.values_mut().for_each(|peer| peer.report = None);
     }
 
-    /// Once every other machine has reported, records that this node knows of all evictions.
-    fn note_all_heard(&mut self) {
+    /// Marks this node as informed if it has a report from every other machine.
+    fn update_is_informed(&mut self) {
         let has_heard_all = self.peers.values().all(|peer| peer.report.is_some());
         if has_heard_all && !self.record.known.is_empty() && !self.record.is_informed {
             self.record.is_informed = true;
@@ -202,14 +206,14 @@ impl VaultState {
         self.peers.values().for_each(|peer| peer.call_now.notify_one());
     }
 
-    /// Logs and records that this node sends keys to `machine`, whether or not that machine
-    /// answers.
+    /// Logs and records that this node is about to send keys to `machine`. The entry stays even if
+    /// the keys never arrive.
     fn note_hand_over(&mut self, machine: Name32, kind: KeysKind) {
         let to = self.peers.get(&machine).map(|peer| peer.name.clone());
         let to = to.unwrap_or_else(|| String::from(machine));
         let what = if kind == KeysKind::Master { "a master key" } else { "credentials" };
         tracing::info!("this node has handed {what} over to node {to:?}");
-        let at_ms = self.stamp();
+        let at_ms = self.timestamp();
         self.hand_overs.push_back((at_ms, to));
         if self.hand_overs.len() > VAULT_HAND_OVERS_MAX {
             self.hand_overs.pop_front();
@@ -219,7 +223,7 @@ impl VaultState {
 }
 
 impl ClusterVault {
-    /// Loads the record. The vault does nothing until [`ClusterVault::run`] is polled.
+    /// Loads the record from disk. The vault does nothing until [`ClusterVault::run`] is polled.
     ///
     /// # Errors
     /// As [`VaultRecord::load`].
@@ -243,8 +247,8 @@ impl ClusterVault {
 
     /// Exchanges reports with the other machines, for as long as the future is polled.
     ///
-    /// `takes_over` is set in an upgrade. If the old process knew of all evictions, this process
-    /// then does too, without waiting for a report from every machine.
+    /// `takes_over` is set if this process replaces an old process in an upgrade. If the old
+    /// process was informed, this process is too, without waiting for every machine's report.
     pub async fn run(self: &Arc<Self>, takes_over: bool) {
         self.reload_record(takes_over);
         let mut tasks = JoinSet::new();
@@ -281,8 +285,8 @@ impl ClusterVault {
             Ok(record) => state.record = record,
             Err(error) => tracing::warn!("{error}"),
         }
-        // A node that joined under a release without this record has no join time. With time 0,
-        // every lock and wipe applies to it.
+        // Locks and wipes from before a node's join do not apply to the node. Earlier releases did
+        // not store the join time: assume 0, so that every lock and wipe applies.
         if StoredMembership::load(&self.host.state_dir).is_ok_and(|stored| stored.is_some()) {
             state.record.joined_ms.get_or_insert(0);
         }
@@ -294,7 +298,7 @@ impl ClusterVault {
         }
     }
 
-    /// Reads the cluster's machines from the stored membership. Returns the other machines.
+    /// Updates the peers and the record from `cluster.json`. Returns the other machines.
     fn reload_membership(&self) -> BTreeSet<Name32> {
         let stored = StoredMembership::load(&self.host.state_dir);
         let me = self.me();
@@ -311,7 +315,7 @@ impl ClusterVault {
                     state.record.joined_ms = Some(clock::wall_ms());
                 }
                 if state.record.known != known {
-                    let at_ms = state.stamp();
+                    let at_ms = state.timestamp();
                     state.record.set_known(known.clone(), at_ms);
                 }
                 state.peers.retain(|machine, _| known.contains(machine));
@@ -319,9 +323,10 @@ impl ClusterVault {
                 for machine in known.into_iter().filter(|machine| *machine != me) {
                     state.peers.entry(machine).or_default().update(machine, &membership);
                 }
-                state.note_all_heard();
+                state.update_is_informed();
             }
-            // This node has left or was evicted. Do not record the other machines as evicted.
+            // There is no file: this node has left or was evicted. Avoid `set_known`, which would
+            // record all other machines as evicted.
             Ok(None) => {
                 state.forget_reports();
                 state.peers.clear();
@@ -337,8 +342,8 @@ impl ClusterVault {
         state.peers.keys().copied().collect()
     }
 
-    /// Signs this node's own grant for each master key that is unlocked here, and updates this
-    /// node's request for the keys that it lacks.
+    /// Signs a grant for this node with each master key that is unlocked here, unless a valid grant
+    /// exists. Then updates this node's request for the keys that it lacks.
     fn refresh_grants_and_request(&self) {
         let services = self.keys.local_services();
         let is_strict = self.keys.is_strict();
@@ -356,7 +361,7 @@ impl ClusterVault {
                     && !record.is_void(grant)
             });
             if !has_valid_grant {
-                let at_ms = state.stamp();
+                let at_ms = state.timestamp();
                 let grant = NodeGrant { machine: machine.0, kind, address, is_strict, at_ms };
                 state.record.note_grant(&MasterSigned::new(master, grant));
             }
@@ -372,7 +377,7 @@ impl ClusterVault {
         state.request = (!wanted.is_empty()).then(|| {
             let key = state.request.take().map(|(_, key)| key);
             let key = key.unwrap_or_else(|| Arc::new(ReceiverKey::generate()));
-            (KeysRequest { to: Name32(*key.public()), wanted }, key)
+            (VaultKeyRequest { to: Name32(*key.public()), wanted }, key)
         });
         let advice = self.refusal_advice(state);
         if let Some(advice) = advice.as_ref().filter(|_| advice != state.logged_advice) {
@@ -386,8 +391,8 @@ impl ClusterVault {
         let (request, _) = state.request.as_ref()?;
         let reachable = state.peers.values().filter(|peer| !peer.is_unreachable);
         let refusals = reachable.filter_map(|peer| peer.report.as_ref()?.refusal);
-        let refusal = refusals.max_by_key(|refusal| refusal.yields_to_approval())?;
-        Some(match refusal.yields_to_approval() {
+        let refusal = refusals.max_by_key(|refusal| refusal.is_lifted_by_approval())?;
+        Some(match refusal.is_lifted_by_approval() {
             true => {
                 let code = request.code(self.me(), self.host.address);
                 format!("{refusal}; run `rustbalance cluster approve {code}` on an open node")
@@ -417,11 +422,12 @@ impl ClusterVault {
     }
 
     /// Whether the last report of another machine shows locked keys; `None` without a report.
-    pub fn is_locked_at(&self, machine: Name32) -> Option<bool> {
+    pub fn is_peer_locked(&self, machine: Name32) -> Option<bool> {
         Some(self.state().peers.get(&machine)?.report.as_ref()?.is_locked)
     }
 
-    /// Stores another machine's [`crate::protections`], so that they are known while it is away.
+    /// Stores another machine's [`crate::protections`] (proof of work, client authorization and
+    /// anonymity), so that they are still known while that machine is down.
     pub fn note_protections(&self, machine: Name32, protections: &ServiceProtections) {
         let record = &mut self.state().record;
         if record.known.contains(&machine) && record.protections.get(&machine) != Some(protections)
@@ -445,20 +451,21 @@ impl ClusterVault {
         state.record.known.iter().filter(|machine| **machine != self.me()).map(node).collect()
     }
 
-    /// Records an eviction that the operator has ordered on this node.
+    /// Records that the operator has evicted `machine` by a command that was entered on this node.
     pub(crate) fn note_evicted(&self, machine: Name32) {
         let mut state = self.state();
-        let at_ms = state.stamp();
+        let at_ms = state.timestamp();
         state.record.evict(machine, at_ms);
         self.poll_again.notify_one();
     }
 
-    /// Returns the terms for keys that a ticket grants to `machine`, and records the hand-over.
-    /// `asker` has the machine's address, and whether the machine is strict. Blocks.
+    /// Returns the data that accompanies keys for a joining `machine`: its grant, and how it must
+    /// store the keys. Also records the hand-over. `asker` is the machine's address and whether it
+    /// is strict; it is `None` if the machine runs an earlier release. Blocks.
     ///
     /// # Errors
     /// [`NotGiven`]: the keys must not be sent.
-    pub(crate) fn terms(
+    pub(crate) fn grant_terms(
         &self,
         handed: &Handed,
         machine: Name32,
@@ -485,7 +492,7 @@ impl ClusterVault {
         self.reload_membership();
         let mut state = self.state();
         let grant = service.master().zip(asker).map(|(master, (address, is_strict))| {
-            let at_ms = state.stamp();
+            let at_ms = state.timestamp();
             MasterSigned::new(
                 master,
                 NodeGrant { machine: machine.0, kind, address, is_strict, at_ms },
@@ -498,12 +505,12 @@ impl ClusterVault {
         Ok(GrantTerms { grant, is_from_sealed, sealed_file, is_informed })
     }
 
-    /// Returns what a grant for this node has to state: its address, and whether it is strict.
+    /// Returns this node's address and whether it is strict. A grant for this node states both.
     pub(crate) fn grant_details(&self) -> (SocketAddr, bool) {
         (self.host.address, self.keys.is_strict())
     }
 
-    /// Records the terms of keys that this node has received for its ticket. Blocks.
+    /// Records the grant that came with the keys that this node received when it joined. Blocks.
     pub fn note_granted(&self, terms: &GrantTerms) {
         self.reload_membership();
         let mut state = self.state();
@@ -515,7 +522,7 @@ impl ClusterVault {
         self.poll_again.notify_one();
     }
 
-    /// Write the record, if it has changed. Blocks.
+    /// Writes the record, if it has changed. Blocks.
     fn store(&self) {
         let mut stored = self.stored.lock().unwrap_or_else(PoisonError::into_inner);
         let record = self.state().record.clone();
@@ -531,7 +538,7 @@ impl ClusterVault {
         }
     }
 
-    /// Runs [`Self::store`] on another thread, so that a slow disk delays no heartbeat.
+    /// Runs [`Self::store`] on another thread, so that a slow disk delays no Raft heartbeat.
     async fn store_in_background(self: &Arc<Self>) {
         let is_stored = self.stored.try_lock().is_ok_and(|stored| *stored == self.state().record);
         if !is_stored {
@@ -545,6 +552,7 @@ impl VaultPeer {
     /// Copies the machine's address from the stored membership. Copies its name too, unless the
     /// machine has reported one.
     fn update(&mut self, machine: Name32, membership: &StoredMembership) {
+        // `doors` are the machines' endpoints.
         let endpoint = membership.doors.iter().find(|endpoint| endpoint.machine == machine);
         let address = endpoint.and_then(|endpoint| endpoint.addresses.first()?.parse().ok());
         if std::mem::replace(&mut self.address, address) != address {

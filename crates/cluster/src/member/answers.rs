@@ -1,4 +1,7 @@
-//! Accepts links from other machines, and handles their requests to a member.
+//! The server side of a cluster's member: accepts *links* (TLS connections) from other machines,
+//! and handles their requests.
+//!
+//! A *member* is one process of a machine. A new machine joins with a *ticket*, a one-time text.
 
 use std::collections::BTreeMap;
 use std::collections::BTreeSet;
@@ -33,7 +36,8 @@ use crate::link::{Link, LinkError, Route};
 use crate::protocol::key_request::KeyRequest;
 use crate::protocol::vault::VaultCall;
 use crate::protocol::{
-    Answer, Arrival, Committed, MemberList, Met, Request, ServedWith, Standing, Welcome,
+    Arrival, Committed, JoinAnswer, MeetAnswer, MemberList, ReportAnswer, Request, ServedOnWire,
+    Welcome,
 };
 use crate::raft::Peer;
 use crate::raft::engine::Wrote;
@@ -42,16 +46,16 @@ use crate::state::State;
 use crate::ticket::Ticket;
 
 /// A link that receives nothing for this long is closed.
-const IDLE: Duration = Duration::from_secs(CLUSTER_LINK_IDLE_SECONDS_MAX);
+const IDLE_TIMEOUT: Duration = Duration::from_secs(CLUSTER_LINK_IDLE_SECONDS_MAX);
 
-/// Limits incoming links. Members have slots of their own. Until the handshake identifies a
-/// machine, its address decides which kind of slot it gets.
+/// Limits the number of incoming links. Each link takes a slot, and members have a separate pool of
+/// slots. Until the handshake proves the peer's key, the peer's IP address selects the pool.
 struct LinkSlots {
     members: Arc<Semaphore>,
     non_members: Arc<Semaphore>,
-    /// Counts the slots of links that have not proved a member's key, by IP address and by whether
-    /// they are member slots. Each count is capped, so that one address cannot take all slots, not
-    /// even another program at a member's address.
+    /// Counts the links that have not proved a member's key, by IP address and pool (`true` is the
+    /// members' pool). Each count is capped, so that one address cannot exhaust a pool. The cap
+    /// also holds back an unrelated program that connects from a member's address.
     by_address: Mutex<BTreeMap<(IpAddr, bool), usize>>,
 }
 
@@ -93,7 +97,7 @@ impl LinkSlot {
         Some(LinkSlot { slots, _permit: permit, address, is_member_slot: is_member, is_counted })
     }
 
-    /// Move the link to the kind of slot that its key entitles it to, whatever its address.
+    /// Moves the link to the pool that matches the peer's key, now that the key is proved.
     fn authenticated(self, is_member: bool) -> Result<LinkSlot, LinkError> {
         let mut slot = match self.is_member_slot == is_member {
             true => self,
@@ -130,9 +134,9 @@ impl Drop for LinkSlot {
     }
 }
 
-/// Runs `handle` for each connection. `is_member` returns whether an IP address belongs to a
-/// member.
-pub(crate) async fn answer_each<F>(
+/// Accepts connections, and spawns `handle` for each that gets a slot. `is_member` returns whether
+/// an IP address belongs to a member.
+pub(crate) async fn accept_links<F>(
     listener: TcpListener,
     is_member: impl Fn(IpAddr) -> bool,
     handle: impl Fn(TcpStream, LinkSlot) -> F,
@@ -141,7 +145,7 @@ where
     F: Future<Output = Result<(), LinkError>> + Send + 'static,
 {
     let (slots, repeats) = (LinkSlots::new(), Repeats::default());
-    // The links end with this future.
+    // Dropping this future aborts the links' tasks.
     let mut links = JoinSet::new();
     loop {
         while links.try_join_next().is_some() {}
@@ -160,15 +164,15 @@ where
     }
 }
 
-/// Returns the size limit for frames from a machine.
+/// Returns the size limit for messages from `machine`. The limit is low for unknown machines.
 pub(crate) fn frame_bytes_max(keeper: &dyn Keeper, machine: Name32, is_member: bool) -> u32 {
-    match is_member || keeper.vault().is_some_and(|vault| vault.knows(machine)) {
+    match is_member || keeper.vault().is_some_and(|vault| vault.is_peer(machine)) {
         true => CLUSTER_FRAME_BYTES_MAX,
         false => NON_MEMBER_BYTES_MAX,
     }
 }
 
-/// Answers a call to the vault, on the link on which the call arrived.
+/// Passes a request to the vault, which holds the service keys, and writes the answer to `link`.
 pub(crate) async fn answer_vault(
     keeper: &dyn Keeper,
     call: VaultCall,
@@ -180,19 +184,19 @@ pub(crate) async fn answer_vault(
 }
 
 impl Member {
-    /// Answer other machines, for as long as the future is polled.
-    pub(super) async fn serve(self, listener: TcpListener) -> Infallible {
+    /// Answers other machines, for as long as the future is polled.
+    pub(super) async fn answer_links(self, listener: TcpListener) -> Infallible {
         let handle = |stream, slot| {
             let member = self.clone();
             async move {
-                member.handle(stream, slot).await.inspect_err(|error| {
+                member.handle_link(stream, slot).await.inspect_err(|error| {
                     if error.is_of_frame() {
                         member.wrong_frames.fetch_add(1, Ordering::Relaxed);
                     }
                 })
             }
         };
-        answer_each(listener, |address| self.has_member_at(address), handle).await
+        accept_links(listener, |address| self.has_member_at(address), handle).await
     }
 
     fn has_member_at(&self, address: IpAddr) -> bool {
@@ -203,20 +207,21 @@ impl Member {
         addresses.any(|text| text.parse().is_ok_and(|parsed: SocketAddr| parsed.ip() == address))
     }
 
-    async fn handle(&self, stream: TcpStream, mut slot: LinkSlot) -> Result<(), LinkError> {
+    /// Runs the handshake, then answers requests until the link ends.
+    async fn handle_link(&self, stream: TcpStream, mut slot: LinkSlot) -> Result<(), LinkError> {
         let mut link = Link::accept(stream, &self.asker.identity).await?;
         loop {
             let peer = link.peer();
             let is_member_key = self.has_member(|_, machine| machine == peer);
             slot = slot.authenticated(is_member_key)?;
             let bytes_max = frame_bytes_max(&*self.keeper, peer, is_member_key);
-            let read = tokio::time::timeout(IDLE, link.read_up_to(bytes_max)).await;
+            let read = tokio::time::timeout(IDLE_TIMEOUT, link.read_up_to(bytes_max)).await;
             let (route, request): (Route, Request) = read.unwrap_or(Err(LinkError::Silent))?;
             let reply = Route { from: route.to, to: route.from, ..route };
             let is_ours = route.cluster == self.asker.cluster && route.to == self.asker.id;
             if !is_ours && request.is_for_a_member() {
                 return Err(match is_member_key && route.cluster == self.asker.cluster {
-                    // The peer does not know yet that this machine has restarted.
+                    // The peer still uses the member ID from before this machine's restart.
                     true => LinkError::Io(io::ErrorKind::NotConnected.into()),
                     false => LinkError::Astray,
                 });
@@ -224,7 +229,7 @@ impl Member {
             let caller = self.caller(route, &link);
             let is_granted = match access(&request, caller) {
                 Access::Refused if request.is_for_a_member() => return Err(LinkError::Astray),
-                // The peer may have joined a moment ago.
+                // Not counted as a wrong frame: the peer may have joined a moment ago.
                 Access::Refused => return Err(LinkError::Io(io::ErrorKind::NotConnected.into())),
                 Access::Answered => false,
                 Access::Granted => true,
@@ -237,11 +242,11 @@ impl Member {
                 Request::Meet => {
                     link.write(reply, &self.answer_meet(link.peer()).await).await?;
                     if caller != Caller::Member {
-                        // Close the link, to free its slot.
+                        // Close a non-member's link, to free its slot.
                         return Ok(());
                     }
                 }
-                // A member ignores this: the peer sends its addresses again when it joins.
+                // Ignore the new addresses: the peer sends them again when it joins.
                 Request::Moved(_) => return link.write(reply, &()).await,
                 Request::Vault(call) => answer_vault(&*self.keeper, call, &mut link, reply).await?,
                 Request::Report { report, last, clock_ms, clients, traffic } => {
@@ -249,9 +254,9 @@ impl Member {
                         let skew_ms = skew_ms(clock_ms, clock::wall_ms());
                         let heard =
                             ReceivedReport { at: clock::now(), report, skew_ms, clients, traffic };
-                        lock(&self.heard).insert(route.from, heard);
+                        lock(&self.last_reports).insert(route.from, heard);
                     }
-                    link.write(reply, &self.standing(route.from, last, is_granted)).await?;
+                    link.write(reply, &self.answer_report(route.from, last, is_granted)).await?;
                 }
                 Request::Raft(question) => self.log.answer(question, &mut link, reply).await?,
                 Request::Lives => link.write(reply, &()).await?,
@@ -261,7 +266,7 @@ impl Member {
                     link.write(reply, &()).await?;
                 }
                 Request::Propose(command) => {
-                    link.write(reply, &self.commit(command).await?).await?
+                    link.write(reply, &self.answer_propose(command).await?).await?
                 }
                 Request::Ready { id, peer, passed_on } => {
                     link.write(reply, &self.answer_ready(id, peer, passed_on).await).await?;
@@ -277,30 +282,30 @@ impl Member {
     }
 
     /// Admits a machine, or returns the reason for refusing it.
-    async fn answer_join(&self, machine: Name32, arrival: Arrival) -> Answer {
+    async fn answer_join(&self, machine: Name32, arrival: Arrival) -> JoinAnswer {
         match self.admit_node(machine, arrival).await {
-            Ok(welcome) => Answer::Welcome(welcome),
-            Err(MemberError::Refused(Rejection::Stranger)) => Answer::Stranger,
+            Ok(welcome) => JoinAnswer::Welcome(welcome),
+            Err(MemberError::Refused(Rejection::Stranger)) => JoinAnswer::Stranger,
             Err(
                 error @ (MemberError::Refused(_)
                 | MemberError::Ticket(_)
                 | MemberError::Cloned(_)
                 | MemberError::OtherServices(_)),
-            ) => Answer::Refused(error.to_string()),
-            Err(error) => Answer::Later(error.to_string()),
+            ) => JoinAnswer::Refused(error.to_string()),
+            Err(error) => JoinAnswer::Later(error.to_string()),
         }
     }
 
-    /// Commits another member's command, if this member leads. Refuses a long command, because an
-    /// entry that does not fit into a frame would stop the log's replication.
-    async fn commit(&self, command: Written) -> Result<Option<Committed>, LinkError> {
+    /// Commits another member's command, if this member is the Raft leader. Refuses a long command,
+    /// because a log entry that does not fit into a message would stop the log's replication.
+    async fn answer_propose(&self, command: Written) -> Result<Option<Committed>, LinkError> {
         let length = command.len_bytes();
         if length > CLUSTER_COMMAND_BYTES_MAX {
             return Err(LinkError::TooLong(u32::try_from(length).unwrap_or(u32::MAX)));
         }
-        // Cap the command's revision counter.
+        // Cap the descriptors' revision counter, so that one member cannot use up all counters.
         let command = self.log.current().without_leap(command);
-        Ok(match self.write(command).await {
+        Ok(match self.commit_if_leader(command).await {
             Ok(Wrote::Committed(index, outcome)) => Some((index, outcome)),
             Ok(Wrote::Elsewhere(_)) | Err(_) => None,
         })
@@ -322,7 +327,7 @@ impl Member {
         let keeper = Arc::clone(&self.keeper);
         let (cluster, me) = self.whose();
         let state = self.log.current();
-        // Deriving credentials would delay this thread's heartbeats.
+        // Deriving the keys is slow, and would delay the Raft heartbeats on this thread.
         let handed = tokio::task::spawn_blocking(move || {
             hand_out(&*keeper, cluster, me, machine, &state, &key_request, SystemTime::now())
         });
@@ -338,22 +343,23 @@ impl Member {
     }
 
     /// Answers `Request::Meet`, by which a former member searches for its cluster.
-    async fn answer_meet(&self, machine: Name32) -> Met {
-        // While this member's log is behind, its list of members may be incomplete.
+    async fn answer_meet(&self, machine: Name32) -> MeetAnswer {
+        // A member whose log is behind may not know every machine yet, so it reports no cluster.
         let can_answer =
-            self.log.leader().await.is_some() && self.has_quorum() && !self.is_behind();
+            self.log.leader().await.is_some() && self.has_quorum() && !self.is_log_behind();
         let state = self.log.current();
         match (can_answer, state.is_known(machine)) {
             (true, true) => {
                 let members = state.members().len() as u64;
-                Met::Member { cluster: self.asker.cluster, members }
+                MeetAnswer::Member { cluster: self.asker.cluster, members }
             }
-            (true, false) => Met::Stranger(self.asker.cluster),
-            (false, _) => Met::Nothing,
+            (true, false) => MeetAnswer::Stranger(self.asker.cluster),
+            (false, _) => MeetAnswer::Nothing,
         }
     }
 
-    fn note_served(&self, id: MemberId, services: Vec<ServedWith>) -> Result<(), LinkError> {
+    /// Records the services that member `id` has announced, with their introduction points.
+    fn note_served(&self, id: MemberId, services: Vec<ServedOnWire>) -> Result<(), LinkError> {
         let bytes: usize = services.iter().map(|service| service.served.len_bytes()).sum();
         if bytes > CLUSTER_SERVES_BYTES_MAX {
             return Err(LinkError::TooLong(u32::try_from(bytes).unwrap_or(u32::MAX)));
@@ -381,8 +387,8 @@ impl Member {
         Ok(())
     }
 
-    /// Whether any member satisfies `is_match`. While the local log is behind `peer_list`, searches
-    /// that list instead.
+    /// Whether any member satisfies `is_match`. Searches the replicated state, unless another
+    /// member has sent a list of members (`peer_list`) that is newer than the local log.
     pub(super) fn has_member(&self, is_match: impl Fn(MemberId, Name32) -> bool) -> bool {
         let (state, peer_list) = (self.log.current(), lock(&self.peer_list));
         let (peer_list, sender) = &*peer_list;
@@ -394,22 +400,25 @@ impl Member {
         }
     }
 
-    /// Whether this member's log is behind the member list that another member has sent.
-    fn is_behind(&self) -> bool {
+    /// Whether this member's log is older than the member list that another member has sent.
+    fn is_log_behind(&self) -> bool {
         lock(&self.peer_list).0.at > self.log.current().last()
     }
 
-    /// Returns the answer to a report from member `id`, whose log is at index `last`.
-    fn standing(&self, id: MemberId, last: u64, is_member: bool) -> Standing {
+    /// Answers the status report of member `id`, whose log is at index `last`: tells it whether it
+    /// is still a member, and sends it the list of members if its own list is outdated.
+    fn answer_report(&self, id: MemberId, last: u64, is_member: bool) -> ReportAnswer {
         let state = self.log.current();
         match () {
-            () if state.has_removed(id) => Standing::Removed,
-            () if is_member && state.changed() > last => Standing::Behind(MemberList::of(&state)),
-            () => Standing::Member,
+            () if state.has_removed(id) => ReportAnswer::Removed,
+            () if is_member && state.changed() > last => {
+                ReportAnswer::Behind(MemberList::of(&state))
+            }
+            () => ReportAnswer::Member,
         }
     }
 
-    /// Admit a machine. Waits while the members elect a leader.
+    /// Admits a machine to the cluster. Retries for some seconds if there is no leader.
     async fn admit_node(&self, machine: Name32, arrival: Arrival) -> Result<Welcome, MemberError> {
         let Arrival { ticket, name, addresses, weight, services } = arrival;
         let cluster = self.asker.cluster;
@@ -417,13 +426,13 @@ impl Member {
             let same = state.members().iter().filter(|(_, member)| member.machine == machine);
             same.map(|(id, _)| *id).collect()
         };
-        if self.is_behind() {
+        if self.is_log_behind() {
             return Err(MemberError::Later(
                 "the contacted node is still joining the cluster".to_owned(),
             ));
         }
         let state = self.log.current();
-        // A request that is sure to be refused never enters the log.
+        // Check the request here, so that an admission that would be refused stays out of the log.
         let texts = addresses.iter().chain([&name]);
         if texts.map(String::len).max() > Some(CLUSTER_TEXT_BYTES_MAX)
             || addresses.len() > CLUSTER_ADDRESSES_MAX
@@ -450,8 +459,8 @@ impl Member {
                 Err(error) => error,
             };
             // The admission may have been committed although its answer was lost.
-            let now = self.log.current();
-            if let Some(id) = member_ids(&now).into_iter().find(|id| !replaces.contains(id)) {
+            let current = self.log.current();
+            if let Some(id) = member_ids(&current).into_iter().find(|id| !replaces.contains(id)) {
                 break id;
             }
             let is_final = matches!(error, MemberError::Refused(_) | MemberError::Engine(_));
@@ -463,9 +472,9 @@ impl Member {
         // Wait until the local log has the admission (a member's ID is its log index), so that the
         // list of members includes every possible leader.
         let mut state = self.state();
-        let now = tokio::time::timeout(REQUEST_TIMEOUT, state.wait_for(|now| now.last() >= id));
-        let now = now.await.ok().and_then(Result::ok).ok_or(MemberError::NoLeader)?;
-        Ok(Welcome { id, cluster, told: MemberList::of(&now) })
+        let wait = tokio::time::timeout(REQUEST_TIMEOUT, state.wait_for(|new| new.last() >= id));
+        let current = wait.await.ok().and_then(Result::ok).ok_or(MemberError::NoLeader)?;
+        Ok(Welcome { id, cluster, told: MemberList::of(&current) })
     }
 
     /// Checks that a machine may join. `replaces` are its earlier member IDs, whose processes must
@@ -484,7 +493,7 @@ impl Member {
         {
             return Err(MemberError::OtherServices(why));
         }
-        // A member without a recent report counts as ended.
+        // A member counts as ended if it has sent no recent status report, or does not answer now.
         let max_age = self.pace.ms(CLUSTER_SILENCE_MS);
         let heard = self.heard(max_age);
         for id in replaces {
@@ -502,8 +511,9 @@ impl Member {
         Ok(())
     }
 
-    /// Refuses a machine at new `addresses` while its key answers at an old address. The process at
-    /// the old address counts even without recent reports: it may be overloaded, or in rediscovery.
+    /// Refuses a machine that joins from new `addresses` while a process with the same key accepts
+    /// links at an old address. That process need not have sent recent reports: it may be
+    /// overloaded, or still searching for its cluster.
     async fn check_move(
         &self,
         state: &State,
@@ -523,8 +533,9 @@ impl Member {
         Ok(())
     }
 
-    /// Replicate the log to a new member, and make it a voter if there is room. Only the leader
-    /// can, so other members forward the request. Returns whether it succeeded.
+    /// Replicates the log to a new member, and makes it a voter if voters are lacking. Only the
+    /// leader can do that, so any other member forwards the request to the leader, unless the
+    /// request was already forwarded (`passed_on`). Returns whether the request succeeded.
     async fn answer_ready(&self, id: MemberId, peer: Peer, passed_on: bool) -> bool {
         let Some(leader) = self.log.leader().await else { return false };
         if leader != self.asker.id {

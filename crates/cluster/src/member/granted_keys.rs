@@ -1,4 +1,7 @@
-//! A member asks for the keys that its ticket grants.
+//! Fetches service keys for a machine that has joined the cluster with a ticket.
+//!
+//! A ticket can entitle its machine to the keys of services. The machine's member requests them
+//! from the *signer*, the node that made the ticket. The operator's `cluster join` starts this.
 
 use std::net::SocketAddr;
 
@@ -11,7 +14,7 @@ use crate::protocol::vault::GrantTerms;
 use crate::state::State;
 use crate::ticket::Ticket;
 
-/// The keys of one service with the terms for storing them, or the reason for refusing them.
+/// The keys of one service with the terms for storing them, or the signer's reason for refusing.
 pub type Granted = Result<(Handed, GrantTerms), NotGiven>;
 
 impl Member {
@@ -30,40 +33,43 @@ impl Member {
     }
 
     /// Like [`Self::ask_for_keys`], but also returns the terms for storing the keys, which the
-    /// caller must follow. Keys from a sealed file can be obtained only with this method.
+    /// caller must follow. Only this method obtains keys that the signer stores encrypted.
     pub async fn ask_for_grants(
         &self,
         ticket_text: &str,
         services: Vec<String>,
     ) -> Result<Vec<Granted>, MemberError> {
-        let asker = self.keeper.vault().map(|vault| vault.grant_details());
-        self.request_keys(ticket_text, services, asker).await
+        let grant_details = self.keeper.vault().map(|vault| vault.grant_details());
+        self.request_keys(ticket_text, services, grant_details).await
     }
 
-    /// Sends the request. `asker` has what this node's grants will state: its address, and whether
-    /// it has `[vault] rejoin = "approve"`.
+    /// Sends the key request to the signer, and decrypts the answer.
+    ///
+    /// With the keys the signer can issue a *grant*, a signed statement that this node may have
+    /// them. `grant_details` goes into that grant: this node's address, and whether this node has
+    /// `[vault] rejoin = "approve"`.
     async fn request_keys(
         &self,
         ticket_text: &str,
         services: Vec<String>,
-        asker: Option<(SocketAddr, bool)>,
+        grant_details: Option<(SocketAddr, bool)>,
     ) -> Result<Vec<Granted>, MemberError> {
         let ticket = Ticket::read(ticket_text)?;
         let mut state = self.state();
-        let find = |now: &State| {
-            let signer = now.members().iter().find(|(_, member)| member.machine == ticket.signer);
+        let find_signer = |state: &State| {
+            let signer = state.members().iter().find(|(_, member)| member.machine == ticket.signer);
             signer.map(|(id, member)| (*id, peer(member.machine, &member.addresses)))
         };
-        // Wait for the signer to appear in the local log, which may be behind.
-        let found =
-            tokio::time::timeout(REQUEST_TIMEOUT, state.wait_for(|now| find(now).is_some())).await;
-        let found = found.ok().and_then(Result::ok).and_then(|now| find(&now));
+        // Wait for the signer to appear in this member's Raft log, which may be behind.
+        let has_signer = state.wait_for(|state| find_signer(state).is_some());
+        let found = tokio::time::timeout(REQUEST_TIMEOUT, has_signer).await;
+        let found = found.ok().and_then(Result::ok).and_then(|state| find_signer(&state));
         let reason = "the node that made the ticket has left the cluster";
         let (id, peer) = found.ok_or_else(|| MemberError::NoKeys(reason.to_owned()))?;
-        let (cluster, me) = self.whose();
+        let (cluster, own_machine) = self.whose();
         let (pending, mut request) =
-            PendingKeyRequest::new(cluster, me, ticket_text, &ticket, services);
-        request.asker = asker;
+            PendingKeyRequest::new(cluster, own_machine, ticket_text, &ticket, services);
+        request.asker = grant_details;
         let request = Request::Keys(request);
         let mut client = self.client_for(id, peer);
         let begun = clock::now();
@@ -77,11 +83,11 @@ impl Member {
                 Err(error) => return Err(error.into()),
             }
         };
-        let open = |mut sealed: Sealed| {
+        let decrypt = |mut sealed: Sealed| {
             let terms = sealed.terms.take().unwrap_or_default();
             Ok((pending.open(sealed).map_err(|error| NotGiven(error.to_string()))?, terms))
         };
         let keys = answer.map_err(|why| MemberError::NoKeys(why.0))?;
-        Ok(keys.into_iter().map(|result| result.and_then(open)).collect())
+        Ok(keys.into_iter().map(|result| result.and_then(decrypt)).collect())
     }
 }

@@ -1,5 +1,7 @@
-//! Refers clients to other members: this member has received a client's introduction, and another
-//! member serves the client.
+//! Refers clients to other members of the cluster.
+//!
+//! In a referral, this member has received a client's introduction, and asks another member to
+//! serve that client. `Node::refer` chooses the members that are able to, and calls this module.
 
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
@@ -10,16 +12,17 @@ use super::{Member, lock, peer};
 use crate::command::MemberId;
 use crate::protocol::Request;
 
-/// How long a member may take to answer: clients wait meanwhile.
+/// The timeout of a referral. It is short, because the clients wait meanwhile.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
 
 impl Member {
-    /// Records how many clients this member serves.
+    /// Records how many clients this member serves. Other members get the number in its reports.
     pub fn note_clients(&self, clients: u64) {
         self.clients.store(clients, Ordering::Relaxed);
     }
 
-    /// Offers clients of an onion address to the reachable `candidates`, the least loaded first.
+    /// Offers `clients` of an onion address to the reachable `candidates`, beginning with the
+    /// member that serves the fewest clients. Each client is given as its request, encoded as text.
     /// Returns the clients that no member has taken.
     pub(crate) async fn refer(
         &self,
@@ -30,10 +33,10 @@ impl Member {
         let mut links = self.referral_links.lock().await;
         links.retain(|id, _| candidates.contains(id));
         let mut by_load: Vec<(Reverse<u64>, MemberId)> = {
-            let heard = lock(&self.heard);
-            let served = |id: &MemberId| heard.get(id).map_or(u64::MAX, |last| last.clients);
-            let candidates = candidates.iter().filter(|id| self.reaches(**id));
-            candidates.map(|id| (Reverse(served(id)), *id)).collect()
+            let reports = lock(&self.last_reports);
+            let load = |id: &MemberId| reports.get(id).map_or(u64::MAX, |last| last.clients);
+            let candidates = candidates.iter().filter(|id| self.can_reach(**id));
+            candidates.map(|id| (Reverse(load(id)), *id)).collect()
         };
         by_load.sort_unstable();
         while !clients.is_empty()
@@ -51,8 +54,9 @@ impl Member {
                 answer = link.ask(&request, ANSWER_TIMEOUT).await;
             }
             let taken: Vec<bool> = answer.unwrap_or_default();
-            if let Some(received) = lock(&self.heard).get_mut(&id) {
-                received.clients += taken.iter().filter(|taken| **taken).count() as u64;
+            // Add the taken clients to the peer's load, until its next report has the true number.
+            if let Some(last_report) = lock(&self.last_reports).get_mut(&id) {
+                last_report.clients += taken.iter().filter(|taken| **taken).count() as u64;
             }
             let mut taken = taken.into_iter();
             clients.retain(|_| !taken.next().unwrap_or(false));

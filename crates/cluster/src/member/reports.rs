@@ -1,4 +1,5 @@
-//! Sends a member's status to the other members, and tracks when each of them last answered.
+//! Sends this member's status (its *report*) and its list of services to the other members, and
+//! tracks when each of them last answered. `Node` runs one `send_reports` task for each of them.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -13,11 +14,14 @@ use crate::clock;
 use crate::command::MemberId;
 use crate::limits::{CLUSTER_POINTS_SILENCE_MS, CLUSTER_REPORT_MS};
 use crate::link::LinkError;
-use crate::protocol::{Report, Request, Served, ServedWith, Standing};
+use crate::protocol::{Report, ReportAnswer, Request, Served, ServedOnWire};
 
 impl Member {
-    /// Reports this member's status and services to member `id`: at once, on each change, and
-    /// periodically. Ends when either member is removed; returns `true` if it is this member.
+    /// Sends this member's report and its list of services to member `id`, at once and on each
+    /// change. The report is also repeated periodically.
+    ///
+    /// Returns `true` when this member has been removed from the cluster, and `false` when member
+    /// `id` has.
     pub(crate) async fn send_reports(
         self,
         id: MemberId,
@@ -29,37 +33,43 @@ impl Member {
         let Some(member) = member else { return false };
         let mut client = self.client_for(id, peer(member.machine, &member.addresses));
         let interval = self.pace.ms(CLUSTER_REPORT_MS);
-        let mut sent_serves: Option<Serves> = None;
+        let mut sent_services: Option<Serves> = None;
         loop {
-            let last = state.borrow().last();
-            let report_now = report.borrow_and_update().clone();
+            let last_index = state.borrow().last();
+            let current_report = report.borrow_and_update().clone();
             let clients = self.clients.load(Ordering::Relaxed);
             let clock_ms = clock::wall_ms();
             let traffic = *lock(&self.traffic);
-            let request = Request::Report { report: report_now, last, clock_ms, clients, traffic };
+            let request = Request::Report {
+                report: current_report,
+                last: last_index,
+                clock_ms,
+                clients,
+                traffic,
+            };
             let answer = client.ask(&request, interval).await;
-            self.note_outcome(id, answer.as_ref().err());
+            self.note_request_result(id, answer.as_ref().err());
             let mut pause = match answer {
-                Ok(Standing::Removed) => return true,
-                Ok(Standing::Behind(members)) => {
+                Ok(ReportAnswer::Removed) => return true,
+                Ok(ReportAnswer::Behind(members)) => {
                     *lock(&self.peer_list) = (members, Some(id));
                     interval
                 }
-                Ok(Standing::Member) => interval,
+                Ok(ReportAnswer::Member) => interval,
                 Err(_) => {
-                    sent_serves = None;
+                    sent_services = None;
                     RETRY_PAUSE
                 }
             };
-            // From here on, `pause == interval` means that no request of this pass has failed.
+            // From here on, `pause == interval` means that no request of this iteration has failed.
             if pause == interval {
                 self.confirm_token(id, &mut client).await;
             }
-            let serves_now = Arc::clone(&serves.borrow_and_update());
-            let is_sent = sent_serves.as_ref().is_some_and(|sent| Arc::ptr_eq(sent, &serves_now));
+            let services = Arc::clone(&serves.borrow_and_update());
+            let is_sent = sent_services.as_ref().is_some_and(|sent| Arc::ptr_eq(sent, &services));
             if pause == interval && !is_sent {
-                match client.ask::<()>(&self.serves_request(&serves_now), REQUEST_TIMEOUT).await {
-                    Ok(()) => sent_serves = Some(serves_now),
+                match client.ask::<()>(&self.services_request(&services), REQUEST_TIMEOUT).await {
+                    Ok(()) => sent_services = Some(services),
                     Err(_) => pause = RETRY_PAUSE,
                 }
             }
@@ -68,30 +78,32 @@ impl Member {
             }
             tokio::select! {
                 () = tokio::time::sleep(pause) => {}
-                // The senders live as long as this member runs.
+                // `changed` cannot fail: the channels' senders live as long as this member runs.
                 _ = report.changed() => {}
                 _ = serves.changed() => {}
-                _ = state.wait_for(|now| now.has_removed(id)) => return false,
+                _ = state.wait_for(|state| state.has_removed(id)) => return false,
             }
         }
     }
 
-    /// Builds the request that announces this member's services and their protections.
-    fn serves_request(&self, serves: &Serves) -> Request {
-        let own = self.protections(self.id());
+    /// Builds the request that lists this member's services. Each service comes with its
+    /// protections (such as proof of work), and with the introduction points that HSDirs have
+    /// accepted from this member.
+    fn services_request(&self, serves: &Serves) -> Request {
+        let protections = self.protections(self.id());
         let accepted = self.accepted_points(self.id());
-        let with_protections = |served: &Served| ServedWith {
-            protections: own.get(&served.onion).copied(),
+        let for_wire = |served: &Served| ServedOnWire {
+            protections: protections.get(&served.onion).copied(),
             accepted_points: accepted.get(&served.onion).cloned(),
             served: served.clone(),
         };
-        Request::Serves(serves.iter().map(with_protections).collect())
+        Request::Serves(serves.iter().map(for_wire).collect())
     }
 
     /// Records the outcome of a request to a member. A refused connection means that the member's
     /// process has ended.
-    fn note_outcome(&self, id: MemberId, error: Option<&LinkError>) {
-        let mut gone = lock(&self.gone);
+    fn note_request_result(&self, id: MemberId, error: Option<&LinkError>) {
+        let mut gone = lock(&self.ended_members);
         match error {
             None => {
                 lock(&self.answered_at).insert(id, clock::now());
@@ -99,45 +111,46 @@ impl Member {
             }
             Some(LinkError::Io(error)) if error.kind() == io::ErrorKind::ConnectionRefused => {
                 gone.insert(id);
-                lock(&self.heard).remove(&id);
+                lock(&self.last_reports).remove(&id);
             }
             Some(_) => {}
         }
     }
 
-    /// Logs each member in `before` that has fallen silent, and sets `before` to the members that
-    /// report now.
+    /// Logs a warning for each member that has stopped reporting since the previous call. `before`
+    /// has the members that were reporting at that call, and is updated for the next call.
     pub(crate) fn log_silence(&self, before: &mut BTreeSet<MemberId>) {
-        let now = self.heard(self.pace.ms(CLUSTER_POINTS_SILENCE_MS)).into_keys().collect();
+        let reporting = self.heard(self.pace.ms(CLUSTER_POINTS_SILENCE_MS)).into_keys().collect();
         let state = self.log.current();
-        for member in before.difference(&now).filter_map(|id| state.members().get(id)) {
-            let answering = now.len() + 1;
+        for member in before.difference(&reporting).filter_map(|id| state.members().get(id)) {
+            let answering = reporting.len() + 1;
             let total = state.members().len();
             tracing::warn!(
                 "node {:?} does not answer; {answering} of {total} nodes do",
                 member.name
             );
         }
-        *before = now;
+        *before = reporting;
     }
 
     /// Returns the time since another member last reported or answered, or `None` if it never has.
     pub fn silence(&self, id: MemberId) -> Option<Duration> {
-        let heard = lock(&self.heard).get(&id).map(|received| received.at);
-        let last = heard.or_else(|| lock(&self.answered_at).get(&id).copied());
+        let reported_at = lock(&self.last_reports).get(&id).map(|received| received.at);
+        let last = reported_at.or_else(|| lock(&self.answered_at).get(&id).copied());
         last.map(|at| clock::now().saturating_sub(at))
     }
 
-    /// Records the bytes per second from and to this member's clients.
+    /// Records this member's traffic, in bytes per second: `(from clients, to clients)`.
     pub fn note_traffic(&self, traffic: (u64, u64)) {
         *lock(&self.traffic) = Some(traffic);
     }
 
-    /// Returns the traffic that member `id`, which may be this member, has reported last.
+    /// Returns the last reported traffic of member `id`, as in [`Self::note_traffic`]. `id` may be
+    /// this member.
     pub fn traffic(&self, id: MemberId) -> Option<(u64, u64)> {
         match id == self.id() {
             true => *lock(&self.traffic),
-            false => lock(&self.heard).get(&id)?.traffic,
+            false => lock(&self.last_reports).get(&id)?.traffic,
         }
     }
 }

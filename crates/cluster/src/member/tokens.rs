@@ -1,8 +1,10 @@
-//! Distinguishes a member's process from another process that has the same machine key.
+//! Distinguishes a member's process from another process that has the same machine key, such as one
+//! that runs on a copy of the machine's disk.
 //!
-//! Each process presents a random token on its links to members. The receiver asks the member for
-//! that token at the member's address, and from then on refuses the member's ID on any link without
-//! the token. A process of an earlier release presents no token and is never asked.
+//! Each process has a random token, and presents it on every link that it opens to a member. The
+//! receiver confirms the token: it connects to the sender's recorded address, and asks the process
+//! there for its token. From then on, a link counts as that member's only if it presents the
+//! confirmed token. A process of an earlier release presents no token and is never asked.
 
 use super::{Member, REQUEST_TIMEOUT, lock};
 use crate::access::Caller;
@@ -11,51 +13,55 @@ use crate::link::{Link, Route};
 use crate::protocol::Request;
 use crate::raft::network::MemberClient;
 
-/// The state of a member's token on this node.
+/// How far this node has verified another member's token.
 pub(super) enum MemberToken {
-    /// A link with the member's ID has presented a token, which is not confirmed yet.
-    Shown,
-    /// The member has returned this token at its own address.
+    /// A link that claims to be from the member has presented a token. It is not confirmed yet.
+    Unconfirmed,
+    /// The process at the member's address has answered with this token.
     Confirmed(String),
 }
 
 impl Member {
-    /// Classifies the sender of a frame with this route on this link.
+    /// Classifies the sender of a frame that has arrived on `link`, for access control. `route` has
+    /// the cluster, sender and receiver that the frame claims.
     pub(super) fn caller(&self, route: Route, link: &Link) -> Caller {
-        let peer = link.peer();
+        let peer_key = link.peer();
         let is_for_us = route.cluster == self.asker.cluster && route.to == self.asker.id;
-        let is_listed = self.has_member(|id, machine| (id, machine) == (route.from, peer));
-        if is_for_us && is_listed && self.accepts_token(route.from, link.token()) {
+        let has_member_key = self.has_member(|id, machine| (id, machine) == (route.from, peer_key));
+        if is_for_us && has_member_key && self.accepts_token(route.from, link.token()) {
             return Caller::Member;
         }
-        match self.log.current().is_known(peer) || self.has_member(|_, machine| machine == peer) {
+        match self.log.current().is_known(peer_key)
+            || self.has_member(|_, machine| machine == peer_key)
+        {
             true => Caller::Known,
             false => Caller::Unknown,
         }
     }
 
-    /// Whether a link that presents the token `shown` may belong to member `id`.
-    fn accepts_token(&self, id: MemberId, shown: Option<&str>) -> bool {
+    /// Whether a link with the token `presented` may belong to member `id`. Any link may, until the
+    /// member's token is confirmed. The first presented token marks the member for confirmation.
+    fn accepts_token(&self, id: MemberId, presented: Option<&str>) -> bool {
         if id == self.asker.id {
-            return shown == Some(self.asker.identity.token());
+            return presented == Some(self.asker.identity.token());
         }
         let mut tokens = lock(&self.tokens);
-        match (tokens.get(&id), shown) {
-            (Some(MemberToken::Confirmed(token)), _) => return shown == Some(token),
+        match (tokens.get(&id), presented) {
+            (Some(MemberToken::Confirmed(token)), _) => return presented == Some(token),
             (None, Some(_)) => {
                 let state = self.log.current();
                 tokens.retain(|id, _| !state.has_removed(*id));
-                tokens.insert(id, MemberToken::Shown);
+                tokens.insert(id, MemberToken::Unconfirmed);
             }
-            (Some(MemberToken::Shown), _) | (None, None) => {}
+            (Some(MemberToken::Unconfirmed), _) | (None, None) => {}
         }
         true
     }
 
-    /// Asks member `id` for its token, if a link has presented one. `client` connects to the
-    /// member's address.
+    /// Asks member `id` for its token, if it is marked for confirmation. `client` must connect to
+    /// the member's recorded address.
     pub(crate) async fn confirm_token(&self, id: MemberId, client: &mut MemberClient) {
-        if !matches!(lock(&self.tokens).get(&id), Some(MemberToken::Shown)) {
+        if !matches!(lock(&self.tokens).get(&id), Some(MemberToken::Unconfirmed)) {
             return;
         }
         match client.ask(&Request::Token, REQUEST_TIMEOUT).await {

@@ -1,12 +1,15 @@
 //! Evicts another machine from the cluster on the operator's command.
+//!
+//! The machine need not be a member at that moment. It may be *away*: absent, but free to rejoin
+//! without a ticket. Or it may be *lost*: it was absent when the others founded the cluster anew.
 
 use super::{CommandError, Membership};
 use crate::command::{Away, Command, MemberId, Name32};
 use crate::files::StoredMembership;
 
 impl Membership {
-    /// Evicts another machine, given by name or member number, even if it is away now. The machine
-    /// then needs a ticket to rejoin.
+    /// Evicts another machine, which then needs a ticket to rejoin. `name` is the machine's name,
+    /// its member number, or, if it is not a member now, its identity key.
     ///
     /// # Errors
     /// [`CommandError`].
@@ -17,17 +20,19 @@ impl Membership {
         let by_name = state.members().iter().filter(|(_, member)| member.name == name);
         let by_name: Vec<MemberId> = by_name.map(|(id, _)| *id).collect();
         let is_match = |entry: &&Away| entry.name == name || String::from(entry.machine) == name;
-        let stored =
+        // An `Away` is only a machine's key with its name: these entries include the members.
+        let stored_names =
             StoredMembership::load(&self.state_dir)?.map(|stored| stored.names).unwrap_or_default();
         let is_away = |entry: &&Away| {
             let mut members = state.members().values();
             state.is_known(entry.machine) && members.all(|member| member.machine != entry.machine)
         };
-        // The matching machines that are not members: those lost at a refounding, else those away.
+        // Collect the matching machines that are not members. Machines that are away are searched
+        // only if no member and no lost machine matches.
         let lost = state.lost().iter().filter(is_match);
         let mut absent: Vec<Name32> = lost.map(|entry| entry.machine).collect();
         if by_name.is_empty() && absent.is_empty() {
-            let away = stored.iter().filter(is_away).filter(is_match);
+            let away = stored_names.iter().filter(is_away).filter(is_match);
             absent = away.map(|entry| entry.machine).collect();
             // `name` may be the identity of a machine that this member has never seen.
             let unseen = Name32::try_from(name.to_owned()).ok();
@@ -39,13 +44,15 @@ impl Membership {
         let command = match (&by_name[..], by_number, &absent[..]) {
             ([id], _, []) => Command::Evict { member: *id },
             ([], Some(id), []) => Command::Evict { member: id },
+            // `GiveUp` evicts a machine that is not a member.
             ([], _, [machine]) => Command::GiveUp { machine: *machine },
             ([], None, []) => return Err(CommandError::NoNode(name.to_owned())),
             _ => return Err(CommandError::SeveralNodes(name.to_owned())),
         };
         node.member().propose(&command).await?;
-        // Notify the vault now: any member could readmit the machine before the vault next reads
-        // the stored membership.
+        // Notify the vault, which hands keys to other nodes, at once. Otherwise it could miss the
+        // eviction: any member could readmit the machine before the vault next reads the stored
+        // membership.
         let machine = match command {
             Command::Evict { member } => state.members().get(&member).map(|record| record.machine),
             _ => absent.first().copied(),

@@ -1,5 +1,8 @@
-//! Stores the state that this machine needs after a restart: the membership, and the published
-//! rounds of descriptors.
+//! Stores the cluster state that this machine needs after a restart. `Membership` calls it.
+//!
+//! * The *membership* lists the cluster's machines, with their addresses and names. It includes the
+//!   machines that are *away*: absent, but free to rejoin without a ticket.
+//! * The *rounds* record the recently published descriptors and their revision counters.
 
 use std::path::Path;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -15,15 +18,17 @@ use crate::node::Node;
 use crate::state::{MemberRecord, State};
 use crate::ticket::PeerEndpoint;
 
-/// Store the membership. Machines that are away keep their last addresses and names.
+/// Writes the membership file from the current state of `member`.
 pub(super) fn store_membership(member: &Member, state_dir: &Path) -> Result<(), FileError> {
     let state = member.current();
     let (cluster, _) = member.whose();
     let endpoints = member.doors();
-    store(cluster, endpoints, member.voters(), &state, state_dir)
+    write_membership(cluster, endpoints, member.voters(), &state, state_dir)
 }
 
-fn store(
+/// Writes the membership file. `endpoints` has the members' addresses. The addresses and names of
+/// machines that are away are copied from the previous file.
+fn write_membership(
     cluster: ClusterId,
     mut endpoints: Vec<PeerEndpoint>,
     voters: Vec<Name32>,
@@ -40,7 +45,7 @@ fn store(
             names.extend(old_names.iter().find(|old| old.machine == machine).cloned());
         }
     }
-    // `Away` pairs a machine with its name, here also for members.
+    // Despite its name, `Away` is only a machine's key with its name, so it serves for members too.
     let name = |record: &MemberRecord| Away { machine: record.machine, name: record.name.clone() };
     names.extend(state.members().values().map(name));
     let known = state.known().collect();
@@ -50,15 +55,16 @@ fn store(
         .store(state_dir)
 }
 
-/// A cache of the stored machine names, with the log index of the membership change at which they
-/// were read. They are read again when a machine joins or leaves.
+/// Caches the machine names from the membership file. The number is the Raft log index of the last
+/// change of members before the file was read. The file is read again after the next such change.
 #[derive(Debug, Default)]
 pub(super) struct NameCache(Mutex<(u64, Vec<Away>)>);
 
 impl NameCache {
-    /// Returns the names of the machines that may rejoin without a ticket, and are neither members
-    /// nor lost. A machine whose name is unknown or not unique is listed by its identity.
-    pub(super) fn away(&self, state_dir: &Path, state: &State) -> Vec<String> {
+    /// Returns the names of the machines that are away, except the *lost* ones, which were absent
+    /// when the cluster was founded anew. A machine whose name is unknown or not unique is listed
+    /// by its identity key.
+    pub(super) fn names_of_away_machines(&self, state_dir: &Path, state: &State) -> Vec<String> {
         let is_away = |machine: &Name32| {
             state.members().values().all(|member| member.machine != *machine)
                 && state.lost().iter().all(|lost| lost.machine != *machine)
@@ -69,8 +75,8 @@ impl NameCache {
         }
         let mut cache = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         if cache.0 != state.changed() {
-            let read = StoredMembership::load(state_dir).ok().flatten();
-            *cache = (state.changed(), read.map(|read| read.names).unwrap_or_default());
+            let stored = StoredMembership::load(state_dir).ok().flatten();
+            *cache = (state.changed(), stored.map(|stored| stored.names).unwrap_or_default());
         }
         let name = |machine: &Name32| {
             let known = cache.1.iter().find(|stored| stored.machine == *machine);
@@ -86,7 +92,8 @@ impl NameCache {
     }
 }
 
-/// Store the membership when this member ends: the voters may have just changed.
+/// Stores the membership once more when this member ends, because the Raft voters may have changed
+/// since the last write.
 pub(super) fn store_at_end(node: &Node, state_dir: &Path) {
     let member = node.member();
     let should_store = is_worth_storing(member, &member.current());
@@ -95,15 +102,16 @@ pub(super) fn store_at_end(node: &Node, state_dir: &Path) {
     }
 }
 
-/// Whether to store this member's state. A refounded cluster is stored only after enough
-/// machines have joined: until then, the stored voters of the previous cluster decide which
-/// machines must join.
+/// Whether this member's state should replace the membership file.
+///
+/// A cluster that was founded anew is stored only once it has its minimum number of members. Until
+/// then the file must keep the previous cluster's voters, which decide what machines must rejoin.
 fn is_worth_storing(member: &Member, state: &State) -> bool {
     !state.lacks_members() && !state.has_removed(member.id()) && !member.voters().is_empty()
 }
 
-/// Whether [`store_on_change`] must write no more. The mutex is held during each write, because on
-/// a slow disk a write may still run when the member ends.
+/// A flag that stops the writes of [`store_on_change`]; set when the member ends. Each write holds
+/// the mutex, so setting the flag waits for a write that is still running on a slow disk.
 pub type StoringEnded = Arc<Mutex<bool>>;
 
 /// Store the membership each time it changes, until `ended` is set. Never returns.
@@ -111,7 +119,7 @@ pub(super) async fn store_on_change(node: &Node, state_dir: &Path, ended: &Stori
     let mut last_stored = None;
     let mut state = node.member().state();
     loop {
-        // The set of voters is not part of the state.
+        // Wake up periodically too, because the set of voters is not part of the watched state.
         let _ = tokio::time::timeout(RETRY_PAUSE * 5, state.changed()).await;
         let member = node.member();
         let current = Arc::clone(&state.borrow_and_update());
@@ -130,7 +138,11 @@ pub(super) async fn store_on_change(node: &Node, state_dir: &Path, ended: &Stori
         let ended = Arc::clone(ended);
         let write = move || {
             let ended = ended.lock().unwrap_or_else(PoisonError::into_inner);
-            if *ended { Ok(()) } else { store(cluster, endpoints, voters, &state, &state_dir) }
+            if *ended {
+                Ok(())
+            } else {
+                write_membership(cluster, endpoints, voters, &state, &state_dir)
+            }
         };
         match tokio::task::spawn_blocking(write).await {
             Ok(Ok(())) => last_stored = Some(version),
@@ -143,8 +155,9 @@ pub(super) async fn store_on_change(node: &Node, state_dir: &Path, ended: &Stori
     }
 }
 
-/// Add to the Raft log the stored rounds of descriptors that the cluster does not know, then record
-/// the cluster's new rounds in `rounds`. Never returns.
+/// Synchronizes this machine's `rounds` with the cluster. First commits to the Raft log each round
+/// that the cluster does not know. Then copies each new round of the cluster into `rounds`. Never
+/// returns.
 pub(super) async fn sync_rounds(node: &Node, rounds: &watch::Sender<Rounds>) {
     let member = node.member();
     let mut state = node.member().state();
@@ -152,7 +165,7 @@ pub(super) async fn sync_rounds(node: &Node, rounds: &watch::Sender<Rounds>) {
     let mut before = Arc::clone(&state.borrow_and_update());
     let stored = rounds.borrow().clone();
     for round in stored.all() {
-        let unknown = round.unknown_to(state.borrow().published());
+        let unknown = round.command_if_missing(state.borrow().published());
         let Some(command) = unknown else { continue };
         while let Err(error) = member.propose(&command).await {
             if matches!(error, MemberError::Refused(_)) {
@@ -161,10 +174,11 @@ pub(super) async fn sync_rounds(node: &Node, rounds: &watch::Sender<Rounds>) {
             tokio::time::sleep(RETRY_PAUSE).await;
         }
     }
+    // Report to the other members that the log now has all rounds of this machine.
     node.note_handed_in();
     loop {
         let current = Arc::clone(&state.borrow_and_update());
-        rounds.send_if_modified(|rounds| rounds.follow(before.published(), current.published()));
+        rounds.send_if_modified(|rounds| rounds.add_new(before.published(), current.published()));
         before = current;
         if state.changed().await.is_err() {
             return std::future::pending().await;

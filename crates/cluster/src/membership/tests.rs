@@ -17,7 +17,7 @@ use crate::member::{Host, Member, MemberError};
 use crate::node::Waits;
 use crate::pace::Pace;
 use crate::protocol::Arrival;
-use crate::rediscovery::share;
+use crate::rediscovery::clone_listener;
 use crate::ticket::Grant;
 
 /// Longest that anything takes here, on a machine that is busy with other tests.
@@ -389,7 +389,7 @@ fn a_copy_of_a_machine_is_not_let_in_while_the_machine_lives() {
         let socket = listener();
         let copy = host(2, &socket);
         let join = async |copy: Host| {
-            let listener = share(&socket).expect("there are descriptors");
+            let listener = clone_listener(&socket).expect("there are descriptors");
             Member::join(copy, &node.member().doors(), listener).await
         };
         let refused = join(copy.clone()).await.map(|member| member.id());

@@ -1,5 +1,6 @@
-//! Each member reports its protections: anonymity, client authorization and proof of work. The
-//! leader prefers a publisher that can build descriptors with the protections of every member.
+//! Reports this member's *protections* to the other members: anonymity, client authorization and
+//! proof of work. The leader uses these reports when it picks the publisher: it prefers a member
+//! whose descriptors would have every protection that any member has.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -10,35 +11,37 @@ use crate::protections::{ServiceProtections, can_publish};
 use crate::state::State;
 
 impl Node {
-    /// Report this member's protections. Call it before [`Self::note_serves`], so that peers never
-    /// learn of an introduction point before they know the protections.
+    /// Report this member's protections. Call it before [`Self::note_serves`], which reports the
+    /// introduction points, so that peers never learn of a point before its protections.
     pub fn note_protections(&self, protections: ServiceProtections) {
         if self.member.note_protections(self.member.id(), protections) {
-            self.resend_serves();
+            self.resend_services();
         }
     }
 
-    /// Resend the list of services, which also carries the protections and the accepted points.
-    pub(super) fn resend_serves(&self) {
+    /// Send this member's list of services to the other members again, although it is unchanged.
+    /// The same message carries the protections, and the introduction points that HSDirs have
+    /// accepted. The new `Arc` makes the sending tasks treat the list as new.
+    pub(super) fn resend_services(&self) {
         self.serves.send_modify(|serves| *serves = Arc::new(serves.to_vec()));
     }
 
-    /// Remove from `able`, and return, the members that might publish descriptors without another
-    /// member's protection. A node of an earlier release is such a member. Removes no member if
-    /// `able` would become empty.
-    pub(super) fn take_lacking_protections(
+    /// Remove from `candidates` each member whose descriptors might lack a protection that another
+    /// member has, and return the removed members. A member of an earlier release reports no
+    /// protections, and so counts as lacking them. Removes none if no candidate would remain.
+    pub(super) fn extract_lacking_protections(
         &self,
-        able: &mut BTreeSet<MemberId>,
+        candidates: &mut BTreeSet<MemberId>,
         state: &State,
     ) -> BTreeSet<MemberId> {
         let members = state.members().keys();
         let required: Vec<_> = members.map(|id| self.member.protections(*id)).collect();
-        let protects = |id: &MemberId| {
-            let own = self.member.protections(*id);
-            required.iter().all(|required| can_publish(&own, required))
+        let has_all_protections = |id: &MemberId| {
+            let offered = self.member.protections(*id);
+            required.iter().all(|required| can_publish(&offered, required))
         };
-        match able.iter().any(protects) {
-            true => able.extract_if(.., |id| !protects(id)).collect(),
+        match candidates.iter().any(has_all_protections) {
+            true => candidates.extract_if(.., |id| !has_all_protections(id)).collect(),
             false => BTreeSet::new(),
         }
     }

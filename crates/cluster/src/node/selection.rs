@@ -1,5 +1,12 @@
-//! Runs Roulette and swaps of nodes: feeds the [`Scheduler`], and commits its decisions. Each
-//! decision is a [`Selection`] ([`State::naming`]): the machines whose points the descriptors list.
+//! Changes the *selection*: the machines whose introduction points the descriptors list. These
+//! machines are *published*; the others are *standbys*. The cluster replicates the [`Selection`] as
+//! [`State::naming`].
+//!
+//! * *Roulette* draws other machines at random for each *epoch*. Its *level* sets the length of an
+//!   epoch, or turns Roulette off.
+//! * A *swap* replaces one published machine with a standby, after a flood or on command.
+//!
+//! The leader polls the [`Scheduler`], which decides on both, and commits its decisions.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{MutexGuard, PoisonError};
@@ -20,13 +27,13 @@ use crate::state::State;
 /// The changes of the selection that this member has observed.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct SeenSelection {
-    /// The last epoch, and when it was first seen.
+    /// The number of the latest epoch, and when this member first saw it.
     epoch: Option<(u64, SystemTime)>,
     /// The last swap since this member joined.
     swap: Option<SeenSwap>,
-    /// The selection's count of swaps at the last check.
-    swaps: Option<u64>,
-    /// The log index of the last change, and when it was first seen, by [`clock::now`].
+    /// The selection's count of swaps at the last update.
+    swap_count: Option<u64>,
+    /// The log index of the selection's last change, and the monotonic time when it was first seen.
     change: Option<(u64, Duration)>,
 }
 
@@ -47,7 +54,7 @@ impl SeenSelection {
         if self.change.map_or(0, |(before, _)| before) != selection.changed {
             self.change = Some((selection.changed, clock::now()));
         }
-        if self.swaps.replace(selection.swaps).is_some_and(|before| before < selection.swaps) {
+        if self.swap_count.replace(selection.swaps).is_some_and(|before| before < selection.swaps) {
             self.swap = Some(SeenSwap { index: selection.changed, at });
         }
     }
@@ -58,17 +65,17 @@ fn machines(state: &State) -> BTreeSet<Name32> {
 }
 
 impl Node {
-    /// Returns the number of introduction points of each live machine that has any, and the subset
-    /// of these machines that have finished setting up points for all services.
+    /// Returns the number of introduction points of each live machine that has any. Also returns
+    /// those of these machines that have finished setting up the points of all their services.
     fn points_by_machine(&self, state: &State) -> (PointCounts, BTreeSet<Name32>) {
-        let mut serves = self.sisters();
-        serves.insert(self.member.id(), self.serves());
+        let mut services_by_member = self.sisters();
+        services_by_member.insert(self.member.id(), self.serves());
         let mut points = PointCounts::new();
         let mut ready = BTreeSet::new();
         for (id, member) in state.members() {
-            let Some(services) = serves.get(id) else { continue };
-            let with_share = services.iter().filter(|served| served.percent > 0);
-            let count = with_share.map(|served| served.points.len()).sum();
+            let Some(services) = services_by_member.get(id) else { continue };
+            let taking_clients = services.iter().filter(|served| served.percent > 0);
+            let count = taking_clients.map(|served| served.points.len()).sum();
             if count > 0 {
                 points.insert(member.machine, count);
                 if !services.iter().any(|served| served.lacks_points) {
@@ -83,8 +90,8 @@ impl Node {
         self.scheduler.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Record when the current epoch began.
-    pub(super) fn check_epoch(&self) {
+    /// If a new epoch has begun, record its start, also in the scheduler.
+    pub(super) fn note_epoch_start(&self) {
         let state = self.member.current();
         let members = machines(&state);
         self.scheduler().look(clock::now(), (state.naming(), &members), &mut rand::rng());
@@ -113,24 +120,25 @@ impl Node {
         self.observe_selection(&state).swap
     }
 
-    /// Whether a live member reports that HSDirs have descriptors of `onion` for the selection at
-    /// log index `index`, or for a later one.
+    /// Whether a live member reports that HSDirs have accepted descriptors of `onion` that were
+    /// built from the selection with log index `index`, or from a later selection.
     pub fn is_accepted(&self, onion: &str, index: u64) -> bool {
         let confirms = |served: &Served| served.onion == onion && served.accepted >= Some(index);
         self.sisters().into_values().chain([self.serves()]).any(|list| list.iter().any(confirms))
     }
 
-    /// Report the introduction points in this member's descriptors that HSDirs have accepted.
+    /// Report which introduction points are listed in the descriptors that HSDirs have accepted
+    /// from this member.
     #[doc(hidden)]
     pub fn note_accepted_points(&self, names: crate::protocol::AcceptedPointNames) {
         if self.member.note_accepted_points(self.member.id(), names) {
-            self.resend_serves();
+            self.resend_services();
         }
     }
 
     /// Whether the next selection must wait for HSDirs to accept the descriptors of the last
     /// selection. The wait lasts at most [`HYDRA_UPLOADS_SECONDS_MAX`].
-    fn is_switching(&self) -> bool {
+    fn awaits_uploads(&self) -> bool {
         let state = self.member.current();
         self.observe_selection(&state).change.is_some_and(|(index, at)| {
             clock::now() < at + Duration::from_secs(HYDRA_UPLOADS_SECONDS_MAX)
@@ -138,7 +146,7 @@ impl Node {
         })
     }
 
-    /// Why a flooded member is still published, as the leader reports.
+    /// Returns the leader's reason for keeping a flooded member published, if there is one.
     pub fn kept(&self) -> Option<Kept> {
         let state = self.member.current();
         state.members().keys().find_map(|id| self.report(*id).kept)
@@ -150,29 +158,33 @@ impl Node {
         state.members().keys().any(|id| self.report(*id).puts_off)
     }
 
-    /// As the leader, report why a flooded member stays published (`kept`), and whether the next
-    /// epoch is postponed (`puts_off`).
-    pub(super) fn note_decision(&self, kept: Option<Kept>, puts_off: bool) {
-        self.note(|report| &mut report.kept, kept);
-        self.note(|report| &mut report.puts_off, puts_off);
+    /// As the leader, report why a flooded member stays published (`why_kept`), and whether the
+    /// next epoch is postponed.
+    pub(super) fn report_selection_delays(&self, why_kept: Option<Kept>, is_postponed: bool) {
+        self.set_report(|report| &mut report.kept, why_kept);
+        self.set_report(|report| &mut report.puts_off, is_postponed);
     }
 
-    /// As the leader, commit a new selection when one is due.
-    pub(super) async fn select(&self, state: &State, heard: &BTreeMap<MemberId, Report>) {
+    /// As the leader, commit a new selection if one is due. `reports` has the recent reports.
+    pub(super) async fn update_selection(
+        &self,
+        state: &State,
+        reports: &BTreeMap<MemberId, Report>,
+    ) {
         let (points, ready) = &self.points_by_machine(state);
         let able = points.keys().copied().collect();
         let members = machines(state);
-        let is_flooded = |id: &MemberId| heard.get(id).is_some_and(|report| report.flooded);
+        let is_flooded = |id: &MemberId| reports.get(id).is_some_and(|report| report.flooded);
         let flooded = state.members().iter().filter(|(id, _)| is_flooded(id));
         let flooded = flooded.map(|(_, member)| member.machine).collect();
         let pool = Pool { members: &members, able: &able, ready, flooded: &flooded, points };
-        let (before, decided, kept, puts_off) = {
+        let (why_kept_before, decided, why_kept, is_postponed) = {
             let mut scheduler = self.scheduler();
-            let before = scheduler.kept();
+            let why_kept_before = scheduler.kept();
             let decided = scheduler.decide(clock::now(), state.naming(), pool, &mut rand::rng());
-            (before, decided, scheduler.kept(), scheduler.is_put_off())
+            (why_kept_before, decided, scheduler.kept(), scheduler.is_put_off())
         };
-        if puts_off && !self.report(self.member.id()).puts_off {
+        if is_postponed && !self.report(self.member.id()).puts_off {
             let lacking = state.members().values().filter(|node| !ready.contains(&node.machine));
             tracing::warn!(
                 lacking = ?lacking.map(|node| &node.name).collect::<Vec<_>>(),
@@ -181,8 +193,8 @@ impl Node {
                  late, down or flooded"
             );
         }
-        self.note_decision(kept, puts_off);
-        if let Some(why) = kept.filter(|why| Some(*why) != before) {
+        self.report_selection_delays(why_kept, is_postponed);
+        if let Some(why) = why_kept.filter(|why| Some(*why) != why_kept_before) {
             let why = match why {
                 Kept::All => "all published nodes are flooded",
                 Kept::NoStandby => "no healthy standby has as many introduction points",
@@ -192,8 +204,9 @@ impl Node {
             tracing::warn!("a node stays in the descriptors though it is flooded: {why}");
         }
         let Some(selection) = decided else { return };
-        // Postpone the change to a later poll, unless a published machine is dead.
-        if self.is_switching() && state.naming().named.iter().all(|node| able.contains(node)) {
+        // While the last selection is still being uploaded, leave the change to a later call,
+        // unless a published machine is dead or has no points.
+        if self.awaits_uploads() && state.naming().named.iter().all(|node| able.contains(node)) {
             return;
         }
         match self.commit_selection(state, selection).await {
@@ -216,7 +229,7 @@ impl Node {
             .map(|(index, _)| index)
     }
 
-    /// Returns how many members Roulette needs, or `None` if the cluster has enough.
+    /// Returns the total number of members that Roulette needs, or `None` if there are enough.
     pub fn members_needed(&self) -> Option<usize> {
         let needed = MEMBERS_MIN.max(2 * self.waits.naming.draw);
         (self.member.current().members().len() < needed).then_some(needed)
@@ -233,15 +246,16 @@ impl Node {
             .map(drop)
     }
 
-    /// Replace a member with a standby, and return the swap's log index. First waits until HSDirs
-    /// have accepted the last selection. If there is no standby, also waits for the machine that
-    /// was replaced last to set up fresh points.
+    /// Replace a member with a standby, and return the swap's log index.
+    ///
+    /// First waits until HSDirs have accepted the descriptors of the last selection. If there is no
+    /// standby, also waits for a just replaced machine to set up fresh points and become one.
     ///
     /// # Errors
     /// [`MemberError`]; nothing has changed then.
     pub async fn replace(&self, id: MemberId) -> Result<u64, MemberError> {
         loop {
-            if !self.is_switching() {
+            if !self.awaits_uploads() {
                 match self.replace_now(id).await {
                     Err(MemberError::NoStandby) if self.expects_standby(id) => {}
                     result => return result,
@@ -251,16 +265,16 @@ impl Node {
         }
     }
 
-    /// Whether a standby for the published member `id` may soon exist: a machine was just replaced,
-    /// and is not flooded.
+    /// Whether a standby for the published member `id` may soon exist. That is so if another
+    /// machine was replaced a short time ago, and is no longer flooded.
     fn expects_standby(&self, id: MemberId) -> bool {
         let state = self.member.current();
         let selection = state.naming();
         let members = state.members();
-        let longest = Duration::from_secs(HYDRA_FRESH_POINTS_SECONDS_MAX);
+        let wait_max = Duration::from_secs(HYDRA_FRESH_POINTS_SECONDS_MAX);
         let mut replaced =
             members.iter().filter(|(_, member)| selection.replaced.contains(&member.machine));
-        self.observe_selection(&state).change.is_some_and(|(_, at)| clock::now() < at + longest)
+        self.observe_selection(&state).change.is_some_and(|(_, at)| clock::now() < at + wait_max)
             && members.get(&id).is_some_and(|member| selection.names(member.machine))
             && replaced.any(|(replaced_id, _)| !self.report(*replaced_id).flooded)
     }
@@ -271,13 +285,13 @@ impl Node {
         let machine = state.members().get(&id).ok_or(Rejection::NoMember)?.machine;
         let (points, _) = self.points_by_machine(&state);
         let mut able: BTreeSet<Name32> = points.keys().copied().collect();
-        // A machine that was just replaced still has its flooded points.
+        // A flooded machine is no standby. One that was just replaced may still be flooded.
         for (_, member) in state.members().iter().filter(|(id, _)| self.report(**id).flooded) {
             able.remove(&member.machine);
         }
         let selection = state.naming().without(machine, (&able, &points), &mut rand::rng());
         let selection = selection.ok_or(MemberError::NoStandby)?;
-        self.check_epoch();
+        self.note_epoch_start();
         if !self.scheduler().may_replace(clock::now()) {
             return Err(MemberError::TooManySwaps);
         }
@@ -288,8 +302,9 @@ impl Node {
     pub fn level(&self) -> (Level, Option<SystemTime>) {
         let state = self.member.current();
         let (level, length) = self.waits.naming.level(state.naming());
-        let seen = self.observe_selection(&state).epoch;
+        let epoch = self.observe_selection(&state).epoch;
         let length = length.filter(|_| !state.naming().named.is_empty() && !self.is_put_off());
-        (level, length.zip(seen).map(|(length, (_, since))| since + length.mul_f64(1.1)))
+        // The scheduler lengthens each epoch by a random part, of at most a tenth.
+        (level, length.zip(epoch).map(|(length, (_, since))| since + length.mul_f64(1.1)))
     }
 }

@@ -192,7 +192,7 @@ fn who_was_evicted_is_told_by_others_and_stops() {
         let publisher = settled_publisher(&workers).await;
         let other = (publisher + 1) % workers.len();
         // It does not hear of it by its own log.
-        workers[publisher].node.member().close();
+        workers[publisher].node.member().stop_listening();
         let evict = Command::Evict { member: workers[publisher].node.member().id() };
         workers[other].node.member().propose(&evict).await.expect("two others are there");
         until("it stops", || workers[publisher].work.is_finished()).await;

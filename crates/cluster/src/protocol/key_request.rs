@@ -1,4 +1,5 @@
-//! The request with which a joining machine asks for the keys that its ticket grants.
+//! The request with which a machine that joins a cluster asks for service keys. It goes to the node
+//! that made the machine's ticket.
 
 use std::net::SocketAddr;
 
@@ -9,13 +10,15 @@ use crate::command::Name32;
 /// A joining machine's request for the keys of some services.
 #[derive(Serialize, Deserialize)]
 pub(crate) struct KeyRequest {
+    /// The text of the ticket, which entitles the machine to the keys.
     pub(crate) ticket: String,
     /// The public key to which the answering node encrypts the keys.
     pub(crate) to: Name32,
     pub(crate) nonce: Name32,
     pub(crate) services: Vec<String>,
-    /// The joining machine's address, and whether it has `[vault] rejoin = "approve"`. `None` from
-    /// a version that ignores `GrantTerms`.
+    /// The joining machine's address, and whether it has `[vault] rejoin = "approve"`. The
+    /// answering node writes both into the machine's grant, the signed statement that it may have
+    /// the keys. `None` if the machine runs a version that ignores the answer's `GrantTerms`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) asker: Option<(SocketAddr, bool)>,
 }

@@ -1,4 +1,11 @@
-//! The messages between the vaults of two nodes.
+//! The messages between the vaults of two nodes. A node's *vault* holds its service keys. Through
+//! these messages, a node whose keys are locked gets them from a node whose keys are unlocked.
+//!
+//! * A *grant* is a statement, signed by a service's master key, that a machine at an address may
+//!   have that service's keys.
+//! * *Sealed* means encrypted, either in a file or to the public key in a request.
+//!
+//! All times are in milliseconds since the Unix epoch.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
@@ -14,8 +21,8 @@ use crate::command::Name32;
 /// A call from one vault to another.
 #[derive(Serialize, Deserialize)]
 pub(crate) enum VaultCall {
-    /// The caller's report; answered with the receiver's report. The only effect of the caller's
-    /// report is that the receiver calls back.
+    /// The caller's report; answered with the receiver's report. The receiver does not trust a
+    /// caller's report: it only calls back, at the address that it has stored for the caller.
     Report(Box<VaultReport>),
     /// Keys that the receiver has asked for; answered with `None`.
     Keys(HandOver),
@@ -30,29 +37,32 @@ pub(crate) struct VaultReport {
     pub(crate) is_strict: bool,
     /// Whether the node has a service whose keys are locked.
     pub(crate) is_locked: bool,
-    /// Whether the node has a service whose keys are not sealed, so that no lock affects them.
+    /// Whether the node stores the keys of a service unencrypted, so that they cannot be locked.
     pub(crate) has_plain_keys: bool,
-    /// Whether the node's last lock or wipe could not remove a file.
+    /// Whether the node's last `vault lock` or `vault wipe` has failed to remove a file.
     pub(crate) has_files_left: bool,
-    /// The latest timestamp in the node's vault record, in milliseconds since the Unix epoch.
+    /// The latest time of any grant, eviction or command that the node has recorded.
     pub(crate) latest_ms: u64,
+    /// The node's own grants.
     pub(crate) grants: Vec<MasterSigned<NodeGrant>>,
+    /// The machines that were evicted from the cluster, each with the time of its eviction.
     pub(crate) evicted: BTreeMap<Name32, u64>,
     pub(crate) commands: Commands,
-    /// When a command locked the node.
+    /// When an operator's command locked the node's keys.
     pub(crate) locked_ms: Option<u64>,
-    /// The times and receivers of the node's last hand-overs of keys.
+    /// The node's latest transfers of keys to other nodes, each as its time and its receiver.
     pub(crate) hand_overs: Vec<(u64, String)>,
     /// The authorized clients of each onion address that has any.
     #[serde(default)]
     pub(crate) clients: BTreeMap<String, ClientEntries>,
-    pub(crate) request: Option<KeysRequest>,
+    /// The node's request for the keys that it lacks, if any.
+    pub(crate) request: Option<VaultKeyRequest>,
     /// Why the sender of this report refuses the receiver's key request.
     pub(crate) refusal: Option<KeysRefusal>,
 }
 
-/// The last command of each kind for the whole cluster, with its time in milliseconds since the
-/// Unix epoch.
+/// The operator's commands that apply to the whole cluster. Each field has the time at which that
+/// command was last given.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Commands {
     /// `vault lock --cluster`.
@@ -61,19 +71,20 @@ pub(crate) struct Commands {
     pub(crate) lock_all: Option<u64>,
     /// `vault wipe --cluster`.
     pub(crate) wipe: Option<u64>,
-    /// `vault unlock`, for each onion address.
+    /// The last `vault unlock` of each onion address, as a signed statement.
     pub(crate) unlocks: Vec<MasterSigned<Unlocked>>,
 }
 
+/// A locked node's request for service keys.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct KeysRequest {
+pub(crate) struct VaultKeyRequest {
     /// The public key, made for this request, to which the answer is sealed.
     pub(crate) to: Name32,
     /// The kind of keys that the node wants, by onion address.
     pub(crate) wanted: BTreeMap<String, KeysKind>,
 }
 
-impl KeysRequest {
+impl VaultKeyRequest {
     /// The code that the operator gives to `cluster approve`: 80 bits of a digest of the request,
     /// the node and its address.
     pub(crate) fn code(&self, machine: Name32, address: SocketAddr) -> String {
@@ -109,7 +120,7 @@ pub(crate) enum KeysRefusal {
     /// A node requires approval, and the strictest setting applies to the whole cluster.
     #[error("a node has [vault] rejoin = \"approve\"")]
     Strict,
-    /// The node that would give the keys may have missed an eviction.
+    /// The unlocked ("open") node, which would give the keys, may have missed an eviction.
     #[error("the open node has not heard all other nodes since it started or was paused")]
     Uninformed,
     /// A reason that only a later version knows.
@@ -120,13 +131,13 @@ pub(crate) enum KeysRefusal {
 
 impl KeysRefusal {
     /// Whether `cluster approve` overrides this refusal.
-    pub(crate) fn yields_to_approval(self) -> bool {
+    pub(crate) fn is_lifted_by_approval(self) -> bool {
         matches!(self, KeysRefusal::NewAddress | KeysRefusal::Strict | KeysRefusal::Uninformed)
     }
 }
 
-/// The answer to a key request, with the data that the receiver needs to answer other nodes'
-/// requests.
+/// The answer to a key request: the keys, and the data that their receiver needs in order to decide
+/// on the requests of other nodes.
 #[derive(Serialize, Deserialize)]
 pub(crate) struct HandOver {
     pub(crate) keys: Vec<SealedKeys>,
@@ -138,26 +149,26 @@ pub(crate) struct HandOver {
     pub(crate) strict: BTreeSet<Name32>,
 }
 
-/// The keys of one onion address, sealed to a request.
+/// The keys of one onion address, encrypted to the public key in a request.
 #[derive(Serialize, Deserialize)]
 pub(crate) struct SealedKeys {
-    /// The receiver's new grant, which identifies the keys.
+    /// The receiver's new grant. It also states which keys these are.
     pub(crate) grant: MasterSigned<NodeGrant>,
     /// Whether the keys come from a sealed file, and so must not be stored unsealed.
     pub(crate) is_from_sealed: bool,
-    /// The keys, in Base64.
+    /// The encrypted keys, in Base64.
     pub(crate) sealed: String,
 }
 
-/// The data that accompanies the keys granted by a ticket.
+/// The data that a joining machine receives with the keys to which its ticket entitles it.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct GrantTerms {
     /// The receiver's grant, if the sender has the master key.
     pub grant: Option<MasterSigned<NodeGrant>>,
     /// Whether the keys come from a sealed file, and so must not be stored unsealed.
     pub is_from_sealed: bool,
-    /// The sealed file, if the keys are a master key.
+    /// The contents of the sender's sealed key file, if the keys are a master key.
     pub sealed_file: Option<Vec<u8>>,
-    /// Whether the sender knows of all evictions, so that the receiver learns of them too.
+    /// Whether the sender knows of all evictions. If so, the receiver counts as knowing them too.
     pub is_informed: bool,
 }

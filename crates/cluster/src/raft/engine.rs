@@ -1,4 +1,5 @@
-//! A member's log: what the rest of the cluster sees of `openraft`.
+//! Wraps `openraft` for the rest of this crate. Through its [`RaftLog`], a member commits commands,
+//! reads the replicated state, and changes the set of voters.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -22,17 +23,19 @@ use crate::link::{Link, LinkError, Route};
 use crate::pace::Pace;
 use crate::state::State;
 
+/// Returns `openraft`'s configuration, with its timeouts scaled by `pace`.
 pub(super) fn config(pace: Pace) -> Config {
-    let ms = |near| u64::try_from(pace.ms(near).as_millis()).unwrap_or(u64::MAX);
+    let ms = |lan_ms| u64::try_from(pace.ms(lan_ms).as_millis()).unwrap_or(u64::MAX);
     Config {
         heartbeat_interval: ms(CLUSTER_HEARTBEAT_MS),
         election_timeout_min: ms(CLUSTER_ELECTION_MS_MIN),
         election_timeout_max: ms(CLUSTER_ELECTION_MS_MAX),
         enable_pre_vote: Some(true),
-        // A leader without a majority takes no command, and continues once it has one again. If it
-        // stopped its heartbeats meanwhile, each pause of a machine would cost an election.
+        // A leader that loses its majority commits nothing, but goes on sending heartbeats, and
+        // resumes when the majority is back. Otherwise each pause of a machine would cause an
+        // election.
         quorum_loss_probe_interval: None,
-        // A snapshot has a link of its own, and may have some megabytes.
+        // A snapshot is sent on a separate link, and may be several megabytes long.
         install_snapshot_timeout: ms(CLUSTER_SNAPSHOT_MS_MAX),
         max_payload_entries: CLUSTER_ENTRIES_MAX,
         snapshot_policy: SnapshotPolicy::LogsSinceLast(1000),
@@ -41,7 +44,7 @@ pub(super) fn config(pace: Pace) -> Config {
     }
 }
 
-/// The log has failed for good: its member has to join again, as a new one.
+/// Raft has failed permanently on this member. The machine has to rejoin as a new member.
 #[derive(Debug, thiserror::Error)]
 #[error("the cluster's log has failed: {0}")]
 pub struct EngineError(String);
@@ -52,15 +55,16 @@ impl EngineError {
     }
 }
 
-/// What became of a command.
+/// The result of [`RaftLog::write`].
 pub enum Wrote {
     /// The command was committed, with this log index and outcome.
     Committed(u64, Outcome),
-    /// Another member leads, if one does: ask there.
+    /// This member is not the leader. Has the leader to which the command should be sent, or `None`
+    /// if no leader is known or the command must not be sent again.
     Elsewhere(Option<(MemberId, Peer)>),
 }
 
-/// A handle of a member's Raft, and of the state that it replicates.
+/// A handle to a member's Raft instance, and to the state that Raft replicates.
 #[derive(Clone)]
 pub struct RaftLog {
     raft: Raft<Types, StateMachine<Types>>,
@@ -68,42 +72,43 @@ pub struct RaftLog {
 }
 
 impl RaftLog {
-    /// Start the log of a member, which knows nothing yet.
+    /// Starts Raft with an empty log. `asker` has the member's ID and identity.
     ///
     /// # Errors
     /// [`EngineError`].
     pub async fn start(asker: &Arc<Asker>, pace: Pace) -> Result<RaftLog, EngineError> {
         let config = Arc::new(config(pace).validate().map_err(|error| EngineError::new(&error))?);
-        let ((machine, state), lines) = (StateMachine::new(), MemberClients(Arc::clone(asker)));
-        let raft = Raft::new(asker.id, config, lines, MemoryLog::default(), machine).await;
+        let (machine, state) = StateMachine::new();
+        let network = MemberClients(Arc::clone(asker));
+        let raft = Raft::new(asker.id, config, network, MemoryLog::default(), machine).await;
         Ok(RaftLog { raft: raft.map_err(|error| EngineError::new(&error))?, state })
     }
 
-    /// This member is the only one of a new cluster.
+    /// Founds a new cluster, with this member (`id`) as its only voter.
     ///
     /// # Errors
     /// [`EngineError`].
     pub async fn found(&self, id: MemberId, peer: Peer) -> Result<(), EngineError> {
-        let alone = BTreeMap::from([(id, peer)]);
-        self.raft.initialize(alone).await.map_err(|error| EngineError::new(&error))
+        let voters = BTreeMap::from([(id, peer)]);
+        self.raft.initialize(voters).await.map_err(|error| EngineError::new(&error))
     }
 
-    /// The replicated state as it is now; the caller holds no lock.
+    /// Returns the current replicated state. The result holds no lock.
     pub(crate) fn current(&self) -> Arc<State> {
         Arc::clone(&self.state.borrow())
     }
 
-    /// Notifies when the replicated state changes.
+    /// Returns a receiver that is notified when the replicated state changes.
     pub fn state(&self) -> &watch::Receiver<Arc<State>> {
         &self.state
     }
 
-    /// The leader.
+    /// Returns the current leader, if this member knows of one.
     pub async fn leader(&self) -> Option<MemberId> {
         self.raft.current_leader().await
     }
 
-    /// Have a command committed, if this member leads.
+    /// Commits a command, if this member is the leader.
     ///
     /// # Errors
     /// [`EngineError`].
@@ -115,7 +120,8 @@ impl RaftLog {
                 leader_node,
                 ..
             }))) => Ok(Wrote::Elsewhere(leader_id.zip(leader_node))),
-            // Another member leads now, and may still commit it: it is not passed on.
+            // Another member has become the leader, and may still commit this command. So the
+            // caller must not forward the command.
             Err(RaftError::APIError(ClientWriteError::LogEntryDiscarded(_))) => {
                 Ok(Wrote::Elsewhere(None))
             }
@@ -123,7 +129,7 @@ impl RaftLog {
         }
     }
 
-    /// Answer another member's Raft on the link that it came by.
+    /// Answers another member's Raft request, on the link on which the request arrived.
     ///
     /// # Errors
     /// [`LinkError`].
@@ -141,61 +147,67 @@ impl RaftLog {
         self.raft.is_leader()
     }
 
-    /// Whether a majority of voters has answered within `lately`; `true` unless this member leads.
-    pub fn is_answered(&self, lately: Duration) -> bool {
+    /// Whether a majority of voters has acknowledged this leader within the last `max_age`. Always
+    /// `true` on a member that is not the leader.
+    pub fn is_answered(&self, max_age: Duration) -> bool {
         let metrics = self.raft.metrics();
         let last = metrics.borrow_watched().last_quorum_acked;
-        !self.is_leader() || last.is_none_or(|at| at.elapsed() < lately)
+        !self.is_leader() || last.is_none_or(|at| at.elapsed() < max_age)
     }
 
-    /// Whether this member votes, as far as it knows.
+    /// Whether member `id` is a voter, as far as this member knows.
     pub fn votes(&self, id: MemberId) -> bool {
         self.raft.voter_ids().any(|voter| voter == id)
     }
 
-    /// The members that vote, as far as this one knows.
+    /// Returns the voters, as far as this member knows them.
     pub fn voters(&self) -> BTreeSet<MemberId> {
         self.raft.voter_ids().collect()
     }
 
-    /// Replicate the log to a new member within `longest`, and make it a voter if there is room.
-    /// Returns whether that succeeded: only the leader can. An unreachable machine gets no vote,
-    /// since it could cost the majority.
-    pub async fn take_in(&self, id: MemberId, peer: Peer, longest: Duration) -> bool {
-        let listens = async {
+    /// Replicates the log to a new member, and then makes it a voter unless there are enough
+    /// voters. Returns whether that succeeded; it can only on the leader.
+    ///
+    /// A member that does not receive the log within `timeout` gets no vote, because an unreachable
+    /// voter could cost the cluster its majority.
+    pub async fn take_in(&self, id: MemberId, peer: Peer, timeout: Duration) -> bool {
+        let replicate = async {
             let added = self.raft.add_learner(id, peer, false).await.ok()?;
             let has_log = |metrics: &RaftMetrics<Types>| {
-                let all = metrics.replication.as_ref();
-                let there = all.and_then(|all| all.get(&id)).and_then(Option::as_ref);
-                there.is_some_and(|there| *there >= added.log_id)
+                let by_member = metrics.replication.as_ref();
+                let matched = by_member.and_then(|all| all.get(&id)).and_then(Option::as_ref);
+                matched.is_some_and(|matched| *matched >= added.log_id)
             };
-            self.raft.wait(Some(longest)).metrics(has_log, "it has the log").await.ok()
+            self.raft.wait(Some(timeout)).metrics(has_log, "it has the log").await.ok()
         };
-        let listens = tokio::time::timeout(longest, listens).await;
-        matches!(listens, Ok(Some(_)))
+        let replicated = tokio::time::timeout(timeout, replicate).await;
+        matches!(replicated, Ok(Some(_)))
             && self.settle_voters(&BTreeSet::from([id]), &BTreeSet::new()).await
     }
 
-    /// Whether a change of voters is half done: both the old and the new ones have to agree.
+    /// Whether a change of voters is half done (Raft's joint consensus), so that commits need a
+    /// majority of both the old and the new voters.
     fn is_joint(&self) -> bool {
         self.raft.metrics().borrow_watched().membership_config.get_joint_config().len() > 1
     }
 
-    /// Have another member lead, if this one does.
+    /// Transfers the leadership to member `to`, if this member is the leader.
     pub async fn hand_over(&self, to: MemberId) {
         // Raft may have stopped already.
         let _ = self.raft.trigger().transfer_leader(to).await;
     }
 
-    /// As the leader, move votes from removed members to members that were `heard` lately. A `lost`
-    /// member keeps its vote until another can take it. Returns whether that succeeded.
+    /// As the leader, updates the set of voters, and returns whether that succeeded.
+    ///
+    /// Removed members lose their votes. `reachable` members become voters, up to the maximum
+    /// number. A `silent` member keeps its vote until a reachable member needs its place.
     pub async fn settle_voters(
         &self,
-        heard: &BTreeSet<MemberId>,
-        lost: &BTreeSet<MemberId>,
+        reachable: &BTreeSet<MemberId>,
+        silent: &BTreeSet<MemberId>,
     ) -> bool {
         if self.is_joint() {
-            // A change of nothing leaves the joint configuration.
+            // Finish the interrupted change: an empty change makes Raft exit joint consensus.
             let finish = ChangeMembers::AddVoterIds(BTreeSet::new());
             if self.raft.change_membership(finish, true).await.is_err() {
                 return false;
@@ -205,19 +217,19 @@ impl RaftLog {
         let before: BTreeSet<MemberId> = self.raft.voter_ids().collect();
         let mut voters: BTreeSet<MemberId> = before.intersection(&members).copied().collect();
         let learners: BTreeSet<MemberId> = self.raft.learner_ids().collect();
-        let is_able = |id: &&MemberId| members.contains(id) && heard.contains(id);
-        let able: Vec<MemberId> = learners.iter().filter(is_able).copied().collect();
+        let is_candidate = |id: &&MemberId| members.contains(id) && reachable.contains(id);
+        let candidates: Vec<MemberId> = learners.iter().filter(is_candidate).copied().collect();
         if voters.len() >= CLUSTER_VOTERS_MAX
-            && !able.is_empty()
-            && let Some(lost) = voters.intersection(lost).next().copied()
+            && !candidates.is_empty()
+            && let Some(silent_voter) = voters.intersection(silent).next().copied()
         {
-            voters.remove(&lost);
+            voters.remove(&silent_voter);
         }
-        let places = CLUSTER_VOTERS_MAX.saturating_sub(voters.len());
-        voters.extend(able.into_iter().take(places));
+        let vacancies = CLUSTER_VOTERS_MAX.saturating_sub(voters.len());
+        voters.extend(candidates.into_iter().take(vacancies));
         if !voters.is_empty() && voters != before {
             let change = ChangeMembers::ReplaceAllVoters(voters);
-            // A removed voter stays a learner, and so hears of its removal.
+            // `true` keeps a removed voter as a learner, so that the log informs it of its removal.
             if self.raft.change_membership(change, true).await.is_err() {
                 return false;
             }
@@ -227,7 +239,7 @@ impl RaftLog {
             || self.raft.change_membership(ChangeMembers::RemoveNodes(gone), false).await.is_ok()
     }
 
-    /// End: nothing is answered any more.
+    /// Shuts Raft down. This member answers no Raft request afterwards.
     pub async fn end(&self) {
         // Raft may have stopped already.
         let _ = self.raft.shutdown().await;

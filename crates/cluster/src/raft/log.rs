@@ -1,4 +1,4 @@
-//! The log of a member, in memory.
+//! Stores a member's Raft log and its vote in memory. `openraft` is the only caller.
 
 use std::collections::BTreeMap;
 use std::fmt::Debug;
@@ -12,23 +12,24 @@ use openraft::type_config::alias::{EntryOf, LogIdOf, VoteOf};
 
 use super::RaftTypes;
 
-/// Raft's log storage. Clones share it.
+/// Raft's log storage. All clones share the same contents.
 // rustdoc 1.95 panics when it derives the auto traits of this type.
 #[doc(hidden)]
 pub struct MemoryLog<C: RaftTypes>(Arc<Mutex<Contents<C>>>);
 
-// As for `MemoryLog`.
+// Hidden for the same reason as `MemoryLog`.
 #[doc(hidden)]
 struct Contents<C: RaftTypes> {
     vote: Option<VoteOf<C>>,
-    /// The last entry that was dropped.
-    dropped: Option<LogIdOf<C>>,
+    /// The ID of the last entry that was purged from the start of the log.
+    last_purged: Option<LogIdOf<C>>,
+    /// The entries, by log index.
     entries: BTreeMap<u64, EntryOf<C>>,
 }
 
 impl<C: RaftTypes> Default for MemoryLog<C> {
     fn default() -> MemoryLog<C> {
-        let contents = Contents { vote: None, dropped: None, entries: BTreeMap::new() };
+        let contents = Contents { vote: None, last_purged: None, entries: BTreeMap::new() };
         MemoryLog(Arc::new(Mutex::new(contents)))
     }
 }
@@ -64,7 +65,7 @@ impl<C: RaftTypes> RaftLogStorage<C> for MemoryLog<C> {
     async fn get_log_state(&mut self) -> io::Result<LogState<C>> {
         let contents = self.lock();
         let last = contents.entries.last_key_value().map(|(_, entry)| entry.log_id);
-        let last_purged_log_id = contents.dropped;
+        let last_purged_log_id = contents.last_purged;
         Ok(LogState { last_purged_log_id, last_log_id: last.or(last_purged_log_id) })
     }
 
@@ -89,15 +90,15 @@ impl<C: RaftTypes> RaftLogStorage<C> for MemoryLog<C> {
     }
 
     async fn truncate_after(&mut self, last: Option<LogIdOf<C>>) -> io::Result<()> {
-        let first = last.map_or(0, |last| last.index() + 1);
-        drop(self.lock().entries.split_off(&first));
+        let first_removed = last.map_or(0, |last| last.index() + 1);
+        drop(self.lock().entries.split_off(&first_removed));
         Ok(())
     }
 
     async fn purge(&mut self, upto: LogIdOf<C>) -> io::Result<()> {
         let mut contents = self.lock();
         contents.entries = contents.entries.split_off(&(upto.index() + 1));
-        contents.dropped = Some(upto);
+        contents.last_purged = Some(upto);
         Ok(())
     }
 }

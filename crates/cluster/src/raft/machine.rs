@@ -1,4 +1,5 @@
-//! Applies committed entries to the [`State`], and lets the rest of the program see it.
+//! Raft's state machine: applies committed log entries to the cluster's [`State`], and makes and
+//! installs snapshots. `openraft` calls it; the rest of the process watches the resulting state.
 
 use std::io;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -19,16 +20,16 @@ use crate::state::State;
 pub struct StateMachine<C: RaftTypes> {
     /// The state, as the rest of the process sees it.
     state: watch::Sender<Arc<State>>,
-    /// The last entry in it.
+    /// The ID of the last log entry that was applied to `state`.
     applied: Option<LogIdOf<C>>,
-    /// Voters and learners, as Raft has them.
+    /// Raft's own record of the voters and learners.
     membership: StoredMembershipOf<C>,
-    /// The last snapshot, made here or received.
+    /// The last snapshot, which this member has either built or received from the leader.
     snapshot: LastSnapshot<C>,
 }
 
 impl<C: RaftTypes> StateMachine<C> {
-    /// Nothing is agreed on yet. Also the reading end of the state.
+    /// Returns a state machine with an empty state, and a receiver of that state.
     pub fn new() -> (StateMachine<C>, watch::Receiver<Arc<State>>) {
         let (state, reader) = watch::channel(Arc::default());
         let membership = StoredMembershipOf::<C>::default();
@@ -38,16 +39,17 @@ impl<C: RaftTypes> StateMachine<C> {
 
 type LastSnapshot<C> = Arc<Mutex<Option<SnapshotOf<C, Vec<u8>>>>>;
 
-/// Keep this snapshot in place of the last one.
-fn keep<C: RaftTypes>(kept: &LastSnapshot<C>, snapshot: &SnapshotOf<C, Vec<u8>>) {
-    *kept.lock().unwrap_or_else(PoisonError::into_inner) = Some(snapshot.clone());
+/// Replaces the snapshot in `last` with a copy of `snapshot`.
+fn store_snapshot<C: RaftTypes>(last: &LastSnapshot<C>, snapshot: &SnapshotOf<C, Vec<u8>>) {
+    *last.lock().unwrap_or_else(PoisonError::into_inner) = Some(snapshot.clone());
 }
 
-/// Builds a snapshot.
+/// Builds a snapshot of the state as it was when this builder was created.
 // rustdoc 1.95 panics when it derives the auto traits of this type.
 #[doc(hidden)]
 pub struct Writer<C: RaftTypes> {
-    kept: LastSnapshot<C>,
+    /// Shared with the [`StateMachine`]; receives the finished snapshot.
+    last_snapshot: LastSnapshot<C>,
     state: Arc<State>,
     meta: SnapshotMetaOf<C>,
 }
@@ -58,7 +60,7 @@ impl<C: RaftTypes> RaftSnapshotBuilder<C> for Writer<C> {
     async fn build_snapshot(&mut self) -> io::Result<SnapshotOf<C, Vec<u8>>> {
         let snapshot = serde_json::to_vec(&*self.state)?;
         let snapshot = SnapshotOf::<C, Vec<u8>> { meta: self.meta.clone(), snapshot };
-        keep::<C>(&self.kept, &snapshot);
+        store_snapshot::<C>(&self.last_snapshot, &snapshot);
         Ok(snapshot)
     }
 }
@@ -75,7 +77,7 @@ impl<C: RaftTypes> RaftStateMachine<C> for StateMachine<C> {
     where
         Strm: Stream<Item = io::Result<EntryResponder<C>>> + Unpin + OptionalSend,
     {
-        // Readers see the state only after the whole batch.
+        // Work on a copy, so that readers see the new state only after all entries are applied.
         let mut state = Arc::clone(&self.state.borrow());
         while let Some((entry, responder)) = entries.try_next().await? {
             let outcome = match entry.payload {
@@ -103,7 +105,11 @@ impl<C: RaftTypes> RaftStateMachine<C> for StateMachine<C> {
             last_log_id: self.applied,
             last_membership: self.membership.clone(),
         };
-        Writer { kept: Arc::clone(&self.snapshot), state: Arc::clone(&self.state.borrow()), meta }
+        Writer {
+            last_snapshot: Arc::clone(&self.snapshot),
+            state: Arc::clone(&self.state.borrow()),
+            meta,
+        }
     }
 
     async fn install_snapshot(
@@ -114,7 +120,8 @@ impl<C: RaftTypes> RaftStateMachine<C> for StateMachine<C> {
         let state: State = serde_json::from_slice(&snapshot)?;
         (self.applied, self.membership) = (meta.last_log_id, meta.last_membership.clone());
         self.state.send_replace(Arc::new(state));
-        keep::<C>(&self.snapshot, &SnapshotOf::<C, Vec<u8>> { meta: meta.clone(), snapshot });
+        let snapshot = SnapshotOf::<C, Vec<u8>> { meta: meta.clone(), snapshot };
+        store_snapshot::<C>(&self.snapshot, &snapshot);
         Ok(())
     }
 

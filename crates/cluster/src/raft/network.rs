@@ -1,5 +1,7 @@
-//! Raft's requests between members. Each [`MemberClient`] has its own [`Link`], and sends one
-//! request at a time.
+//! Carries Raft's requests between the members of a cluster, and answers them.
+//!
+//! A [`MemberClient`] sends requests to one member, one at a time, on a [`Link`] (a TLS connection)
+//! of its own. The rest of the crate uses the same client for its other requests.
 
 use std::future::Future;
 use std::sync::Arc;
@@ -25,9 +27,10 @@ use crate::limits::CLUSTER_LINK_IDLE_SECONDS_MAX;
 use crate::link::{ClusterId, Identity, Link, LinkError, Route};
 
 /// A link that was idle for longer than this is not reused.
-const IDLE: Duration = Duration::from_secs(CLUSTER_LINK_IDLE_SECONDS_MAX / 2);
+const LINK_IDLE_MAX: Duration = Duration::from_secs(CLUSTER_LINK_IDLE_SECONDS_MAX / 2);
 
-/// An append's timeout, in heartbeats. Heartbeats continue meanwhile on a link of their own.
+/// The timeout for appending log entries, as a multiple of a heartbeat's timeout. Heartbeats
+/// continue meanwhile on a separate link.
 const HEARTBEATS_PER_APPEND: u32 = 5;
 
 /// A Raft request from one member to another.
@@ -37,7 +40,7 @@ pub enum RaftQuestion {
     Append(AppendEntriesRequest<Types>),
     /// Vote for the sender.
     Vote(VoteRequest<Types>),
-    /// Would the receiver vote for the sender?
+    /// Asks whether the receiver would vote for the sender.
     PreVote(VoteRequest<Types>),
     /// The leader transfers its leadership.
     Transfer(TransferLeaderRequest<Types>),
@@ -82,11 +85,11 @@ async fn reply<T: Serialize, E>(
     route: Route,
     answer: Result<T, E>,
 ) -> Result<(), LinkError> {
-    let ended = |_| LinkError::Io(std::io::ErrorKind::NotConnected.into());
-    link.write(route, &answer.map_err(ended)?).await
+    let raft_stopped = |_| LinkError::Io(std::io::ErrorKind::NotConnected.into());
+    link.write(route, &answer.map_err(raft_stopped)?).await
 }
 
-/// Serializes like the same variant of `protocol::Request`.
+/// Wraps a Raft request so that it is serialized like `protocol::Request::Raft`.
 #[derive(Serialize)]
 enum RaftRequest {
     Raft(RaftQuestion),
@@ -110,7 +113,7 @@ pub struct MemberClient {
     peer: Peer,
     /// The link, once there is one, and when it was used last.
     link: Option<(Link, Duration)>,
-    /// A connection attempt under way. A cancelled request leaves it to the next request.
+    /// A connection attempt under way. If its request is cancelled, the next request takes it over.
     connecting: Option<JoinHandle<Result<Link, LinkError>>>,
 }
 
@@ -140,10 +143,11 @@ impl MemberClient {
         let Asker { cluster, id, .. } = &*self.asker;
         let request_route = Route { cluster: *cluster, from: *id, to: self.to };
         let answer_route = Route { cluster: *cluster, from: self.to, to: *id };
-        // A cancelled request drops its link, or the next request would read this one's answer.
+        // Take the link out of `self`, so that cancelling this request closes it. Otherwise the
+        // next request would read this request's answer.
         let cached = self.link.take();
         // The other side closes a link that was idle for long.
-        let cached = cached.filter(|(_, used)| clock::now().saturating_sub(*used) <= IDLE);
+        let cached = cached.filter(|(_, used)| clock::now().saturating_sub(*used) <= LINK_IDLE_MAX);
         let exchange = async {
             let mut link = match cached {
                 Some((link, _)) => link,
@@ -170,7 +174,8 @@ impl MemberClient {
         tokio::time::timeout(timeout, exchange).await.unwrap_or(Err(LinkError::Silent))
     }
 
-    async fn ask_for_raft<T: DeserializeOwned>(
+    /// Like [`Self::ask`] for a Raft request, but returns the error type that `openraft` expects.
+    async fn ask_raft<T: DeserializeOwned>(
         &mut self,
         question: RaftQuestion,
         timeout: Duration,
@@ -182,8 +187,9 @@ impl MemberClient {
 
 /// Connect to the first address at which the machine answers.
 async fn connect(peer: &Peer, asker: &Asker) -> Result<Link, LinkError> {
-    // The token, which identifies this process, is sent only on calls between members. Other calls
-    // have the cluster ID zero, and may go to an address that a clone of a machine has reported.
+    // A random token identifies this process to the other members. Send it only on calls between
+    // members. The other calls, which have the cluster ID zero, could reveal it to an impostor:
+    // they may go to an address that was reported by a copy of a machine.
     let token = (asker.cluster != [0; 16]).then(|| asker.identity.token());
     let mut last_error = LinkError::Io(std::io::ErrorKind::AddrNotAvailable.into());
     for address in &peer.addresses {
@@ -214,13 +220,13 @@ impl RaftNetworkV2<Types> for MemberClient {
         request: AppendEntriesRequest<Types>,
         option: RPCOption,
     ) -> Result<AppendEntriesResponse<Types>, RPCError<Types>> {
-        // `openraft` would give entries no more time than a heartbeat: a member with many entries
-        // to append, or on a busy machine, would always time out.
+        // `openraft` gives a request with entries the same timeout as a heartbeat. Extend it, or a
+        // member that has many entries to append, or runs on a busy machine, would always time out.
         let timeout = match request.entries.is_empty() {
             true => option.hard_ttl(),
             false => option.hard_ttl() * HEARTBEATS_PER_APPEND,
         };
-        Ok(self.ask_for_raft(RaftQuestion::Append(request), timeout).await?)
+        Ok(self.ask_raft(RaftQuestion::Append(request), timeout).await?)
     }
 
     async fn vote(
@@ -228,7 +234,7 @@ impl RaftNetworkV2<Types> for MemberClient {
         request: VoteRequest<Types>,
         option: RPCOption,
     ) -> Result<VoteResponse<Types>, RPCError<Types>> {
-        Ok(self.ask_for_raft(RaftQuestion::Vote(request), option.hard_ttl()).await?)
+        Ok(self.ask_raft(RaftQuestion::Vote(request), option.hard_ttl()).await?)
     }
 
     async fn pre_vote(
@@ -236,7 +242,7 @@ impl RaftNetworkV2<Types> for MemberClient {
         request: VoteRequest<Types>,
         option: RPCOption,
     ) -> Result<VoteResponse<Types>, RPCError<Types>> {
-        Ok(self.ask_for_raft(RaftQuestion::PreVote(request), option.hard_ttl()).await?)
+        Ok(self.ask_raft(RaftQuestion::PreVote(request), option.hard_ttl()).await?)
     }
 
     async fn full_snapshot(
@@ -248,7 +254,7 @@ impl RaftNetworkV2<Types> for MemberClient {
     ) -> Result<SnapshotResponse<Types>, StreamingError<Types>> {
         let question = RaftQuestion::Snapshot(vote, snapshot.meta, snapshot.snapshot);
         tokio::select! {
-            answer = self.ask_for_raft(question, option.hard_ttl()) => Ok(answer?),
+            answer = self.ask_raft(question, option.hard_ttl()) => Ok(answer?),
             closed = cancel => Err(closed.into()),
         }
     }
@@ -258,7 +264,7 @@ impl RaftNetworkV2<Types> for MemberClient {
         request: TransferLeaderRequest<Types>,
         option: RPCOption,
     ) -> Result<TransferLeaderResponse<Types>, RPCError<Types>> {
-        Ok(self.ask_for_raft(RaftQuestion::Transfer(request), option.hard_ttl()).await?)
+        Ok(self.ask_raft(RaftQuestion::Transfer(request), option.hard_ttl()).await?)
     }
 }
 

@@ -1,5 +1,6 @@
-//! Tests that every kind of frame is encoded as in release 17311ff. Raft's frames are `openraft`'s
-//! own serde types, so an update of that crate can change them without changing our frame version.
+//! Tests that every kind of frame (message between nodes) is still encoded as in the release with
+//! commit 17311ff. Raft's frames are `openraft`'s own serde types, so an update of that crate could
+//! change them unnoticed, while the version in our frame header stays the same.
 //!
 //! `frames-17311ff.txt` has a line for each frame: its name, its header in hexadecimal, its text.
 //! The lines were generated from the values below, with the `src/cluster` and the `openraft`
@@ -30,16 +31,16 @@ use crate::keys::NotGiven;
 use crate::keys::join::Sealed;
 use crate::link::{Route, frame, read_frame};
 use crate::protocol::{
-    Answer, Arrival, Committed, MemberList, Met, Report, Request, Served, ServedWith, Standing,
-    Unable, Welcome,
+    Arrival, Committed, JoinAnswer, MeetAnswer, MemberList, Report, ReportAnswer, Request, Served,
+    ServedOnWire, Unable, Welcome,
 };
 use crate::services::Configured;
 use crate::state::State;
 
-/// The route of every frame.
+/// The cluster, sender and receiver in the header of every test frame.
 const ROUTE: Route = Route { cluster: *b"0123456789abcdef", from: 3, to: 260 };
 
-/// Bytes of a frame before its text.
+/// The length of a frame's header, which precedes its JSON text.
 const HEADER_BYTES: usize = 37;
 
 /// The release's frames whose names share a prefix, such as `log/`.
@@ -51,8 +52,8 @@ struct StoredFrames {
 }
 
 impl StoredFrames {
-    /// Load the frames whose names begin with `group`.
-    fn of(group: &str) -> StoredFrames {
+    /// Load the frames whose names begin with `prefix`.
+    fn load(prefix: &str) -> StoredFrames {
         let parse = |line: &str| {
             let (name, rest) = line.split_once(' ').expect("a name");
             let (header, text) = rest.split_once(' ').expect("a header");
@@ -62,13 +63,13 @@ impl StoredFrames {
         };
         let path = concat!(env!("CARGO_MANIFEST_DIR"), "/src/raft/frames-17311ff.txt");
         let text = std::fs::read_to_string(path).expect("the file is in the repository");
-        let frames = text.lines().filter(|line| line.starts_with(group)).map(parse).collect();
+        let frames = text.lines().filter(|line| line.starts_with(prefix)).map(parse).collect();
         StoredFrames { frames, missing: Vec::new() }
     }
 
     /// Assert that `value` is encoded as the stored frame, and that decoding the stored frame loses
     /// nothing. Returns what was decoded.
-    fn pin<T: Serialize + DeserializeOwned>(&mut self, name: &str, value: &T) -> T {
+    fn check<T: Serialize + DeserializeOwned>(&mut self, name: &str, value: &T) -> T {
         let encoded = frame(ROUTE, value).expect("the value fits a frame");
         let stored = self.frames.remove(name).unwrap_or_else(|| {
             self.missing.push(line(name, &encoded));
@@ -84,13 +85,13 @@ impl StoredFrames {
     }
 
     /// Assert that every compared frame was stored, and every stored frame was compared.
-    fn end(self) {
+    fn finish(self) {
         assert!(self.missing.is_empty(), "not stored:\n{}", self.missing.join("\n"));
         assert!(self.frames.is_empty(), "not compared: {:?}", self.frames.keys());
     }
 }
 
-/// A frame as a line of the file.
+/// Formats a frame as a line of `frames-17311ff.txt`.
 fn line(name: &str, frame: &[u8]) -> String {
     let (header, text) = frame.split_at(HEADER_BYTES);
     let header: String = header.iter().map(|byte| format!("{byte:02x}")).collect();
@@ -124,7 +125,7 @@ fn membership() -> Membership<u64, Peer> {
     Membership::new(voters, nodes).expect("each voter is a node")
 }
 
-/// Every kind of command, for the log indexes from 1 on; none is refused.
+/// Returns commands of every kind. Applied in this order from log index 1, none is refused.
 fn commands() -> Vec<Command> {
     let admit = |number: u8| Command::Admit {
         machine: machine(number),
@@ -175,19 +176,19 @@ fn written(command: &Command) -> Written {
 
 #[test]
 fn entries_of_the_log_are_those_of_the_release() {
-    let mut stored = StoredFrames::of("log/");
+    let mut stored = StoredFrames::load("log/");
     let append = |entries| {
         let prev_log_id = Some(log_id(0));
         let leader_commit = Some(log_id(1));
         let request = AppendEntriesRequest { vote: vote(), prev_log_id, entries, leader_commit };
         Request::Raft(RaftQuestion::Append(request))
     };
-    stored.pin("log/heartbeat", &append(Vec::new()));
+    stored.check("log/heartbeat", &append(Vec::new()));
     let payloads = commands().into_iter().map(|command| EntryPayload::Normal(written(&command)));
     let payloads = payloads.chain([EntryPayload::Blank, EntryPayload::Membership(membership())]);
     let entries = payloads.zip(1..).map(|(payload, at)| Entry { log_id: log_id(at), payload });
     let Request::Raft(RaftQuestion::Append(read)) =
-        stored.pin("log/entries", &append(entries.collect()))
+        stored.check("log/entries", &append(entries.collect()))
     else {
         panic!("it is another request")
     };
@@ -202,15 +203,15 @@ fn entries_of_the_log_are_those_of_the_release() {
         ("log/conflict", AppendEntriesResponse::Conflict),
         ("log/higher-vote", AppendEntriesResponse::HigherVote(vote())),
     ] {
-        stored.pin(name, &answer);
+        stored.check(name, &answer);
     }
-    stored.end();
+    stored.finish();
 }
 
-/// Proves also that the same commands lead to the same state as in the release.
+/// Also proves that the same commands lead to the same state as in the release.
 #[test]
 fn a_snapshot_is_that_of_the_release() {
-    let mut stored = StoredFrames::of("snapshot/");
+    let mut stored = StoredFrames::load("snapshot/");
     let mut state = State::default();
     for (command, index) in commands().iter().zip(1..) {
         let outcome = state.apply(index, &written(command));
@@ -224,18 +225,18 @@ fn a_snapshot_is_that_of_the_release() {
     let bytes = serde_json::to_vec(&state).expect("the state serializes");
     let request = Request::Raft(RaftQuestion::Snapshot(vote(), meta, bytes));
     let Request::Raft(RaftQuestion::Snapshot(_, _, read)) =
-        stored.pin("snapshot/request", &request)
+        stored.check("snapshot/request", &request)
     else {
         panic!("it is another request")
     };
     assert_eq!(serde_json::from_slice::<State>(&read).expect("the snapshot parses"), state);
-    stored.pin("snapshot/answer", &SnapshotResponse::<Types>::new(vote()));
-    stored.end();
+    stored.check("snapshot/answer", &SnapshotResponse::<Types>::new(vote()));
+    stored.finish();
 }
 
 #[test]
 fn elections_are_those_of_the_release() {
-    let mut stored = StoredFrames::of("election/");
+    let mut stored = StoredFrames::load("election/");
     let candidate = VoteOf::<Types>::new(6, 2);
     let last = Some(log_id(15));
     let transferred =
@@ -245,9 +246,9 @@ fn elections_are_those_of_the_release() {
         ("election/pre-vote", RaftQuestion::PreVote(VoteRequest::new(candidate, None))),
         ("election/transfer", RaftQuestion::Transfer(TransferLeaderRequest::new(vote(), 2, last))),
     ] {
-        stored.pin(name, &Request::Raft(question));
+        stored.check(name, &Request::Raft(question));
     }
-    stored.pin("election/granted", &VoteResponse::<Types>::new(candidate, last, true));
+    stored.check("election/granted", &VoteResponse::<Types>::new(candidate, last, true));
     let changed = TransferLeaderError::VoteChanged { expected: vote(), actual: candidate };
     let behind = TransferLeaderError::LogNotFlushed { expected: last, actual: None };
     for (name, answer) in [
@@ -255,14 +256,14 @@ fn elections_are_those_of_the_release() {
         ("election/vote-changed", Err(changed)),
         ("election/log-not-flushed", Err(behind)),
     ] {
-        assert_eq!(stored.pin::<TransferLeaderResponse<Types>>(name, &answer), answer);
+        assert_eq!(stored.check::<TransferLeaderResponse<Types>>(name, &answer), answer);
     }
-    stored.end();
+    stored.finish();
 }
 
 #[test]
 fn requests_are_those_of_the_release() {
-    let mut stored = StoredFrames::of("request/");
+    let mut stored = StoredFrames::load("request/");
     let onion = || "example.onion".to_owned();
     let served = Served {
         onion: onion(),
@@ -289,7 +290,11 @@ fn requests_are_those_of_the_release() {
         ("request/lives", Request::Lives),
         (
             "request/serves",
-            Request::Serves(vec![ServedWith { served, protections: None, accepted_points: None }]),
+            Request::Serves(vec![ServedOnWire {
+                served,
+                protections: None,
+                accepted_points: None,
+            }]),
         ),
         ("request/meet", Request::Meet),
         ("request/join", Request::Join(arrival)),
@@ -297,7 +302,7 @@ fn requests_are_those_of_the_release() {
         ("request/keys", Request::Keys(from_value(keys).expect("a valid key request"))),
         ("request/clients", Request::Clients { onion: onion(), clients: vec!["one".to_owned()] }),
     ] {
-        stored.pin(name, &request);
+        stored.check(name, &request);
     }
     use Unable::{Behind, Clock, Disk, Leaves, NoCredentials, NoKeys, Offline};
     let unable = [Leaves, Clock, Behind, Offline, NoCredentials, NoKeys, Disk];
@@ -309,38 +314,38 @@ fn requests_are_those_of_the_release() {
         let report = Report { cannot_publish, signs: 2, flooded, hands_in, kept, puts_off };
         let request =
             Request::Report { report, last: 13, clock_ms: 14, clients: 15, traffic: None };
-        stored.pin(&format!("request/report-{at}"), &request);
+        stored.check(&format!("request/report-{at}"), &request);
     }
-    stored.end();
+    stored.finish();
 }
 
 #[test]
 fn answers_are_those_of_the_release() {
-    let mut stored = StoredFrames::of("answer/");
+    let mut stored = StoredFrames::load("answer/");
     let list = || MemberList { at: 13, members: [(0, machine(1)), (2, machine(2))].into() };
     let cluster = ROUTE.cluster;
     let why = || "why".to_owned();
-    stored.pin("answer/unit", &());
-    stored.pin("answer/ready", &true);
-    stored.pin("answer/clients", &vec![true, false]);
-    stored.pin("answer/member", &Standing::Member);
-    stored.pin("answer/removed", &Standing::Removed);
-    stored.pin("answer/behind", &Standing::Behind(list()));
-    stored.pin("answer/welcome", &Answer::Welcome(Welcome { id: 2, cluster, told: list() }));
-    stored.pin("answer/refused", &Answer::Refused(why()));
-    stored.pin("answer/stranger", &Answer::Stranger);
-    stored.pin("answer/later", &Answer::Later(why()));
-    stored.pin("answer/met-member", &Met::Member { cluster, members: 2 });
-    stored.pin("answer/met-waits", &Met::Waits { cluster, changed: 7 });
-    stored.pin("answer/met-stranger", &Met::Stranger(cluster));
-    stored.pin("answer/met-nothing", &Met::Nothing);
+    stored.check("answer/unit", &());
+    stored.check("answer/ready", &true);
+    stored.check("answer/clients", &vec![true, false]);
+    stored.check("answer/member", &ReportAnswer::Member);
+    stored.check("answer/removed", &ReportAnswer::Removed);
+    stored.check("answer/behind", &ReportAnswer::Behind(list()));
+    stored.check("answer/welcome", &JoinAnswer::Welcome(Welcome { id: 2, cluster, told: list() }));
+    stored.check("answer/refused", &JoinAnswer::Refused(why()));
+    stored.check("answer/stranger", &JoinAnswer::Stranger);
+    stored.check("answer/later", &JoinAnswer::Later(why()));
+    stored.check("answer/met-member", &MeetAnswer::Member { cluster, members: 2 });
+    stored.check("answer/met-waits", &MeetAnswer::Waits { cluster, changed: 7 });
+    stored.check("answer/met-stranger", &MeetAnswer::Stranger(cluster));
+    stored.check("answer/met-nothing", &MeetAnswer::Nothing);
     let sealed = |kind: &str| {
         let sealed = json!({"service": "main", "kind": kind, "sealed": "AAAA"});
         Ok(from_value::<Sealed>(sealed).expect("these are sealed keys"))
     };
     let keys = Ok(vec![sealed("master"), sealed("credentials"), Err(NotGiven(why()))]);
     for (name, keys) in [("answer/keys", keys), ("answer/no-keys", Err(NotGiven(why())))] {
-        assert_eq!(stored.pin(name, &keys).err(), keys.err());
+        assert_eq!(stored.check(name, &keys).err(), keys.err());
     }
     let rejections = [
         Rejection::Full,
@@ -359,8 +364,8 @@ fn answers_are_those_of_the_release() {
     ];
     let outcomes = [Outcome::Done, Outcome::Admitted(2), Outcome::Assigned(9), Outcome::Unknown];
     for (at, outcome) in outcomes.into_iter().chain(rejections.map(Outcome::Refused)).enumerate() {
-        stored.pin::<Option<Committed>>(&format!("answer/committed-{at}"), &Some((13, outcome)));
+        stored.check::<Option<Committed>>(&format!("answer/committed-{at}"), &Some((13, outcome)));
     }
-    stored.pin::<Option<Committed>>("answer/not-committed", &None);
-    stored.end();
+    stored.check::<Option<Committed>>("answer/not-committed", &None);
+    stored.finish();
 }

@@ -1,8 +1,10 @@
-//! Members in one thread, with a clock of their own, over a network that delays, loses and cuts:
-//! the same seed gives the same run.
+//! Tests Raft and the rotation of the publisher in a deterministic simulation. All members run in
+//! one thread, with a simulated clock. Their network delays and loses messages, and is partitioned
+//! at times. The same seed gives the same run.
 //!
-//! The oracle is an HSDir: it takes a descriptor only with a higher counter than the one that it
-//! holds, as HSDirs do.
+//! A simulated HSDir checks the result. Like a real one, it accepts a descriptor only if its
+//! revision counter is higher than the stored one. It must never accept a descriptor from an older
+//! publisher after one from a newer publisher.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::future::Future;
@@ -46,55 +48,53 @@ openraft::declare_raft_types!(
         AsyncRuntime = SimRuntime,
 );
 
-/// Short, so that much happens in little time.
+/// A short lease and rotation, so that the publisher changes often in a run.
 const TIMES: Times = Times { lease: Duration::from_secs(6), rotation: Duration::from_secs(20) };
 
-/// A member's Raft.
+/// A member's Raft instance.
 type Member = Raft<Types, StateMachine<Types>>;
 
-/// What all share.
+/// The state of the simulation: the members, the network and the HSDir.
 #[derive(Default)]
 struct World {
-    /// Members that live.
+    /// The running members, each with a receiver of its replicated state.
     members: BTreeMap<MemberId, (Member, watch::Receiver<Arc<State>>)>,
-    /// Ways that are cut, from and to.
+    /// The directions `(from, to)` in which the network drops all messages.
     cut: BTreeSet<(MemberId, MemberId)>,
-    /// What the HSDir holds: counter, and the permit with which it was published.
-    held: (u64, FencingToken),
-    /// How many descriptors it has taken.
-    taken: usize,
-    /// How many it has refused.
+    /// The HSDir's descriptor: its revision counter, and the number of its publisher's permit.
+    descriptor: (u64, FencingToken),
+    /// The number of descriptors that the HSDir has accepted.
+    accepted: usize,
+    /// The number of descriptors that the HSDir has refused.
     refused: usize,
 }
 
-/// See [`World`].
+/// A handle to the [`World`], shared by all tasks.
 #[derive(Clone, Default)]
-struct Shared(Arc<Mutex<World>>);
+struct SharedWorld(Arc<Mutex<World>>);
 
-impl Shared {
-    /// This member's Raft, while it lives.
+impl SharedWorld {
+    /// Returns the Raft instance of member `id`, if that member is running.
     fn member(&self, id: MemberId) -> Option<Member> {
         self.lock().members.get(&id).map(|(member, _)| member.clone())
     }
 
-    /// All of it.
     fn lock(&self) -> MutexGuard<'_, World> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-/// The way from a member to another.
+/// A simulated connection from one member to another.
 struct MemberClient {
-    /// All members.
-    world: Shared,
+    world: SharedWorld,
     /// The sender.
     from: MemberId,
     /// The recipient.
     to: MemberId,
 }
 
-/// Makes them, for this member.
-struct MemberClients(Shared, MemberId);
+/// Makes the [`MemberClient`]s of the member with this ID.
+struct MemberClients(SharedWorld, MemberId);
 
 impl RaftNetworkFactory<Types> for MemberClients {
     type Network = MemberClient;
@@ -105,7 +105,7 @@ impl RaftNetworkFactory<Types> for MemberClients {
 }
 
 impl MemberClient {
-    /// One way of a question: it takes its time, and may be lost.
+    /// Simulates the transit of one message: waits for a random delay, and fails if it is lost.
     async fn travel(&self, from: MemberId, to: MemberId) -> Result<(), Unreachable<Types>> {
         let (delay, is_lost) = {
             let mut random = SimRuntime::thread_rng();
@@ -118,7 +118,7 @@ impl MemberClient {
         }
     }
 
-    /// Ask the other member.
+    /// Simulates a request and its answer. `question` runs on the recipient's Raft instance.
     async fn ask<T, F: Future<Output = Option<T>>>(
         &self,
         question: impl FnOnce(Member) -> F,
@@ -187,10 +187,10 @@ fn now() -> Duration {
     SimInstant::now().elapsed_since_start()
 }
 
-impl Shared {
-    /// A member comes; the first one founds the cluster.
+impl SharedWorld {
+    /// Starts the Raft instance of member `id`, and its tasks `lead` and `publish`.
     async fn start(&self, id: MemberId, seed: u64) -> Member {
-        // With snapshots that come soon.
+        // Take snapshots often, so that short runs have some.
         let config = Config {
             snapshot_policy: openraft::SnapshotPolicy::LogsSinceLast(100),
             max_in_snapshot_log_to_keep: 20,
@@ -198,39 +198,41 @@ impl Shared {
         };
         let config = Arc::new(config.validate().expect("it is right"));
         let (machine, state) = StateMachine::new();
-        let lines = MemberClients(self.clone(), id);
+        let network = MemberClients(self.clone(), id);
         let raft =
-            Raft::new(id, config, lines, MemoryLog::default(), machine).await.expect("it starts");
+            Raft::new(id, config, network, MemoryLog::default(), machine).await.expect("it starts");
         self.lock().members.insert(id, (raft.clone(), state));
         drop(SimRuntime::spawn(lead(self.clone(), id, seed)));
         drop(SimRuntime::spawn(publish(self.clone(), id, seed)));
         raft
     }
 
-    /// Have a command committed by the leader, asked from this member; `None` while there is none.
+    /// Sends a command from member `from` to the leader. Returns its log index and outcome, or
+    /// `None` if there is no leader or the request fails.
     async fn propose(&self, from: MemberId, command: &Command) -> Option<(u64, Outcome)> {
         let member = self.member(from)?;
         let leader = member.current_leader().await?;
         let written = Written::new(command).expect("it can be written");
-        let line = MemberClient { world: self.clone(), from, to: leader };
+        let client = MemberClient { world: self.clone(), from, to: leader };
         let write = |leader: Member| async move {
             let done = leader.client_write(written).await.ok()?;
             Some((done.log_id.index(), done.data))
         };
         match leader == from {
             true => write(member).await,
-            false => line.ask(write).await.ok(),
+            false => client.ask(write).await.ok(),
         }
     }
 
-    /// Whether this member lives, and what it knows.
+    /// Returns the replicated state as member `id` knows it, if that member is running.
     fn state(&self, id: MemberId) -> Option<Arc<State>> {
         self.lock().members.get(&id).map(|(_, state)| Arc::clone(&state.borrow()))
     }
 }
 
-/// The leader's part of a member: gives the publish permit to members that it hears.
-async fn lead(world: Shared, id: MemberId, seed: u64) {
+/// Whenever member `id` is the leader, assigns the permit to publish descriptors. The candidates
+/// are the members that answer its heartbeats.
+async fn lead(world: SharedWorld, id: MemberId, seed: u64) {
     let mut rng = StdRng::seed_from_u64(seed ^ id);
     let mut rotation = Rotation::new(TIMES);
     loop {
@@ -255,24 +257,24 @@ async fn lead(world: Shared, id: MemberId, seed: u64) {
     }
 }
 
-/// The publisher's part of a member: renews its permit, and uploads from time to time. An upload
-/// may take longer than the permit lasts.
-async fn publish(world: Shared, id: MemberId, seed: u64) {
+/// Whenever member `id` has the permit to publish, renews it and uploads a descriptor. An upload
+/// may reach the HSDir after the permit has expired.
+async fn publish(world: SharedWorld, id: MemberId, seed: u64) {
     let mut rng = SmallRng::seed_from_u64(seed ^ id << 32);
-    let mut tenure = Tenure::default();
+    let mut lease = Tenure::default();
     loop {
         SimRuntime::sleep(TIMES.lease / 3).await;
         let Some(state) = world.state(id) else { return };
         let Some(grant) = state.publisher().filter(|grant| grant.holder == id) else {
-            tenure.lost();
+            lease.lost();
             continue;
         };
-        let asked = now();
+        let asked_at = now();
         let renew = Command::Renew { token: grant.token };
         if let Some((_, Outcome::Done)) = world.propose(id, &renew).await {
-            tenure.renewed(grant.token, asked, TIMES.lease);
+            lease.renewed(grant.token, asked_at, TIMES.lease);
         }
-        let Some(token) = tenure.token(now()) else { continue };
+        let Some(token) = lease.token(now()) else { continue };
         let key = Name32([7; 32]);
         let counter = state.published().of(key).map_or(0, |published| published.counter)
             + rng.random_range(1..5);
@@ -288,20 +290,21 @@ async fn publish(world: Shared, id: MemberId, seed: u64) {
     }
 }
 
-/// The HSDir gets a descriptor.
-fn upload(world: &Shared, counter: u64, token: FencingToken) {
+/// Delivers a descriptor to the HSDir. `token` is the number of its publisher's permit.
+fn upload(world: &SharedWorld, counter: u64, token: FencingToken) {
     let mut world = world.lock();
-    if counter <= world.held.0 {
+    if counter <= world.descriptor.0 {
         world.refused += 1;
         return;
     }
-    assert!(token >= world.held.1, "an old publisher has replaced a newer one's descriptor");
-    world.held = (counter, token);
-    world.taken += 1;
+    assert!(token >= world.descriptor.1, "an old publisher has replaced a newer one's descriptor");
+    world.descriptor = (counter, token);
+    world.accepted += 1;
 }
 
-/// A member comes, as another one lets it in, in place of those that are gone.
-async fn join(world: &Shared, by: MemberId, machine: u8, gone: &[MemberId], seed: u64) {
+/// Removes the members in `gone`, then admits `machine` as a new member and makes it a voter.
+/// Member `by` proposes the commands.
+async fn join(world: &SharedWorld, by: MemberId, machine: u8, gone: &[MemberId], seed: u64) {
     for member in gone {
         while world.propose(by, &Command::Remove { member: *member }).await.is_none() {
             SimRuntime::sleep(Duration::from_millis(100)).await;
@@ -310,12 +313,13 @@ async fn join(world: &Shared, by: MemberId, machine: u8, gone: &[MemberId], seed
     let id = loop {
         match world.propose(by, &admit(machine)).await {
             Some((_, Outcome::Admitted(id))) => break id,
-            // Committed, and the answer was lost.
+            // An earlier attempt was committed, and its answer was lost.
             Some((_, Outcome::Refused(_))) => {
                 let state = world.state(by).expect("it lives");
-                let of_it = |one: &Name32| *one == Name32([machine; 32]);
+                let is_joiner = |key: &Name32| *key == Name32([machine; 32]);
                 let mut members = state.members().iter();
-                break *members.find(|(_, one)| of_it(&one.machine)).expect("it was let in").0;
+                let joiner = members.find(|(_, member)| is_joiner(&member.machine));
+                break *joiner.expect("it was let in").0;
             }
             _ => SimRuntime::sleep(Duration::from_millis(100)).await,
         }
@@ -340,19 +344,21 @@ async fn join(world: &Shared, by: MemberId, machine: u8, gone: &[MemberId], seed
     }
 }
 
-/// Kill a member: nothing of it comes back.
-async fn kill(world: &Shared, id: MemberId) {
+/// Stops a member for good, as in a crash.
+async fn kill(world: &SharedWorld, id: MemberId) {
     let gone = world.lock().members.remove(&id);
     if let Some((member, _)) = gone {
         let _ = member.shutdown().await;
     }
 }
 
-/// Some minutes of five members, to which so many things happen: some die and are replaced, and
-/// ways are cut.
-async fn live(seed: u64, troubles: usize) -> (usize, usize, (u64, FencingToken)) {
+/// Simulates five members through `steps` random steps. In each step a member is killed and
+/// replaced, or is cut off for a while, or nothing happens.
+///
+/// Returns how many descriptors the HSDir has accepted and refused, and its last descriptor.
+async fn simulate(seed: u64, steps: usize) -> (usize, usize, (u64, FencingToken)) {
     let mut rng = SmallRng::seed_from_u64(seed);
-    let world = Shared::default();
+    let world = SharedWorld::default();
     let founder = world.start(0, seed).await;
     founder.initialize(BTreeMap::from([(0, Peer::default())])).await.expect("it is the first");
     SimRuntime::sleep(Duration::from_secs(3)).await;
@@ -360,24 +366,25 @@ async fn live(seed: u64, troubles: usize) -> (usize, usize, (u64, FencingToken))
     for machine in machines.by_ref().take(4) {
         join(&world, 0, machine, &[], seed).await;
     }
-    for _ in 0..troubles {
+    for _ in 0..steps {
         SimRuntime::sleep(Duration::from_secs(rng.random_range(5..40))).await;
         let ids: Vec<MemberId> = world.lock().members.keys().copied().collect();
-        let one = ids[rng.random_range(0..ids.len())];
+        let victim = ids[rng.random_range(0..ids.len())];
         match rng.random_range(0..3) {
             0 => {
-                kill(&world, one).await;
-                let by = *ids.iter().find(|id| **id != one).expect("five live");
+                kill(&world, victim).await;
+                let by = *ids.iter().find(|id| **id != victim).expect("five live");
                 let machine = machines.next().expect("few die");
-                join(&world, by, machine, &[one], seed).await;
+                join(&world, by, machine, &[victim], seed).await;
             }
             1 => {
-                // What it says, what others say to it, or both.
-                let [says, hears] =
+                // Drop the victim's outgoing messages, its incoming messages, or both.
+                let [outgoing, incoming] =
                     [[true, false], [false, true], [true; 2]][rng.random_range(0..3)];
-                let others = ids.iter().filter(|id| **id != one);
-                let ways = others.flat_map(|other| [((one, *other), says), ((*other, one), hears)]);
-                let cut = ways.filter(|(_, is_cut)| *is_cut).map(|(way, _)| way);
+                let others = ids.iter().filter(|id| **id != victim);
+                let directions = others
+                    .flat_map(|other| [((victim, *other), outgoing), ((*other, victim), incoming)]);
+                let cut = directions.filter(|(_, is_cut)| *is_cut).map(|(direction, _)| direction);
                 world.lock().cut = cut.collect();
                 SimRuntime::sleep(Duration::from_secs(rng.random_range(1..20))).await;
                 world.lock().cut.clear();
@@ -386,24 +393,25 @@ async fn live(seed: u64, troubles: usize) -> (usize, usize, (u64, FencingToken))
         }
     }
     SimRuntime::sleep(Duration::from_secs(30)).await;
-    let before = world.lock().taken;
+    let before = world.lock().accepted;
     SimRuntime::sleep(Duration::from_secs(30)).await;
     let world = world.lock();
-    assert!(world.taken > before, "somebody publishes");
+    assert!(world.accepted > before, "somebody publishes");
     let leaders = world.members.values().filter(|(member, _)| member.is_leader());
     assert_eq!(leaders.count(), 1);
-    (world.taken, world.refused, world.held)
+    (world.accepted, world.refused, world.descriptor)
 }
 
-/// One run with so many troubles, and everything that the runtime has done in it.
+/// Runs [`simulate`] with this seed. Returns its result, and the runtime's trace if `record` is
+/// set.
 fn run(
     seed: u64,
-    troubles: usize,
+    steps: usize,
     record: bool,
 ) -> ((usize, usize, (u64, FencingToken)), Vec<String>) {
     let mut runtime = SimRuntime::with_seed(seed);
     runtime.record_trace(record);
-    let end = runtime.block_on(live(seed, troubles));
+    let end = runtime.block_on(simulate(seed, steps));
     (end, runtime.take_trace())
 }
 
@@ -411,23 +419,23 @@ fn run(
 fn a_seed_gives_one_run() {
     let (first, second) = (run(3, 2, true), run(3, 2, true));
     assert_eq!(first.0, second.0);
-    let apart = first.1.iter().zip(&second.1).position(|(one, other)| one != other);
-    assert_eq!(apart, None, "of {} steps", first.1.len());
+    let divergence = first.1.iter().zip(&second.1).position(|(left, right)| left != right);
+    assert_eq!(divergence, None, "of {} steps", first.1.len());
     assert_ne!(run(4, 2, false).0, first.0);
 }
 
 /// Runs as many seeds as `RUSTBALANCE_TEST_SEEDS` says; each takes some seconds.
 #[test]
-fn whoever_dies_or_is_cut_off_counters_rise_and_no_old_publisher_wins() {
+fn no_old_publisher_replaces_a_newer_descriptor_despite_crashes_and_partitions() {
     let seeds = std::env::var("RUSTBALANCE_TEST_SEEDS")
         .ok()
         .and_then(|text| text.parse().ok())
         .unwrap_or(4);
-    let (mut taken, mut refused) = (0, 0);
+    let (mut accepted, mut refused) = (0, 0);
     for seed in 0..seeds {
         let run = std::panic::catch_unwind(|| run(seed, 8, false).0);
         let end = run.unwrap_or_else(|_| panic!("seed {seed}"));
-        (taken, refused) = (taken + end.0, refused + end.1);
+        (accepted, refused) = (accepted + end.0, refused + end.1);
     }
-    assert!(refused > 0, "some uploads came late, of {taken}");
+    assert!(refused > 0, "some uploads came late, of {accepted}");
 }

@@ -16,7 +16,7 @@ use crate::limits::{
 };
 use crate::link::ClusterId;
 use crate::member::Founding;
-use crate::protocol::Met;
+use crate::protocol::MeetAnswer;
 use crate::state::{MemberRecord, State};
 use crate::ticket::PeerEndpoint;
 
@@ -142,7 +142,7 @@ impl World {
     }
 
     /// What a machine answers to this one.
-    fn meet(&self, asks: Name32, machine: Name32) -> Option<Met> {
+    fn meet(&self, asks: Name32, machine: Name32) -> Option<MeetAnswer> {
         if !self.reaches(asks, machine) {
             return None;
         }
@@ -152,15 +152,17 @@ impl World {
             Stage::Gathers => {
                 let is_known = one.kept.doors.iter().any(|endpoint| endpoint.machine == asks);
                 let (cluster, changed) = (one.kept.cluster, one.kept.changed);
-                is_known.then_some(Met::Waits { cluster, changed })
+                is_known.then_some(MeetAnswer::Waits { cluster, changed })
             }
-            Stage::Member(cluster, _) if !self.has_quorum(cluster, machine) => Some(Met::Nothing),
+            Stage::Member(cluster, _) if !self.has_quorum(cluster, machine) => {
+                Some(MeetAnswer::Nothing)
+            }
             Stage::Member(cluster, _) => {
                 let state = &self.clusters[&cluster].state;
                 let members = state.members().len() as u64;
                 match state.is_known(asks) {
-                    true => Some(Met::Member { cluster, members }),
-                    false => Some(Met::Stranger(cluster)),
+                    true => Some(MeetAnswer::Member { cluster, members }),
+                    false => Some(MeetAnswer::Stranger(cluster)),
                 }
             }
         }
@@ -181,7 +183,7 @@ impl World {
     fn gather(&mut self, machine: Name32) {
         let one = &self.machines[&machine];
         let others = one.kept.doors.iter().filter(|endpoint| endpoint.machine != machine);
-        let met: Vec<(&PeerEndpoint, Met)> = others
+        let met: Vec<(&PeerEndpoint, MeetAnswer)> = others
             .filter_map(|endpoint| Some((endpoint, self.meet(machine, endpoint.machine)?)))
             .collect();
         let is_over = one.since.is_some_and(|since| self.now >= since + REFOUND);

@@ -1,4 +1,5 @@
-//! The operator's commands, carried out on the cluster's thread.
+//! Carries out the operator's cluster commands, such as `init`, `join` and `evict`. Each command is
+//! passed to the cluster's thread, and runs there.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -11,7 +12,7 @@ use rustbalance_admin::{ClusterAnswer, ClusterCommand, ClusterRefused};
 use rustbalance_admin::{ClusterVaultAnswer, ClusterVaultCommand};
 use rustbalance_cluster::command::{Name32, Rejection};
 #[cfg(feature = "admin")]
-use rustbalance_cluster::keys::vault::{ClosingCommand, CommandResults};
+use rustbalance_cluster::keys::vault::{CommandResults, LockOrWipe};
 use rustbalance_cluster::member::MemberError;
 use rustbalance_cluster::member::granted_keys::Granted;
 use rustbalance_cluster::membership::CommandError;
@@ -22,7 +23,8 @@ use super::{Cluster, selection};
 use crate::keys::transfer::NotTaken;
 use crate::limits;
 
-type Answered<T> = BoxFuture<'static, Result<T, ClusterRefused>>;
+/// The future of a command's answer.
+type PendingAnswer<T> = BoxFuture<'static, Result<T, ClusterRefused>>;
 
 fn refused(error: impl std::error::Error) -> ClusterRefused {
     ClusterRefused(error.to_string())
@@ -30,19 +32,20 @@ fn refused(error: impl std::error::Error) -> ClusterRefused {
 
 impl Cluster {
     /// Carry out a cluster command.
-    pub fn command(&self, command: ClusterCommand) -> Answered<ClusterAnswer> {
+    pub fn command(&self, command: ClusterCommand) -> PendingAnswer<ClusterAnswer> {
         self.on_cluster_thread(|local_node| async move {
             local_node.carry_out(command).await.map_err(refused)
         })
     }
 
-    /// Carry out a command about the keys of all nodes.
+    /// Carry out a vault command: lock or wipe the services' keys in the cluster, or approve a
+    /// node's request for keys.
     #[cfg(feature = "admin")]
-    pub fn command_vault(&self, command: ClusterVaultCommand) -> Answered<ClusterVaultAnswer> {
+    pub fn command_vault(&self, command: ClusterVaultCommand) -> PendingAnswer<ClusterVaultAnswer> {
         self.on_cluster_thread(|local_node| async move {
             let command = match command {
-                ClusterVaultCommand::Lock { all } => ClosingCommand::Lock(all),
-                ClusterVaultCommand::Wipe => ClosingCommand::Wipe,
+                ClusterVaultCommand::Lock { all } => LockOrWipe::Lock(all),
+                ClusterVaultCommand::Wipe => LockOrWipe::Wipe,
                 ClusterVaultCommand::Approve { code } => {
                     let nodes = vec![local_node.vault.approve(&code).await.map_err(refused)?];
                     return Ok(ClusterVaultAnswer { nodes, ..ClusterVaultAnswer::default() });
@@ -55,7 +58,7 @@ impl Cluster {
     }
 
     /// Run `work` on the cluster's thread, within the time limit of a command.
-    fn on_cluster_thread<T, F>(&self, work: impl FnOnce(Arc<LocalNode>) -> F) -> Answered<T>
+    fn on_cluster_thread<T, F>(&self, work: impl FnOnce(Arc<LocalNode>) -> F) -> PendingAnswer<T>
     where
         T: Send + 'static,
         F: Future<Output = Result<T, ClusterRefused>> + Send + 'static,
@@ -68,11 +71,11 @@ impl Cluster {
         };
         let timeout = Duration::from_secs(limits::CLUSTER_COMMAND_SECONDS_MAX - 5);
         let work = work(Arc::clone(local_node));
-        let done = thread.spawn(async move {
-            let done = tokio::time::timeout(timeout, work).await;
-            done.unwrap_or_else(|_| Err(refused(CommandError::TooLong)))
+        let task = thread.spawn(async move {
+            let result = tokio::time::timeout(timeout, work).await;
+            result.unwrap_or_else(|_| Err(refused(CommandError::TooLong)))
         });
-        done.map(|done| done.unwrap_or_else(|_| Err(refused(CommandError::Ending)))).boxed()
+        task.map(|joined| joined.unwrap_or_else(|_| Err(refused(CommandError::Ending)))).boxed()
     }
 }
 
@@ -85,7 +88,8 @@ impl LocalNode {
         );
         let mut listen_error = self.listen_error.subscribe();
         if needs_address {
-            // The first attempt to listen may be under way.
+            // The first attempt to bind the listen address may be under way: wait briefly for its
+            // error.
             let _ = tokio::time::timeout(POLL, listen_error.wait_for(Option::is_some)).await;
         }
         if let Some(why) = listen_error.borrow().clone().filter(|_| needs_address) {
@@ -99,7 +103,7 @@ impl LocalNode {
                 let holder = holder.map(Name32::try_from).transpose();
                 let holder = holder.map_err(CommandError::NoIdentity)?;
                 let lifetime = Duration::from_secs(seconds);
-                let grant = self.keys.grant(grant)?;
+                let grant = self.keys.ticket_grant(grant)?;
                 Some(self.membership.ticket(lifetime, grant, holder)?)
             }
             ClusterCommand::Join { ticket } => {
@@ -127,46 +131,50 @@ impl LocalNode {
 }
 
 impl LocalNode {
-    /// Join the cluster of a ticket, and get the keys that it grants. A node that is already a
-    /// member only gets the keys. Returns one line per service that says how its keys are stored.
+    /// Join a cluster with a ticket (the one-time text that admits a machine), and fetch the keys
+    /// that the ticket grants. A node that is already a member only fetches the keys. Returns one
+    /// line per service that says how the service's keys are stored.
     pub(super) async fn join(&self, ticket: &str) -> Result<Vec<String>, CommandError> {
         let parsed = Ticket::read(ticket)?;
         let ticket = &Ticket::unwrapped(ticket);
         let grants_keys = parsed.grant != Grant::None;
-        let mut was_used = false;
+        let mut was_ticket_used = false;
         match self.membership.join_cluster(ticket).await {
             // This node is already a member.
             Err(CommandError::Inside) if grants_keys => {
-                was_used = self.membership.check_ticket(&parsed)?
+                was_ticket_used = self.membership.check_ticket(&parsed)?
             }
             joined => joined?,
         }
+        // The services whose keys this node lacks, or has only in locked form.
         let services = self.keys.names_for_ticket();
         if !grants_keys || services.is_empty() {
-            let used = || CommandError::Member(Rejection::TicketUsed.into());
-            return if was_used { Err(used()) } else { Ok(Vec::new()) };
+            let ticket_used = || CommandError::Member(Rejection::TicketUsed.into());
+            return if was_ticket_used { Err(ticket_used()) } else { Ok(Vec::new()) };
         }
-        // If a command locks this node while it waits for the keys, they are refused.
+        // Note when this node's vault was last locked. If a command locks it while the node waits
+        // for the keys, the node refuses the keys.
         let locked_ms = self.vault.locked_ms();
         let granted =
             self.membership.new_node().await?.member().ask_for_grants(ticket, services).await?;
         let keys = Arc::clone(&self.keys);
         let vault = Arc::clone(&self.vault);
-        let taken = tokio::task::spawn_blocking(move || {
-            let take = |granted: Granted| {
-                let (handed, terms) = granted.map_err(|why| why.0)?;
-                let taken = keys.take(&handed, &terms, &|| vault.locked_ms() <= locked_ms);
-                if matches!(taken, Ok(_) | Err(NotTaken::NoLaterExpiry)) {
+        let task = tokio::task::spawn_blocking(move || {
+            let store_keys = |granted: Granted| {
+                let (received, terms) = granted.map_err(|why| why.0)?;
+                let result = keys.install(&received, &terms, &|| vault.locked_ms() <= locked_ms);
+                if matches!(result, Ok(_) | Err(NotTaken::NoLaterExpiry)) {
                     vault.note_granted(&terms);
                 }
-                taken.map_err(|error| format!("service {:?}: {error}", handed.service))
+                result.map_err(|error| format!("service {:?}: {error}", received.service))
             };
-            granted.into_iter().map(take).collect::<Vec<_>>()
+            granted.into_iter().map(store_keys).collect::<Vec<_>>()
         });
-        let taken = taken.await.unwrap_or_else(|error| vec![Err(error.to_string())]);
-        let failed: Vec<String> = taken.iter().filter_map(|result| result.clone().err()).collect();
+        let results = task.await.unwrap_or_else(|error| vec![Err(error.to_string())]);
+        let failed: Vec<String> =
+            results.iter().filter_map(|result| result.clone().err()).collect();
         match failed.is_empty() {
-            true => Ok(taken.into_iter().flatten().flatten().collect()),
+            true => Ok(results.into_iter().flatten().flatten().collect()),
             false => Err(CommandError::Member(MemberError::NoKeys(failed.join("; ")))),
         }
     }

@@ -1,4 +1,5 @@
-//! The state of this node. The sibling modules implement its methods.
+//! Defines [`LocalNode`], the state of this process as a node of a cluster. The parent module
+//! creates it; its methods are there and in the sibling modules.
 
 use std::net::SocketAddr;
 use std::sync::atomic::AtomicBool;
@@ -15,32 +16,37 @@ use tokio::sync::watch;
 use crate::keys::transfer::Keys;
 use crate::limits;
 
-/// How often permits and points are checked. A new permit is noticed at once.
+/// How often the node checks its permit to publish descriptors, and the nodes' introduction points.
+/// A new permit is also noticed at once, without a poll.
 pub(super) const POLL: Duration = Duration::from_millis(limits::CLUSTER_POLL_MS);
 
 /// The state of this node, shared by the cluster's thread and the control core.
 pub(super) struct LocalNode {
+    /// Founds, joins and leaves a cluster, and gives access to it while this process is a member.
     pub(super) membership: Membership,
     /// The address at which this node listens for other nodes.
     pub(super) listen: SocketAddr,
-    /// Whether this process should be a member.
-    pub(super) wanted: watch::Sender<bool>,
+    /// Whether this process should be a member. The cluster's thread starts and stops the
+    /// membership accordingly.
+    pub(super) should_be_member: watch::Sender<bool>,
     /// Whether the membership has stopped, and the listen address is free.
     pub(super) is_stopped: watch::Sender<bool>,
     /// The runtime of the cluster's thread.
     pub(super) thread: OnceLock<Handle>,
+    /// Gives the services' keys to other nodes, and starts services whose keys arrive.
     pub(super) keys: Arc<Keys>,
     /// Exchanges keys and lock commands with the other nodes' vaults.
     pub(super) vault: Arc<ClusterVault>,
-    /// Whether this process takes over as the node in an upgrade, or resumes after a failed
-    /// upgrade.
+    /// True in the new process of an upgrade, and in the old process when it resumes after a failed
+    /// upgrade. In both cases the other process may still hold the listen address.
     pub(super) takes_over: AtomicBool,
     /// Why the listen address cannot be bound. In an upgrade, it is set only after a grace period.
     pub(super) listen_error: watch::Sender<Option<String>>,
-    /// Whether this node has warned that no other node serves one of its addresses.
-    pub(super) warned: AtomicBool,
-    /// Whether swaps of nodes are off, manual or automatic.
+    /// Whether this node has warned that no other node serves one of its onion addresses.
+    pub(super) has_warned_alone: AtomicBool,
+    /// Whether a flooded node is replaced with a standby node: never, on command, or automatically.
     pub(super) hydra_mode: HydraMode,
-    /// Decides how long this node's introduction points stay open once it is no longer selected.
+    /// Decides how long this node's introduction points stay open once the cluster no longer
+    /// selects the node for the descriptors.
     pub(super) grace: Grace,
 }

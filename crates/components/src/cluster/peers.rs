@@ -1,5 +1,10 @@
 //! Represents the other nodes as external instances of a service, so that the service's descriptors
-//! list their introduction points.
+//! list their introduction points. The control core calls `follow_peers` for each service at every
+//! poll.
+//!
+//! Each node reports its services and their points: `Serves` is a node's whole report, and `Served`
+//! is the entry for one service. *Protections* are anonymity, client authorization and proof of
+//! work. The *selection* is the set of nodes whose points the cluster currently publishes.
 
 use std::collections::BTreeMap;
 use std::num::NonZeroU8;
@@ -19,34 +24,36 @@ use super::local_node::LocalNode;
 use super::{protections, selection};
 use crate::registry::ServiceShared;
 
+/// The other nodes that are instances of one service, by member ID.
 pub(super) type PeerNodes = BTreeMap<MemberId, PeerNode>;
 
 /// Another node as an instance of a service.
 pub(super) struct PeerNode {
     external: Arc<ExternalInstance>,
-    /// How many instances the node has.
+    /// How many instances of the service run on that node.
     instances: u16,
     /// The report from which `external` was last updated.
     last_report: Serves,
 }
 
-/// Tell a service which points are in the descriptors that HSDirs have accepted from other nodes.
+/// Other nodes report the points in the descriptors that they have uploaded and that HSDirs have
+/// accepted. Pass these points to the service, and record whether every node has reported them.
 fn follow_accepted_points(
     service: &ServiceShared,
     node: Option<&Node>,
     peers: &BTreeMap<MemberId, Serves>,
 ) {
-    let serves = |list: &Serves| list.iter().any(|served| served.onion == service.onion);
+    let has_service = |list: &Serves| list.iter().any(|served| served.onion == service.onion);
     let reported = |id: &MemberId| node?.member().accepted_points(*id).get(&service.onion).cloned();
     let lists: Vec<_> =
-        peers.iter().filter(|(_, list)| serves(list)).map(|(id, _)| reported(id)).collect();
+        peers.iter().filter(|(_, list)| has_service(list)).map(|(id, _)| reported(id)).collect();
     service.peer_state.note_all_report_points(lists.iter().all(Option::is_some));
     service.service.set_accepted_points_of_peers(lists.into_iter().flatten().flatten().collect());
 }
 
 impl LocalNode {
     /// Update a service from the other nodes' reports: its external instances, and the protections
-    /// that its descriptors need. Returns how the nodes differ in their protections, if they do.
+    /// that its descriptors need. Returns a message if the nodes differ in their protections.
     pub(super) fn follow_peers(
         &self,
         service: &ServiceShared,
@@ -56,12 +63,15 @@ impl LocalNode {
         selection::apply(&service.service, node, None);
         let peers = node.map(Node::sisters).unwrap_or_default();
         let state = node.map(|node| node.member().current());
-        let keys = service.publisher.borrow().live_keys.clone();
+        let blinded_keys = service.publisher.borrow().live_keys.clone();
         if let Some((node, state)) = node.zip(state.as_ref())
             && node.member().is_in(state)
-            && !keys.is_empty()
+            && !blinded_keys.is_empty()
         {
-            service.peer_state.note_round(state.published().last_round(&keys), Instant::now());
+            // Record the log index at which the service's descriptors were last announced.
+            service
+                .peer_state
+                .note_round(state.published().last_round(&blinded_keys), Instant::now());
         }
         self.warn_if_alone(service, peers.values());
         let has_points =
@@ -75,9 +85,10 @@ impl LocalNode {
             pow.set_others_effort(effort);
         }
         follow_accepted_points(service, node, &peers);
-        let comparison = self.compare(service, node, &peers);
-        let terms = protections::terms(&service.service, &comparison, effort);
+        let comparison = self.compare_protections(service, node, &peers);
+        let terms = protections::descriptor_terms(&service.service, &comparison, effort);
         service.service.set_cluster_terms(terms);
+        // Leave out the nodes whose protections are weaker than those of the others.
         offers.retain(|id, _| {
             !comparison
                 .is_left_out(node.and_then(|node| protections::of_member(node, *id, service)))
@@ -90,10 +101,12 @@ impl LocalNode {
             }
             stays
         });
+        // Flood detection needs the other nodes' usual rate of introductions as a baseline.
         let baseline = offers.values().map(|(_, served)| served.usual_introductions).max();
         if let Some(baseline) = baseline {
             service.peer_state.note_baseline(baseline, Instant::now());
         }
+        // Clients can be referred to other nodes only if one of those takes clients.
         service.service.referrals.open(offers.values().any(|(_, served)| served.percent > 0));
         for (id, (report, served)) in offers {
             let record = state.as_ref().and_then(|state| state.members().get(&id));
@@ -112,7 +125,8 @@ impl LocalNode {
                 continue;
             }
             let points = served.points.iter().filter_map(|text| point_text::read(text)).collect();
-            // Any SENDME increment will do here: both nodes take theirs from the consensus.
+            // The value is a SENDME increment, but only its presence matters: every node takes the
+            // real increment from the consensus.
             let congestion_control = served.congestion_control.then_some(NonZeroU8::MIN);
             service.service.set_external_points(external, points, congestion_control);
             service.service.set_external_percent(external, served.percent);
@@ -126,7 +140,7 @@ impl LocalNode {
         let mut reported = peers.flat_map(|serves| serves.iter()).peekable();
         if reported.peek().is_some()
             && reported.all(|served| served.onion != service.onion)
-            && !self.warned.swap(true, Ordering::Relaxed)
+            && !self.has_warned_alone.swap(true, Ordering::Relaxed)
         {
             tracing::warn!(
                 service = service.name(),

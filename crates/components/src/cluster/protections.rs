@@ -1,4 +1,8 @@
-//! Compares this node's protections with those of the other nodes, for descriptors and status.
+//! Compares the *protections* that the nodes of a cluster have for a service: anonymity, client
+//! authorization and proof of work. The result shapes the descriptors, and appears in the status.
+//!
+//! Descriptors have every protection that any node has, and list the introduction points of only
+//! the best protected nodes. The rules are in [`rustbalance_cluster::protections`].
 
 use std::collections::BTreeMap;
 
@@ -14,11 +18,12 @@ use super::local_node::LocalNode;
 use super::offer::offered_points;
 use crate::registry::{ServiceShared, is_cluster_wide};
 
-/// The status text for a node of an earlier release, if other nodes have a protection.
+/// The status text for a node that runs an earlier release, and so reports no protections. Shown
+/// only if another node requires proof of work or client authorization.
 const UNREPORTED: &str = "does not report its protections; check them there, or upgrade it";
 
 /// The protections that this node enforces for a service.
-pub(super) fn own(service: &Service) -> Protections {
+pub(super) fn of_this_node(service: &Service) -> Protections {
     Protections {
         anonymity: service.settings.single_onion.is_none(),
         authorization: service.is_private(),
@@ -34,18 +39,25 @@ pub(super) fn of_member(node: &Node, id: MemberId, service: &ServiceShared) -> O
 
 /// The requirements that the other nodes' protections put on this node's descriptors. `effort` is
 /// the highest proof-of-work effort that another node asks for.
-pub(super) fn terms(service: &Service, comparison: &Comparison, effort: u32) -> ClusterTerms {
-    // A node of an earlier release shows its proof of work only by its effort.
+pub(super) fn descriptor_terms(
+    service: &Service,
+    comparison: &Comparison,
+    effort: u32,
+) -> ClusterTerms {
+    // A node of an earlier release does not report that it uses proof of work, but an effort above
+    // 0 shows that it does.
     let needs_puzzle = service.pow.is_none() && (comparison.requires_pow() || effort > 0);
     ClusterTerms {
-        is_left_out: comparison.is_left_out(Some(own(service))),
+        is_left_out: comparison.is_left_out(Some(of_this_node(service))),
         pow_effort: needs_puzzle.then_some(effort),
         is_private: comparison.requires_authorization(),
         is_single_onion: comparison.published().map(|published| !published.anonymity),
     }
 }
 
-fn supply(has_points: bool, percent: u8) -> PointSupply {
+/// Classifies a node by whether it has introduction points, and whether it asks for a share
+/// (`percent`) of the points in the descriptors.
+fn point_supply(has_points: bool, percent: u8) -> PointSupply {
     match (has_points, percent) {
         (false, _) => PointSupply::None,
         (true, 0) => PointSupply::WithoutShare,
@@ -54,9 +66,9 @@ fn supply(has_points: bool, percent: u8) -> PointSupply {
 }
 
 impl LocalNode {
-    /// Compare all machines of the cluster: the live `peers` by their reports, the other machines
-    /// by their stored protections.
-    pub(super) fn compare(
+    /// Compare the protections of all machines of the cluster for a service. `peers` has the
+    /// reports of the nodes that answer. For the other machines, the stored protections are used.
+    pub(super) fn compare_protections(
         &self,
         service: &ServiceShared,
         node: Option<&Node>,
@@ -75,7 +87,7 @@ impl LocalNode {
                 let compared = ComparedNode {
                     name: member.name.clone(),
                     protections: of_member(node, *id, service),
-                    supply: supply(!points.is_empty(), *percent),
+                    supply: point_supply(!points.is_empty(), *percent),
                 };
                 nodes.insert(member.machine, compared);
             }
@@ -83,8 +95,8 @@ impl LocalNode {
         let offered = offered_points(service);
         let this_node = ComparedNode {
             name: self.membership.name().to_owned(),
-            protections: Some(own(&service.service)),
-            supply: supply(!offered.points.is_empty(), offered.percent),
+            protections: Some(of_this_node(&service.service)),
+            supply: point_supply(!offered.points.is_empty(), offered.percent),
         };
         Comparison(nodes.into_values().chain([this_node]).collect())
     }
@@ -101,28 +113,30 @@ impl LocalNode {
         }
     }
 
-    /// How the nodes differ in the protections of a service, if they do.
-    pub(super) fn difference(&self, service: &ServiceShared) -> Option<String> {
+    /// Returns a message if the nodes differ in the protections of a service.
+    pub(super) fn protection_difference(&self, service: &ServiceShared) -> Option<String> {
         let node = self.membership.node().ok();
         let peers = node.as_deref().map(Node::sisters).unwrap_or_default();
-        self.compare(service, node.as_deref(), &peers).difference()
+        self.compare_protections(service, node.as_deref(), &peers).difference()
     }
 
     /// Returns a status sentence for each member that lacks, or may lack, a protection which
     /// another node has for some service.
-    pub(super) fn shortfalls(&self, node: &Node) -> BTreeMap<MemberId, String> {
+    pub(super) fn missing_protections(&self, node: &Node) -> BTreeMap<MemberId, String> {
         let mut peers = node.sisters();
         let mut sentences = BTreeMap::new();
         let services = self.keys.served();
         let services = services.iter().filter(|service| is_cluster_wide(service));
-        let compared: Vec<_> =
-            services.map(|service| (service, self.compare(service, Some(node), &peers))).collect();
+        let compared: Vec<_> = services
+            .map(|service| (service, self.compare_protections(service, Some(node), &peers)))
+            .collect();
         peers.insert(node.member().id(), node.serves());
         for (service, comparison) in compared {
             let is_protected =
                 comparison.requires_pow() || comparison.requires_authorization() == Some(true);
-            let serves = |list: &Serves| list.iter().any(|served| served.onion == service.onion);
-            for (id, _) in peers.iter().filter(|(_, list)| serves(list)) {
+            let has_service =
+                |list: &Serves| list.iter().any(|served| served.onion == service.onion);
+            for (id, _) in peers.iter().filter(|(_, list)| has_service(list)) {
                 let clause = match of_member(node, *id, service) {
                     Some(protections) => comparison.shortfall(protections),
                     None => is_protected.then(|| UNREPORTED.to_owned()),

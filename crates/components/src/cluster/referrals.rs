@@ -1,4 +1,6 @@
-//! Refers clients that this node cannot serve to other nodes.
+//! Refers clients to other nodes of the cluster. When this node cannot serve a client, for lack of
+//! a backend or of capacity, it passes the client's rendezvous request to another node. If no other
+//! node takes the request, this node takes it back and serves the client itself.
 
 use rustbalance_onion::Service;
 
@@ -16,9 +18,8 @@ impl Drop for ReferralGuard<'_> {
 }
 
 impl LocalNode {
-    /// Refer the clients of a service that this node cannot serve to other nodes, for as long as
-    /// the future is polled.
-    pub(super) async fn refer(&self, service: &ServiceShared) {
+    /// Send a service's queued referrals to other nodes, for as long as the future is polled.
+    pub(super) async fn refer_clients(&self, service: &ServiceShared) {
         let _guard = ReferralGuard(&service.service);
         loop {
             let clients = service.service.next_referrals(REFERRALS_AT_ONCE).await;

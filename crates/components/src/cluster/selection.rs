@@ -1,6 +1,11 @@
-//! Applies the cluster's selection: the nodes whose introduction points are published.
+//! Applies the cluster's *selection* to this node's services, and reports it in the status. The
+//! selection is the set of nodes whose introduction points the descriptors list.
 //!
-//! [`State::naming`] returns the selection, and `named` in a name means selected.
+//! Two policies change the selection. Roulette draws other nodes at regular intervals (*epochs*).
+//! Hydra *swaps* a flooded node for a *standby*: a node whose points are not published.
+//!
+//! Some names use older words: `naming` means the selection ([`State::naming`]), `named` means
+//! selected, and `names(x)` asks whether a selection or a descriptor includes `x`.
 
 use std::time::{Duration, Instant};
 
@@ -12,7 +17,7 @@ use rustbalance_cluster::command::{MemberId, Name32};
 use rustbalance_cluster::membership::CommandError;
 use rustbalance_cluster::node::{Node, SeenSwap};
 use rustbalance_cluster::state::State;
-use rustbalance_config::{Cluster as Config, HydraMode, RouletteLevel as Configured};
+use rustbalance_config::{Cluster as Config, HydraMode, RouletteLevel as ConfiguredLevel};
 use rustbalance_onion::status::DescriptorStatus;
 use rustbalance_onion::{ExternalInstance, Service};
 use rustbalance_policy::hydra::peers::NodeStanding;
@@ -38,9 +43,9 @@ pub(super) fn rules(config: &Config) -> Rules {
     let epoch = config.roulette.epoch;
     Rules {
         level: match config.roulette.level {
-            Configured::Off => Level::Off,
-            Configured::Calm => Level::Calm,
-            Configured::Panic => Level::Panic,
+            ConfiguredLevel::Off => Level::Off,
+            ConfiguredLevel::Calm => Level::Calm,
+            ConfiguredLevel::Panic => Level::Panic,
         },
         draw: usize::from(config.roulette.draw),
         epoch,
@@ -62,8 +67,8 @@ pub(super) fn level_of(level: RouletteLevel) -> Level {
     }
 }
 
-/// Set whether a service publishes the points of `external`. With `None`, set whether it publishes
-/// this node's own points.
+/// Mark one node as selected or not in `service`, according to the current selection. `external` is
+/// another node, with the instance that represents it in the service; `None` means this node.
 pub(super) fn apply(
     service: &Service,
     node: Option<&Node>,
@@ -77,10 +82,9 @@ pub(super) fn apply(
     }
 }
 
-/// Whether this node is selected, waiting, or replaced; [`NodeStanding::Independent`] if it is not
-/// a member.
-/// `mode` is the node's `[cluster.hydra] mode`.
-pub(super) fn turn(cluster: Option<(&Node, &State)>, mode: HydraMode) -> NodeStanding {
+/// Returns whether this node is selected, on standby, or replaced by a swap. Returns
+/// [`NodeStanding::Independent`] if it is not a member. `mode` is its `[cluster.hydra] mode`.
+pub(super) fn standing(cluster: Option<(&Node, &State)>, mode: HydraMode) -> NodeStanding {
     let Some((node, state)) = cluster else { return NodeStanding::Independent };
     let member = state.members().get(&node.member().id());
     let selection = state.naming();
@@ -95,8 +99,8 @@ pub(super) fn turn(cluster: Option<(&Node, &State)>, mode: HydraMode) -> NodeSta
     }
 }
 
-/// Whether this node was replaced a moment ago, and is about to close its published points.
-pub(super) fn is_closing(service: &ServiceShared) -> bool {
+/// Whether a swap has just replaced this node, so that it is about to close its published points.
+pub(super) fn is_closing_points(service: &ServiceShared) -> bool {
     service.peer_state.is_just_replaced(Instant::now())
         && !service.service.is_found_here()
         && service.service.local_instances().iter().any(|local| local.role() == Role::Replaced)
@@ -111,18 +115,19 @@ pub(super) fn follow_hsdirs(
 ) {
     let Some((node, state)) = cluster else { return service.peer_state.note_hsdirs(None, false) };
     let selection = state.naming();
-    let is_accepted = || {
+    let hsdirs_have_selection = || {
         let last_round = state.published().last_round(&service.publisher.borrow().live_keys);
         last_round > selection.named_since && node.is_accepted(&service.onion, selection.changed)
     };
     let visibility = match is_selected(state, node.member().id()) {
         true => Visibility::Selected,
-        // Descriptors still list this node (`is_found_here`) if the selected nodes have no points.
-        false if is_accepted() && !service.service.is_found_here() => Visibility::Left,
+        // Even new descriptors list this node (`is_found_here`) if no selected node has points.
+        false if hsdirs_have_selection() && !service.service.is_found_here() => Visibility::Left,
         false => Visibility::Leaving,
     };
     let accepted = has_uploaded(service, state).then_some(selection.changed);
     service.peer_state.note_hsdirs(accepted, visibility == Visibility::Left);
+    // The grace period is the time for which this node's old points stay open.
     let delay = grace.poll(visibility, selection, state.members().len());
     // After a swap there is no grace period: Hydra closes the points.
     if let Some(delay) = delay.filter(|_| !service.peer_state.standing().is_replaced()) {
@@ -135,19 +140,26 @@ pub(super) fn follow_hsdirs(
     }
 }
 
-/// Whether, in each live time period, this node built the cluster's last descriptor of a service,
-/// that descriptor lists only selected nodes, and half of the HSDirs that clients ask have it.
+/// Whether this node has published the current selection for a service. That is so if, for each
+/// current time period:
+///
+/// * this node built the cluster's latest descriptor;
+/// * that descriptor lists only selected nodes;
+/// * at least half of the HSDirs that clients ask have accepted it.
 fn has_uploaded(service: &ServiceShared, state: &State) -> bool {
     let publisher = service.publisher.borrow();
-    let ours = &publisher.descriptors;
+    let own_descriptors = &publisher.descriptors;
     let is_done = |descriptor: &DescriptorStatus| {
         descriptor.is_accepted()
             && descriptor.named().all(|instance| service.service.names_machine_of(instance))
     };
-    let mut last = publisher.live_keys.iter().filter_map(|key| state.published().of(Name32(*key)));
-    !ours.is_empty()
-        && ours.iter().all(is_done)
-        && last.all(|last| ours.iter().any(|descriptor| descriptor.revision == last.counter))
+    let mut latest =
+        publisher.live_keys.iter().filter_map(|key| state.published().of(Name32(*key)));
+    !own_descriptors.is_empty()
+        && own_descriptors.iter().all(is_done)
+        && latest.all(|entry| {
+            own_descriptors.iter().any(|descriptor| descriptor.revision == entry.counter)
+        })
 }
 
 impl LocalNode {
@@ -159,44 +171,45 @@ impl LocalNode {
         let deadline = tokio::time::Instant::now() + timeout;
         let index = self.membership.replace(name).await?;
         let accepted = async {
-            while !self.is_published(&node, index, |onion| node.is_accepted(onion, index)) {
+            while !self.has_announced_after(&node, index, |onion| node.is_accepted(onion, index)) {
                 tokio::time::sleep(POLL).await;
             }
         };
         tokio::time::timeout_at(deadline, accepted).await.map_err(|_| CommandError::NotPublished)
     }
 
-    /// Whether every published service has announced descriptors after log entry `index`, and
-    /// `also` holds for its onion address.
-    fn is_published(&self, node: &Node, index: u64, also: impl Fn(&str) -> bool) -> bool {
+    /// Whether the cluster has announced new descriptors after log index `index`, for every service
+    /// that it publishes. In addition, `also` must return true for each such service's address.
+    fn has_announced_after(&self, node: &Node, index: u64, also: impl Fn(&str) -> bool) -> bool {
         let state = node.member().current();
         let mut services = self.keys.live_keys();
         let ledger = state.published();
         services.retain(|(_, keys)| {
             keys.is_empty() || keys.iter().any(|key| ledger.of(Name32(*key)).is_some())
         });
-        // If no service is published, no new descriptor can have been announced.
+        // `all` is true for an empty list, but without a published service nothing was announced.
         !services.is_empty()
             && services.iter().all(|(onion, keys)| ledger.last_round(keys) > index && also(onion))
     }
 
     /// Hydra's status for the cluster: which `members` are standbys, and which were replaced after
     /// a flood.
-    pub(super) fn hydra(&self, node: &Node, members: &[NodeStatus]) -> NodesHydraStatus {
+    pub(super) fn hydra_status(&self, node: &Node, members: &[NodeStatus]) -> NodesHydraStatus {
         let swap = node.last_swap();
-        let log = node.member().current();
+        let replicated = node.member().current();
         let timeout = Duration::from_secs(limits::CLUSTER_SWAP_SECONDS_MAX);
         let is_under_way = |swap: &SeenSwap| {
             swap.at.elapsed().is_ok_and(|since| since < timeout)
-                && !self.is_published(node, swap.index, |_| true)
+                && !self.has_announced_after(node, swap.index, |_| true)
         };
         let names_where = |predicate: fn(&&NodeStatus) -> bool| -> Vec<String> {
             members.iter().filter(predicate).map(|member| member.node.clone()).collect()
         };
-        let is_ready = |member: &&NodeStatus| {
+        let is_ready_standby = |member: &&NodeStatus| {
             !member.named && !member.flooded && member.state == NodeState::Serving
         };
-        let standby = names_where(is_ready);
+        let standby = names_where(is_ready_standby);
+        // `kept` is the reason why the leader has not replaced a flooded node.
         let state = match node.kept() {
             _ if swap.as_ref().is_some_and(is_under_way) => HydraState::Swapping,
             Some(Kept::All) => HydraState::All,
@@ -209,7 +222,7 @@ impl LocalNode {
         NodesHydraStatus {
             mode: hydra::mode(self.hydra_mode),
             state,
-            swaps_total: log.naming().swaps,
+            swaps_total: replicated.naming().swaps,
             last_swap_at: swap.map(|seen| rfc3339(seen.at)),
             out: names_where(|member| !member.named && member.flooded),
             standby,
@@ -221,7 +234,7 @@ impl LocalNode {
         let Ok(node) = self.membership.node() else { return RouletteStatus::default() };
         let state = node.member().current();
         let selection = state.naming();
-        let (level, next) = node.level();
+        let (level, next_draw) = node.level();
         let selected = state.members().values().filter(|member| selection.names(member.machine));
         RouletteStatus {
             level: match level {
@@ -232,12 +245,13 @@ impl LocalNode {
             state: match level {
                 Level::Off => RouletteState::Off,
                 _ if selection.named.is_empty() => RouletteState::PoolTooSmall,
+                // The next epoch is postponed until enough nodes can be drawn.
                 _ if node.is_put_off() => RouletteState::PutOff,
                 _ => RouletteState::Running,
             },
             epoch: selection.epoch,
             named: selected.map(|member| member.name.clone()).collect(),
-            next_at: next.map(rfc3339),
+            next_at: next_draw.map(rfc3339),
             // Relays are counted for each service, not for the cluster.
             relays_today: 0,
         }

@@ -1,4 +1,9 @@
-//! The cluster, as this node knows it, for the status document.
+//! Builds the cluster's part of the status document, from this node's copy of the replicated state
+//! and from the other nodes' reports.
+//!
+//! `Serves` is a node's report on its services. A node is *selected* (`named` in the status) if the
+//! descriptors are to list its introduction points. An *island* is a node that is cut off from the
+//! majority of its cluster.
 
 use std::sync::Arc;
 
@@ -19,7 +24,8 @@ use super::local_node::LocalNode;
 use super::selection;
 use crate::registry::ServiceShared;
 
-/// The name of the node that holds the publish permit, unless it can sign nothing.
+/// Returns the name of the node that the cluster has chosen to publish descriptors. Returns `None`
+/// if there is no such node, or if that node lacks the keys to sign for any service.
 pub(super) fn publisher(node: &Node) -> Option<String> {
     let state = node.member().current();
     let holder = state.publisher()?.holder;
@@ -36,13 +42,14 @@ pub(super) fn silent_instances(node: &Node, service: &ServiceShared) -> usize {
     let live_peers = node.sisters();
     let reports = node.member().served().borrow().clone();
     let externals = service.service.external_instances();
-    // Until the next poll, a silent member still counts as an external instance.
-    let has_left = |member: &MemberRecord| {
+    // A silent member remains one of the service's external instances until the next poll. Count it
+    // here only after that, so that it is not counted twice.
+    let is_no_instance = |member: &MemberRecord| {
         externals.iter().all(|external| external.config.label != member.name)
     };
     let is_selected_and_silent = |id: &MemberId| {
         let is_silent =
-            !live_peers.contains_key(id) && state.members().get(id).is_some_and(has_left);
+            !live_peers.contains_key(id) && state.members().get(id).is_some_and(is_no_instance);
         is_silent && selection::is_selected(&state, *id)
     };
     let silent = reports.iter().filter(|(id, _)| is_selected_and_silent(id));
@@ -53,14 +60,16 @@ pub(super) fn silent_instances(node: &Node, service: &ServiceShared) -> usize {
         .sum()
 }
 
-/// The status text on why a node cannot publish or serve, with the remedy.
-fn reason<'a>(
+/// Returns the status text that says why a node cannot publish or serve, if that is so.
+/// `shortfall` is the text about a protection, such as proof of work, that the node lacks.
+fn problem_text<'a>(
     unable: Option<Unable>,
     is_locked: bool,
     serves: Option<&Serves>,
     shortfall: Option<&'a str>,
 ) -> Option<&'a str> {
-    let refuses = serves.is_some_and(|serves| serves.iter().any(|served| served.percent == 0));
+    let takes_no_clients =
+        serves.is_some_and(|serves| serves.iter().any(|served| served.percent == 0));
     Some(match unable {
         _ if is_locked => "its keys are locked; `rustbalance status` on that node says what to do",
         Some(Unable::NoKeys) => "it has no keys; give it a ticket of `cluster ticket --grant`",
@@ -70,7 +79,7 @@ fn reason<'a>(
         Some(Unable::Disk) => "it cannot write to its state directory",
         Some(Unable::Other) => "it cannot publish",
         Some(Unable::Leaves) => return None,
-        None if refuses && shortfall.is_none() => {
+        None if takes_no_clients && shortfall.is_none() => {
             "it takes no clients: no backend is up, or memory is short"
         }
         None => shortfall?,
@@ -78,13 +87,14 @@ fn reason<'a>(
 }
 
 impl LocalNode {
+    /// Returns the status of the cluster, as this node knows it.
     pub(super) fn status(&self) -> ClusterStatus {
         let base = ClusterStatus {
             node: self.membership.name().to_owned(),
             islands_total: self.membership.islands_total(),
             wrong_frames_total: self.membership.wrong_frames_total(),
             trouble: self.listen_error.borrow().clone(),
-            services_without_keys: self.keys.missing(),
+            services_without_keys: self.keys.services_without_keys(),
             ..ClusterStatus::default()
         };
         let node = match &*self.membership.stage().borrow() {
@@ -97,7 +107,7 @@ impl LocalNode {
         let members = self.members(&node, &state);
         let (cluster_id, _) = node.member().whose();
         ClusterStatus {
-            hydra: self.hydra(&node, &members),
+            hydra: self.hydra_status(&node, &members),
             id: Some(cluster_id.iter().map(|byte| format!("{byte:02x}")).collect()),
             member: Some(node.member().id()),
             role: match (node.leads(), node.votes()) {
@@ -108,26 +118,30 @@ impl LocalNode {
             },
             quorum: node.has_quorum(),
             publisher: publisher(&node),
-            token: state.publisher().map(|grant| grant.token),
+            token: state.publisher().map(|lease| lease.token),
             next_draw_at: next_draw.map(rfc3339),
             members,
             takeovers_total,
+            // `lost` machines were silent when the cluster was founded again. `away` machines are
+            // absent, and free to return.
             lost: state.lost_names(),
             away: self.membership.away(&state),
-            published: self.published(&state),
+            published: self.published_revisions(&state),
             ..base
         }
     }
 
+    /// Returns the status of each member.
     fn members(&self, node: &Node, state: &State) -> Vec<NodeStatus> {
         let member = node.member();
         // The services of the live peers, and of this node.
         let mut serves = node.sisters();
         serves.insert(member.id(), node.serves());
         let clocks = member.clocks();
-        let own = self.keys.local_services();
-        let is_locked_here = own.iter().any(|local| matches!(*local.keys, ServiceKeys::Locked(_)));
-        let shortfalls = self.shortfalls(node);
+        let local_services = self.keys.local_services();
+        let is_locked_here =
+            local_services.iter().any(|local| matches!(*local.keys, ServiceKeys::Locked(_)));
+        let shortfalls = self.missing_protections(node);
         let status_of = |(id, record): (&MemberId, &MemberRecord)| {
             let served = serves.get(id);
             let report = node.report(*id);
@@ -137,7 +151,7 @@ impl LocalNode {
             let traffic = served.and_then(|_| member.traffic(*id));
             let is_locked = match *id == member.id() {
                 true => Some(is_locked_here),
-                false => served.and_then(|_| self.vault.is_locked_at(record.machine)),
+                false => served.and_then(|_| self.vault.is_peer_locked(record.machine)),
             };
             let shortfall = shortfalls.get(id).map(String::as_str);
             NodeStatus {
@@ -159,8 +173,13 @@ impl LocalNode {
                     (_, Some(Unable::NoKeys | Unable::NoCredentials)) => Some(KeysState::Missing),
                     (is_locked, _) => is_locked.map(|_| KeysState::Open),
                 },
-                reason: reason(report.cannot_publish, is_locked == Some(true), served, shortfall)
-                    .map(str::to_owned),
+                reason: problem_text(
+                    report.cannot_publish,
+                    is_locked == Some(true),
+                    served,
+                    shortfall,
+                )
+                .map(str::to_owned),
                 bytes_in_per_second: traffic.map(|(from_clients, _)| from_clients),
                 bytes_out_per_second: traffic.map(|(_, to_clients)| to_clients),
             }
@@ -168,8 +187,9 @@ impl LocalNode {
         state.members().iter().map(status_of).collect()
     }
 
-    /// The last announced revision for each live time period of each service.
-    fn published(&self, state: &State) -> Vec<ClusterDescriptor> {
+    /// Returns the last revision counter that was announced to the cluster, for each current time
+    /// period of each service.
+    fn published_revisions(&self, state: &State) -> Vec<ClusterDescriptor> {
         let mut descriptors = Vec::new();
         for service in self.keys.served() {
             let publisher = service.publisher.borrow();

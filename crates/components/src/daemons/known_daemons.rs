@@ -1,5 +1,5 @@
-//! The daemons' state that all threads share: the guards to which the daemons have links, and the
-//! queues of circuits to close.
+//! The state of the managed C tor daemons that all threads share: the guard relays to which each
+//! daemon is connected, and each daemon's queue of circuits to close. The parent module owns it.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -10,38 +10,42 @@ use tokio::sync::{mpsc, oneshot};
 
 use crate::limits;
 
+/// The shared state of all daemons. Each daemon is identified by its number.
 #[derive(Default)]
 pub(super) struct KnownDaemons {
     guards: Mutex<Guards>,
     /// For each running daemon, the queue of circuits that it should close.
-    closes: Arc<Mutex<BTreeMap<u16, mpsc::Sender<Close>>>>,
+    close_queues: Arc<Mutex<BTreeMap<u16, mpsc::Sender<Close>>>>,
 }
 
 /// The guards to which the daemons have links.
 #[derive(Debug, Default)]
 struct Guards {
-    /// For each daemon's number, its guards, identified as in `numbers`.
+    /// For each daemon's number, the IDs of the daemon's guards.
     linked: BTreeMap<u16, Vec<u64>>,
-    /// The number of each guard, assigned in the order in which guards are first seen.
-    numbers: BTreeMap<String, u64>,
+    /// The ID of each guard. IDs count from 0, in the order in which the guards are first seen.
+    ids: BTreeMap<String, u64>,
 }
 
 impl KnownDaemons {
-    /// Make the queue of circuits that daemon `number` is to close.
-    pub(super) fn closings(&self, number: u16) -> mpsc::Receiver<Close> {
-        let (close, closings) = mpsc::channel(limits::CTOR_CLOSES_MAX);
-        self.closes.lock().unwrap_or_else(PoisonError::into_inner).insert(number, close);
-        closings
+    /// Make the queue of circuits that daemon `number` is to close, and return its receiving end.
+    pub(super) fn close_requests(&self, number: u16) -> mpsc::Receiver<Close> {
+        let (sender, receiver) = mpsc::channel(limits::CTOR_CLOSES_MAX);
+        self.close_queues.lock().unwrap_or_else(PoisonError::into_inner).insert(number, sender);
+        receiver
     }
 
     /// Returns a function that closes circuits of daemon `number` from any thread. If the daemon
-    /// does not run, or its queue is full, the circuit stays open; its stream ends anyway.
+    /// does not run, or its queue is full, the circuit stays open, but the circuit's stream still
+    /// ends.
     pub(super) fn closer(&self, number: u16) -> Arc<CloseCircuit> {
-        let closes = Arc::clone(&self.closes);
+        let close_queues = Arc::clone(&self.close_queues);
         Arc::new(move |circuit| {
             let (closed, answer) = oneshot::channel();
-            // A dropped sender means that nothing was closed.
-            if let Some(daemon) = closes.lock().unwrap_or_else(PoisonError::into_inner).get(&number)
+            // If the request is not queued, `closed` is dropped. The caller then gets an error from
+            // `answer`, which means that nothing was closed.
+            if let Some(daemon) =
+                close_queues.lock().unwrap_or_else(PoisonError::into_inner).get(&number)
             {
                 let _ = daemon.try_send(Close { circuit, closed });
             }
@@ -49,19 +53,19 @@ impl KnownDaemons {
         })
     }
 
-    /// Record the guards of daemon `number`. Returns how many guards have links from several
-    /// daemons, if that number has grown.
+    /// Record the guards of daemon `number`. If more guards than before now have links from several
+    /// daemons, returns how many do.
     pub(super) fn note_guards(&self, number: u16, guards: &[String]) -> Option<usize> {
         let mut known = self.guards.lock().unwrap_or_else(PoisonError::into_inner);
-        let before = known.shared();
-        let mut numbers: Vec<u64> = guards.iter().map(|guard| known.number(guard)).collect();
-        numbers.sort_unstable();
-        known.linked.insert(number, numbers);
-        let after = known.shared();
+        let before = known.shared_count();
+        let mut ids: Vec<u64> = guards.iter().map(|guard| known.id_of(guard)).collect();
+        ids.sort_unstable();
+        known.linked.insert(number, ids);
+        let after = known.shared_count();
         (after > before).then_some(after)
     }
 
-    /// The numbers of the guards that daemon `number` has links to.
+    /// The IDs of the guards that daemon `number` has links to.
     pub(super) fn guards(&self, number: u16) -> Vec<u64> {
         let known = self.guards.lock().unwrap_or_else(PoisonError::into_inner);
         known.linked.get(&number).cloned().unwrap_or_default()
@@ -69,13 +73,14 @@ impl KnownDaemons {
 }
 
 impl Guards {
-    fn number(&mut self, guard: &str) -> u64 {
-        let next = self.numbers.len() as u64;
-        *self.numbers.entry(guard.to_owned()).or_insert(next)
+    /// Returns the ID of a guard, and assigns one if the guard is new.
+    fn id_of(&mut self, guard: &str) -> u64 {
+        let next = self.ids.len() as u64;
+        *self.ids.entry(guard.to_owned()).or_insert(next)
     }
 
     /// The number of guards that more than one daemon has a link to.
-    fn shared(&self) -> usize {
+    fn shared_count(&self) -> usize {
         let mut links: BTreeMap<u64, usize> = BTreeMap::new();
         for guard in self.linked.values().flatten() {
             *links.entry(*guard).or_default() += 1;
@@ -111,7 +116,7 @@ mod tests {
         let known = KnownDaemons::default();
         let close = known.closer(1);
         close(6).await.expect_err("the daemon does not run yet");
-        let mut closings = known.closings(1);
+        let mut closings = known.close_requests(1);
         let answer = close(7);
         let asked = closings.recv().await.expect("the request is queued");
         assert_eq!(asked.circuit, 7);

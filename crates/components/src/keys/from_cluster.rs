@@ -1,4 +1,5 @@
-//! A configured service that waits for its keys.
+//! Describes a service with `key = "cluster"`, whose keys another node of the cluster sends. The
+//! module `transfer` uses the description to store those keys and to start the service.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -17,7 +18,8 @@ pub struct FromCluster {
     pub circuit_limits: CircuitLimits,
     /// The file in which a received master key is stored.
     pub key_file: PathBuf,
-    /// The file in which received credentials are stored.
+    /// The file in which received credentials are stored. Credentials allow publishing for some
+    /// time periods without the master key.
     pub credentials_file: PathBuf,
     /// How long before the credentials expire the operator is warned.
     pub warn_before: Duration,

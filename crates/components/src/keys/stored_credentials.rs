@@ -1,9 +1,10 @@
-//! Credentials that are stored on disk for sealed keys (`[vault] stored_periods`), so that a
-//! process can publish even if it starts without those keys.
+//! Reads, writes and removes the files of stored credentials. *Credentials* allow publishing
+//! descriptors for some time periods without the master key. With them, a process can publish even
+//! if it cannot open a service's sealed (encrypted) key file.
 //!
-//! While the keys are open, credentials for that many time periods are written to the state
-//! directory. While the keys are locked or still sealed, the publisher uses those files.
-//! `vault lock --all` removes them.
+//! While the sealed keys are open, the vault writes credentials for `[vault] stored_periods` time
+//! periods to the state directory. While the keys are locked, or not opened yet, the publisher uses
+//! the stored credentials. `vault lock --all` removes them.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -14,7 +15,7 @@ use rustbalance_vault::{Credentials, CredentialsError, KeyError, OnionAddress, f
 
 use crate::limits::CREDENTIALS_FILE_BYTES_MAX;
 
-/// The start of a file's name; the service's name follows.
+/// The prefix of each file name. The service's name follows it.
 const PREFIX: &str = "credentials-";
 
 /// The path of a service's stored credentials.
@@ -38,7 +39,7 @@ pub(crate) fn load(
     }
 }
 
-/// Check that the file can be read, if it exists.
+/// Check that the credentials file at `path` can be read. A missing file is not an error.
 pub fn check(path: &Path) -> io::Result<()> {
     match read(path) {
         Ok(_) | Err(KeyError::Missing { .. }) => Ok(()),
@@ -57,29 +58,33 @@ pub(crate) fn replace(path: &Path, credentials: &Credentials) -> io::Result<()> 
     }
 }
 
-/// The credentials in a file.
+/// Read and parse a credentials file.
 fn read(path: &Path) -> Result<Credentials, KeyError> {
     let (bytes, protection) = file::read(path, CREDENTIALS_FILE_BYTES_MAX)?;
     Credentials::parse(path, bytes, protection)
 }
 
-/// Remove stored credentials, except those of the services for which `keep` holds. Also removes
-/// `credentials-NAME.new`, which an interrupted write leaves.
+/// Remove stored credentials, except those of the services for which `is_kept` returns `true`. Also
+/// removes any `credentials-NAME.new` that an interrupted write has left behind.
 ///
 /// # Errors
 /// The error of the first file that could not be overwritten or removed. The other files are
 /// removed anyway.
-pub(crate) fn remove_except(state_dir: &Path, keep: impl Fn(&str) -> bool) -> Result<(), KeyError> {
+pub(crate) fn remove_except(
+    state_dir: &Path,
+    is_kept: impl Fn(&str) -> bool,
+) -> Result<(), KeyError> {
     let Ok(files) = std::fs::read_dir(state_dir) else { return Ok(()) };
-    let is_unwanted = |name: &str| name.strip_prefix(PREFIX).is_some_and(|service| !keep(service));
-    let mut removed = Ok(());
+    let is_unwanted =
+        |name: &str| name.strip_prefix(PREFIX).is_some_and(|service| !is_kept(service));
+    let mut result = Ok(());
     for file in files.flatten() {
         if file.file_name().to_str().is_some_and(is_unwanted) {
             match file::wipe(&file.path()) {
                 Ok(()) => tracing::info!("removed {}", file.path().display()),
-                Err(error) => removed = removed.and(Err(error)),
+                Err(error) => result = result.and(Err(error)),
             }
         }
     }
-    removed
+    result
 }

@@ -1,12 +1,17 @@
-//! Sends services' keys to a node whose ticket grants them, and starts the services whose keys have
-//! arrived from another node (`key = "cluster"`).
+//! Sends services' keys to other nodes of the cluster, and installs the keys that other nodes send.
+//! A service with `key = "cluster"` starts when its keys have arrived. The keys are either the
+//! master key or *credentials*, which allow publishing for some time periods only.
 //!
-//! After `cluster join TICKET`, the new member requests the keys from the node that made the
-//! ticket, whose [`Keeper`] answers. The new member writes them to its state directory, and serves.
+//! A *ticket* admits a machine to the cluster, and may grant it keys. After `cluster join TICKET`,
+//! the new node requests the keys from the node that made the ticket. There the crate `cluster`
+//! gets them from this module, through the trait [`Keeper`]. The new node writes the keys to its
+//! state directory, and starts the services.
 //!
 //! Received keys are stored like keys that were copied by hand: a start, a reload and an upgrade
-//! read them from their files. A key that is sealed at its source is stored sealed, and credentials
-//! from such a key stay in memory.
+//! read them from their files. If the sender's key file is sealed (encrypted), the receiver stores
+//! the master key sealed too, and keeps credentials in memory only.
+//!
+//! A *form* is a service with one configuration. During a reload a service has two forms.
 
 mod error;
 mod files;
@@ -17,7 +22,7 @@ use std::time::{Duration, Instant, SystemTime};
 
 use rustbalance_admin::ClusterGrant;
 use rustbalance_cluster::keys::join::Keeper;
-use rustbalance_cluster::keys::vault::{ClosingCommand, ClusterVault, LocalKeys, LocalService};
+use rustbalance_cluster::keys::vault::{ClusterVault, LocalKeys, LocalService, LockOrWipe};
 use rustbalance_cluster::keys::{Handed, NotGiven};
 use rustbalance_cluster::member::MemberError;
 use rustbalance_cluster::membership::CommandError;
@@ -42,14 +47,14 @@ use crate::registry::{ServiceOptions, ServiceRegistry, ServiceShared, is_cluster
 /// How long a request for keys waits for this node's first Tor directory.
 const DIRECTORY_WAIT: Duration = Duration::from_secs(15);
 
-/// The keys that this node sends and receives.
+/// Sends this node's service keys to other nodes, and installs the keys that it receives.
 pub(crate) struct Keys {
     registry: Arc<ServiceRegistry>,
     change_lock: Arc<ChangeLock>,
     /// Used to open the C tor daemons' listeners for a service whose keys have arrived.
     listeners: Arc<Listeners>,
     /// The services with `key = "cluster"`, including services whose keys have arrived.
-    wanted: Mutex<Vec<FromCluster>>,
+    receiving_services: Mutex<Vec<FromCluster>>,
     pub(crate) vault: Arc<Vault>,
     /// Exchanges keys and lock commands with the other nodes' vaults.
     cluster_vault: OnceLock<Weak<ClusterVault>>,
@@ -71,8 +76,9 @@ impl std::fmt::Debug for Keys {
     }
 }
 
-/// Wait until the live time periods of a service are known, for at most [`DIRECTORY_WAIT`]. A new
-/// process gets its Tor directory within seconds, and the requesting node waits longer than this.
+/// Wait at most [`DIRECTORY_WAIT`] to learn the time periods for which a service is published now.
+/// A new process gets its Tor directory within seconds, and the requesting node waits longer than
+/// this for its answer.
 fn wait_for_periods(service: &ServiceShared) -> Option<Window> {
     let begun = Instant::now();
     loop {
@@ -85,7 +91,7 @@ fn wait_for_periods(service: &ServiceShared) -> Option<Window> {
 }
 
 /// Returns those settings of a service that must be the same on all nodes.
-fn configured(settings: &ServiceSettings, onion: Option<&str>) -> Configured {
+fn common_settings(settings: &ServiceSettings, onion: Option<&str>) -> Configured {
     let pairs = [
         ("intro_points_per_instance", settings.intro_points_per_instance.to_string()),
         ("intro_points_max", settings.intro_points_max.to_string()),
@@ -107,14 +113,14 @@ impl LocalKeys for Keys {
             let needs_keys = match &*keys {
                 ServiceKeys::Master(_) => false,
                 ServiceKeys::Locked(locked) => {
-                    let can_store =
-                        locked.kind == KeysKind::Master || self.wanted(form.name()).is_some();
+                    let can_store = locked.kind == KeysKind::Master
+                        || self.receiving_service(form.name()).is_some();
                     can_store && self.vault.existing_source(form.name()).is_some()
                 }
                 ServiceKeys::Credentials(credentials) => {
                     let window = credentials.window();
                     let soon = SystemTime::now() + window.period_length() * CLUSTER_RENEWAL_PERIODS;
-                    window.until() < soon && self.wanted(form.name()).is_some()
+                    window.until() < soon && self.receiving_service(form.name()).is_some()
                 }
             };
             let name = form.name().to_owned();
@@ -150,12 +156,14 @@ impl LocalKeys for Keys {
         terms: &GrantTerms,
         is_wanted: &dyn Fn() -> bool,
     ) -> Result<(), NotGiven> {
-        self.take(handed, terms, is_wanted).map(drop).map_err(|error| NotGiven(error.to_string()))
+        self.install(handed, terms, is_wanted)
+            .map(drop)
+            .map_err(|error| NotGiven(error.to_string()))
     }
 
-    fn merge_clients(&self, onion: &str, theirs: &ClientEntries) {
+    fn merge_clients(&self, onion: &str, entries: &ClientEntries) {
         for form in self.registry.all().iter().filter(|form| form.onion == onion) {
-            if let Err(error) = form.service.merge_clients(theirs) {
+            if let Err(error) = form.service.merge_clients(entries) {
                 tracing::error!(
                     service = form.name(),
                     "cannot apply the authorized clients from another node: {error}"
@@ -164,7 +172,7 @@ impl LocalKeys for Keys {
         }
     }
 
-    fn obey(&self, command: ClosingCommand) -> Result<bool, NotGiven> {
+    fn obey(&self, command: LockOrWipe) -> Result<bool, NotGiven> {
         self.vault.obey(command).map_err(|error| NotGiven(error.to_string()))
     }
 }
@@ -175,17 +183,17 @@ impl Keeper for Keys {
     }
 
     fn serve(&self, onion: &str, client: &str) -> bool {
-        serve(&self.registry, &self.change_lock, onion, client)
+        serve_referred_client(&self.registry, &self.change_lock, onion, client)
     }
 
     fn services(&self) -> Vec<Configured> {
         let served = self.registry.served();
         let served = served.iter().filter(|form| is_cluster_wide(form));
         let mut services: Vec<Configured> =
-            served.map(|form| configured(&form.service.settings, Some(&form.onion))).collect();
-        for wanted in lock(&self.wanted).iter() {
-            if !services.iter().any(|listed| listed.name == wanted.settings.name) {
-                services.push(configured(&wanted.settings, None));
+            served.map(|form| common_settings(&form.service.settings, Some(&form.onion))).collect();
+        for receiver in lock(&self.receiving_services).iter() {
+            if !services.iter().any(|listed| listed.name == receiver.settings.name) {
+                services.push(common_settings(&receiver.settings, None));
             }
         }
         services
@@ -229,37 +237,37 @@ impl Keeper for Keys {
 }
 
 impl Keys {
-    /// Create the key exchange for the services of `registry`, and for the `wanted` services, which
-    /// wait for keys.
+    /// Create the key exchange for the services of `registry`, and for `receiving_services`, which
+    /// get their keys from another node.
     pub(crate) fn new(
         registry: &Arc<ServiceRegistry>,
         change_lock: &Arc<ChangeLock>,
         listeners: &Arc<Listeners>,
         vault: &Arc<Vault>,
-        wanted: Vec<FromCluster>,
+        receiving_services: Vec<FromCluster>,
     ) -> Keys {
         Keys {
             registry: Arc::clone(registry),
             change_lock: Arc::clone(change_lock),
             listeners: Arc::clone(listeners),
-            wanted: Mutex::new(wanted),
+            receiving_services: Mutex::new(receiving_services),
             vault: Arc::clone(vault),
             cluster_vault: OnceLock::new(),
         }
     }
 
     /// Connect this process's vault to the other nodes' vaults.
-    pub(crate) fn share_with(&self, cluster_vault: &Arc<ClusterVault>) {
+    pub(crate) fn connect_vaults(&self, cluster_vault: &Arc<ClusterVault>) {
         self.cluster_vault.get_or_init(|| Arc::downgrade(cluster_vault));
         self.vault.observer.get_or_init(|| Box::new(Arc::downgrade(cluster_vault)));
     }
 
-    /// The service of this name, if it has `key = "cluster"`.
-    fn wanted(&self, service: &str) -> Option<FromCluster> {
-        lock(&self.wanted).iter().find(|wanted| wanted.settings.name == service).cloned()
+    /// Returns the service with this name, if it has `key = "cluster"`.
+    fn receiving_service(&self, service: &str) -> Option<FromCluster> {
+        lock(&self.receiving_services).iter().find(|entry| entry.settings.name == service).cloned()
     }
 
-    /// The total bytes received from all clients, and sent to them.
+    /// Returns the total bytes received from all clients, and the total bytes sent to them.
     pub(crate) fn bytes_total(&self) -> (u64, u64) {
         let mut totals = Vec::new();
         for service in self.registry.served() {
@@ -267,16 +275,17 @@ impl Keys {
             let counters = locals.iter().map(|local| &local.counters);
             totals.extend(counters.map(|count| (count.bytes_in_total(), count.bytes_out_total())));
         }
-        let listens = self.listeners.all().into_iter().map(|listener| listener.status());
-        totals.extend(listens.map(|status| (status.bytes_in_total, status.bytes_out_total)));
+        let statuses = self.listeners.all().into_iter().map(|listener| listener.status());
+        totals.extend(statuses.map(|status| (status.bytes_in_total, status.bytes_out_total)));
         totals.into_iter().fold((0, 0), |sum, bytes| (sum.0 + bytes.0, sum.1 + bytes.1))
     }
 
     /// Replace the list of services with `key = "cluster"`.
-    pub(crate) fn set_wanted(&self, wanted: Vec<FromCluster>) {
-        *lock(&self.wanted) = wanted;
+    pub(crate) fn set_receiving_services(&self, services: Vec<FromCluster>) {
+        *lock(&self.receiving_services) = services;
     }
 
+    /// The running services, with one form of each.
     pub(crate) fn served(&self) -> Vec<Arc<ServiceShared>> {
         self.registry.served()
     }
@@ -288,13 +297,13 @@ impl Keys {
         served.map(|form| (form.onion.clone(), form.publisher.borrow().live_keys.clone())).collect()
     }
 
-    /// Convert the grant that the operator wants for a new ticket. Fails if it is the master key,
-    /// and this node has none.
-    pub(crate) fn grant(&self, wanted: ClusterGrant) -> Result<Grant, CommandError> {
+    /// Returns the keys that a new ticket grants, as the operator has `requested`. Fails if the
+    /// ticket is to grant the master key, and this node has no master key.
+    pub(crate) fn ticket_grant(&self, requested: ClusterGrant) -> Result<Grant, CommandError> {
         let has_master = |form: &Arc<ServiceShared>| {
             is_cluster_wide(form) && form.keys.borrow().kind() == KeysKind::Master
         };
-        match wanted {
+        match requested {
             ClusterGrant::None => Ok(Grant::None),
             ClusterGrant::Credentials => Ok(Grant::Credentials),
             ClusterGrant::Master if self.registry.served().iter().any(has_master) => {
@@ -307,10 +316,11 @@ impl Keys {
         }
     }
 
-    /// The services whose keys have not arrived yet, so that they are not served.
-    pub(crate) fn missing(&self) -> Vec<String> {
-        let (served, wanted) = (self.registry.served(), lock(&self.wanted));
-        let names = wanted.iter().map(|service| &service.settings.name);
+    /// The names of the services that do not run yet, because their keys have not arrived.
+    pub(crate) fn services_without_keys(&self) -> Vec<String> {
+        let served = self.registry.served();
+        let receivers = lock(&self.receiving_services);
+        let names = receivers.iter().map(|service| &service.settings.name);
         names.filter(|name| served.iter().all(|form| form.name() != *name)).cloned().collect()
     }
 
@@ -323,16 +333,18 @@ impl Keys {
             ServiceKeys::Locked(locked) if locked.kind == KeysKind::Master && local.needs_keys => {
                 true
             }
-            _ => self.wanted(&local.name).is_some(),
+            _ => self.receiving_service(&local.name).is_some(),
         };
         let served = self.local_services().into_iter().filter(lacks_keys).map(|local| local.name);
-        served.chain(self.missing()).collect()
+        served.chain(self.services_without_keys()).collect()
     }
 
-    /// Store a service's keys and serve with them, unless `is_wanted` returns `false`. Returns a
-    /// sentence on how the keys are stored, or `None` if they do not improve on the current keys.
-    /// Blocks.
-    pub(crate) fn take(
+    /// Store the received keys of a service, and run the service with them. Blocks.
+    ///
+    /// Returns a sentence that says how the keys are stored, or `None` if the service has no use
+    /// for them. Fails if `is_wanted` returns `false`, which means that the operator has locked the
+    /// keys in the meantime.
+    pub(crate) fn install(
         &self,
         handed: &Handed,
         terms: &GrantTerms,
@@ -340,18 +352,19 @@ impl Keys {
     ) -> Result<Option<String>, NotTaken> {
         // Write nothing during an upgrade: the new process has already read the key files.
         let _change_guard = self.change_lock.begin()?;
+        // While this guard lives, the operator cannot lock the keys.
         let _vault_guard = self.vault.lock_count();
         if !is_wanted() {
             return Err(VaultError::LockedMeanwhile.into());
         }
-        let sent: ServiceKeys = match handed.kind {
+        let received: ServiceKeys = match handed.kind {
             KeysKind::Master => MasterKey::from_tor_file_bytes(&handed.contents)?.into(),
             KeysKind::Credentials => {
                 ServiceKeys::Credentials(Credentials::from_bytes(handed.contents.clone())?)
             }
         };
         let name = &handed.service;
-        let onion = sent.onion_address().to_string();
+        let onion = received.onion_address().to_string();
         let served = self.registry.served();
         let existing = served.iter().find(|form| form.name() == name);
         match served.iter().find(|form| form.onion == onion) {
@@ -365,14 +378,15 @@ impl Keys {
             // The service already has the master key, which may have just arrived.
             Some(ServiceKeys::Master(_)) => return Ok(None),
             Some(before @ ServiceKeys::Credentials(_))
-                if sent.until().is_some_and(|until| Some(until) <= before.until()) =>
+                if received.until().is_some_and(|until| Some(until) <= before.until()) =>
             {
                 return Err(NotTaken::NoLaterExpiry);
             }
             _ => {}
         }
-        let wanted = self.wanted(name);
-        let Some((keys, how)) = store(&self.vault, wanted.as_ref(), handed, terms, &sent)? else {
+        let receiver = self.receiving_service(name);
+        let Some((keys, how)) = store(&self.vault, receiver.as_ref(), handed, terms, &received)?
+        else {
             return Ok(None);
         };
         tracing::info!(service = name, "keys have come from another node: {how}");
@@ -380,11 +394,11 @@ impl Keys {
         let forms = self.registry.all().into_iter().filter(|form| form.onion == onion);
         forms.for_each(|form| form.set_keys(Arc::clone(&keys)));
         if let (None, Some(FromCluster { settings, ports, circuit_limits, .. })) =
-            (existing, wanted)
+            (existing, receiver)
         {
             let options = ServiceOptions { settings, ports, circuit_limits, keys };
             self.registry.add(vec![self.registry.make(options, Vec::new())?]);
-            self.listeners.follow_services()?;
+            self.listeners.update_daemon_listeners()?;
         }
         Ok(Some(format!("service {name:?}: {how}")))
     }
@@ -395,9 +409,14 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-/// Serve a client that another node has referred; returns whether it was accepted. A process that
-/// is ending accepts none.
-fn serve(registry: &ServiceRegistry, change_lock: &ChangeLock, onion: &str, client: &str) -> bool {
+/// Serve a client whose introduction another node has received and passed on. Returns whether the
+/// client was accepted. A process that is ending accepts no client.
+fn serve_referred_client(
+    registry: &ServiceRegistry,
+    change_lock: &ChangeLock,
+    onion: &str,
+    client: &str,
+) -> bool {
     let served = registry.served();
     let mut services = served.iter().filter(|form| is_cluster_wide(form) && form.onion == onion);
     let service = services.next().filter(|_| !change_lock.is_ending());

@@ -1,11 +1,18 @@
-//! The keys of the running services. Sealed keys can be locked, opened again, and wiped.
+//! Manages the keys of the running services.
+//!
+//! A *sealed* key file is encrypted, and *opening* it decrypts the keys into memory. *Locking*
+//! drops those keys from memory, and *wiping* also removes their files. *Credentials* are derived
+//! from a master key, and allow publishing for some time periods without it.
 //!
 //! The configuration names the key files. The [`Vault`] opens them with its [`Unlocker`], and puts
 //! the keys into each [`ServiceShared`], from which the publisher reads them. The commands to lock,
 //! unlock and wipe come from the admin handler, or from an embedding program through `Running`.
 //!
-//! A service that starts locked needs its address, for introduction points and status. So the
-//! address is stored in the state directory when the keys are first open.
+//! A service that starts with locked keys still needs its onion address, for its introduction
+//! points and its status. So the address is stored in the state directory when the keys are first
+//! opened.
+//!
+//! A *form* is a service with one configuration. During a reload a service has two forms.
 
 #[cfg(feature = "cluster")]
 mod cluster;
@@ -60,10 +67,10 @@ pub enum VaultError {
     /// The named service's file now has the keys of another address.
     #[error("service {0:?}: the key file now has the keys of another onion address")]
     OtherAddress(String),
-    /// The configuration names no file.
+    /// The configuration names no key file for this service.
     #[error("service {0:?} has no key file")]
     NoFile(String),
-    /// An upgrade is under way, and its other process may have the keys as well.
+    /// An upgrade is under way, so a second process may have the keys as well.
     #[error(
         "an upgrade is under way, and its other process cannot be reached: nothing was locked; try \
          again when the old process has ended"
@@ -77,31 +84,33 @@ pub enum VaultError {
     Left(#[source] KeyError),
 }
 
-/// Is notified of the operator's locks and unlocks, to pass them on to the other nodes.
+/// Receives the operator's lock and unlock commands, to pass them on to the cluster's other nodes.
 pub(crate) trait VaultObserver: Send + Sync {
     /// The keys are about to be locked. If `wipes` is set, their files are removed too.
     fn locked(&self, wipes: bool);
 
-    /// Keys are open after `vault unlock`; returns whether another node was locked.
+    /// `vault unlock` has succeeded on this node. Returns whether another node's keys were locked.
     fn unlocked(&self) -> bool;
 }
 
-/// The keys of a process.
+/// Opens, locks and wipes the keys of this process's services.
 pub struct Vault {
+    /// Set only on a node of a cluster.
     pub(crate) observer: OnceLock<Box<dyn VaultObserver>>,
-    /// Whether the configuration has `[vault] rejoin = "approve"`.
+    /// Whether a restarted node gets keys from other nodes only with the operator's approval
+    /// (`[vault] rejoin = "approve"`).
     pub requires_approval: AtomicBool,
     unlocker: Unlocker,
     /// The file of each service's keys.
     sources: Mutex<Vec<(String, KeySource)>>,
-    /// When passphrases were tried.
-    tries: Mutex<Vec<Instant>>,
+    /// The times of recent passphrase attempts, for the rate limit.
+    attempts: Mutex<Vec<Instant>>,
     /// The number of time periods for which a service with sealed keys stores credentials.
     pub stored_periods: watch::Sender<u32>,
     /// The number of times that keys were locked. The mutex is held while open keys are put in use,
     /// and while credentials derived from them are written.
     lock_count: Mutex<u64>,
-    /// The value of `lock_count` when open keys were given to a new process.
+    /// The value of `lock_count` when open keys were given to the new process of an upgrade.
     pub locks_at_hand_over: Mutex<Option<u64>>,
     change_lock: Arc<ChangeLock>,
     registry: Arc<ServiceRegistry>,
@@ -121,7 +130,7 @@ pub async fn on_own_thread<T: Send + 'static>(
     receiver.await.map_err(|_| std::io::Error::other("the vault operation failed; see the log"))
 }
 
-/// The file that has a service's keys.
+/// Returns the file from which a service's keys are read, according to the configuration.
 pub fn source(config: &Config, service: &Service) -> KeySource {
     match &service.credentials_path {
         Some(path) => KeySource::Credentials(path.clone(), config.vault.warn_before),
@@ -136,7 +145,7 @@ pub fn source(config: &Config, service: &Service) -> KeySource {
     }
 }
 
-/// The files of all keys.
+/// Returns the name and the key file of each configured service.
 pub fn sources(config: &Config) -> Vec<(String, KeySource)> {
     let entry = |service: &Service| (service.settings.name.clone(), source(config, service));
     config.services.iter().map(entry).collect()
@@ -150,33 +159,35 @@ pub fn address_file(state_dir: &Path, service: &str) -> PathBuf {
 /// The two files that may hold the onion address of sealed keys: the one that `rustbalance key
 /// seal` writes next to the keys, and the one in the state directory.
 fn address_files(config: &Config, service: &Service) -> [PathBuf; 2] {
-    let beside = sealed_address_file(source(config, service).path());
-    [beside, address_file(&config.state_dir, &service.settings.name)]
+    let next_to_keys = sealed_address_file(source(config, service).path());
+    [next_to_keys, address_file(&config.state_dir, &service.settings.name)]
 }
 
-/// Store the onion address of the key file `sealed`, for a later start that cannot open it. If the
-/// file next to the keys has a different address, that is left from earlier keys, and overwritten.
+/// Store the onion address of the key file `sealed`, for a later start that cannot open it. If an
+/// address file next to the keys holds a different address, it belongs to earlier keys, and is
+/// overwritten.
 fn save_address(state_dir: &Path, service: &str, sealed: &Path, address: OnionAddress) {
     let text = format!("{address}\n");
-    let beside = Some(sealed_address_file(sealed)).filter(|file| file.exists());
-    let files = beside.into_iter().chain([address_file(state_dir, service)]);
-    let is_right =
+    let next_to_keys = Some(sealed_address_file(sealed)).filter(|file| file.exists());
+    let files = next_to_keys.into_iter().chain([address_file(state_dir, service)]);
+    let is_up_to_date =
         |file: &PathBuf| read_text(file, LINE_FILE_BYTES_MAX).is_ok_and(|stored| stored == text);
-    for file in files.filter(|file| !is_right(file)) {
+    for file in files.filter(|file| !is_up_to_date(file)) {
         if let Err(error) = whole_file::replace(&file, text.as_bytes()) {
             tracing::warn!("cannot write {}: {error}; a locked start needs it", file.display());
         }
     }
 }
 
-/// The context in which a start or a reload handles sealed keys that it cannot open.
+/// The state that a start or a reload needs to decide whether a service can run although its sealed
+/// keys cannot be opened.
 pub struct SealedKeysContext<'a> {
     /// The unlocker that opens sealed files.
     pub unlocker: &'a Unlocker,
     /// The running services.
     pub served: Vec<Arc<ServiceShared>>,
     /// In an upgrade, the names of the old process's services. The new process must be able to
-    /// publish them.
+    /// publish those services. `None` if this is not an upgrade.
     pub predecessors: Option<&'a [String]>,
 }
 
@@ -227,10 +238,10 @@ impl SealedKeysContext<'_> {
                 )),
             };
         }
-        let known = address_files(config, service)
+        let stored_address = address_files(config, service)
             .into_iter()
             .find_map(|path| read_text(&path, LINE_FILE_BYTES_MAX).ok()?.trim().parse().ok());
-        let Some(address): Option<OnionAddress> = known else {
+        let Some(address): Option<OnionAddress> = stored_address else {
             return Err(format!(
                 "service {name:?}: its keys are sealed, and its address is not known: put the file \
                  beside them that `rustbalance key seal` has made ({}), or start it once with its \
@@ -238,7 +249,7 @@ impl SealedKeysContext<'_> {
                 sealed_address_file(source(config, service).path()).display()
             ));
         };
-        // The service was renamed.
+        // A running service with this address and another name is the same service, renamed.
         if let Some(running) = self.served.iter().find(|form| form.onion == address.to_string()) {
             let keys = Arc::clone(&running.keys.borrow());
             if matches!(*keys, ServiceKeys::Locked(_)) {
@@ -263,8 +274,8 @@ impl SealedKeysContext<'_> {
 }
 
 impl Vault {
-    /// The vault for the key files `sources`. From now on `unlocker` does not prompt, and keeps no
-    /// passphrase.
+    /// Create the vault. `sources` has the name and the key file of each service. From now on
+    /// `unlocker` does not prompt, and keeps no passphrase.
     pub fn new(
         unlocker: Unlocker,
         sources: Vec<(String, KeySource)>,
@@ -278,19 +289,19 @@ impl Vault {
             requires_approval: AtomicBool::new(false),
             unlocker,
             sources: Mutex::new(sources),
-            tries: Mutex::default(),
+            attempts: Mutex::default(),
             stored_periods: watch::channel(stored_periods).0,
             lock_count: Mutex::default(),
             locks_at_hand_over: Mutex::default(),
             change_lock: Arc::clone(change_lock),
             registry: Arc::clone(registry),
         };
-        vault.remove_unwanted();
+        vault.remove_unused_credentials();
         vault
     }
 
-    /// The number of times that keys were locked. While the guard lives, no keys are put in use or
-    /// locked.
+    /// Returns a mutex guard with the number of times that keys were locked. While the guard lives,
+    /// no other thread can put keys in use or lock them.
     pub fn lock_count(&self) -> MutexGuard<'_, u64> {
         self.lock_count.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -306,8 +317,9 @@ impl Vault {
         self.unlocker.hand_over()
     }
 
-    /// After a hand-over, drop the opened sealed keys: this process will publish no more, and the
-    /// new process may run a release whose lock and wipe commands ignore this process.
+    /// Drop the keys from sealed files, once the new process of an upgrade has taken over. This
+    /// process will not publish again, and the new process may run a release whose lock and wipe
+    /// commands do not reach this process.
     pub fn drop_handed_over(&self) {
         let _guard = self.lock_count();
         for form in self.registry.all() {
@@ -325,11 +337,12 @@ impl Vault {
         self.unlocker.lock();
     }
 
-    /// Remove stored credentials that the configuration does not want.
-    fn remove_unwanted(&self) {
+    /// Remove the stored credentials of services that are no longer configured. If `stored_periods`
+    /// is 0, remove all stored credentials.
+    fn remove_unused_credentials(&self) {
         let wants_any = *self.stored_periods.borrow() > 0;
-        let kept = |service: &str| wants_any && self.source(service).is_some();
-        if let Err(error) = stored_credentials::remove_except(self.state_dir(), kept) {
+        let is_kept = |service: &str| wants_any && self.source(service).is_some();
+        if let Err(error) = stored_credentials::remove_except(self.state_dir(), is_kept) {
             tracing::warn!("cannot remove unused stored credentials: {error}");
         }
     }
@@ -344,12 +357,13 @@ impl Vault {
         &self.unlocker
     }
 
-    /// Use the key files of a reloaded configuration. The caller holds [`Self::lock_count`].
+    /// Use the key files of a reloaded configuration. The caller holds the guard of
+    /// [`Self::lock_count`].
     pub fn reconfigure(&self, config: &Config) {
         *self.sources.lock().unwrap_or_else(PoisonError::into_inner) = sources(config);
         self.stored_periods.send_replace(config.vault.stored_periods);
         self.requires_approval.store(config.vault.requires_approval, Ordering::Relaxed);
-        self.remove_unwanted();
+        self.remove_unused_credentials();
     }
 
     /// The file of a service's keys.
@@ -365,7 +379,8 @@ impl Vault {
     }
 
     /// Drop from memory the keys that come from sealed files. With `all`, also drop the credentials
-    /// of the live time periods, and all stored credentials. Returns the locked services' names.
+    /// of the time periods that are published now, and all stored credentials. Returns the locked
+    /// services' names.
     ///
     /// # Errors
     /// [`VaultError::NothingSealed`], [`VaultError::HandingOver`]; with [`VaultError::Left`] the
@@ -376,9 +391,9 @@ impl Vault {
         })
     }
 
-    /// [`Self::lock`]; `notify` is called before the keys are dropped.
+    /// As [`Self::lock`], but calls `notify` in place of the observer, before the keys are dropped.
     fn notify_and_lock(&self, all: bool, notify: &dyn Fn()) -> Result<Vec<String>, VaultError> {
-        let locked = self.close(all, notify)?;
+        let locked = self.drop_open_keys(all, notify)?;
         if all {
             stored_credentials::remove_except(self.state_dir(), |_| false)
                 .map_err(VaultError::Left)?;
@@ -386,8 +401,8 @@ impl Vault {
         Ok(locked)
     }
 
-    /// Lock the keys in memory, and leave the files alone.
-    fn close(&self, all: bool, notify: &dyn Fn()) -> Result<Vec<String>, VaultError> {
+    /// Drop the keys of sealed files from memory, and leave all files alone.
+    fn drop_open_keys(&self, all: bool, notify: &dyn Fn()) -> Result<Vec<String>, VaultError> {
         let mut locks = self.lock_count();
         if self.change_lock.is_upgrading() {
             return Err(VaultError::HandingOver);
@@ -400,7 +415,7 @@ impl Vault {
         for service in self.registry.all() {
             let keys = Arc::clone(&service.keys.borrow());
             let (kind, since) = match &*keys {
-                ServiceKeys::Locked(known) => (known.kind, known.since),
+                ServiceKeys::Locked(earlier) => (earlier.kind, earlier.since),
                 keys_in_use if self.unlocker.has_opened(&keys) => {
                     (keys_in_use.kind(), SystemTime::now())
                 }
@@ -441,8 +456,8 @@ impl Vault {
         // If the keys were locked again meanwhile, that lock wins, and the observer is not
         // notified.
         let notify = || {
-            let now = self.lock_count();
-            *now == locks && self.observer.get().is_some_and(|observer| observer.unlocked())
+            let locks_now = self.lock_count();
+            *locks_now == locks && self.observer.get().is_some_and(|observer| observer.unlocked())
         };
         if locked.is_empty() {
             let sealed = self.registry.served().into_iter().filter(|form| self.is_sealed(form));
@@ -450,20 +465,20 @@ impl Vault {
             return (!open.is_empty() && notify()).then_some(open).ok_or(VaultError::NothingLocked);
         }
         if passphrase.is_some() {
-            self.count_try()?;
+            self.count_attempt()?;
         }
         let mut opened = Vec::new();
-        let mut failed = None;
+        let mut first_error = None;
         for service in locked {
             match self.open(&service, passphrase, locks) {
                 Ok(()) => opened.push(service.name().to_owned()),
-                Err(error) => failed = failed.or(Some(error)),
+                Err(error) => first_error = first_error.or(Some(error)),
             }
         }
         if !opened.is_empty() {
             notify();
         }
-        match failed {
+        match first_error {
             Some(error) if opened.is_empty() => Err(error),
             Some(error) => {
                 tracing::warn!("{error}");
@@ -473,12 +488,13 @@ impl Vault {
         }
     }
 
-    /// Open one service's keys. Fails if keys were locked since [`Self::lock_count`] was `before`.
+    /// Open one service's keys. `locks_before` is the value of [`Self::lock_count`] when the unlock
+    /// began. Fails if keys were locked since then.
     fn open(
         &self,
         service: &ServiceShared,
         passphrase: Option<&Passphrase>,
-        before: u64,
+        locks_before: u64,
     ) -> Result<(), VaultError> {
         let name = || service.name().to_owned();
         let source = self.source(service.name()).ok_or_else(|| VaultError::NoFile(name()))?;
@@ -487,7 +503,7 @@ impl Vault {
         match found.map_err(failed)? {
             Found::Keys(keys) if keys.onion_address().to_string() == service.onion => {
                 let locks = self.lock_count();
-                if *locks != before {
+                if *locks != locks_before {
                     return Err(VaultError::LockedMeanwhile);
                 }
                 let address = keys.onion_address();
@@ -510,13 +526,13 @@ impl Vault {
     }
 
     /// Count a passphrase attempt, or refuse it if the last minute had too many.
-    fn count_try(&self) -> Result<(), VaultError> {
-        let mut tries = self.tries.lock().unwrap_or_else(PoisonError::into_inner);
-        tries.retain(|tried_at| tried_at.elapsed() < Duration::from_secs(60));
-        if tries.len() >= UNLOCK_TRIES_A_MINUTE {
+    fn count_attempt(&self) -> Result<(), VaultError> {
+        let mut attempts = self.attempts.lock().unwrap_or_else(PoisonError::into_inner);
+        attempts.retain(|tried_at| tried_at.elapsed() < Duration::from_secs(60));
+        if attempts.len() >= UNLOCK_TRIES_A_MINUTE {
             return Err(VaultError::TooManyTries);
         }
-        tries.push(Instant::now());
+        attempts.push(Instant::now());
         Ok(())
     }
 
@@ -530,13 +546,13 @@ impl Vault {
         })
     }
 
-    /// [`Self::wipe`]; `notify` is called before the keys are dropped.
+    /// As [`Self::wipe`], but calls `notify` in place of the observer, before the keys are dropped.
     fn notify_and_wipe(&self, notify: &dyn Fn()) -> Result<Vec<PathBuf>, VaultError> {
-        let services = self.close(true, notify)?;
-        let mut failed = stored_credentials::remove_except(self.state_dir(), |_| false).err();
+        let services = self.drop_open_keys(true, notify)?;
+        let mut first_error = stored_credentials::remove_except(self.state_dir(), |_| false).err();
         for form in self.registry.all().iter().filter(|form| self.is_sealed(form)) {
             let erased = form.service.erase_stored_points();
-            failed = failed.or(erased.err().map(|source| KeyError::Io {
+            first_error = first_error.or(erased.err().map(|source| KeyError::Io {
                 action: "erase the introduction points in it",
                 path: self.state_dir().to_owned(),
                 source,
@@ -544,7 +560,8 @@ impl Vault {
             }));
         }
         let mut removed = Vec::new();
-        // A service that was removed from the configuration, and still drains, has no file.
+        // A service that was removed from the configuration, but still has open streams, has no key
+        // file any more.
         let sources = services.iter().filter_map(|name| Some((name, self.source(name)?)));
         for (service, source) in sources {
             match file::wipe_sealed(source.path()) {
@@ -553,10 +570,10 @@ impl Vault {
                     tracing::warn!(service, "the operator has removed its sealed keys");
                     removed.push(source.path().to_owned());
                 }
-                Err(error) => failed = failed.or(Some(error)),
+                Err(error) => first_error = first_error.or(Some(error)),
             }
         }
-        failed.map_or(Ok(removed), |error| Err(VaultError::Left(error)))
+        first_error.map_or(Ok(removed), |error| Err(VaultError::Left(error)))
     }
 }
 

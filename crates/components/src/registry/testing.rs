@@ -1,4 +1,4 @@
-//! Services for unit tests, here and in the crate `node`.
+//! Builds registries and services for the unit tests of this crate and of the crate `node`.
 
 use std::sync::Arc;
 
@@ -7,7 +7,8 @@ use rustbalance_vault::MasterKey;
 
 use super::{CircuitLimits, Common, ServiceOptions, ServiceRegistry, ServiceShared};
 
-/// A service with the key in this directory, of this name, and so many points.
+/// Returns the options of a service with `points` introduction points for each instance. Its master
+/// key is the file `key` in `directory`, which is created if it is missing.
 pub fn options(directory: &std::path::Path, key: &str, name: &str, points: u8) -> ServiceOptions {
     let (master, _) =
         MasterKey::load_or_create(&directory.join(key)).expect("the directory is private");
@@ -18,14 +19,15 @@ pub fn options(directory: &std::path::Path, key: &str, name: &str, points: u8) -
     ServiceOptions { settings, ports: Vec::new(), circuit_limits, keys }
 }
 
-/// No service yet, of a process with one core and its state in this directory.
+/// Returns an empty registry for a process with one core, whose state directory is `directory`.
 pub fn registry(directory: &std::path::Path) -> ServiceRegistry {
     let state_dir = directory.to_owned();
     let instances = std::sync::Arc::new(rustbalance_onion::Instances::new(1, 1));
     ServiceRegistry::new(Common { state_dir, instances, ..Common::default() })
 }
 
-/// A service that may come, with the key in this file, of this name.
+/// Makes a service, but does not add it to `registry`. Its master key is the file `key` in the
+/// state directory.
 pub fn service(registry: &ServiceRegistry, key: &str, name: &str) -> Arc<ServiceShared> {
     let options = options(&registry.common.state_dir, key, name, 3);
     registry.make(options, Vec::new()).expect("no counters yet")

@@ -1,31 +1,33 @@
-//! Why a text is no address, and what to write in its place.
+//! The error for an invalid backend or listener address. It says what is wrong, and what to write
+//! instead.
 
 use std::fmt;
 
-/// Why a text is not an address. [`reason`](Self::reason) and [`fix`](Self::fix) are separate, as
-/// in a [`Problem`](crate::Problem).
+/// Why a text is not a valid address. The message has two parts, [`reason`](Self::reason) and
+/// [`fix`](Self::fix), like that of a [`Problem`](crate::Problem). A field named `right` holds the
+/// corrected address that the fix suggests.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum AddressError {
-    /// Nothing was written.
+    /// The address is empty.
     Empty,
-    /// A URL.
+    /// The text is a URL.
     Url {
-        /// The address in it, or an example.
+        /// The URL's host and port, or an example address.
         address: String,
         /// Whether the scheme means TLS.
         tls: bool,
     },
-    /// A port alone.
+    /// A port without an IP address.
     PortAlone {
-        /// What was written.
+        /// The port as it was written.
         port: String,
     },
     /// A path without `unix:`.
     PathAlone {
-        /// What was written.
+        /// The path as it was written.
         path: String,
     },
-    /// An IP address or a name alone.
+    /// An IP address or a host name without a port.
     NoPort {
         /// The address with a port.
         with_port: String,
@@ -35,60 +37,60 @@ pub enum AddressError {
         /// The address with brackets and a port.
         right: String,
     },
-    /// An IPv4 address in the brackets of an IPv6 address.
+    /// An IPv4 address in brackets, which only an IPv6 address may have.
     NoBrackets {
         /// The address without brackets.
         right: String,
     },
-    /// `*` for an address.
+    /// The wildcard `*` in place of an IP address.
     Every {
-        /// An address with that port.
+        /// The loopback address with the written port, or with an example port.
         right: String,
     },
-    /// A link-local address whose zone is missing, or is an interface's name.
+    /// A link-local address whose zone is missing, or is an interface's name instead of its number.
     Zone {
         /// The address with the interface's number, or an example.
         right: String,
     },
-    /// A name that would have to be looked up.
+    /// A host name that would need a DNS query, and is not in `allow_hostnames`.
     HostName,
-    /// None of the forms.
+    /// The text resembles no kind of address.
     NoForm,
     /// An onion address with a mistake in it.
     Onion {
-        /// What is wrong.
+        /// Why the onion address is invalid.
         reason: String,
     },
-    /// Something before or after an onion address that is wanted alone.
+    /// An onion address with a scheme, port or path, where only the address is expected.
     MoreThanOnion {
-        /// The address.
+        /// The onion address alone.
         onion: String,
     },
     /// An invalid port.
     Port {
-        /// What was written.
+        /// The port as it was written.
         port: String,
         /// The address with a valid port.
         right: String,
     },
     /// A unix socket whose path is too long for the kernel.
     UnixTooLong {
-        /// Its length.
+        /// The length of the path, in bytes.
         bytes: usize,
-        /// What is allowed.
+        /// The maximum length, in bytes.
         bytes_max: usize,
     },
-    /// A unix socket or a handler with a control character in its name.
+    /// A control character (not only NUL) in the name of a unix socket or of a `handler:` backend.
     UnixNul,
     /// A unix socket whose path is badly quoted.
     Quotes {
-        /// What is wrong.
+        /// The mistake in the quoting.
         wrong: super::quoted::QuotesError,
     },
 }
 
 impl AddressError {
-    /// What is wrong.
+    /// Returns the part of the message that says what is wrong.
     pub fn reason(&self) -> String {
         match self {
             AddressError::Empty => "the address is empty".to_owned(),
@@ -133,7 +135,7 @@ impl AddressError {
         }
     }
 
-    /// What to write.
+    /// Returns the part of the message that says what to write instead.
     pub fn fix(&self) -> String {
         match self {
             AddressError::Empty | AddressError::NoForm => {

@@ -1,21 +1,22 @@
-//! A text in quotes, as in a torrc (C tor's `unescape_string`): most of C's escapes.
+//! Parses a text in double quotes as C tor does in a torrc (`unescape_string`), with most of C's
+//! escape sequences. Used for `unix:"..."` addresses, and for importing a torrc.
 
-/// What is wrong with a text in quotes.
+/// Why a quoted text is invalid.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum QuotesError {
-    /// It does not begin with one.
+    /// The text does not begin with a quote.
     #[error("the quotes are missing")]
     Missing,
-    /// It begins with `'`.
+    /// The text begins with a single quote.
     #[error("single quotes are not accepted")]
     Single,
-    /// The text, or its line, ends before the second one.
+    /// The text, or its line, ends before the closing quote.
     #[error("the closing quote is missing")]
     Open,
-    /// Something follows the second one.
+    /// More text follows the closing quote.
     #[error("text follows the closing quote")]
     Trailing,
-    /// A backslash begins no escape.
+    /// A backslash is not followed by a valid escape sequence.
     #[error(
         "the quotes hold an escape that is none of \\\\ \\\" \\' \\n \\r \\t, \\xHH and octal \
          digits"
@@ -23,7 +24,8 @@ pub enum QuotesError {
     Escape,
 }
 
-/// What is between the quotes that `text` begins and ends with.
+/// Returns the bytes between the quotes, with escape sequences decoded. `text` must begin and end
+/// with a double quote.
 pub(crate) fn unquote(text: &str) -> Result<Vec<u8>, QuotesError> {
     let mut rest = text.strip_prefix('"').ok_or(QuotesError::Missing)?.as_bytes();
     let mut out = Vec::new();
@@ -35,7 +37,7 @@ pub(crate) fn unquote(text: &str) -> Result<Vec<u8>, QuotesError> {
             b'"' => return Err(QuotesError::Trailing),
             b'\n' => return Err(QuotesError::Open),
             b'\\' => {
-                let (byte, after) = escaped(rest).ok_or(QuotesError::Escape)?;
+                let (byte, after) = decode_escape(rest).ok_or(QuotesError::Escape)?;
                 out.push(byte);
                 rest = after;
             }
@@ -44,9 +46,10 @@ pub(crate) fn unquote(text: &str) -> Result<Vec<u8>, QuotesError> {
     }
 }
 
-/// The byte that an escape stands for, and what comes after it. `text` begins after the backslash.
-fn escaped(text: &[u8]) -> Option<(u8, &[u8])> {
-    let digits = |text: &[u8], radix| {
+/// Decode one escape sequence. `text` begins after the backslash. Returns the decoded byte and the
+/// rest of `text`.
+fn decode_escape(text: &[u8]) -> Option<(u8, &[u8])> {
+    let parse_digits = |text: &[u8], radix| {
         let text = std::str::from_utf8(text).ok()?;
         u8::from_str_radix(text, radix).ok()
     };
@@ -54,13 +57,13 @@ fn escaped(text: &[u8]) -> Option<(u8, &[u8])> {
     match first {
         b'x' | b'X' => {
             let (hex, after) = after.split_at_checked(2)?;
-            let good = hex.iter().all(u8::is_ascii_hexdigit);
-            Some((digits(hex, 16).filter(|_| good)?, after))
+            let is_hex = hex.iter().all(u8::is_ascii_hexdigit);
+            Some((parse_digits(hex, 16).filter(|_| is_hex)?, after))
         }
         b'0'..=b'7' => {
-            let octal = text.iter().take(3).take_while(|byte| matches!(byte, b'0'..=b'7')).count();
-            let (octal, after) = text.split_at(octal);
-            Some((digits(octal, 8)?, after))
+            let length = text.iter().take(3).take_while(|byte| matches!(byte, b'0'..=b'7')).count();
+            let (octal, after) = text.split_at(length);
+            Some((parse_digits(octal, 8)?, after))
         }
         b'n' => Some((b'\n', after)),
         b'r' => Some((b'\r', after)),

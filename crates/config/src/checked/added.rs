@@ -11,12 +11,14 @@ use crate::full::{ConfigExtension, FullConfig, ServiceExtension};
 use crate::problem::{ConfigError, Problem};
 use crate::settings::{DASHBOARD_SERVICE, Service};
 
-/// Keys that would put the identity of an added service on a disk, or on another machine.
+/// The configuration keys that an added service must not have. They would put its secret key or its
+/// address on a disk, or on another machine.
 const KEYS_REFUSED: [&str; 4] = ["key", "credentials", "hostname_file", "remote"];
 
 impl FullConfig {
-    /// Check `table`, a service to be added to a process with this configuration. Relative paths
-    /// start at `base`. By default, only one instance keeps the service's introduction points.
+    /// Check the `[[service]]` table of a service that is to be added to a process with this
+    /// configuration. Relative paths start at `base`. By default, only one instance keeps the
+    /// service's introduction points.
     ///
     /// # Errors
     /// [`ConfigError::Wrong`] with every problem.
@@ -48,7 +50,8 @@ impl FullConfig {
         Ok((service, extension))
     }
 
-    /// Returns the problems that `service` has with the other tables of this configuration.
+    /// Returns the conflicts between `service` and this configuration's `[admin]` and `[arti]`
+    /// tables.
     fn conflicts_with(&self, service: &Service) -> Vec<Problem> {
         let services = std::slice::from_ref(service);
         let mut problems = Vec::new();
@@ -62,7 +65,7 @@ impl FullConfig {
             base: self.state_dir.clone(),
             problems: &mut problems,
             warnings: Vec::new(),
-            serves: true,
+            serves_clients: true,
             extension: ConfigExtension::default(),
         };
         admin::check_backends(&self.admin, services, &mut checker);

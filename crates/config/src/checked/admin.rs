@@ -1,4 +1,5 @@
-//! Checks `[admin]`, and the dashboard's onion service.
+//! Checks `[admin]`, and builds the dashboard's onion service. Also refuses backends that lead to
+//! the admin socket or to the dashboard.
 
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
@@ -12,29 +13,30 @@ use crate::problem::Problem;
 use crate::reader::At;
 use crate::settings::{ADMIN_SOCKET_DEFAULT, Admin, DASHBOARD_SERVICE, DASHBOARD_SOCKET, Service};
 
+/// Check `[admin]`, and return its settings.
 pub(super) fn check_admin(raw: &RawAdmin, state_dir: &Path, checker: &mut Checker<'_>) -> Admin {
     if let (None, Err(error)) =
         (&raw.socket, address::check_unix_path(&state_dir.join(ADMIN_SOCKET_DEFAULT)))
-        && !checker.reported("state_dir")
+        && !checker.has_problem_at("state_dir")
     {
         let fix = "use a shorter state_dir, or write a path for the socket";
         checker.problems.push(Problem::nowhere("admin.socket", error.reason(), fix));
     }
-    for typed in [raw.socket.as_ref(), raw.onionbalance_socket.as_ref()].into_iter().flatten() {
-        if typed.value.is_empty() {
+    for entry in [raw.socket.as_ref(), raw.onionbalance_socket.as_ref()].into_iter().flatten() {
+        if entry.value.is_empty() {
             let fix = "write a path or remove the key";
-            checker.problems.push(typed.problem("the path is empty", fix));
+            checker.problems.push(entry.problem("the path is empty", fix));
         }
-        if let Err(error) = address::check_unix_path(&state_dir.join(&typed.value)) {
+        if let Err(error) = address::check_unix_path(&state_dir.join(&entry.value)) {
             let fix = "use a shorter path; it is below state_dir unless it begins with a slash";
-            checker.problems.push(typed.problem(error.reason(), fix));
+            checker.problems.push(entry.problem(error.reason(), fix));
         }
     }
     let socket = raw.socket().value();
     let onionbalance_socket = raw.onionbalance_socket.as_ref();
-    if let Some(typed) = onionbalance_socket.filter(|typed| typed.value == socket) {
+    if let Some(entry) = onionbalance_socket.filter(|entry| entry.value == socket) {
         let fix = "give each socket a path of its own";
-        checker.problems.push(typed.problem("the admin socket has this path", fix));
+        checker.problems.push(entry.problem("the admin socket has this path", fix));
     }
     Admin {
         listen: check_listen(&raw.listen().at, checker),
@@ -44,35 +46,36 @@ pub(super) fn check_admin(raw: &RawAdmin, state_dir: &Path, checker: &mut Checke
             .flat_map(|hosts| &hosts.value)
             .map(|host| check_host(host, checker))
             .collect(),
-        onionbalance_socket: onionbalance_socket.map(|typed| PathBuf::from(&typed.value)),
+        onionbalance_socket: onionbalance_socket.map(|entry| PathBuf::from(&entry.value)),
         onion: raw.onion().value(),
         socket: PathBuf::from(socket),
     }
 }
 
 /// Check one entry of `admin.hosts`, and return it in lower case.
-fn check_host(typed: &At<String>, checker: &mut Checker<'_>) -> String {
-    let name = typed.value.to_ascii_lowercase();
+fn check_host(entry: &At<String>, checker: &mut Checker<'_>) -> String {
+    let name = entry.value.to_ascii_lowercase();
     let is_allowed = |c: char| c.is_ascii_alphanumeric() || "-._".contains(c);
     if name.is_empty() || !name.chars().all(is_allowed) {
         let fix = "write a name without scheme and port, as in \"tor.example.org\"";
-        checker.problems.push(typed.problem("this is not a host name", fix));
+        checker.problems.push(entry.problem("this is not a host name", fix));
     } else if name.ends_with(".onion") {
         let reason = "an answer to this name would show that its onion service runs here";
-        checker.problems.push(typed.problem(reason, "use [admin] onion = true"));
+        checker.problems.push(entry.problem(reason, "use [admin] onion = true"));
     }
     name
 }
 
-fn check_listen(typed: &At<String>, checker: &mut Checker<'_>) -> Option<SocketAddr> {
-    if typed.value.is_empty() {
+/// Check `admin.listen`, the dashboard's TCP address. Returns `None` if it is empty or invalid.
+fn check_listen(entry: &At<String>, checker: &mut Checker<'_>) -> Option<SocketAddr> {
+    if entry.value.is_empty() {
         return None;
     }
-    let address = typed.value.parse::<SocketAddr>().ok().filter(|address| address.port() != 0);
+    let address = entry.value.parse::<SocketAddr>().ok().filter(|address| address.port() != 0);
     let Some(address) = address else {
-        let reason = format!("\"{}\" is not an address with a port", typed.value.escape_debug());
+        let reason = format!("\"{}\" is not an address with a port", entry.value.escape_debug());
         let fix = "write IP:PORT or [IPV6]:PORT, as in \"127.0.0.1:9180\"";
-        checker.problems.push(typed.problem(reason, fix));
+        checker.problems.push(entry.problem(reason, fix));
         return None;
     };
     if !address.ip().is_loopback() {
@@ -85,7 +88,8 @@ fn check_listen(typed: &At<String>, checker: &mut Checker<'_>) -> Option<SocketA
     Some(address)
 }
 
-/// The dashboard's onion service, if `onion = true`. It has its own key and address.
+/// Returns the dashboard's onion service, if `[admin]` has `onion = true`. It has its own key and
+/// address.
 pub(super) fn dashboard_service(
     raw: &RawConfig,
     admin: &Admin,
@@ -93,23 +97,23 @@ pub(super) fn dashboard_service(
     services: &[Service],
     checker: &mut Checker<'_>,
 ) -> Option<Service> {
-    let typed = raw.admin.onion.as_ref().filter(|typed| typed.value)?;
+    let entry = raw.admin.onion.as_ref().filter(|entry| entry.value)?;
     if admin.listen.is_none() {
         let fix = "write an address for `listen` as well, as in \"127.0.0.1:9180\"";
-        checker.problems.push(typed.problem("there is no dashboard", fix));
+        checker.problems.push(entry.problem("there is no dashboard", fix));
         return None;
     }
     if let Err(error) = address::check_unix_path(&state_dir.join(DASHBOARD_SOCKET)) {
-        checker.problems.push(typed.problem(error.reason(), "use a shorter state_dir"));
+        checker.problems.push(entry.problem(error.reason(), "use a shorter state_dir"));
     }
     if services.iter().any(|service| service.settings.name == DASHBOARD_SERVICE) {
         let reason = format!("a service has the name \"{DASHBOARD_SERVICE}\" already");
-        checker.problems.push(typed.problem(reason, "give that service another name"));
+        checker.problems.push(entry.problem(reason, "give that service another name"));
         return None;
     }
     if !has_instances(raw) {
         let reason = "no instance on this machine can carry the dashboard's service";
-        checker.problems.push(typed.problem(reason, "set turbo.instances to 1 or more"));
+        checker.problems.push(entry.problem(reason, "set turbo.instances to 1 or more"));
         return None;
     }
     Some(Service::with_defaults(DASHBOARD_SERVICE, dashboard_port(state_dir)))
@@ -121,30 +125,31 @@ pub(super) fn dashboard_port(state_dir: &Path) -> PortConfig {
     PortConfig::new(80, PortTarget::backends([backend]))
 }
 
-/// Refuse a backend that is a socket of this process: the service's visitors could give admin
-/// commands, or see the dashboard at the site's address.
+/// Returns a problem if a service's backend is the admin socket or the dashboard's socket. The
+/// service's clients could then give admin commands, or see the dashboard.
 pub(super) fn socket_problem(
     admin: &Admin,
     state_dir: &Path,
     services: &[Service],
 ) -> Option<Problem> {
-    let own = [state_dir.join(&admin.socket), state_dir.join(DASHBOARD_SOCKET)];
-    let is_own = |address: &BackendAddress| match address {
-        BackendAddress::Unix(path) => own.iter().any(|own| {
-            let real = |path: &Path| std::fs::canonicalize(path).ok();
-            own == path || real(path).is_some_and(|path| Some(path) == real(own))
+    let own_sockets = [state_dir.join(&admin.socket), state_dir.join(DASHBOARD_SOCKET)];
+    let is_own_socket = |address: &BackendAddress| match address {
+        BackendAddress::Unix(path) => own_sockets.iter().any(|socket| {
+            let resolve = |path: &Path| std::fs::canonicalize(path).ok();
+            socket == path || resolve(path).is_some_and(|path| Some(path) == resolve(socket))
         }),
         _ => false,
     };
     let mut sites = services.iter().filter(|site| site.settings.name != DASHBOARD_SERVICE);
-    let service = sites.find(|site| site.ports.iter().any(|port| port.target.any(is_own)))?;
+    let service =
+        sites.find(|site| site.ports.iter().any(|port| port.target.any(is_own_socket)))?;
     let reason =
         format!("service \"{}\" leads to a socket of RustBalance itself", service.settings.name);
     Some(Problem::nowhere("backends", reason, "name the application's socket"))
 }
 
-/// Refuse services whose backend is the dashboard. The dashboard must have its own onion address,
-/// unknown to the clients of other services.
+/// Refuse services whose backend is the dashboard's TCP address, `admin.listen`. The dashboard must
+/// have its own onion address, unknown to the clients of other services.
 pub(super) fn check_backends(admin: &Admin, services: &[Service], checker: &mut Checker<'_>) {
     let Some(listen) = admin.listen else { return };
     let ip = listen.ip();

@@ -1,5 +1,6 @@
-//! Checks `[arti]` against the other tables. `tor::ArtiSettings` checks the keys of `[arti]`
-//! themselves.
+//! Finds keys of `[arti]`, the table with arti's own configuration, that have no effect or that
+//! conflict with the rest of the configuration. Whether each key is valid is checked elsewhere, by
+//! `tor::ArtiSettings`.
 
 use rustbalance_tor::config::without_effect;
 
@@ -11,13 +12,13 @@ use crate::settings::{Config, Service};
 pub(super) fn warnings(arti: &toml::Table) -> impl Iterator<Item = String> {
     let params = arti.get("override_net_params").and_then(toml::Value::as_table);
     let names = params.into_iter().flat_map(toml::Table::keys);
-    let timeouts = names.filter(|name| name.starts_with("cbt")).map(|name| {
+    let timeout_warnings = names.filter(|name| name.starts_with("cbt")).map(|name| {
         format!(
             "[arti.override_net_params] {name:?}: remove the key; RustBalance switches arti's \
              circuit timeout off, because with a short one load makes arti give up guards"
         )
     });
-    timeouts.chain(without_effect(arti).map(|why| format!("[arti] {why}; remove the key")))
+    timeout_warnings.chain(without_effect(arti).map(|why| format!("[arti] {why}; remove the key")))
 }
 
 /// Returns a problem if a backend is an onion service although `[arti]` forbids onion addresses.
@@ -25,6 +26,7 @@ pub(super) fn warnings(arti: &toml::Table) -> impl Iterator<Item = String> {
 pub(super) fn onion_backend_problem(arti: &toml::Table, services: &[Service]) -> Option<Problem> {
     let is_allowed = arti.get("address_filter")?.get("allow_onion_addrs")?.as_bool()?;
     let mut ports = services.iter().flat_map(|service| &service.ports);
+    // `is_far` is true of a port that has an onion service among its backends.
     (!is_allowed && ports.any(|port| port.target.is_far())).then(|| Problem {
         line: None,
         key: "arti.address_filter.allow_onion_addrs".to_owned(),
@@ -34,14 +36,14 @@ pub(super) fn onion_backend_problem(arti: &toml::Table, services: &[Service]) ->
 }
 
 impl Config {
-    /// Returns a problem if arti's links go through a proxy, but the extra `torrc` lines of the C
-    /// tor daemons set none.
+    /// Returns a problem if arti connects to relays through a proxy, but the C tor daemons would
+    /// not. `torrc` has the extra lines that the operator adds to the daemons' configuration.
     #[doc(hidden)]
     pub fn proxy_problem(&self, torrc: &str) -> Option<String> {
         let proxy = self.arti.get("channel")?.get("outbound_proxy")?.as_str()?;
         let is_proxy = |option: &str| {
-            let known = ["Socks4Proxy", "Socks5Proxy", "HTTPSProxy", "TCPProxy"];
-            known.iter().any(|known| known.eq_ignore_ascii_case(option))
+            let proxy_options = ["Socks4Proxy", "Socks5Proxy", "HTTPSProxy", "TCPProxy"];
+            proxy_options.iter().any(|name| name.eq_ignore_ascii_case(option))
         };
         let mut options = torrc.lines().filter_map(|line| line.split_whitespace().next());
         let problem = "C tor does not read [arti.channel] outbound_proxy, and would dial guards \

@@ -1,4 +1,8 @@
-//! Checks the top-level keys, `[vault]`, `[turbo]` and `[log]`.
+//! Checks a whole configuration file. The top-level keys, `[vault]`, `[turbo]` and `[log]` are
+//! checked here; the other tables are passed to their own modules.
+//!
+//! The `Raw*` types hold the file as it was parsed. An `At<T>` is one entry of the file: a value
+//! with its key and line. The `Checker` collects the problems and warnings.
 
 use std::collections::HashMap;
 use std::net::Ipv4Addr;
@@ -18,7 +22,7 @@ use super::listen;
 use super::service::check_service;
 use super::single_onion::check_single_onion;
 use crate::full::{ConfigExtension, FullConfig};
-use crate::keys::{CLUSTERS_KEY, RawConfig, RawLog, RawTurbo, RawVault};
+use crate::keys::{KEY_FROM_CLUSTER, RawConfig, RawLog, RawTurbo, RawVault};
 use crate::kinds::Scalar;
 use crate::limits::{
     ADDED_SERVICES_DEFAULT, ADDED_SERVICES_MAX, CPU_NUMBER_MAX, CREDENTIALS_WARN_DAYS_MAX,
@@ -40,19 +44,20 @@ pub(super) fn check(
     file: &Path,
     problems: &mut Vec<Problem>,
 ) -> Option<FullConfig> {
-    // Make the base absolute, so that printed paths do not depend on the working directory.
+    // Relative paths start at the file's directory. Make it absolute, so that printed paths do not
+    // depend on the working directory.
     let base = std::path::absolute(file).unwrap_or_else(|_| file.to_owned());
     let base = base.parent().map(Path::to_owned).unwrap_or_default();
-    let serves = serves(&raw);
+    let serves_clients = serves_clients(&raw);
     let extension = ConfigExtension::default();
-    let mut checker = Checker { base, problems, warnings: Vec::new(), serves, extension };
+    let mut checker = Checker { base, problems, warnings: Vec::new(), serves_clients, extension };
     let state_dir = match &raw.state_dir {
-        Some(typed) => checker.path(typed),
+        Some(entry) => checker.path(entry),
         None => place::default_state_dir(),
     };
     let drain = checker.within(raw.drain_s(), 0..=DRAIN_SECONDS_MAX);
     checker.extension.drain_serves_new =
-        raw.drain_serves_new.as_ref().is_some_and(|typed| typed.value);
+        raw.drain_serves_new.as_ref().is_some_and(|entry| entry.value);
     let added_services_max = checker.within(raw.added_services_max(), 0..=ADDED_SERVICES_MAX);
     checker.extension.added_services_max =
         Some(added_services_max).filter(|max| *max != ADDED_SERVICES_DEFAULT);
@@ -111,7 +116,8 @@ pub(super) fn check(
     Some(FullConfig { config, extension: checker.extension })
 }
 
-/// Copy `[defence]` and `[single_onion]` to each service, or to `extension` if there is no service.
+/// Copy `[defence]` and `[single_onion]` to each service. If there is no service, keep them in
+/// `extension`, for services that are added at run time.
 fn set_shared_settings(
     services: &mut [Service],
     extension: &mut ConfigExtension,
@@ -131,55 +137,56 @@ fn set_shared_settings(
 /// Whether services may be added at run time, so that the configuration file needs none.
 fn expects_added_services(raw: &RawConfig) -> bool {
     let has_control_port = !raw.control.listen().value().is_empty();
-    raw.added_services_max.as_ref().map_or(has_control_port, |typed| typed.value > 0)
+    raw.added_services_max.as_ref().map_or(has_control_port, |entry| entry.value > 0)
         && !raw.cluster.enabled().value()
 }
 
 /// Refuse service names whose files would collide with a node's own files in the state directory.
 fn refuse_reserved_names(raw: &RawConfig, checker: &mut Checker<'_>) {
     let names = raw.services.iter().filter_map(|service| service.name.as_ref());
-    for typed in names.filter(|typed| ["node", "cluster"].contains(&typed.value.as_str())) {
+    for entry in names.filter(|entry| ["node", "cluster"].contains(&entry.value.as_str())) {
         let reason =
-            format!("the name \"{}\" is reserved for a cluster node's own files", typed.value);
-        checker.problems.push(typed.problem(reason, "give the service another name"));
+            format!("the name \"{}\" is reserved for a cluster node's own files", entry.value);
+        checker.problems.push(entry.problem(reason, "give the service another name"));
     }
 }
 
 /// Refuse `key = "cluster"` outside a cluster.
 fn refuse_cluster_keys(raw: &RawConfig, checker: &mut Checker<'_>) {
     let keys = raw.services.iter().filter_map(|service| service.key.as_ref());
-    for typed in keys.filter(|typed| typed.value == CLUSTERS_KEY) {
+    for entry in keys.filter(|entry| entry.value == KEY_FROM_CLUSTER) {
         let reason = "the key is to come from a cluster, and [cluster] is not enabled";
         let fix = "write [cluster] enabled = true; or, if the node has received the key already, \
                    name its file in state_dir as `key` (NAME.key) or `credentials` (NAME.periods)";
-        checker.problems.push(typed.problem(reason, fix));
+        checker.problems.push(entry.problem(reason, fix));
     }
 }
 
 /// Whether this machine serves clients: it has an instance or a listener.
-fn serves(raw: &RawConfig) -> bool {
+fn serves_clients(raw: &RawConfig) -> bool {
     has_instances(raw) || !raw.listens.is_empty()
 }
 
-fn check_memory(typed: &At<String>, checker: &mut Checker<'_>) -> MemoryMax {
-    MemoryMax::parse(&typed.value).unwrap_or_else(|| {
-        let reason = format!("\"{}\" is not an amount of memory", typed.value);
+/// Check `memory_max`.
+fn check_memory(entry: &At<String>, checker: &mut Checker<'_>) -> MemoryMax {
+    MemoryMax::parse(&entry.value).unwrap_or_else(|| {
+        let reason = format!("\"{}\" is not an amount of memory", entry.value);
         let fix = format!(
             "write a percentage, as in \"75 %\", or an amount of at least {} MiB, as in \
              \"2 GiB\"",
             MEMORY_BYTES_MIN >> 20
         );
-        checker.problems.push(typed.problem(reason, fix));
+        checker.problems.push(entry.problem(reason, fix));
         MemoryMax::default()
     })
 }
 
-/// Check every `[[service]]`. No two services may share a name or a key.
+/// Check every `[[service]]`. No two services may share a name or a key file.
 fn check_services(raw: &RawConfig, checker: &mut Checker<'_>) -> Option<Vec<Service>> {
     if raw.services.is_empty() && !expects_added_services(raw) {
         let reason = "there is no service";
         let fix = "add a [[service]] with a [[service.port]]";
-        if !checker.reported("service") {
+        if !checker.has_problem_at("service") {
             checker.problems.push(Problem::nowhere("service", reason, fix));
         }
         return None;
@@ -191,24 +198,25 @@ fn check_services(raw: &RawConfig, checker: &mut Checker<'_>) -> Option<Vec<Serv
     }
     let services: Vec<_> =
         raw.services.iter().map(|service| check_service(service, checker)).collect();
-    let mut names = HashMap::new();
-    let mut keys = HashMap::new();
-    for (typed, service) in raw.services.iter().zip(&services) {
+    let mut line_of_name = HashMap::new();
+    let mut line_of_key = HashMap::new();
+    for (raw_service, service) in raw.services.iter().zip(&services) {
         let Some(service) = service else { continue };
-        let place = typed.name.as_ref().map_or(typed.place.clone(), |name| name.with(()));
-        if let Some(line) = names.insert(service.settings.name.clone(), place.line) {
+        let place =
+            raw_service.name.as_ref().map_or(raw_service.place.clone(), |name| name.with(()));
+        if let Some(line) = line_of_name.insert(service.settings.name.clone(), place.line) {
             let reason = format!(
                 "the service of line {line} has the name \"{}\" too",
                 service.settings.name
             );
             checker.problems.push(place.problem(reason, "give each service a name of its own"));
         }
-        let (Some(typed), Some(path)) = (&typed.key, &service.key_path) else { continue };
+        let (Some(entry), Some(path)) = (&raw_service.key, &service.key_path) else { continue };
         // Canonicalizing detects two paths to the same file, if the file exists.
         let path = path.canonicalize().unwrap_or_else(|_| path.clone());
-        if let Some(line) = keys.insert(path, typed.line) {
+        if let Some(line) = line_of_key.insert(path, entry.line) {
             let reason = format!("the service of line {line} has this key too");
-            checker.problems.push(typed.problem(reason, "give each service a key of its own"));
+            checker.problems.push(entry.problem(reason, "give each service a key of its own"));
         }
     }
     services.into_iter().collect()
@@ -222,11 +230,11 @@ pub(super) fn check_vault(raw: &RawVault, checker: &mut Checker<'_>) -> Vault {
     if !requires_memory && memory.value != "auto" {
         checker.problems.push(memory.problem("the value is unknown", "write auto or require"));
     }
-    let typed = raw.unlock().at;
-    let unlock = unlock(&typed.value, &checker.base).unwrap_or_else(|| {
+    let entry = raw.unlock().at;
+    let unlock = parse_unlock(&entry.value, &checker.base).unwrap_or_else(|| {
         let fix = "write \"prompt\", \"wait\", \"file:PATH\", \"identity:PATH\" or \
                    \"credential:NAME\"";
-        checker.problems.push(typed.problem("the unlock method is unknown", fix));
+        checker.problems.push(entry.problem("the unlock method is unknown", fix));
         Unlock::Prompt
     });
     let stored_periods = checker.within(raw.stored_periods(), 0..=STORED_PERIODS_MAX);
@@ -239,7 +247,7 @@ pub(super) fn check_vault(raw: &RawVault, checker: &mut Checker<'_>) -> Vault {
 }
 
 /// Parse `[vault] unlock`, with relative paths below `base`. Returns `None` if the text is invalid.
-fn unlock(text: &str, base: &Path) -> Option<Unlock> {
+fn parse_unlock(text: &str, base: &Path) -> Option<Unlock> {
     match text.split_once(':') {
         None if text == "prompt" => Some(Unlock::Prompt),
         None if text == "wait" => Some(Unlock::Wait),
@@ -253,20 +261,20 @@ fn unlock(text: &str, base: &Path) -> Option<Unlock> {
 }
 
 pub(super) fn check_log(raw: &RawLog, checker: &mut Checker<'_>) -> Log {
-    let typed = raw.format().at;
-    let known = LogFormat::ALL.iter().find(|(name, _)| *name == typed.value);
+    let entry = raw.format().at;
+    let known = LogFormat::ALL.iter().find(|(name, _)| *name == entry.value);
     let format = known.map(|(_, format)| *format).unwrap_or_else(|| {
-        let reason = format!("\"{}\" is not a log format", typed.value);
+        let reason = format!("\"{}\" is not a log format", entry.value);
         let fix = "write \"auto\", \"human\", \"json\" or \"journald\"";
-        checker.problems.push(typed.problem(reason, fix));
+        checker.problems.push(entry.problem(reason, fix));
         LogFormat::Auto
     });
-    let level = raw.level.as_ref().map_or(LOG_LEVEL_DEFAULT, |typed| &typed.value).to_owned();
+    let level = raw.level.as_ref().map_or(LOG_LEVEL_DEFAULT, |entry| &entry.value).to_owned();
     Log { level, format }
 }
 
-/// Check `[turbo]`. With `has_externals`, instances exist outside this process, so the number of
-/// in-process instances may be 0.
+/// Check `[turbo]`. `has_externals` says that every service has instances outside this process (C
+/// tor daemons or remote instances). The number of in-process instances may then be 0.
 pub(super) fn check_turbo(
     raw: &RawTurbo,
     has_services: bool,
@@ -277,8 +285,8 @@ pub(super) fn check_turbo(
     let stacks = check_stacks(&raw.stacks().at, instances, checker)?;
     let source_addresses = raw.source_addresses.as_ref();
     let source_addresses =
-        source_addresses.map(|typed| check_sources(typed, checker)).unwrap_or_default();
-    let cores = raw.cores.as_ref().map(|typed| check_cores(typed, checker));
+        source_addresses.map(|entry| check_source_addresses(entry, checker)).unwrap_or_default();
+    let cores = raw.cores.as_ref().map(|entry| check_cores(entry, checker));
     let spin_us = checker.within(raw.spin_us(), 0..=SPIN_MICROSECONDS_MAX);
     let enabled = raw.enabled().value();
     if !enabled && has_services && matches!(instances, InstanceCount::Fixed(2..)) {
@@ -296,72 +304,76 @@ pub(super) fn check_turbo(
     Some(Turbo { enabled, instances, stacks, source_addresses, cores, pin, spin, circuits })
 }
 
-fn check_circuits(typed: &At<String>, checker: &mut Checker<'_>) -> CircuitEngine {
+/// Check `turbo.circuits`, which chooses the code that builds and carries clients' circuits.
+fn check_circuits(entry: &At<String>, checker: &mut Checker<'_>) -> CircuitEngine {
     let mut engines = [CircuitEngine::Native, CircuitEngine::Arti].into_iter();
-    engines.find(|engine| engine.to_string() == typed.value).unwrap_or_else(|| {
-        let reason = format!("there is no circuit engine \"{}\"", typed.value.escape_debug());
-        checker.problems.push(typed.problem(reason, "write \"native\" or \"arti\""));
+    engines.find(|engine| engine.to_string() == entry.value).unwrap_or_else(|| {
+        let reason = format!("there is no circuit engine \"{}\"", entry.value.escape_debug());
+        checker.problems.push(entry.problem(reason, "write \"native\" or \"arti\""));
         CircuitEngine::default()
     })
 }
 
+/// Check `turbo.instances`. With `has_externals`, 0 is allowed; see [`check_turbo`].
 fn check_instances(
-    typed: &At<Scalar>,
+    entry: &At<Scalar>,
     has_externals: bool,
     checker: &mut Checker<'_>,
 ) -> Option<InstanceCount> {
-    match &typed.value {
+    match &entry.value {
         Scalar::Text(text) if text == "auto" => Some(InstanceCount::Auto),
         Scalar::Integer(0) if has_externals => Some(InstanceCount::Fixed(0)),
         Scalar::Integer(0) => {
             let reason = "0 instances serve no client: a service has no remote instance";
             let fix = "write \"auto\" or a number from 1, or run daemons ([ctor]), or add a \
                  [[service.remote]] to each service";
-            checker.problems.push(typed.problem(reason, fix));
+            checker.problems.push(entry.problem(reason, fix));
             None
         }
         Scalar::Integer(number) => {
-            let number = checker.number(Some(&typed.with(*number)), 1..=INSTANCES_MAX, 1);
+            let number = checker.number(Some(&entry.with(*number)), 1..=INSTANCES_MAX, 1);
             Some(InstanceCount::Fixed(number))
         }
         Scalar::Text(text) => {
             let fix = format!("write \"auto\" or a number from 1 to {INSTANCES_MAX}");
-            checker.problems.push(typed.problem(format!("\"{text}\" is not a number"), fix));
+            checker.problems.push(entry.problem(format!("\"{text}\" is not a number"), fix));
             None
         }
     }
 }
 
+/// Check `turbo.stacks`: how many separate sets of arti's guard and circuit managers run.
 fn check_stacks(
-    typed: &At<Scalar>,
+    entry: &At<Scalar>,
     instances: InstanceCount,
     checker: &mut Checker<'_>,
 ) -> Option<StackCount> {
-    match &typed.value {
+    match &entry.value {
         Scalar::Text(text) if text == "per-instance" => Some(StackCount::PerInstance),
         Scalar::Integer(number) => {
-            let number = checker.number(Some(&typed.with(*number)), 1..=INSTANCES_MAX, 1);
+            let number = checker.number(Some(&entry.with(*number)), 1..=INSTANCES_MAX, 1);
             if let InstanceCount::Fixed(instances) = instances
                 && number > instances.max(1)
             {
                 let reason = format!("{number} stacks are more than the {instances} instances");
                 let fix = "write \"per-instance\" or a smaller number";
-                checker.problems.push(typed.problem(reason, fix));
+                checker.problems.push(entry.problem(reason, fix));
             }
             Some(StackCount::Number(number))
         }
         Scalar::Text(text) => {
             let fix = "write \"per-instance\" or a number from 1";
-            checker.problems.push(typed.problem(format!("\"{text}\" is not a number"), fix));
+            checker.problems.push(entry.problem(format!("\"{text}\" is not a number"), fix));
             None
         }
     }
 }
 
-fn check_sources(typed: &At<Vec<At<String>>>, checker: &mut Checker<'_>) -> Vec<Ipv4Addr> {
+/// Check `turbo.source_addresses`, the local addresses from which relays are contacted.
+fn check_source_addresses(entry: &At<Vec<At<String>>>, checker: &mut Checker<'_>) -> Vec<Ipv4Addr> {
     let mut sources = Vec::new();
-    for typed in &typed.value {
-        let address = typed.value.parse::<Ipv4Addr>().ok();
+    for entry in &entry.value {
+        let address = entry.value.parse::<Ipv4Addr>().ok();
         let usable = address.filter(|address| {
             !(address.is_unspecified() || address.is_multicast() || address.is_broadcast())
         });
@@ -369,30 +381,31 @@ fn check_sources(typed: &At<Vec<At<String>>>, checker: &mut Checker<'_>) -> Vec<
             Some(address) if !sources.contains(&address) => sources.push(address),
             Some(address) => {
                 let reason = format!("{address} is in the list already");
-                checker.problems.push(typed.problem(reason, "name each address once"));
+                checker.problems.push(entry.problem(reason, "name each address once"));
             }
             None => {
-                let reason = format!("\"{}\" is not a unicast IPv4 address", typed.value);
+                let reason = format!("\"{}\" is not a unicast IPv4 address", entry.value);
                 let fix = "write addresses of this machine, as in [\"192.0.2.1\", \"192.0.2.2\"]";
-                checker.problems.push(typed.problem(reason, fix));
+                checker.problems.push(entry.problem(reason, fix));
             }
         }
     }
     sources
 }
 
-fn check_cores(typed: &At<Vec<At<i64>>>, checker: &mut Checker<'_>) -> Vec<usize> {
-    if typed.value.is_empty() && !checker.reported(&typed.key) {
+/// Check `turbo.cores`, the CPUs to which threads are pinned.
+fn check_cores(entry: &At<Vec<At<i64>>>, checker: &mut Checker<'_>) -> Vec<usize> {
+    if entry.value.is_empty() && !checker.has_problem_at(&entry.key) {
         let fix = "name at least one CPU or remove the key";
-        checker.problems.push(typed.problem("there is no CPU in the list", fix));
+        checker.problems.push(entry.problem("there is no CPU in the list", fix));
     }
     let mut cores = Vec::new();
-    for typed in &typed.value {
-        let core = usize::from(checker.number(Some(typed), 0..=CPU_NUMBER_MAX, 0));
-        let in_range = usize::try_from(typed.value) == Ok(core);
+    for entry in &entry.value {
+        let core = usize::from(checker.number(Some(entry), 0..=CPU_NUMBER_MAX, 0));
+        let in_range = usize::try_from(entry.value) == Ok(core);
         if cores.contains(&core) && in_range {
             let reason = format!("CPU {core} is in the list already");
-            checker.problems.push(typed.problem(reason, "name each CPU once"));
+            checker.problems.push(entry.problem(reason, "name each CPU once"));
         }
         cores.push(core);
     }

@@ -1,4 +1,7 @@
-//! [`Checker`] collects problems, and has the small checks that all tables need.
+//! [`Checker`] collects the problems of a configuration file while the modules of `checked` check
+//! its tables. It also has the checks that they all need: of numbers, addresses and paths.
+//!
+//! An `At<T>` is one *entry* of the file: a value with its key and line number.
 
 use std::ops::RangeInclusive;
 use std::path::PathBuf;
@@ -15,15 +18,15 @@ use crate::value::KeyValue;
 
 /// Collects the problems and warnings of one file.
 pub(super) struct Checker<'a> {
-    /// The directory of the configuration file.
+    /// The directory of the configuration file, at which relative paths start.
     pub base: PathBuf,
     /// The errors found so far.
     pub problems: &'a mut Vec<Problem>,
     /// The warnings found so far.
     pub warnings: Vec<String>,
     /// Whether this machine serves clients. If it does, every service needs a port.
-    pub serves: bool,
-    /// The checked keys for which `Config` has no field.
+    pub serves_clients: bool,
+    /// The checked values of the keys for which the public struct `Config` has no field.
     pub extension: ConfigExtension,
 }
 
@@ -39,23 +42,23 @@ impl Checker<'_> {
         self.number(Some(&key.at), range, default)
     }
 
-    /// Returns the number in `typed`, or `default` if the file has none. If the number is outside
+    /// Returns the number in `entry`, or `default` if the file has none. If the number is outside
     /// `range`, records a problem and returns `default`.
     pub(super) fn number<T>(
         &mut self,
-        typed: Option<&At<i64>>,
+        entry: Option<&At<i64>>,
         range: RangeInclusive<T>,
         default: T,
     ) -> T
     where
         T: Copy + PartialOrd + TryFrom<i64> + std::fmt::Display,
     {
-        let Some(typed) = typed else { return default };
-        match T::try_from(typed.value) {
+        let Some(entry) = entry else { return default };
+        match T::try_from(entry.value) {
             Ok(number) if range.contains(&number) => number,
             _ => {
-                self.problems.push(typed.problem(
-                    format!("{} is out of range", typed.value),
+                self.problems.push(entry.problem(
+                    format!("{} is out of range", entry.value),
                     format!("write a number from {} to {}", range.start(), range.end()),
                 ));
                 default
@@ -63,50 +66,51 @@ impl Checker<'_> {
         }
     }
 
-    /// Whether this key, or a key below it, already has a problem. Such a key is not also reported
-    /// as missing.
-    pub(super) fn reported(&self, key: &str) -> bool {
-        // Beyond this limit a further problem would not be printed, and the search would be
-        // quadratic.
+    /// Whether a problem is already recorded for `key` or for a key nested in it. Callers ask this
+    /// before they report a key as missing, so that an invalid key is not reported twice.
+    pub(super) fn has_problem_at(&self, key: &str) -> bool {
+        // Above this limit, skip the search: a further problem would not be printed anyway, and
+        // searching for each one would take quadratic time.
         self.problems.len() > crate::limits::PROBLEMS_PRINTED_MAX
             || self.problems.iter().any(|problem| problem.key.starts_with(key))
     }
 
-    /// Parse a backend or listener address, or record a problem. A relative path starts at the
-    /// configuration file's directory. A host name must be in `allowed`.
+    /// Parses a backend or listener address, or records a problem. A relative path starts at the
+    /// configuration file's directory. A host name must be in `allowed_hosts`.
     pub(super) fn address(
         &mut self,
-        typed: &At<String>,
-        allowed: &[String],
+        entry: &At<String>,
+        allowed_hosts: &[String],
     ) -> Option<BackendAddress> {
-        match address::parse_backend(&typed.value, &self.base, allowed) {
+        match address::parse_backend(&entry.value, &self.base, allowed_hosts) {
             Ok(address) => Some(address),
             Err(error) => {
-                let typed_text = typed.value.escape_debug();
-                let reason = format!("\"{typed_text}\": {}", error.reason());
-                self.problems.push(typed.problem(reason, error.fix()));
+                let text = entry.value.escape_debug();
+                let reason = format!("\"{text}\": {}", error.reason());
+                self.problems.push(entry.problem(reason, error.fix()));
                 None
             }
         }
     }
 
-    /// Check a path. A relative path starts at the configuration file's directory.
-    pub(super) fn path(&mut self, typed: &At<String>) -> PathBuf {
-        if typed.value.is_empty() {
+    /// Checks a path, and resolves it against the configuration file's directory.
+    pub(super) fn path(&mut self, entry: &At<String>) -> PathBuf {
+        if entry.value.is_empty() {
             let fix = "write a path or remove the key";
-            self.problems.push(typed.problem("the path is empty", fix));
+            self.problems.push(entry.problem("the path is empty", fix));
         }
-        if typed.value.contains(char::is_control) {
-            self.problems.push(typed.problem("the path has a control character", "remove it"));
+        if entry.value.contains(char::is_control) {
+            self.problems.push(entry.problem("the path has a control character", "remove it"));
         }
-        self.base.join(&typed.value)
+        self.base.join(&entry.value)
     }
 }
 
-/// Whether there is an instance on this machine.
+/// Whether the file configures an instance on this machine: in this process (`[turbo]`), or as a
+/// C tor daemon (`[ctor]`).
 pub(super) fn has_instances(raw: &RawConfig) -> bool {
-    // Without turbo there is one instance, whatever else is written.
-    let single = !raw.turbo.enabled().value();
-    let in_process = single || raw.turbo.instances().value() != Scalar::Integer(0);
+    // With `[turbo] enabled = false` the process runs one instance, whatever `instances` says.
+    let is_turbo_off = !raw.turbo.enabled().value();
+    let in_process = is_turbo_off || raw.turbo.instances().value() != Scalar::Integer(0);
     in_process || raw.ctor.instances().value() != 0
 }

@@ -1,4 +1,8 @@
-//! Checks `[cluster]`.
+//! Checks the table `[cluster]` of the configuration file, with its subtables `[cluster.hydra]`
+//! (standby nodes that replace a flooded node) and `[cluster.roulette]` (rotation of the published
+//! nodes). Called by `check`.
+//!
+//! An `At<T>` is one *entry* of the file: a value with its key and line number.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -12,27 +16,29 @@ use crate::limits::{
     ROULETTE_EPOCH_SECONDS_MIN,
 };
 use crate::reader::At;
-use crate::settings::{Cluster, ClusterHydra, ClusterPace, PACES, Roulette, RouletteLevel};
+use crate::settings::{Cluster, ClusterHydra, ClusterPace, PROFILES, Roulette, RouletteLevel};
 
-/// The most characters in a node's name.
+/// The maximum length of a node's name.
 const NAME_CHARS_MAX: usize = 64;
 
 pub(super) fn check_cluster(raw: &RawCluster, checker: &mut Checker<'_>) -> Cluster {
-    let rotation = CLUSTER_ROTATION_SECONDS_MIN..=CLUSTER_ROTATION_SECONDS_MAX;
-    let seconds = [
-        (raw.rotation_s(), rotation),
+    let rotation_range = CLUSTER_ROTATION_SECONDS_MIN..=CLUSTER_ROTATION_SECONDS_MAX;
+    // A node that has had no majority for `island_after` starts to rediscover the other nodes.
+    // After `refound_after` of rediscovery, it continues with the nodes that it has found.
+    let duration_keys = [
+        (raw.rotation_s(), rotation_range),
         (raw.island_after_s(), 5..=CLUSTER_WAIT_SECONDS_MAX),
         (raw.refound_after_s(), 60..=CLUSTER_WAIT_SECONDS_MAX),
         (raw.evict_s(), 10..=CLUSTER_WAIT_SECONDS_MAX),
     ];
     let [rotation, island_after, refound_after, evict_after] =
-        seconds.map(|(key, range)| Duration::from_secs(checker.within(key, range)));
+        duration_keys.map(|(key, range)| Duration::from_secs(checker.within(key, range)));
     Cluster {
         enabled: raw.enabled().value(),
-        name: raw.name.as_ref().map(|typed| check_name(typed, checker)),
-        listen: raw.listen.as_ref().and_then(|typed| check_address(typed, checker)),
-        advertise: raw.advertise.as_ref().and_then(|typed| check_address(typed, checker)),
-        pace: check_pace(&raw.profile().at, checker),
+        name: raw.name.as_ref().map(|entry| check_name(entry, checker)),
+        listen: raw.listen.as_ref().and_then(|entry| check_address(entry, checker)),
+        advertise: raw.advertise.as_ref().and_then(|entry| check_address(entry, checker)),
+        pace: check_profile(&raw.profile().at, checker),
         weight: checker.within(raw.weight(), 0..=CLUSTER_WEIGHT_MAX),
         rotation,
         island_after,
@@ -47,57 +53,60 @@ pub(super) fn check_cluster(raw: &RawCluster, checker: &mut Checker<'_>) -> Clus
     }
 }
 
-/// The most standby nodes: at least one node must be published.
+/// The maximum number of standby nodes. A standby's introduction points are not published, so at
+/// least one node must not be a standby.
 const STANDBY_MAX: u16 = CLUSTER_MEMBERS_MAX as u16 - 1;
 
+/// Checks `[cluster.roulette]`. `draw` is the number of nodes that are published at a time, and
+/// `epoch` is the time until other nodes are selected.
 fn check_roulette(raw: &RawRoulette, checker: &mut Checker<'_>) -> Roulette {
-    let typed = raw.level().at;
-    let known = RouletteLevel::ALL.iter().find(|(name, _)| *name == typed.value);
+    let entry = raw.level().at;
+    let known = RouletteLevel::ALL.iter().find(|(name, _)| *name == entry.value);
     let level = known.map(|(_, level)| *level).unwrap_or_else(|| {
-        let reason = format!("there is no level \"{}\"", typed.value.escape_debug());
-        checker.problems.push(typed.problem(reason, "write \"off\", \"calm\" or \"panic\""));
+        let reason = format!("there is no level \"{}\"", entry.value.escape_debug());
+        checker.problems.push(entry.problem(reason, "write \"off\", \"calm\" or \"panic\""));
         RouletteLevel::Off
     });
-    let epoch = ROULETTE_EPOCH_SECONDS_MIN..=ROULETTE_EPOCH_SECONDS_MAX;
-    let epoch = checker.within(raw.epoch_s(), epoch);
+    let epoch_range = ROULETTE_EPOCH_SECONDS_MIN..=ROULETTE_EPOCH_SECONDS_MAX;
+    let epoch = checker.within(raw.epoch_s(), epoch_range);
     let draw = checker.within(raw.draw(), 1..=ROULETTE_DRAW_MAX);
     let reuse_points = raw.reuse_points().value();
-    let grace = raw.grace_s.as_ref().map(|typed| {
-        Duration::from_secs(checker.number(Some(typed), 1..=ROULETTE_EPOCH_SECONDS_MAX, epoch))
+    let grace = raw.grace_s.as_ref().map(|entry| {
+        Duration::from_secs(checker.number(Some(entry), 1..=ROULETTE_EPOCH_SECONDS_MAX, epoch))
     });
     Roulette { level, draw, epoch: Duration::from_secs(epoch), reuse_points, grace }
 }
 
-fn check_name(typed: &At<String>, checker: &mut Checker<'_>) -> String {
+fn check_name(entry: &At<String>, checker: &mut Checker<'_>) -> String {
     let is_allowed = |c: char| c.is_ascii_alphanumeric() || "-_.".contains(c);
-    let name = &typed.value;
+    let name = &entry.value;
     if name.is_empty() || name.len() > NAME_CHARS_MAX || !name.chars().all(is_allowed) {
         let reason = format!("\"{}\" is not a valid node name", name.escape_debug());
         let fix = format!("use 1 to {NAME_CHARS_MAX} letters, digits, dots, hyphens, underscores");
-        checker.problems.push(typed.problem(reason, fix));
+        checker.problems.push(entry.problem(reason, fix));
     }
     name.clone()
 }
 
-/// Check `cluster.profile`.
-fn check_pace(typed: &At<String>, checker: &mut Checker<'_>) -> ClusterPace {
-    let known = PACES.iter().find(|(name, _)| *name == typed.value);
+/// Checks `cluster.profile`, which selects the timeouts between nodes (a [`ClusterPace`]).
+fn check_profile(entry: &At<String>, checker: &mut Checker<'_>) -> ClusterPace {
+    let known = PROFILES.iter().find(|(name, _)| *name == entry.value);
     known.map_or_else(
         || {
-            let reason = format!("there is no profile \"{}\"", typed.value.escape_debug());
-            checker.problems.push(typed.problem(reason, "write \"lan\" or \"wan\""));
+            let reason = format!("there is no profile \"{}\"", entry.value.escape_debug());
+            checker.problems.push(entry.problem(reason, "write \"lan\" or \"wan\""));
             ClusterPace::Lan
         },
         |(_, pace)| *pace,
     )
 }
 
-fn check_address(typed: &At<String>, checker: &mut Checker<'_>) -> Option<SocketAddr> {
-    let address = typed.value.parse::<SocketAddr>().ok().filter(|address| address.port() != 0);
+fn check_address(entry: &At<String>, checker: &mut Checker<'_>) -> Option<SocketAddr> {
+    let address = entry.value.parse::<SocketAddr>().ok().filter(|address| address.port() != 0);
     if address.is_none() {
-        let reason = format!("\"{}\" is not an address with a port", typed.value.escape_debug());
+        let reason = format!("\"{}\" is not an address with a port", entry.value.escape_debug());
         let fix = "write IP:PORT or [IPV6]:PORT, as in \"192.0.2.1:7400\"";
-        checker.problems.push(typed.problem(reason, fix));
+        checker.problems.push(entry.problem(reason, fix));
     }
     address
 }

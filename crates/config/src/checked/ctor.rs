@@ -1,4 +1,5 @@
-//! Checks `[ctor]`.
+//! Checks the table `[ctor]` of the configuration file: the C tor daemons that RustBalance starts
+//! as further instances. Called by `check`.
 
 use std::path::{Path, PathBuf};
 
@@ -17,18 +18,18 @@ pub(super) fn check_ctor(
 ) -> Ctor {
     let instances = checker.within(raw.instances(), 0..=CTOR_INSTANCES_MAX);
     let binary = match raw.binary().at {
-        // A name without a slash is searched for in `PATH` later.
-        typed if !typed.value.is_empty() && !typed.value.contains('/') => {
-            PathBuf::from(typed.value)
+        // A name without a slash stays as it is, to be looked up in `PATH` later.
+        entry if !entry.value.is_empty() && !entry.value.contains('/') => {
+            PathBuf::from(entry.value)
         }
-        typed => checker.path(&typed),
+        entry => checker.path(&entry),
     };
     let extra = raw.extra_torrc().at;
     let extra_torrc = (!extra.value.is_empty()).then(|| checker.path(&extra));
     let ctor = Ctor { instances, binary, extra_torrc };
-    if let (Some(typed), Err(error)) = (&raw.instances, check_sockets(&ctor, state_dir, services)) {
+    if let (Some(entry), Err(error)) = (&raw.instances, check_sockets(&ctor, state_dir, services)) {
         let fix = "use a shorter state_dir or a shorter name for the service";
-        checker.problems.push(typed.problem(error.reason(), fix));
+        checker.problems.push(entry.problem(error.reason(), fix));
     }
     ctor
 }
@@ -42,11 +43,12 @@ pub(super) fn check_sockets(
     if ctor.instances == 0 {
         return Ok(());
     }
+    // The last daemon has the highest number, and so the longest paths.
     let directory = Ctor::daemon_dir(state_dir, ctor.instances);
     services.iter().try_for_each(|service| {
-        let mut longest = Ctor::socket(&directory, &service.settings.name).into_os_string();
+        let mut bind_path = Ctor::socket(&directory, &service.settings.name).into_os_string();
         // The socket is first bound under a longer, temporary name.
-        longest.push("x".repeat(SOCKET_SUFFIX_BYTES_MAX));
-        address::check_unix_path(Path::new(&longest))
+        bind_path.push("x".repeat(SOCKET_SUFFIX_BYTES_MAX));
+        address::check_unix_path(Path::new(&bind_path))
     })
 }

@@ -1,6 +1,6 @@
-//! `Default` for the checked tables. Each default is the result of checking an empty table, so
-//! default values are declared only in [`crate::keys`]. `Hydra` has its own `Default`, in the crate
-//! `policy`.
+//! Implements `Default` for the types that hold the configuration's checked tables. Each default is
+//! the result of checking an empty table, so default values are declared only in [`crate::keys`].
+//! The type of `[hydra]` is the exception: the crate `policy` defines it and its `Default`.
 
 use std::path::{Path, PathBuf};
 
@@ -17,7 +17,8 @@ fn check_empty<R: Default, T>(check: impl FnOnce(&R, &mut Checker<'_>) -> T) -> 
     let problems = &mut Vec::new();
     let warnings = Vec::new();
     let extension = ConfigExtension::default();
-    let mut checker = Checker { base: PathBuf::new(), problems, warnings, serves: true, extension };
+    let mut checker =
+        Checker { base: PathBuf::new(), problems, warnings, serves_clients: true, extension };
     let checked = check(&R::default(), &mut checker);
     debug_assert!(problems.is_empty(), "a default fails its own check: {problems:?}");
     checked

@@ -1,4 +1,6 @@
-//! Checks `[defence]`. The result is copied into the settings of each service.
+//! Checks the table `[defence]` of the configuration file: the thresholds of the defences against
+//! guard discovery, as in the vanguards add-on. The caller, `check`, copies the result into the
+//! settings of each service.
 
 use std::time::Duration;
 
@@ -9,15 +11,15 @@ use crate::keys::RawDefence;
 use crate::limits::DEFENCE_SECONDS_MAX;
 
 pub(super) fn check_defence(raw: &RawDefence, checker: &mut Checker<'_>) -> DefenceSettings {
-    let bytes = 0..=i64::MAX.unsigned_abs();
-    let mut time = |key| Duration::from_secs(checker.within(key, 0..=DEFENCE_SECONDS_MAX));
+    let bytes_range = 0..=i64::MAX.unsigned_abs();
+    let mut duration = |key| Duration::from_secs(checker.within(key, 0..=DEFENCE_SECONDS_MAX));
     DefenceSettings {
-        circuit_age_max: time(raw.circuit_age_max_s()),
-        no_link: time(raw.no_link_s()),
-        circuits_failing: time(raw.circuits_failing_s()),
+        circuit_age_max: duration(raw.circuit_age_max_s()),
+        no_link: duration(raw.no_link_s()),
+        circuits_failing: duration(raw.circuits_failing_s()),
         rendezvous_use_ratio: checker.within(raw.rendezvous_use_ratio(), 0..=1000),
         closes_overused: raw.close_overused().value(),
-        hsdir_bytes_max: checker.within(raw.hsdir_bytes_max(), bytes.clone()),
-        circuit_bytes_max: checker.within(raw.circuit_bytes_max(), bytes),
+        hsdir_bytes_max: checker.within(raw.hsdir_bytes_max(), bytes_range.clone()),
+        circuit_bytes_max: checker.within(raw.circuit_bytes_max(), bytes_range),
     }
 }

@@ -1,4 +1,9 @@
-//! Checks `[hydra]`.
+//! Checks the table `[hydra]` of the configuration file. Hydra detects a flood of introductions at
+//! an instance, and *swaps* that instance for a *standby*: an instance whose introduction points
+//! were not published so far. `[cluster.hydra]` does the same with the nodes of a cluster. Called
+//! by `check` and `cluster`.
+//!
+//! An `At<T>` is one *entry* of the file: a value with its key and line number.
 
 use std::time::Duration;
 
@@ -21,18 +26,18 @@ pub(super) fn check_swaps(key: KeyValue<i64>, checker: &mut Checker<'_>) -> u32 
 }
 
 /// Checks `mode` of `[hydra]` or `[cluster.hydra]`.
-pub(super) fn check_mode(typed: &At<String>, checker: &mut Checker<'_>) -> HydraMode {
-    let known = HydraMode::ALL.iter().find(|(name, _)| *name == typed.value);
+pub(super) fn check_mode(entry: &At<String>, checker: &mut Checker<'_>) -> HydraMode {
+    let known = HydraMode::ALL.iter().find(|(name, _)| *name == entry.value);
     known.map(|(_, mode)| *mode).unwrap_or_else(|| {
-        let reason = format!("there is no mode \"{}\"", typed.value.escape_debug());
-        checker.problems.push(typed.problem(reason, "write \"off\", \"manual\" or \"auto\""));
+        let reason = format!("there is no mode \"{}\"", entry.value.escape_debug());
+        checker.problems.push(entry.problem(reason, "write \"off\", \"manual\" or \"auto\""));
         HydraMode::Manual
     })
 }
 
 /// Moves the flood thresholds from `[cluster.hydra]` to `[hydra]`, and reports a threshold that has
-/// different values in the two tables. A process uses the same flood detection for its instances
-/// and for itself as a cluster node.
+/// different values in the two tables. There is only one set of thresholds, because a node counts
+/// as flooded when one of its instances is.
 pub(super) fn merge_thresholds(raw: &mut RawConfig, checker: &mut Checker<'_>) {
     let local = &mut raw.hydra;
     let cluster = &mut raw.cluster.hydra;
@@ -65,10 +70,11 @@ pub(super) fn check_hydra(
     let instances = turbo.and_then(|turbo| match turbo.instances {
         _ if !turbo.enabled => Some(1),
         InstanceCount::Fixed(instances) => Some(instances),
-        // The number depends on the machine; `rustbalance-node` checks it at the start.
+        // The number of instances depends on the machine, so the crate `node` makes this check
+        // when the process starts.
         InstanceCount::Auto => None,
     });
-    if let (Some(typed), Some(instances)) = (&raw.standby, instances)
+    if let (Some(entry), Some(instances)) = (&raw.standby, instances)
         && standby >= instances.max(1)
     {
         let (reason, fix) = match instances {
@@ -81,21 +87,22 @@ pub(super) fn check_hydra(
                 "write a smaller number, or more [turbo] instances",
             ),
         };
-        checker.problems.push(typed.problem(reason, fix));
+        checker.problems.push(entry.problem(reason, fix));
     }
     let rate_factor = checker.within(raw.rate_factor(), 2..=HYDRA_RATE_FACTOR_MAX);
     let hold = checker.within(raw.hold_s(), 1..=HYDRA_HOLD_SECONDS_MAX);
-    let half_life = HYDRA_HALF_LIFE_SECONDS_MIN..=HYDRA_HALF_LIFE_SECONDS_MAX;
-    let half_life = checker.within(raw.half_life_s(), half_life);
-    // An undetected flood raises the baseline rate, and detection may take twice `hold_s`. With a
-    // shorter half-life, the baseline would catch up with the flood first.
+    let half_life_range = HYDRA_HALF_LIFE_SECONDS_MIN..=HYDRA_HALF_LIFE_SECONDS_MAX;
+    let half_life = checker.within(raw.half_life_s(), half_life_range);
+    // A flood is a rate above `rate_factor` times the baseline, a moving average of the rate.
+    // Detection may take twice `hold_s`, and meanwhile the flood raises the baseline. With a
+    // half-life below this minimum, the baseline would rise so fast that the flood goes undetected.
     let half_life_min = 2 * hold * u64::from(rate_factor);
-    if let Some(typed) = raw.rate_factor.as_ref().filter(|_| half_life < half_life_min) {
+    if let Some(entry) = raw.rate_factor.as_ref().filter(|_| half_life < half_life_min) {
         let reason = format!(
             "with half_life_s = {half_life}, a flood becomes the baseline before it is detected"
         );
         let fix = format!("write a smaller number, or half_life_s = {half_life_min} or more");
-        checker.problems.push(typed.problem(reason, fix));
+        checker.problems.push(entry.problem(reason, fix));
     }
     Hydra {
         mode,

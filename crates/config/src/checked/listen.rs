@@ -1,4 +1,5 @@
-//! Checks `[[listen]]`.
+//! Checks the `[[listen]]` tables of the configuration file. A listener is a socket on which
+//! another program brings clients to the backends of a service. Called by `check`.
 
 use rustbalance_proxy::config::{BackendAddress, ListenConfig};
 
@@ -22,7 +23,7 @@ pub(super) fn check_listens(
     for raw in &raw.listens {
         let Some(listen) = check_listen(raw, services, checker) else { continue };
         if listens.iter().any(|earlier| earlier.address == listen.address) {
-            let place = raw.address.as_ref().map_or(raw.place.clone(), |typed| typed.with(()));
+            let place = raw.address.as_ref().map_or(raw.place.clone(), |entry| entry.with(()));
             let reason = format!("another [[listen]] has the address {}", listen.address);
             checker.problems.push(place.problem(reason, "give each an address of its own"));
         }
@@ -38,19 +39,19 @@ fn check_listen(
 ) -> Option<ListenConfig> {
     let address = check_address(raw, checker);
     let service = check_service(raw, services, checker);
-    let proxy_protocol = raw.proxy_protocol.as_ref().is_some_and(|typed| typed.value);
+    let proxy_protocol = raw.proxy_protocol.as_ref().is_some_and(|entry| entry.value);
     let virtual_port = raw.virtual_port.as_ref();
-    let virtual_port = virtual_port.map(|typed| checker.number(Some(typed), 1..=u16::MAX, 80));
+    let virtual_port = virtual_port.map(|entry| checker.number(Some(entry), 1..=u16::MAX, 80));
     let service = service?;
-    let serves = |port| {
+    let has_port = |port| {
         let mut ports = service.ports.iter();
         ports.any(|range| (range.virtual_first..=range.virtual_last).contains(&port))
     };
     match (&raw.virtual_port, virtual_port) {
-        (Some(typed), Some(port)) if !serves(port) => {
+        (Some(entry), Some(port)) if !has_port(port) => {
             let reason = format!("the service {:?} has no port {port}", service.settings.name);
             let fix = "write one of its virtual ports, or add a [[service.port]]";
-            checker.problems.push(typed.problem(reason, fix));
+            checker.problems.push(entry.problem(reason, fix));
         }
         (None, _) if !proxy_protocol => {
             let reason = "the listener names no virtual port";
@@ -69,52 +70,54 @@ fn check_listen(
     })
 }
 
+/// Checks the listener's `address`, which must be an IP address with a port, or a socket file.
 fn check_address(raw: &RawListen, checker: &mut Checker<'_>) -> Option<BackendAddress> {
-    let Some(typed) = &raw.address else {
-        if !checker.reported(&raw.place.key) {
+    let Some(entry) = &raw.address else {
+        if !checker.has_problem_at(&raw.place.key) {
             let fix = "write address = \"127.0.0.1:8090\" or \"unix:/run/rustbalance/front.sock\"";
             checker.problems.push(raw.place.problem("the listener has no address", fix));
         }
         return None;
     };
-    let address = checker.address(typed, &[])?;
+    let address = checker.address(entry, &[])?;
     match &address {
         BackendAddress::Handler(_) => {
-            let reason = format!("\"{}\": no client connects to a handler", typed.value);
-            checker.problems.push(typed.problem(reason, "write an IP address and port"));
+            let reason = format!("\"{}\": no client connects to a handler", entry.value);
+            checker.problems.push(entry.problem(reason, "write an IP address and port"));
             return None;
         }
         BackendAddress::UnixAbstract(_) => {
             let reason = format!(
                 "\"{}\": an abstract socket has no owner and no mode, and an upgrade could not \
                  take it over",
-                typed.value
+                entry.value
             );
-            checker.problems.push(typed.problem(reason, "write unix: with the path of a file"));
+            checker.problems.push(entry.problem(reason, "write unix: with the path of a file"));
             return None;
         }
         BackendAddress::Localhost { port } => {
-            let reason = format!("\"{}\" is two addresses, and a listener has one", typed.value);
+            let reason = format!("\"{}\" is two addresses, and a listener has one", entry.value);
             let fix = format!("write 127.0.0.1:{port} or [::1]:{port}, or a [[listen]] for each");
-            checker.problems.push(typed.problem(reason, fix));
+            checker.problems.push(entry.problem(reason, fix));
             return None;
         }
         BackendAddress::Onion { .. } | BackendAddress::Name { .. } => {
-            let reason = format!("\"{}\" is not an address of this machine", typed.value);
-            checker.problems.push(typed.problem(reason, "write an IP address and port"));
+            let reason = format!("\"{}\" is not an address of this machine", entry.value);
+            checker.problems.push(entry.problem(reason, "write an IP address and port"));
             return None;
         }
         BackendAddress::Tcp(ip) if !ip.ip().is_loopback() => checker.warnings.push(format!(
             "{}: {ip} may be reached from other machines, past Tor and without its protection; \
              write a loopback address or unix:PATH",
-            typed.key
+            entry.key
         )),
         _ => {}
     }
     Some(address)
 }
 
-/// Finds the service that the key `service` names. The key is optional with a single service.
+/// Finds the service that the listener's key `service` names. The key may be left out if only one
+/// service is configured.
 fn check_service<'s>(
     raw: &RawListen,
     services: &'s [Service],
@@ -127,14 +130,14 @@ fn check_service<'s>(
             checker.problems.push(raw.place.problem("the listener names no service", fix));
             None
         }
-        (Some(typed), _) => {
-            let found = services.iter().find(|service| service.settings.name == typed.value);
+        (Some(entry), _) => {
+            let found = services.iter().find(|service| service.settings.name == entry.value);
             if found.is_none() {
                 let names: Vec<&str> =
                     services.iter().map(|service| service.settings.name.as_str()).collect();
-                let reason = format!("there is no service \"{}\"", typed.value);
+                let reason = format!("there is no service \"{}\"", entry.value);
                 let fix = format!("write one of {}", names.join(", "));
-                checker.problems.push(typed.problem(reason, fix));
+                checker.problems.push(entry.problem(reason, fix));
             }
             found
         }

@@ -1,4 +1,7 @@
-//! Checks `[[service.port]]`, with its backends and its health check.
+//! Checks a `[[service.port]]` table of the configuration file: the virtual ports that clients ask
+//! for, the backends that serve them, and the backends' health check. Called by `service`.
+//!
+//! An `At<T>` is one *entry* of the file: a value with its key and line number.
 
 use std::net::IpAddr;
 use std::time::Duration;
@@ -22,23 +25,23 @@ use crate::limits::{
 use crate::reader::At;
 use crate::value::KeyValue;
 
-/// Checks `virtual`, and returns the first and the last port of its range.
+/// Checks the key `virtual`, a port or a range of ports. Returns the first and the last port.
 pub(super) fn check_virtual(raw: &RawPort, checker: &mut Checker<'_>) -> Option<(u16, u16)> {
-    let Some(typed) = &raw.virtual_ports else {
-        if !checker.reported(&format!("{}.virtual", raw.place.key)) {
+    let Some(entry) = &raw.virtual_ports else {
+        if !checker.has_problem_at(&format!("{}.virtual", raw.place.key)) {
             let fix = "write virtual = 80, the port that clients ask for";
             checker.problems.push(raw.place.problem("the port has no number", fix));
         }
         return None;
     };
-    let range = match &typed.value {
+    let range = match &entry.value {
         Scalar::Integer(digits) => port_number(&digits.to_string()).map(|port| (port, port)),
         Scalar::Text(text) => match text.split_once('-') {
             Some((first, last)) => port_number(first.trim()).zip(port_number(last.trim())),
             None => port_number(text.trim()).map(|port| (port, port)),
         },
     };
-    let written = match &typed.value {
+    let written = match &entry.value {
         Scalar::Integer(number) => number.to_string(),
         Scalar::Text(text) => format!("\"{text}\""),
     };
@@ -46,11 +49,11 @@ pub(super) fn check_virtual(raw: &RawPort, checker: &mut Checker<'_>) -> Option<
         Some((first, last)) if first <= last => return Some((first, last)),
         Some((first, last)) => {
             let fix = format!("write \"{last}-{first}\"");
-            checker.problems.push(typed.problem(format!("the range {written} is empty"), fix));
+            checker.problems.push(entry.problem(format!("the range {written} is empty"), fix));
         }
         None => {
             let fix = "write a number from 1 to 65535, or a range such as \"8000-8010\"";
-            checker.problems.push(typed.problem(format!("{written} is not a port"), fix));
+            checker.problems.push(entry.problem(format!("{written} is not a port"), fix));
         }
     }
     None
@@ -58,30 +61,32 @@ pub(super) fn check_virtual(raw: &RawPort, checker: &mut Checker<'_>) -> Option<
 
 /// Parses a port number from 1 to 65535.
 fn port_number(text: &str) -> Option<u16> {
-    let digits = text.bytes().all(|byte| byte.is_ascii_digit());
-    text.parse().ok().filter(|port| digits && *port > 0)
+    let is_all_digits = text.bytes().all(|byte| byte.is_ascii_digit());
+    text.parse().ok().filter(|port| is_all_digits && *port > 0)
 }
 
-/// Checks that the port has either `backends` or `hello = true`, and returns its target.
+/// Returns what serves the port: its `backends`, or the built-in test page (`hello = true`). The
+/// table must have exactly one of the two.
 pub(super) fn check_target(raw: &RawPort, checker: &mut Checker<'_>) -> Option<PortTarget> {
     let hello = raw.hello().value();
     match (&raw.backends, hello) {
         (None, true) => Some(PortTarget::Hello),
-        (Some(typed), true) => {
+        (Some(entry), true) => {
             let reason = "the port has both backends and hello = true";
-            checker.problems.push(typed.problem(reason, "remove one of them"));
+            checker.problems.push(entry.problem(reason, "remove one of them"));
             None
         }
         (None, false) => {
-            if !checker.reported(&format!("{}.backends", raw.place.key)) {
+            if !checker.has_problem_at(&format!("{}.backends", raw.place.key)) {
                 let fix = "write backends = [\"127.0.0.1:8080\"], with your server's address";
                 checker.problems.push(raw.place.problem("the port has no backends", fix));
             }
             None
         }
-        (Some(typed), false) => {
-            let allowed = check_allowed(raw.allow_hostnames.as_ref(), checker);
-            let target = check_backends(typed, &allowed, checker).map(PortTarget::Backends)?;
+        (Some(entry), false) => {
+            let allowed_hosts = check_allowed_hosts(raw.allow_hostnames.as_ref(), checker);
+            let target =
+                check_backends(entry, &allowed_hosts, checker).map(PortTarget::Backends)?;
             warn_of_names_and_onions(&target, &raw.place, checker);
             Some(target)
         }
@@ -89,17 +94,20 @@ pub(super) fn check_target(raw: &RawPort, checker: &mut Checker<'_>) -> Option<P
 }
 
 /// Checks `allow_hostnames`, and returns the names in lower case.
-fn check_allowed(typed: Option<&At<Vec<At<String>>>>, checker: &mut Checker<'_>) -> Vec<String> {
-    let Some(typed) = typed else { return Vec::new() };
-    if typed.value.len() > ALLOWED_NAMES_MAX {
+fn check_allowed_hosts(
+    entry: Option<&At<Vec<At<String>>>>,
+    checker: &mut Checker<'_>,
+) -> Vec<String> {
+    let Some(entry) = entry else { return Vec::new() };
+    if entry.value.len() > ALLOWED_NAMES_MAX {
         let fix = format!("keep {ALLOWED_NAMES_MAX}");
-        checker.problems.push(typed.problem("there are too many names", fix));
+        checker.problems.push(entry.problem("there are too many names", fix));
         return Vec::new();
     }
     let is_name_char = |c: char| c.is_ascii_alphanumeric() || c == '-' || c == '.' || c == '_';
     let mut names = Vec::new();
-    for entry in &typed.value {
-        let name = entry.value.to_ascii_lowercase();
+    for host in &entry.value {
+        let name = host.value.to_ascii_lowercase();
         let is_valid = !name.is_empty()
             && name.len() <= HOST_NAME_CHARS_MAX
             && name.chars().all(is_name_char)
@@ -107,9 +115,9 @@ fn check_allowed(typed: Option<&At<Vec<At<String>>>>, checker: &mut Checker<'_>)
             && name.parse::<IpAddr>().is_err()
             && !address::is_onion(&name);
         if !is_valid {
-            let reason = format!("\"{}\" is not a host name", entry.value.escape_debug());
+            let reason = format!("\"{}\" is not a host name", host.value.escape_debug());
             let fix = "write names alone, as in [\"app.internal\"]; addresses need none";
-            checker.problems.push(entry.problem(reason, fix));
+            checker.problems.push(host.problem(reason, fix));
         }
         names.push(name);
     }
@@ -136,14 +144,14 @@ fn warn_of_names_and_onions(target: &PortTarget, place: &At<()>, checker: &mut C
     }
 }
 
-/// Checks the list of backends, in which no address may occur twice. `allowed` has the names of
-/// `allow_hostnames`.
+/// Checks the list of backends, in which no address may occur twice. A backend's host name must be
+/// in `allowed_hosts`, the value of the key `allow_hostnames`.
 fn check_backends(
     list: &At<Vec<RawBackend>>,
-    allowed: &[String],
+    allowed_hosts: &[String],
     checker: &mut Checker<'_>,
 ) -> Option<Vec<BackendConfig>> {
-    if list.value.is_empty() && checker.reported(&list.key) {
+    if list.value.is_empty() && checker.has_problem_at(&list.key) {
         return None;
     }
     if list.value.is_empty() {
@@ -159,13 +167,13 @@ fn check_backends(
     let mut all_valid = true;
     let mut backends: Vec<BackendConfig> = Vec::new();
     for raw in &list.value {
-        let Some(backend) = check_backend(raw, allowed, checker) else {
+        let Some(backend) = check_backend(raw, allowed_hosts, checker) else {
             all_valid = false;
             continue;
         };
         if backends.iter().any(|earlier| earlier.address == backend.address) {
             let reason = format!("the backend {} is in the list already", backend.address);
-            let place = raw.address.as_ref().map_or(raw.place.clone(), |typed| typed.with(()));
+            let place = raw.address.as_ref().map_or(raw.place.clone(), |entry| entry.with(()));
             checker.problems.push(place.problem(reason, "name each backend once"));
         }
         backends.push(backend);
@@ -174,6 +182,8 @@ fn check_backends(
         let reason = "every backend is a backup";
         checker.problems.push(list.problem(reason, "remove backup = true from one of them"));
     }
+    // A backend's `lane` is the class of circuits that it serves: normal, preferred or banned.
+    // A circuit is normal until it is given another class, its `Verdict`.
     if all_valid && backends.iter().all(|backend| backend.lane != Verdict::Normal) {
         let reason = "no backend has the lane \"normal\", which circuits without a verdict use";
         checker.problems.push(list.problem(reason, "remove lane from one of them"));
@@ -183,24 +193,24 @@ fn check_backends(
 
 fn check_backend(
     raw: &RawBackend,
-    allowed: &[String],
+    allowed_hosts: &[String],
     checker: &mut Checker<'_>,
 ) -> Option<BackendConfig> {
-    let Some(typed) = &raw.address else {
-        if !checker.reported(&raw.place.key) {
+    let Some(entry) = &raw.address else {
+        if !checker.has_problem_at(&raw.place.key) {
             let fix = "write address = \"127.0.0.1:8080\" in it";
             checker.problems.push(raw.place.problem("the backend has no address", fix));
         }
         return None;
     };
-    let address = checker.address(typed, allowed)?;
+    let address = checker.address(entry, allowed_hosts)?;
     let connections_max = raw.connections_max.as_ref();
     Some(BackendConfig {
         address,
         weight: checker.within(raw.weight(), 1..=BACKEND_WEIGHT_MAX),
         backup: raw.backup().value(),
         connections_max: connections_max
-            .map(|typed| checker.number(Some(typed), 1..=BACKEND_CONNECTIONS_MAX, 1)),
+            .map(|entry| checker.number(Some(entry), 1..=BACKEND_CONNECTIONS_MAX, 1)),
         lane: check_choice(&raw.lane().at, &LANES, checker).unwrap_or_default(),
     })
 }
@@ -214,23 +224,23 @@ pub(super) fn check_port(
 ) -> PortConfig {
     let seconds =
         |key, range, checker: &mut Checker<'_>| Duration::from_secs(checker.within(key, range));
-    let timeouts = 1..=BACKEND_CONNECT_SECONDS_MAX;
+    let timeout_range = 1..=BACKEND_CONNECT_SECONDS_MAX;
     let has_onion_backend = target.is_far();
     PortConfig {
         virtual_first,
         virtual_last,
         connect_timeout: Duration::from_secs(checker.number(
             raw.connect_timeout_s.as_ref(),
-            timeouts.clone(),
+            timeout_range.clone(),
             target.connect_timeout().as_secs(),
         )),
         balance: check_choice(&raw.balance().at, &Balance::NAMES, checker).unwrap_or_default(),
         check: raw.check.as_ref().map(|raw| check_health(raw, has_onion_backend, checker)),
         queue_max: checker.within(raw.queue_max(), 0..=BACKEND_QUEUE_MAX),
-        queue_timeout: seconds(raw.queue_timeout_s(), timeouts, checker),
+        queue_timeout: seconds(raw.queue_timeout_s(), timeout_range, checker),
         idle_timeout: match seconds(raw.idle_timeout_s(), 0..=STREAM_IDLE_SECONDS_MAX, checker) {
             Duration::ZERO => None,
-            longest => Some(longest),
+            timeout => Some(timeout),
         },
         half_close_timeout: seconds(
             raw.half_close_timeout_s(),
@@ -244,17 +254,18 @@ pub(super) fn check_port(
     }
 }
 
-/// Looks up a key's word in `choices` and returns its value, or reports an unknown word.
+/// Checks a key that must be one of a few words. Returns the value that `choices` pairs with the
+/// word in the file, or reports that the word is unknown.
 pub(super) fn check_choice<T: Copy>(
-    typed: &At<String>,
+    entry: &At<String>,
     choices: &[(&str, T)],
     checker: &mut Checker<'_>,
 ) -> Option<T> {
-    let found = choices.iter().find(|(word, _)| *word == typed.value);
+    let found = choices.iter().find(|(word, _)| *word == entry.value);
     if found.is_none() {
         let words: Vec<String> = choices.iter().map(|(word, _)| format!("\"{word}\"")).collect();
-        let reason = format!("there is no \"{}\"", typed.value);
-        checker.problems.push(typed.problem(reason, format!("write one of {}", words.join(", "))));
+        let reason = format!("there is no \"{}\"", entry.value);
+        checker.problems.push(entry.problem(reason, format!("write one of {}", words.join(", "))));
     }
     found.map(|(_, choice)| *choice)
 }
@@ -267,19 +278,19 @@ fn check_health(raw: &RawCheck, has_onion_backend: bool, checker: &mut Checker<'
         false => (CHECK_INTERVAL_SECONDS_DEFAULT, CHECK_TIMEOUT_SECONDS_DEFAULT),
     };
     let kinds = [("tcp", false), ("http", true)];
-    let http = raw.kind.as_ref().and_then(|typed| check_choice(typed, &kinds, checker));
+    let is_http = raw.kind.as_ref().and_then(|entry| check_choice(entry, &kinds, checker));
     // Without `kind`, a `path` or a `host` implies an HTTP check.
-    let http = http.unwrap_or(raw.path.is_some() || raw.host.is_some());
-    let request = match http {
+    let is_http = is_http.unwrap_or(raw.path.is_some() || raw.host.is_some());
+    let request = match is_http {
         true => CheckRequest::Http {
-            path: check_text(raw.path(), |text| text.starts_with('/'), checker),
-            host: check_text(raw.host(), |text| !text.is_empty(), checker),
+            path: check_request_text(raw.path(), |text| text.starts_with('/'), checker),
+            host: check_request_text(raw.host(), |text| !text.is_empty(), checker),
         },
         false => {
-            for typed in [&raw.path, &raw.host].into_iter().flatten() {
+            for entry in [&raw.path, &raw.host].into_iter().flatten() {
                 let reason = "a TCP check sends no request";
                 let fix = "write kind = \"http\", or remove the key";
-                checker.problems.push(typed.problem(reason, fix));
+                checker.problems.push(entry.problem(reason, fix));
             }
             CheckRequest::Tcp
         }
@@ -288,27 +299,27 @@ fn check_health(raw: &RawCheck, has_onion_backend: bool, checker: &mut Checker<'
         checker.number(raw.interval_s.as_ref(), 1..=CHECK_INTERVAL_SECONDS_MAX, interval_default);
     let timeout =
         checker.number(raw.timeout_s.as_ref(), 1..=BACKEND_CONNECT_SECONDS_MAX, timeout_default);
-    let counts = 1..=CHECK_RISE_FALL_MAX;
+    let count_range = 1..=CHECK_RISE_FALL_MAX;
     CheckConfig {
         request,
         interval: Duration::from_secs(interval),
         timeout: Duration::from_secs(timeout),
-        rise: checker.within(raw.rise(), counts.clone()),
-        fall: checker.within(raw.fall(), counts),
+        rise: checker.within(raw.rise(), count_range.clone()),
+        fall: checker.within(raw.fall(), count_range),
     }
 }
 
 /// Checks a text that is copied unescaped into a health check's HTTP request. The text must be
 /// printable ASCII without spaces.
-fn check_text(
-    KeyValue { at: typed, default }: KeyValue<String>,
+fn check_request_text(
+    KeyValue { at: entry, default }: KeyValue<String>,
     is_valid: impl Fn(&str) -> bool,
     checker: &mut Checker<'_>,
 ) -> String {
-    if !is_valid(&typed.value) || !typed.value.bytes().all(|byte| byte.is_ascii_graphic()) {
-        let reason = format!("\"{}\" is not valid in an HTTP request", typed.value.escape_debug());
+    if !is_valid(&entry.value) || !entry.value.bytes().all(|byte| byte.is_ascii_graphic()) {
+        let reason = format!("\"{}\" is not valid in an HTTP request", entry.value.escape_debug());
         let fix = format!("write printable ASCII without spaces, as in \"{default}\"");
-        checker.problems.push(typed.problem(reason, fix));
+        checker.problems.push(entry.problem(reason, fix));
     }
-    typed.value
+    entry.value
 }

@@ -1,4 +1,5 @@
-//! Checks `[service.pow]`.
+//! Checks the table `[service.pow]` of the configuration file: a service's proof of work. Called by
+//! `service` and `check`.
 
 use rustbalance_onion::config::PowSettings;
 
@@ -7,23 +8,25 @@ use crate::keys::{RawConfig, RawService};
 use crate::kinds::Scalar;
 use crate::limits::{POW_QUEUE_BURST_SECONDS, POW_QUEUE_RATE_DEFAULT, POW_QUEUE_RATE_MAX};
 
+/// Checks `[service.pow]`. For `queue_rate = "auto"` the result has the default rate; the caller
+/// detects that case with [`is_rate_auto`].
 pub(super) fn check_pow(raw: &RawService, checker: &mut Checker<'_>) -> PowSettings {
-    let typed = raw.pow.queue_rate().at;
-    let queue_rate = match &typed.value {
+    let entry = raw.pow.queue_rate().at;
+    let queue_rate = match &entry.value {
         Scalar::Integer(rate) => {
-            checker.number(Some(&typed.with(*rate)), 1..=POW_QUEUE_RATE_MAX, POW_QUEUE_RATE_DEFAULT)
+            checker.number(Some(&entry.with(*rate)), 1..=POW_QUEUE_RATE_MAX, POW_QUEUE_RATE_DEFAULT)
         }
         Scalar::Text(text) => {
             if !is_rate_auto(raw) {
                 let fix = format!("write \"auto\" or a number from 1 to {POW_QUEUE_RATE_MAX}");
-                checker.problems.push(typed.problem(format!("{text:?} is not a number"), fix));
+                checker.problems.push(entry.problem(format!("{text:?} is not a number"), fix));
             }
             POW_QUEUE_RATE_DEFAULT
         }
     };
     let burst_range = queue_rate..=POW_QUEUE_RATE_MAX * POW_QUEUE_BURST_SECONDS;
-    let default = queue_rate * POW_QUEUE_BURST_SECONDS;
-    let queue_burst = checker.number(raw.pow.queue_burst.as_ref(), burst_range, default);
+    let burst_default = queue_rate * POW_QUEUE_BURST_SECONDS;
+    let queue_burst = checker.number(raw.pow.queue_burst.as_ref(), burst_range, burst_default);
     PowSettings { enabled: raw.pow.enabled().value(), queue_rate, queue_burst }
 }
 
@@ -32,14 +35,15 @@ pub(super) fn is_rate_auto(raw: &RawService) -> bool {
 }
 
 /// Reports a problem if proof of work is enabled and some instance cannot verify solutions: in a
-/// build without the feature `pow`, with C tor daemons, or with remote instances.
+/// build without the feature `pow`, with C tor daemons, or with remote instances. `daemons` is the
+/// number of C tor daemons.
 pub(super) fn check_verifiers(raw: &RawConfig, daemons: u16, checker: &mut Checker<'_>) {
     for service in &raw.services {
-        let Some(typed) = service.pow.enabled.as_ref().filter(|typed| typed.value) else {
+        let Some(entry) = service.pow.enabled.as_ref().filter(|entry| entry.value) else {
             continue;
         };
         let mut refuse = |reason: &str, fix: &str| {
-            checker.problems.push(typed.problem(reason, format!("{fix}, or remove [service.pow]")));
+            checker.problems.push(entry.problem(reason, format!("{fix}, or remove [service.pow]")));
         };
         if !cfg!(feature = "pow") {
             refuse("this program was built without proof of work", "build with the feature `pow`");

@@ -1,4 +1,6 @@
-//! Checks `[[service.remote]]`.
+//! Checks the `[[service.remote]]` tables of the configuration file. A remote instance is an onion
+//! service that another program runs, as with OnionBalance. RustBalance polls its descriptor, and
+//! publishes its introduction points. Called by `service`.
 
 use std::time::Duration;
 
@@ -39,38 +41,40 @@ pub(super) fn check_remotes(raw: &RawService, checker: &mut Checker<'_>) -> Vec<
 /// Checks the shortest and the longest interval between two polls of a remote instance.
 pub(super) fn check_interval(raw: &RawService, checker: &mut Checker<'_>) -> RemoteInterval {
     let range = 1..=REMOTE_INTERVAL_SECONDS_MAX;
-    let typed_min = &raw.remote_interval_min_s;
-    let typed_max = &raw.remote_interval_max_s;
+    let min_entry = &raw.remote_interval_min_s;
+    let max_entry = &raw.remote_interval_max_s;
     let min = checker.within(raw.remote_interval_min_s(), range.clone());
-    let default = raw.remote_interval_max_s().default.cast_unsigned();
-    let max = checker.number(typed_max.as_ref(), range, default.max(min));
-    if let Some(typed) = typed_max
+    let max_default = raw.remote_interval_max_s().default.cast_unsigned();
+    let max = checker.number(max_entry.as_ref(), range, max_default.max(min));
+    if let Some(entry) = max_entry
         && max < min
     {
         let reason = format!("{max} is less than remote_interval_min_s, which is {min}");
-        checker.problems.push(typed.problem(reason, format!("write at least {min}")));
+        checker.problems.push(entry.problem(reason, format!("write at least {min}")));
     }
-    if let Some(typed) = typed_min.as_ref().filter(|_| min < REMOTE_INTERVAL_SECONDS_CALM_MIN) {
+    if let Some(entry) = min_entry.as_ref().filter(|_| min < REMOTE_INTERVAL_SECONDS_CALM_MIN) {
         checker.warnings.push(format!(
             "{}: {min} s is for private networks: on the public one each poll builds some \
              circuits; write {REMOTE_INTERVAL_SECONDS_CALM_MIN} or more",
-            typed.key
+            entry.key
         ));
     }
     RemoteInterval { min: Duration::from_secs(min), max: Duration::from_secs(max) }
 }
 
+/// Checks one remote instance. `number` is its index in the service's list, and gives its default
+/// name.
 fn check_remote(raw: &RawRemote, number: usize, checker: &mut Checker<'_>) -> Option<RemoteConfig> {
     let weight = checker.within(raw.weight(), 1..=REMOTE_WEIGHT_MAX);
-    let Some(typed) = &raw.address else {
+    let Some(entry) = &raw.address else {
         let fix = "write address = \"<56 characters>.onion\"";
         checker.problems.push(raw.place.problem("the address is missing", fix));
         return None;
     };
-    let address = match address::onion_alone(&typed.value) {
+    let address = match address::onion_alone(&entry.value) {
         Ok(address) => address,
         Err(error) => {
-            checker.problems.push(typed.problem(error.reason(), error.fix()));
+            checker.problems.push(entry.problem(error.reason(), error.fix()));
             return None;
         }
     };
@@ -78,13 +82,13 @@ fn check_remote(raw: &RawRemote, number: usize, checker: &mut Checker<'_>) -> Op
         Ok(remote) => remote,
         Err(reason) => {
             let fix = "copy it from the file `hostname` of the instance's HiddenServiceDir";
-            checker.problems.push(typed.problem(reason.to_string(), fix));
+            checker.problems.push(entry.problem(reason.to_string(), fix));
             return None;
         }
     };
     remote.weight = weight;
     remote.probe = raw.probe().value();
-    remote.client_key = raw.client_key.as_ref().map(|typed| checker.path(typed));
+    remote.client_key = raw.client_key.as_ref().map(|entry| checker.path(entry));
     if let Some(name) = &raw.name {
         let is_too_long = name.value.chars().count() > SERVICE_NAME_CHARS_MAX;
         if name.value.is_empty() || is_too_long || name.value.chars().any(char::is_control) {

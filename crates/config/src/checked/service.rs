@@ -1,4 +1,7 @@
-//! Checks `[[service]]`.
+//! Checks a `[[service]]` table of the configuration file: one onion service with its key, limits
+//! and ports. Called by `check`; the modules `port`, `pow` and `remote` check the subtables.
+//!
+//! An `At<T>` is one *entry* of the file: a value with its key and line number.
 
 use std::ops::RangeInclusive;
 use std::path::PathBuf;
@@ -11,7 +14,7 @@ use super::checker::Checker;
 use super::port::{self, check_choice};
 use super::remote::{check_interval, check_remotes};
 use crate::full::ServiceExtension;
-use crate::keys::{CLUSTERS_KEY, OVER_LIMIT, PROXY_PROTOCOL_TOR, RawService};
+use crate::keys::{KEY_FROM_CLUSTER, OVER_LIMIT, PROXY_PROTOCOL_TOR, RawService};
 use crate::limits::{
     CIRCUIT_RATE_MAX, INSTANCES_MAX, INTRO_DOS_BURST_DEFAULT, INTRO_DOS_MAX, INTRO_POINTS_MAX,
     PORTS_PER_SERVICE_MAX, SERVICE_NAME_CHARS_MAX, STREAMS_PER_CIRCUIT_MAX,
@@ -42,16 +45,17 @@ pub(super) fn check_service(raw: &RawService, checker: &mut Checker<'_>) -> Opti
     let intro_points_per_instance =
         checker.within(raw.intro_points_per_instance(), 1..=INTRO_POINTS_MAX);
     let intro_points_max = checker.within(raw.intro_points_max(), 1..=INTRO_POINTS_MAX);
-    let verify = VERIFY_SECONDS_MIN..=VERIFY_SECONDS_MAX;
-    let verify_interval = check_interval_or_0(raw.verify_interval_s(), verify, checker);
-    let theft = THEFT_CHECK_SECONDS_MIN..=THEFT_CHECK_SECONDS_MAX;
-    let theft_check_interval = check_interval_or_0(raw.theft_check_s(), theft, checker);
+    let verify_range = VERIFY_SECONDS_MIN..=VERIFY_SECONDS_MAX;
+    let verify_interval = check_optional_interval(raw.verify_interval_s(), verify_range, checker);
+    // The theft check looks for a descriptor that another holder of the key has published.
+    let theft_range = THEFT_CHECK_SECONDS_MIN..=THEFT_CHECK_SECONDS_MAX;
+    let theft_check_interval = check_optional_interval(raw.theft_check_s(), theft_range, checker);
     let intro_dos = check_intro_dos(raw, checker);
     let streams_per_circuit_max =
         checker.within(raw.streams_per_circuit_max(), 1..=STREAMS_PER_CIRCUIT_MAX);
     let circuit_limits = CircuitLimits {
-        // The proxy enforces this limit only if the file sets the key. Otherwise only the instance
-        // limits a circuit's streams, and the clients of a `[[listen]]` have no such limit.
+        // Instances always limit a circuit's streams. The proxy does so only if the file sets the
+        // key, so by default the clients of a `[[listen]]` socket have no such limit.
         streams_max: raw.streams_per_circuit_max.as_ref().map(|_| streams_per_circuit_max),
         streams: check_rate(
             raw.streams_per_circuit_per_second.as_ref(),
@@ -69,15 +73,16 @@ pub(super) fn check_service(raw: &RawService, checker: &mut Checker<'_>) -> Opti
     let per_instance = intro_points_per_instance;
     let total = intro_points_max;
     if per_instance > total {
-        let typed = raw.intro_points_per_instance.as_ref().or(raw.intro_points_max.as_ref());
-        let place = typed.map_or(raw.place.clone(), |typed| typed.with(()));
+        let entry = raw.intro_points_per_instance.as_ref().or(raw.intro_points_max.as_ref());
+        let place = entry.map_or(raw.place.clone(), |entry| entry.with(()));
         let reason =
             format!("one instance would keep {per_instance} introduction points of {total} in all");
         let fix = "write at most intro_points_max for intro_points_per_instance";
         checker.problems.push(place.problem(reason, fix));
     }
-    let has_clusters_key = raw.key.as_ref().is_some_and(|typed| typed.value == CLUSTERS_KEY);
-    let key_path = raw.key.as_ref().filter(|_| !has_clusters_key).map(|typed| checker.path(typed));
+    // `key = "cluster"` is not a path: another node of the cluster supplies the key.
+    let has_clusters_key = raw.key.as_ref().is_some_and(|entry| entry.value == KEY_FROM_CLUSTER);
+    let key_path = raw.key.as_ref().filter(|_| !has_clusters_key).map(|entry| checker.path(entry));
     let credentials_path = check_credentials(raw, checker);
     let settings = ServiceSettings {
         intro_points_per_instance,
@@ -105,8 +110,8 @@ pub(super) fn check_service(raw: &RawService, checker: &mut Checker<'_>) -> Opti
     })
 }
 
-/// Checks the ports. Also checks the keys for which [`Service`] has no field, and stores them in
-/// `checker.extension`.
+/// Checks and returns the ports. Also checks the keys for which the public struct [`Service`] has
+/// no field, and stores their values in `checker.extension`.
 fn check_ports_and_extension(
     raw: &RawService,
     name: &str,
@@ -114,15 +119,16 @@ fn check_ports_and_extension(
 ) -> Option<Vec<PortConfig>> {
     let hostname_file = check_hostname_file(raw, checker);
     let ports = check_ports(raw, checker);
-    let tor_line_ports = raw.ports.iter().zip(ports.iter().flatten());
-    let tor_line_ports = tor_line_ports
+    let raw_and_checked = raw.ports.iter().zip(ports.iter().flatten());
+    // The port ranges that send their backends C tor's variant of the PROXY protocol line.
+    let tor_line_ports = raw_and_checked
         .filter(|(raw, _)| raw.proxy_protocol().at.value == PROXY_PROTOCOL_TOR)
         .map(|(_, port)| port.virtual_first)
         .collect();
     let is_queue_rate_auto = super::pow::is_rate_auto(raw);
     let intro_instances = raw.intro_instances.as_ref();
     let intro_instances =
-        intro_instances.map(|typed| checker.number(Some(typed), 1..=INSTANCES_MAX, 1));
+        intro_instances.map(|entry| checker.number(Some(entry), 1..=INSTANCES_MAX, 1));
     let extension =
         ServiceExtension { hostname_file, is_queue_rate_auto, intro_instances, tor_line_ports };
     checker.extension.set_service(name, extension);
@@ -131,38 +137,39 @@ fn check_ports_and_extension(
 
 /// Checks `hostname_file`. No two services may have the same file.
 fn check_hostname_file(raw: &RawService, checker: &mut Checker<'_>) -> Option<PathBuf> {
-    let typed = raw.hostname_file.as_ref()?;
-    let path = Some(checker.path(typed));
+    let entry = raw.hostname_file.as_ref()?;
+    let path = Some(checker.path(entry));
     let mut earlier = checker.extension.services.iter();
     if let Some((name, _)) = earlier.find(|(_, service)| service.hostname_file == path) {
         let reason = format!("service \"{name}\" has this file too");
-        checker.problems.push(typed.problem(reason, "give each service a file of its own"));
+        checker.problems.push(entry.problem(reason, "give each service a file of its own"));
     }
     path
 }
 
 /// Checks the directory of authorized clients, which cannot be combined with `public = true`.
 fn check_clients(raw: &RawService, checker: &mut Checker<'_>) -> Option<PathBuf> {
-    let typed = raw.clients.directory.as_ref()?;
+    let entry = raw.clients.directory.as_ref()?;
     if raw.clients.public().value() {
         let fix = "remove `public`, or `directory`";
-        checker.problems.push(typed.problem("the service is public, and has clients", fix));
+        checker.problems.push(entry.problem("the service is public, and has clients", fix));
     }
-    Some(checker.path(typed))
+    Some(checker.path(entry))
 }
 
-/// Checks `credentials`, which cannot be combined with `key`.
+/// Checks the path in `credentials`. Credentials let a machine publish for some time periods
+/// without the master key, so they cannot be combined with `key`.
 fn check_credentials(raw: &RawService, checker: &mut Checker<'_>) -> Option<PathBuf> {
-    let typed = raw.credentials.as_ref()?;
+    let entry = raw.credentials.as_ref()?;
     if raw.key.is_some() {
         let fix = "remove `key` and move the master key off this machine, or remove `credentials`";
-        checker.problems.push(typed.problem("the service has a key and credentials", fix));
+        checker.problems.push(entry.problem("the service has a key and credentials", fix));
     }
-    Some(checker.path(typed))
+    Some(checker.path(entry))
 }
 
-/// Checks an interval in seconds. Returns `None` for 0, which switches the periodic check off.
-fn check_interval_or_0(
+/// Checks the interval of a periodic task, in seconds. Returns `None` for 0, which means never.
+fn check_optional_interval(
     key: KeyValue<i64>,
     range: RangeInclusive<u64>,
     checker: &mut Checker<'_>,
@@ -176,7 +183,7 @@ fn check_rate(
     burst: Option<&At<i64>>,
     checker: &mut Checker<'_>,
 ) -> Option<Rate> {
-    let Some(typed) = per_second else {
+    let Some(entry) = per_second else {
         if let Some(burst) = burst {
             let reason = "a burst does nothing without a rate";
             let fix = "write the key that ends with per_second as well, or remove this one";
@@ -184,15 +191,15 @@ fn check_rate(
         }
         return None;
     };
-    let per_second = checker.number(Some(typed), 1..=CIRCUIT_RATE_MAX, 1);
+    let per_second = checker.number(Some(entry), 1..=CIRCUIT_RATE_MAX, 1);
     let burst = checker.number(burst, 1..=CIRCUIT_RATE_MAX, per_second.saturating_mul(10));
     Some(Rate { per_second, burst })
 }
 
 /// Checks a service's name. Few characters are allowed, because the name is part of file names in
 /// the state directory.
-fn check_name(typed: &At<String>, checker: &mut Checker<'_>) -> String {
-    let name = &typed.value;
+fn check_name(entry: &At<String>, checker: &mut Checker<'_>) -> String {
+    let name = &entry.value;
     let is_name_char = |c: char| c.is_ascii_alphanumeric() || c == '_' || c == '-';
     let is_valid = !name.is_empty()
         && name.len() <= SERVICE_NAME_CHARS_MAX
@@ -205,14 +212,15 @@ fn check_name(typed: &At<String>, checker: &mut Checker<'_>) -> String {
         );
         checker
             .problems
-            .push(typed.problem(format!("\"{name}\" is not a valid service name"), fix));
+            .push(entry.problem(format!("\"{name}\" is not a valid service name"), fix));
     }
     name.clone()
 }
 
-/// Checks the rate and burst of the introduction points' DoS extension. Without a rate it is off.
+/// Checks the rate and the burst to which introduction points are asked to limit introductions
+/// (Tor's DoS extension). Returns `None` if the file sets no rate.
 fn check_intro_dos(raw: &RawService, checker: &mut Checker<'_>) -> Option<IntroDos> {
-    let Some(typed) = &raw.dos_rate_per_second else {
+    let Some(entry) = &raw.dos_rate_per_second else {
         if let Some(burst) = &raw.dos_burst {
             let reason = "a burst does nothing without a rate";
             let fix = "write dos_rate_per_second as well, or remove the key";
@@ -220,15 +228,15 @@ fn check_intro_dos(raw: &RawService, checker: &mut Checker<'_>) -> Option<IntroD
         }
         return None;
     };
-    let rate_per_second = checker.number(Some(typed), 1..=INTRO_DOS_MAX, 1);
+    let rate_per_second = checker.number(Some(entry), 1..=INTRO_DOS_MAX, 1);
     let default = INTRO_DOS_BURST_DEFAULT.max(rate_per_second);
     let burst = checker.number(raw.dos_burst.as_ref(), 1..=INTRO_DOS_MAX, default);
-    if let Some(typed) = &raw.dos_burst
+    if let Some(entry) = &raw.dos_burst
         && burst < rate_per_second
     {
         let reason = format!("the burst {burst} is below the rate of {rate_per_second} a second");
         let fix = format!("write at least {rate_per_second}");
-        checker.problems.push(typed.problem(reason, fix));
+        checker.problems.push(entry.problem(reason, fix));
     }
     Some(IntroDos { rate_per_second, burst })
 }
@@ -237,11 +245,11 @@ fn check_intro_dos(raw: &RawService, checker: &mut Checker<'_>) -> Option<IntroD
 fn check_ports(raw: &RawService, checker: &mut Checker<'_>) -> Option<Vec<PortConfig>> {
     if raw.ports.is_empty() {
         // A machine that serves no clients itself needs no port.
-        if !checker.serves {
+        if !checker.serves_clients {
             return Some(Vec::new());
         }
         let fix = "add a [[service.port]] with virtual and backends";
-        if !checker.reported(&format!("{}.port", raw.place.key)) {
+        if !checker.has_problem_at(&format!("{}.port", raw.place.key)) {
             checker.problems.push(raw.place.problem("the service has no port", fix));
         }
         return None;
@@ -254,11 +262,11 @@ fn check_ports(raw: &RawService, checker: &mut Checker<'_>) -> Option<Vec<PortCo
     let mut all_valid = true;
     let mut ports: Vec<PortConfig> = Vec::new();
     // The first port, the last port and the line number of each earlier range.
-    let mut taken: Vec<(u16, u16, usize)> = Vec::new();
+    let mut earlier_ranges: Vec<(u16, u16, usize)> = Vec::new();
     for raw in &raw.ports {
         let range = port::check_virtual(raw, checker);
-        if let (Some((first, last)), Some(typed)) = (range, &raw.virtual_ports) {
-            let overlap = taken.iter().find(|(from, to, _)| first <= *to && *from <= last);
+        if let (Some((first, last)), Some(entry)) = (range, &raw.virtual_ports) {
+            let overlap = earlier_ranges.iter().find(|(from, to, _)| first <= *to && *from <= last);
             if let Some((from, to, line)) = overlap {
                 let common = first.max(*from)..=last.min(*to);
                 let reason = match common.start() == common.end() {
@@ -269,9 +277,9 @@ fn check_ports(raw: &RawService, checker: &mut Checker<'_>) -> Option<Vec<PortCo
                         common.end()
                     ),
                 };
-                checker.problems.push(typed.problem(reason, "give each port once in a service"));
+                checker.problems.push(entry.problem(reason, "give each port once in a service"));
             }
-            taken.push((first, last, typed.line));
+            earlier_ranges.push((first, last, entry.line));
         }
         match (range, port::check_target(raw, checker)) {
             (Some(range), Some(target)) => {

@@ -1,4 +1,6 @@
-//! Checks `[single_onion]`. The result is copied into the settings of each service.
+//! Checks the table `[single_onion]` of the configuration file. In single onion mode, circuits have
+//! one hop and the machine's location is not hidden. The caller, `check`, copies the result into
+//! the settings of each service.
 
 use rustbalance_onion::config::SingleOnion;
 
@@ -14,13 +16,14 @@ pub(super) fn check_single_onion(
 ) -> Option<SingleOnion> {
     let enabled = raw.single_onion.enabled();
     let is_public = raw.single_onion.location_is_public();
+    // Addresses that were served anonymously, and whose location the operator agrees to reveal.
     let mut confirmed = Vec::new();
-    for typed in raw.single_onion.confirmed.iter().flat_map(|list| &list.value) {
-        match typed.value.parse() {
+    for entry in raw.single_onion.confirmed.iter().flat_map(|list| &list.value) {
+        match entry.value.parse() {
             Ok(address) => confirmed.push(address),
             Err(error) => {
                 let fix = "write the address as `rustbalance status` prints it";
-                checker.problems.push(typed.problem(format!("{error}"), fix));
+                checker.problems.push(entry.problem(format!("{error}"), fix));
             }
         }
     }

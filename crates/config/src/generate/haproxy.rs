@@ -1,4 +1,6 @@
-//! `haproxy.cfg` for a generated stack: the `[[service.port]]`s in HAProxy's words.
+//! Generates `haproxy.cfg` for `rustbalance ctor generate`. HAProxy accepts the streams of the C
+//! tor daemons on unix sockets, and passes them to the backends. Each `[[service.port]]` of the
+//! RustBalance configuration becomes one `listen` section.
 
 use std::fmt::Write as _;
 use std::path::Path;
@@ -9,18 +11,19 @@ use rustbalance_proxy::config::{
     ProxyProtocol, Verdict,
 };
 
-use super::Stack;
+use super::ClassicSetup;
 use super::layout::Layout;
 use super::text::{self, MADE_BY};
 use crate::Service;
 
-/// HAProxy's timers end at 2^31 ms; it has no word for "never" that it does not warn of.
+/// The timeout that stands for "never". HAProxy warns about a disabled timeout, so this is close to
+/// its longest one, 2^31 ms.
 const NEVER: &str = "24d";
 
-/// Why HAProxy cannot serve a port, which is named by its service and number.
+/// Why HAProxy cannot serve a port. The field `port` has the form `SERVICE-NUMBER`.
 #[derive(Debug, thiserror::Error)]
 pub enum HaproxyError {
-    /// Only RustBalance can serve it.
+    /// The port has the built-in test page (`hello = true`), which only RustBalance can serve.
     #[error("{port}: the built-in page is RustBalance's own; give backends for HAProxy to serve")]
     Hello {
         /// The port.
@@ -33,10 +36,11 @@ pub enum HaproxyError {
         port: String,
         /// The backend.
         backend: BackendAddress,
-        /// Where it is.
+        /// The kind of backend, as words for the message: "an onion service", for example.
         place: &'static str,
     },
-    /// Every backend has a lane, and HAProxy has no lanes.
+    /// Every backend is reserved for preferred or banned circuits (its `lane`), and HAProxy does
+    /// not classify circuits.
     #[error("{port}: there is no backend without a lane; give one")]
     NoBackend {
         /// The port.
@@ -44,20 +48,21 @@ pub enum HaproxyError {
     },
 }
 
-/// The whole file. What HAProxy cannot do is refused, or a warning where safety does not need it.
+/// Returns the text of `haproxy.cfg`, or an error for each port that HAProxy cannot serve. Settings
+/// that HAProxy lacks but that can safely be left out add to `warnings`.
 pub(super) fn text(
-    stack: &Stack<'_>,
+    setup: &ClassicSetup<'_>,
     warnings: &mut Vec<String>,
 ) -> Result<String, Vec<HaproxyError>> {
     let mut text = String::from(MADE_BY);
-    text.push_str(&global(stack));
+    text.push_str(&global_section(setup));
     text.push_str("defaults\n  mode tcp\n");
     let mut problems = Vec::new();
-    for service in stack.services {
+    for service in setup.services {
         for port in &service.ports {
             let name = format!("{}-{}", service.settings.name, port.virtual_first);
-            match backends(&name, port, warnings) {
-                Ok(backends) => section(&mut text, &name, stack, service, port, &backends),
+            match usable_backends(&name, port, warnings) {
+                Ok(backends) => write_listen(&mut text, &name, setup, service, port, &backends),
                 Err(problem) => problems.push(problem),
             }
         }
@@ -72,32 +77,33 @@ pub(super) fn text(
     if problems.is_empty() { Ok(text) } else { Err(problems) }
 }
 
-/// The `global` section; systemd and Debian's package need more in it.
-fn global(stack: &Stack<'_>) -> String {
-    if !stack.layout.debian {
+/// Returns the `global` section. It is empty, except for what systemd and Debian's package need.
+fn global_section(setup: &ClassicSetup<'_>) -> String {
+    if !setup.layout.debian {
         return String::from("global\n\n");
     }
     let mut text = String::from(
         "global\n  log /dev/log local0\n  user haproxy\n  group haproxy\n  daemon\n  \
          stats socket /run/haproxy/admin.sock mode 660 level admin\n",
     );
-    let ports = || stack.services.iter().flat_map(|service| &service.ports);
-    let unix = ports().any(|port| match &port.target {
+    let ports = || setup.services.iter().flat_map(|service| &service.ports);
+    let has_unix_backend = ports().any(|port| match &port.target {
         PortTarget::Backends(backends) => {
             backends.iter().any(|backend| matches!(backend.address, BackendAddress::Unix(_)))
         }
         PortTarget::Hello => false,
     });
-    // In a chroot HAProxy would find no backend's socket.
-    if !unix {
+    // Inside a chroot, HAProxy could not reach a backend's socket file.
+    if !has_unix_backend {
         text.push_str("  chroot /var/lib/haproxy\n");
     }
     text.push('\n');
     text
 }
 
-/// The backends of a port that HAProxy can have.
-fn backends(
+/// Returns the port's backends for normal circuits, or an error if HAProxy cannot reach one. A
+/// backend whose `lane` reserves it for preferred or banned circuits is left out with a warning.
+fn usable_backends(
     name: &str,
     port: &PortConfig,
     warnings: &mut Vec<String>,
@@ -105,17 +111,20 @@ fn backends(
     let PortTarget::Backends(backends) = &port.target else {
         return Err(HaproxyError::Hello { port: name.to_owned() });
     };
-    let (normal, lanes): (Vec<BackendConfig>, Vec<BackendConfig>) =
+    let (normal, reserved): (Vec<BackendConfig>, Vec<BackendConfig>) =
         backends.iter().cloned().partition(|backend| backend.lane == Verdict::Normal);
-    if !lanes.is_empty() {
+    if !reserved.is_empty() {
         warnings.push(format!("{name}: backends with a lane are left out: HAProxy has none"));
     }
-    let out_of_reach = normal.iter().find_map(|one| match &one.address {
-        BackendAddress::Handler(_) => Some((one, "inside of the program that embeds RustBalance")),
-        // It would look the address up by DNS.
-        BackendAddress::Onion { .. } => Some((one, "an onion service")),
-        // Its `abns@` pads the name, which makes it another; `abnsz@` is of version 3.1.
-        BackendAddress::UnixAbstract(_) => Some((one, "an abstract socket")),
+    let out_of_reach = normal.iter().find_map(|backend| match &backend.address {
+        BackendAddress::Handler(_) => {
+            Some((backend, "inside of the program that embeds RustBalance"))
+        }
+        // HAProxy would look the onion address up in the DNS.
+        BackendAddress::Onion { .. } => Some((backend, "an onion service")),
+        // HAProxy's `abns@` pads the name with zeros, and so names a different socket. The unpadded
+        // `abnsz@` needs HAProxy 3.1.
+        BackendAddress::UnixAbstract(_) => Some((backend, "an abstract socket")),
         _ => None,
     });
     match out_of_reach {
@@ -128,29 +137,29 @@ fn backends(
     }
 }
 
-/// One `listen` section.
-fn section(
+/// Appends the `listen` section of one port to `text`.
+fn write_listen(
     text: &mut String,
     name: &str,
-    stack: &Stack<'_>,
+    setup: &ClassicSetup<'_>,
     service: &Service,
     port: &PortConfig,
     backends: &[BackendConfig],
 ) {
     let _ = writeln!(text, "\nlisten {name}");
-    for number in 1..=stack.cpus.len() {
-        let socket = stack.layout.socket(number, &service.settings.name, port.virtual_first);
-        let owner = match stack.layout.debian {
-            true => format!(" user _tor-{}", Layout::daemon(number)),
+    for number in 1..=setup.daemon_cpus.len() {
+        let socket = setup.layout.socket(number, &service.settings.name, port.virtual_first);
+        let owner = match setup.layout.debian {
+            true => format!(" user _tor-{}", Layout::daemon_name(number)),
             false => String::new(),
         };
-        let _ = writeln!(text, "  bind {} mode 600{owner} accept-proxy", unix(&socket));
+        let _ = writeln!(text, "  bind {} mode 600{owner} accept-proxy", unix_address(&socket));
     }
     let balance = match port.balance {
         Balance::RoundRobin => "roundrobin",
         Balance::LeastConnections => "leastconn",
         Balance::RandomTwo => "random(2)",
-        // The address in the PROXY line is the circuit.
+        // tor encodes the circuit's ID as the source address in the PROXY protocol header.
         Balance::Circuit => "source",
     };
     let idle = port.idle_timeout.map_or_else(|| NEVER.to_owned(), milliseconds);
@@ -169,11 +178,11 @@ fn section(
         write_check(text, check);
     }
     for (index, backend) in backends.iter().enumerate() {
-        let _ = writeln!(text, "  {}", server(index + 1, backend, port));
+        let _ = writeln!(text, "  {}", server_line(index + 1, backend, port));
     }
 }
 
-/// How the servers of a section are checked.
+/// Appends the health check options of a `listen` section to `text`.
 fn write_check(text: &mut String, check: &CheckConfig) {
     let _ = writeln!(text, "  timeout check {}", milliseconds(check.timeout));
     if let CheckRequest::Http { path, host } = &check.request {
@@ -187,10 +196,10 @@ fn write_check(text: &mut String, check: &CheckConfig) {
     }
 }
 
-/// A `server` line.
-fn server(number: usize, backend: &BackendConfig, port: &PortConfig) -> String {
+/// Returns the `server` line for a backend.
+fn server_line(number: usize, backend: &BackendConfig, port: &PortConfig) -> String {
     let address = match &backend.address {
-        BackendAddress::Unix(path) => unix(path),
+        BackendAddress::Unix(path) => unix_address(path),
         other => other.to_string(),
     };
     let mut line = format!("server backend{number} {address} weight {}", backend.weight);
@@ -215,17 +224,17 @@ fn server(number: usize, backend: &BackendConfig, port: &PortConfig) -> String {
     line
 }
 
-/// A duration as HAProxy reads it.
+/// Formats a duration for HAProxy.
 fn milliseconds(duration: Duration) -> String {
     format!("{}ms", duration.as_millis())
 }
 
-/// A unix socket as HAProxy reads it.
-fn unix(path: &Path) -> String {
+/// Formats the address of a unix socket for HAProxy.
+fn unix_address(path: &Path) -> String {
     quoted(&format!("unix@{}", path.display()))
 }
 
-/// A word as HAProxy reads it (section 2.2 of its manual).
+/// Quotes `word` if necessary, so that HAProxy reads it as one word (section 2.2 of its manual).
 fn quoted(word: &str) -> String {
     text::quoted(word, "/@._-:+=?&")
 }

@@ -2,8 +2,8 @@
 //! all in the output directory, or at Debian's standard locations.
 //!
 //! The methods return the final paths, which the generated files refer to. For Debian, each file is
-//! first written below the output directory ([`Layout::written`]), and the operator copies it to
-//! its final path.
+//! first written below the output directory ([`Layout::output_path`]), and the operator copies it
+//! to its final path.
 
 use std::path::{Path, PathBuf};
 
@@ -16,9 +16,9 @@ pub(super) struct Layout {
 }
 
 impl Layout {
-    /// The name of daemon `number`, counted from 1. It has no separator, because Debian's unit
-    /// `tor@NAME` allows only letters and digits.
-    pub fn daemon(number: usize) -> String {
+    /// The name of daemon `number`, counted from 1. The name has no hyphen or underscore, because
+    /// Debian's unit `tor@NAME` allows only letters and digits.
+    pub fn daemon_name(number: usize) -> String {
         format!("rustbalance{number}")
     }
 
@@ -28,14 +28,15 @@ impl Layout {
     }
 
     /// Returns where the generator writes the file whose final path is `path`.
-    pub fn written(&self, path: &Path) -> PathBuf {
+    pub fn output_path(&self, path: &Path) -> PathBuf {
         match path.strip_prefix("/") {
             Ok(below) if self.debian && !path.starts_with(&self.root) => self.root.join(below),
             _ => path.to_owned(),
         }
     }
 
-    /// Returns `debian` in Debian's layout, otherwise `relative` below the output directory.
+    /// Returns the path `debian` if Debian's paths are used. Otherwise returns the path `relative`,
+    /// joined to the output directory.
     fn choose(&self, relative: String, debian: String) -> PathBuf {
         if self.debian { PathBuf::from(debian) } else { self.root.join(relative) }
     }
@@ -47,37 +48,37 @@ impl Layout {
 
     /// A daemon's torrc.
     pub fn torrc(&self, number: usize) -> PathBuf {
-        let name = Layout::daemon(number);
+        let name = Layout::daemon_name(number);
         self.choose(format!("torrc.{number}"), format!("/etc/tor/instances/{name}/torrc"))
     }
 
     /// A daemon's `DataDirectory`.
-    pub fn data(&self, number: usize) -> PathBuf {
-        let name = Layout::daemon(number);
+    pub fn data_dir(&self, number: usize) -> PathBuf {
+        let name = Layout::daemon_name(number);
         self.choose(format!("tor.{number}"), format!("/var/lib/tor-instances/{name}"))
     }
 
     /// A daemon's `HiddenServiceDir` for a service.
-    pub fn service(&self, number: usize, service: &str) -> PathBuf {
-        self.data(number).join(service)
+    pub fn service_dir(&self, number: usize, service: &str) -> PathBuf {
+        self.data_dir(number).join(service)
     }
 
-    /// systemd's drop-in for a daemon, on Debian.
+    /// The systemd drop-in file for a daemon's unit. Used only on Debian.
     pub fn drop_in(&self, number: usize) -> PathBuf {
-        let name = Layout::daemon(number);
+        let name = Layout::daemon_name(number);
         PathBuf::from(format!("/etc/systemd/system/tor@{name}.service.d/rustbalance.conf"))
     }
 
-    /// The directory of the sockets between the daemons and HAProxy. On Debian it is the directory
-    /// of the haproxy package.
-    pub fn sockets(&self) -> PathBuf {
+    /// The directory of the sockets between the daemons and HAProxy. On Debian it is the runtime
+    /// directory of the haproxy package.
+    pub fn socket_dir(&self) -> PathBuf {
         self.choose("run".to_owned(), "/run/haproxy".to_owned())
     }
 
     /// The socket on which HAProxy accepts a daemon's streams for the port range that begins at
     /// `port`.
     pub fn socket(&self, number: usize, service: &str, port: u16) -> PathBuf {
-        self.sockets().join(format!("tor{number}-{service}-{port}.sock"))
+        self.socket_dir().join(format!("tor{number}-{service}-{port}.sock"))
     }
 
     /// HAProxy's configuration.
@@ -101,8 +102,8 @@ impl Layout {
         self.onionbalance().with_file_name(Layout::key_name(service))
     }
 
-    /// The torrc of the tor daemon through which OnionBalance publishes. On Debian that daemon is
-    /// `tor@default`.
+    /// The torrc of the tor daemon through which OnionBalance publishes. Not used on Debian, where
+    /// OnionBalance uses the package's `tor@default`.
     pub(crate) fn publisher_torrc(&self) -> PathBuf {
         self.root.join("torrc.publisher")
     }

@@ -1,5 +1,7 @@
-//! The small texts of a generated stack: OnionBalance's configuration, systemd's drop-in, and the
-//! README, whose commands are run as they stand by `tests/end_to_end/classic.rs`.
+//! Generates three of the files that `rustbalance ctor generate` writes: OnionBalance's
+//! configuration, the systemd drop-in of a tor daemon, and a README for the operator.
+//!
+//! `tests/end_to_end/classic.rs` runs the README's shell commands exactly as they are printed.
 
 use std::fmt::Write as _;
 use std::path::Path;
@@ -7,27 +9,27 @@ use std::path::Path;
 use rustbalance_ctor::TorrcError;
 use rustbalance_vault::MasterKey;
 
-use super::Stack;
+use super::ClassicSetup;
 use super::layout::Layout;
 use crate::limits;
 
-/// How every file begins that may have a comment.
+/// The first line of a generated configuration file.
 pub(super) const MADE_BY: &str = "# Made by `rustbalance ctor generate`.\n";
 
-/// OnionBalance's `config.yaml`: for each service the name of its key file, and its instances'
-/// addresses.
+/// Returns OnionBalance's `config.yaml`. `services` has, for each service, the name of its key file
+/// and the onion addresses of its instances.
 pub fn onionbalance(
     services: &[(String, Vec<String>)],
-    status: Option<&Path>,
+    status_socket: Option<&Path>,
 ) -> Result<String, TorrcError> {
     let mut text = String::from(MADE_BY);
-    if let Some(path) = status {
-        let named = path.to_str().ok_or_else(|| TorrcError::NotText { path: path.to_owned() })?;
-        let _ = writeln!(text, "status-socket-location: {}", json(named));
+    if let Some(path) = status_socket {
+        let path = path.to_str().ok_or_else(|| TorrcError::NotText { path: path.to_owned() })?;
+        let _ = writeln!(text, "status-socket-location: {}", yaml_string(path));
     }
     text.push_str("services:\n");
     for (key, addresses) in services {
-        let _ = writeln!(text, "- key: {}\n  instances:", json(key));
+        let _ = writeln!(text, "- key: {}\n  instances:", yaml_string(key));
         for address in addresses {
             let _ = writeln!(text, "  - address: {address}");
         }
@@ -35,46 +37,46 @@ pub fn onionbalance(
     Ok(text)
 }
 
-/// A string of JSON is one of YAML.
-fn json(text: &str) -> String {
+/// Quotes `text` for YAML. It uses JSON's syntax for strings, which is also valid YAML.
+fn yaml_string(text: &str) -> String {
     serde_json::Value::from(text).to_string()
 }
 
-/// systemd's drop-in for a daemon.
+/// Returns the systemd drop-in that pins a tor daemon to `cpu` and raises its open file limit.
 pub(super) fn drop_in(cpu: usize) -> String {
     format!("{MADE_BY}[Service]\nCPUAffinity={cpu}\nLimitNOFILE={}\n", limits::CTOR_DESCRIPTORS)
 }
 
-/// A word as a shell reads it.
-fn shell(word: &str) -> String {
+/// Quotes `word` if necessary, so that a shell reads it as one word.
+fn shell_quoted(word: &str) -> String {
     quoted(word, "/._-")
 }
 
-/// A word for a reader that takes all between two `'` as it is: without these where the word has
-/// nothing but letters, digits and the characters of `plain`.
-pub(super) fn quoted(word: &str, plain: &str) -> String {
-    let is_plain = |c: char| c.is_ascii_alphanumeric() || plain.contains(c);
-    match !word.is_empty() && word.chars().all(is_plain) {
+/// Puts `word` in single quotes, as a shell and HAProxy understand them. A word that has only
+/// letters, digits and characters of `safe_chars` is returned without quotes.
+pub(super) fn quoted(word: &str, safe_chars: &str) -> String {
+    let is_safe = |c: char| c.is_ascii_alphanumeric() || safe_chars.contains(c);
+    match !word.is_empty() && word.chars().all(is_safe) {
         true => word.to_owned(),
         false => format!("'{}'", word.replace('\'', "'\\''")),
     }
 }
 
-/// The next steps for the operator.
-pub(super) fn readme(stack: &Stack<'_>, masters: &[MasterKey]) -> String {
-    let daemons = stack.cpus.len();
+/// Returns the README, which tells the operator how to start and stop the generated setup.
+pub(super) fn readme(setup: &ClassicSetup<'_>, masters: &[MasterKey]) -> String {
+    let daemons = setup.daemon_cpus.len();
     let mut text = format!(
         "# {daemons} tor daemons, OnionBalance and HAProxy\n\n\
          Made by `rustbalance ctor generate`. Keep this directory to yourself: it holds the master \
          keys.\n\n| service | address |\n|---|---|\n"
     );
-    for (service, master) in stack.services.iter().zip(masters) {
+    for (service, master) in setup.services.iter().zip(masters) {
         let _ = writeln!(text, "| {} | {} |", service.settings.name, master.onion_address());
     }
     text.push('\n');
-    text.push_str(&match stack.layout.debian {
-        true => debian(stack),
-        false => here(stack),
+    text.push_str(&match setup.layout.debian {
+        true => debian_instructions(setup),
+        false => manual_instructions(setup),
     });
     let _ = write!(
         text,
@@ -98,9 +100,10 @@ pub(super) fn readme(stack: &Stack<'_>, masters: &[MasterKey]) -> String {
     text
 }
 
-/// Everything in one directory, started by hand.
-fn here(stack: &Stack<'_>) -> String {
-    let root = shell(&stack.layout.root.to_string_lossy());
+/// Returns the README's instructions for a setup that stays in the output directory and is started
+/// by hand.
+fn manual_instructions(setup: &ClassicSetup<'_>) -> String {
+    let root = shell_quoted(&setup.layout.root.to_string_lossy());
     let mut text = String::from(
         "| file | what |\n|---|---|\n\
          | `torrc.1` ... | one daemon each; its keys and state are in `tor.1` ... |\n\
@@ -112,7 +115,7 @@ fn here(stack: &Stack<'_>) -> String {
     );
     let _ = writeln!(text, "cd {root}");
     text.push_str("haproxy -D -p run/haproxy.pid -f haproxy.cfg\n");
-    for (index, cpu) in stack.cpus.iter().enumerate() {
+    for (index, cpu) in setup.daemon_cpus.iter().enumerate() {
         let _ = writeln!(text, "taskset -c {cpu} tor --quiet -f torrc.{}", index + 1);
     }
     text.push_str(
@@ -120,7 +123,7 @@ fn here(stack: &Stack<'_>) -> String {
          # OnionBalance ends at once where its tor has no consensus yet.\n\
          until grep -q 'Bootstrapped 100%' tor.publisher/notice.log; do sleep 1; done\n",
     );
-    let testnet = if is_testing(stack.extra) { " --is-testnet" } else { "" };
+    let testnet = if is_test_network(setup.extra_torrc) { " --is-testnet" } else { "" };
     let _ = write!(
         text,
         "nohup onionbalance{testnet} --socket tor.publisher/control \\\n    \
@@ -142,10 +145,11 @@ fn here(stack: &Stack<'_>) -> String {
     text
 }
 
-/// Everything where Debian's packages look.
-fn debian(stack: &Stack<'_>) -> String {
-    let root = shell(&stack.layout.root.to_string_lossy());
-    let names: Vec<String> = (1..=stack.cpus.len()).map(Layout::daemon).collect();
+/// Returns the README's instructions for a setup that is installed at the paths of Debian's
+/// packages and run by systemd.
+fn debian_instructions(setup: &ClassicSetup<'_>) -> String {
+    let root = shell_quoted(&setup.layout.root.to_string_lossy());
+    let names: Vec<String> = (1..=setup.daemon_cpus.len()).map(Layout::daemon_name).collect();
     let units: Vec<String> = names.iter().map(|name| format!("tor@{name}")).collect();
     let (names, units) = (names.join(" "), units.join(" "));
     let mut text = String::from(
@@ -165,7 +169,7 @@ fn debian(stack: &Stack<'_>) -> String {
          install -b -m 0644 etc/haproxy/haproxy.cfg /etc/haproxy/haproxy.cfg\n\
          install -b -m 0644 etc/onionbalance/config.yaml /etc/onionbalance/config.yaml\n"
     );
-    for service in stack.services {
+    for service in setup.services {
         let key = Layout::key_name(&service.settings.name);
         let _ = writeln!(
             text,
@@ -187,9 +191,10 @@ fn debian(stack: &Stack<'_>) -> String {
     text
 }
 
-/// Whether the operator's lines make it a test network, which OnionBalance has to know.
-fn is_testing(extra: &str) -> bool {
-    extra.lines().any(|line| {
+/// Whether the operator's extra torrc lines set `TestingTorNetwork 1`. OnionBalance then needs the
+/// option `--is-testnet`.
+fn is_test_network(extra_torrc: &str) -> bool {
+    extra_torrc.lines().any(|line| {
         let mut words = line.split_whitespace();
         words.next().is_some_and(|word| word.eq_ignore_ascii_case("TestingTorNetwork"))
             && words.next() == Some("1")
@@ -198,18 +203,18 @@ fn is_testing(extra: &str) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use super::{is_testing, json, shell};
+    use super::{is_test_network, shell_quoted, yaml_string};
 
     #[test]
     fn words_are_quoted_for_their_readers() {
-        assert_eq!(shell("/srv/a-b.c"), "/srv/a-b.c");
-        assert_eq!(shell("/a b'c"), "'/a b'\\''c'");
-        assert_eq!(json("/a \"b\""), "\"/a \\\"b\\\"\"");
+        assert_eq!(shell_quoted("/srv/a-b.c"), "/srv/a-b.c");
+        assert_eq!(shell_quoted("/a b'c"), "'/a b'\\''c'");
+        assert_eq!(yaml_string("/a \"b\""), "\"/a \\\"b\\\"\"");
     }
 
     #[test]
     fn a_network_of_ones_own_is_seen() {
-        assert!(is_testing("# a\nTestingTorNetwork 1\n"));
-        assert!(!is_testing("TestingTorNetwork 0\n#TestingTorNetwork 1"));
+        assert!(is_test_network("# a\nTestingTorNetwork 1\n"));
+        assert!(!is_test_network("TestingTorNetwork 0\n#TestingTorNetwork 1"));
     }
 }

@@ -1,23 +1,27 @@
-//! Another program's text in a TOML string, a comment, a shell command or a terminal, where it has
-//! to stay text: no line end, control character or change of direction passes as it is.
+//! Escapes untrusted text, such as a value from another program's configuration, before an import
+//! prints it in a TOML comment, a shell command or a message. Line breaks, control characters and
+//! Unicode direction overrides are escaped, so the text cannot add lines or control the terminal.
 
 use std::path::Path;
 
 use crate::limits::TORRC_SHOWN_CHARS_MAX;
 
-/// Whether a character is printed as itself.
+/// Whether `character` can be printed without escaping.
 fn is_printable(character: char) -> bool {
-    // Only at the beginning of a text does `escape_debug` escape combining marks.
+    // `escape_debug` leaves a printable character unchanged. The `a` is put in front because it
+    // would escape a combining mark at the start of a string.
     matches!(character, ' '..='~') || format!("a{character}").escape_debug().count() == 2
 }
 
-/// Whether a text was UTF-8, and is printed as itself.
-pub(super) fn is_plain(text: &str) -> bool {
-    text.chars().all(|one| is_printable(one) && one != char::REPLACEMENT_CHARACTER)
+/// Whether all of `text` can be printed without escaping. U+FFFD counts as unprintable, because it
+/// stands for bytes of the input that were not UTF-8.
+pub(super) fn is_printable_text(text: &str) -> bool {
+    text.chars().all(|c| is_printable(c) && c != char::REPLACEMENT_CHARACTER)
 }
 
-/// A text for a comment or a message: one line, and not long.
-pub(crate) fn shown(text: &str) -> String {
+/// Returns `text` as one line for a comment or a message. Unprintable characters are escaped, and
+/// a long text is cut off with `...`.
+pub(crate) fn printable(text: &str) -> String {
     let mut out = String::new();
     let mut characters = text.chars();
     for character in characters.by_ref().take(TORRC_SHOWN_CHARS_MAX) {
@@ -32,14 +36,15 @@ pub(crate) fn shown(text: &str) -> String {
     out
 }
 
-/// [`shown`], of a path.
-pub fn shown_path(path: &Path) -> String {
-    shown(&path.to_string_lossy())
+/// Returns `path` as one line for a comment or a message: escaped, and cut off if it is long.
+pub fn printable_path(path: &Path) -> String {
+    printable(&path.to_string_lossy())
 }
 
-/// A word of a shell command, from a text that [`is_plain`].
+/// Quotes `text` if necessary, so that a shell reads it as one word. It does not escape unprintable
+/// characters, so the caller must have refused or escaped them.
 pub fn shell_word(text: &str) -> String {
-    match text.chars().all(|one| one.is_ascii_alphanumeric() || "/._-+".contains(one)) {
+    match text.chars().all(|c| c.is_ascii_alphanumeric() || "/._-+".contains(c)) {
         true => text.to_owned(),
         false => format!("'{}'", text.replace('\'', r"'\''")),
     }

@@ -1,15 +1,16 @@
-//! Imports the `config.toml` of the first RustBalance (early 2026). That program was a cluster node
-//! whose C tor daemon ran a copy of the service, and it proxied each client to another onion
-//! service.
+//! Converts the `config.toml` of "the first RustBalance", this program's predecessor (early 2026),
+//! for `rustbalance import rustbalance-v0`. The old program ran on each node of a cluster, beside a
+//! C tor daemon that hosted the service. It proxied each client to another onion service, the
+//! *target*.
 //!
 //! | old table | converted to |
 //! |---|---|
 //! | `[master]` | the service and its key |
-//! | `[target]` | a port with an onion backend; with `use_tls`, the operator must add a backend |
+//! | `[target]` | a port whose backend is the target; with `use_tls`, a port without backends |
 //! | `[[backends]]`, in early versions | remote instances |
 //! | `[publish] max_intro_points` | `intro_points_max` |
 //! | `[health] http_probe_*` | `[service.port.check]` |
-//! | every other key | a warning with advice (module `fates`), which never shows the value |
+//! | every other key | a warning with advice, without the key's value (module `fates`) |
 
 use std::fmt::Write as _;
 use std::path::{Path, PathBuf};
@@ -19,7 +20,7 @@ use rustbalance_onion::limits::INTRO_POINTS_PER_INSTANCE_DEFAULT;
 use rustbalance_proxy::config::BackendAddress;
 use toml::{Table, Value};
 
-use super::escape::{shell_word, shown_path};
+use super::escape::{printable_path, shell_word};
 use super::resolve_path;
 use crate::address::{onion_alone, parse_backend_argument};
 use crate::limits::{BACKEND_CONNECT_SECONDS_MAX, INTRO_POINTS_MAX, REMOTES_MAX};
@@ -48,10 +49,11 @@ pub struct FirstRustBalance {
     pub onion: Option<String>,
     /// The maximum number of introduction points in a descriptor.
     intro_points_max: Option<u8>,
-    /// The backend; `None` if the file has only remote instances.
+    /// The old `[target]`, which becomes the backend. `None` if the file has remote instances and
+    /// no `[target]`.
     target: Option<OldBackend>,
     /// The HTTP path of the health check, and its timeout in seconds.
-    check: Option<(String, i64)>,
+    health_check: Option<(String, i64)>,
     /// The remote instances, from `[[backends]]`.
     remotes: Vec<RemoteConfig>,
     /// One sentence for each setting that looks wrong or has no equivalent.
@@ -99,14 +101,13 @@ impl FirstRustBalance {
         })?;
         let mut reader = Reader { tables, problems: Vec::new() };
         let mut warnings = Vec::new();
-        let key =
-            reader.text("master", "identity_key_path").map(|typed| resolve_path(file, &typed));
+        let key = reader.text("master", "identity_key_path").map(|path| resolve_path(file, &path));
         if key.is_none() && reader.problems.is_empty() {
             let reason = "it is missing, so there is no service to import";
             let fix = "give the config.toml of the first RustBalance";
             reader.problems.push(Problem::nowhere("master.identity_key_path", reason, fix));
         }
-        let onion = reader.text("master", "onion_address").map(|typed| typed.to_lowercase());
+        let onion = reader.text("master", "onion_address").map(|text| text.to_lowercase());
         let intro_points_max = reader.integer("publish", "max_intro_points").map(|number| {
             let max = i64::from(INTRO_POINTS_MAX);
             if number > max {
@@ -117,10 +118,10 @@ impl FirstRustBalance {
             }
             u8::try_from(number.clamp(1, max)).expect("INTRO_POINTS_MAX is a u8")
         });
-        let check = reader.health_check();
+        let health_check = reader.health_check();
         let remotes = reader.remotes();
         let target = reader.target(&mut warnings);
-        reader.warn(&mut warnings);
+        reader.warn_of_dropped_keys(&mut warnings);
         match key {
             Some(key) if reader.problems.is_empty() => Ok(FirstRustBalance {
                 file: file.to_owned(),
@@ -128,7 +129,7 @@ impl FirstRustBalance {
                 onion,
                 intro_points_max,
                 target: target.or_else(|| remotes.is_empty().then_some(OldBackend::Unknown)),
-                check,
+                health_check,
                 remotes,
                 warnings,
             }),
@@ -136,24 +137,26 @@ impl FirstRustBalance {
         }
     }
 
-    /// Returns the closest RustBalance configuration as TOML. If the old key has to be converted
-    /// with `rustbalance key import`, `imported` is the path of the converted key.
-    pub fn to_toml(&self, imported: Option<&Path>) -> String {
+    /// Returns the closest RustBalance configuration as TOML. If the old key file is not in tor's
+    /// format, pass the path for its converted copy as `converted_key`. The output then refers to
+    /// that path, and shows the `rustbalance key import` command that creates the copy.
+    pub fn to_toml(&self, converted_key: Option<&Path>) -> String {
         let mut out = HEAD.to_owned();
-        self.write(imported, &mut out).expect("writing to a String cannot fail");
+        self.write(converted_key, &mut out).expect("writing to a String cannot fail");
         out
     }
 
     /// Writes the tables that follow [`HEAD`].
-    fn write(&self, imported: Option<&Path>, out: &mut String) -> std::fmt::Result {
+    fn write(&self, converted_key: Option<&Path>, out: &mut String) -> std::fmt::Result {
         writeln!(out, "\n[[service]]\nname = \"main\"")?;
-        match imported {
+        match converted_key {
             None => writeln!(out, "key = {}", quoted_path(&self.key))?,
-            Some(imported) => {
+            Some(converted_key) => {
                 writeln!(out, "# It was a bare seed of 32 bytes. Bring it into tor's form once:")?;
-                let [from, to] = [&self.key, imported].map(|path| shell_word(&shown_path(path)));
+                let [from, to] =
+                    [&self.key, converted_key].map(|path| shell_word(&printable_path(path)));
                 writeln!(out, "#   rustbalance key import {from} {to}")?;
-                writeln!(out, "key = {}", quoted_path(imported))?;
+                writeln!(out, "key = {}", quoted_path(converted_key))?;
             }
         }
         if let Some(points) = self.intro_points_max {
@@ -177,22 +180,24 @@ impl FirstRustBalance {
         }
     }
 
+    /// Writes the `[[service.port]]` for `target`, and its health check if the old file had one.
     fn write_port(&self, target: &OldBackend, out: &mut String) -> std::fmt::Result {
         writeln!(out, "\n[[service.port]]\nvirtual = {PORT_DEFAULT}")?;
         match target {
             OldBackend::Onion(address) => {
-                out.push_str(ONION);
+                out.push_str(ONION_BACKEND_COMMENT);
                 writeln!(out, "backends = [{}]", quoted(&address.to_string()))?;
             }
-            OldBackend::Tls => out.push_str(TLS),
-            OldBackend::Unknown => out.push_str(UNKNOWN),
+            OldBackend::Tls => out.push_str(BACKENDS_IF_TLS),
+            OldBackend::Unknown => out.push_str(BACKENDS_IF_NO_TARGET),
         }
-        let Some((path, seconds)) = &self.check else { return Ok(()) };
+        let Some((path, seconds)) = &self.health_check else { return Ok(()) };
         writeln!(out, "\n[service.port.check]\nkind = \"http\"\npath = {}", quoted(path))?;
         let max = i64::try_from(BACKEND_CONNECT_SECONDS_MAX).expect("the limit fits an i64");
         let seconds = (*seconds).clamp(1, max);
         match target {
-            // The old timeout is too short to build a circuit, so the default is kept.
+            // The old timeout is too short to build a circuit. Leave `timeout_s` out, so that the
+            // longer default for onion backends applies.
             OldBackend::Onion(_) => {
                 writeln!(out, "# http_probe_timeout_secs was {seconds}; here 60")
             }
@@ -202,13 +207,13 @@ impl FirstRustBalance {
 }
 
 /// The comment above a backend that is an onion service.
-const ONION: &str = "\
+const ONION_BACKEND_COMMENT: &str = "\
 # [target]: another onion service. Where its server is on this machine or beside it, name that
 # in its place, as in \"127.0.0.1:8080\": it saves a second way through Tor.
 ";
 
-/// Replaces the list of backends if the target used TLS.
-const TLS: &str = "\
+/// The empty list of backends, with advice, that is printed if the target used TLS.
+const BACKENDS_IF_TLS: &str = "\
 # [target] had use_tls: the first RustBalance spoke TLS to it. RustBalance passes bytes as they
 # are, so name a server that speaks HTTP itself, as in \"127.0.0.1:8080\"; or write virtual = 443
 # and the target as ADDRESS.onion:443, and clients speak TLS with it. Until then this file is
@@ -216,8 +221,8 @@ const TLS: &str = "\
 backends = []
 ";
 
-/// Replaces the list of backends if there is no valid target.
-const UNKNOWN: &str = "\
+/// The empty list of backends, with advice, that is printed if there is no valid target.
+const BACKENDS_IF_NO_TARGET: &str = "\
 # There is no [target] with an onion address. Name the server itself here, as in \"127.0.0.1:8080\":
 # until then this file is refused.
 backends = []
@@ -244,8 +249,8 @@ impl Reader {
         self.tables.get(table)?.get(key)
     }
 
-    fn report_wrong_type(&mut self, table: &str, key: &str, wanted: &str) {
-        let reason = format!("this is not {wanted}");
+    fn report_wrong_type(&mut self, table: &str, key: &str, expected: &str) {
+        let reason = format!("this is not {expected}");
         let key = format!("{table}.{key}");
         self.problems.push(Problem::nowhere(&key, reason, "correct it or take it out"));
     }
@@ -276,6 +281,7 @@ impl Reader {
         Some((path, self.integer("health", "http_probe_timeout_secs").unwrap_or(5)))
     }
 
+    /// Reads `[[backends]]` as remote instances. A repeated address is skipped.
     fn remotes(&mut self) -> Vec<RemoteConfig> {
         let Some(list) = self.tables.get("backends").cloned() else { return Vec::new() };
         let Some(list) = list.as_array().filter(|list| list.len() <= REMOTES_MAX) else {
@@ -296,7 +302,7 @@ impl Reader {
                 }
             };
             match RemoteConfig::new(&address, number) {
-                Ok(remote) if remotes.iter().all(|known| known.address != remote.address) => {
+                Ok(remote) if remotes.iter().all(|earlier| earlier.address != remote.address) => {
                     remotes.push(remote);
                 }
                 Ok(_) => {}
@@ -309,6 +315,7 @@ impl Reader {
         remotes
     }
 
+    /// Reads `[target]`. Returns `None` if the table is missing, or its port is not a number.
     fn target(&mut self, warnings: &mut Vec<String>) -> Option<OldBackend> {
         self.tables.get("target")?;
         let address = self.text("target", "onion_address");
@@ -326,8 +333,8 @@ impl Reader {
             warnings.push(text.to_owned());
             return Some(OldBackend::Tls);
         }
-        let typed = format!("{}:{port}", address.unwrap_or_default().to_lowercase());
-        match parse_backend_argument(&typed) {
+        let backend = format!("{}:{port}", address.unwrap_or_default().to_lowercase());
+        match parse_backend_argument(&backend) {
             Ok(address @ BackendAddress::Onion { .. }) => Some(OldBackend::Onion(address)),
             _ => {
                 let text = "target: onion_address and port are not an onion address with a port; \
@@ -340,7 +347,7 @@ impl Reader {
     }
 
     /// Adds a warning with advice for each key that has no equivalent.
-    fn warn(&self, warnings: &mut Vec<String>) {
+    fn warn_of_dropped_keys(&self, warnings: &mut Vec<String>) {
         warnings.extend(fates::warnings(&self.tables));
         if self.tables.contains_key("backends") {
             warnings.push(

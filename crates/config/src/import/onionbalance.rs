@@ -1,5 +1,7 @@
-//! Imports the `config.yaml` of OnionBalance 0.2 and GoBalance: frontends with their keys, and the
-//! instances whose introduction points the frontends publish.
+//! Converts the `config.yaml` of OnionBalance 0.2 or GoBalance into a RustBalance configuration.
+//! The file lists *frontends*: the onion services that clients visit. Each frontend has a key, and
+//! a list of instances whose introduction points it publishes. These become remote instances
+//! (`[[service.remote]]`). Called by `rustbalance-cli`.
 //!
 //! ```yaml
 //! services:
@@ -45,7 +47,7 @@ pub struct OnionBalance {
     pub warnings: Vec<String>,
 }
 
-/// A service of OnionBalance.
+/// A service of OnionBalance: the onion address that clients visit, and the instances behind it.
 #[derive(Clone, Debug)]
 pub struct Frontend {
     /// A generated name, because OnionBalance's services have none.
@@ -56,26 +58,27 @@ pub struct Frontend {
     pub instances: Vec<RemoteConfig>,
 }
 
-/// The target of virtual port 80 on the in-process instances.
+/// What serves virtual port 80 for the clients of the in-process instances.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum LocalPorts {
     /// Backend servers.
     Backends(Vec<BackendAddress>),
-    /// The built-in page.
+    /// RustBalance's built-in test page.
     Hello,
 }
 
-/// In-process instances to run in addition to the file's remote instances.
+/// Instances that RustBalance runs in its own process, in addition to the instances that
+/// `config.yaml` lists.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct InProcess {
     /// The number of instances; `None` means one for each core.
     pub instances: Option<u16>,
-    /// The target of their port.
+    /// What serves the clients of these instances.
     pub target: LocalPorts,
 }
 
-/// Reads the YAML document, and collects all problems. In its methods, the parameter `key` is the
-/// dotted path of the enclosing map, as in `services[0]`, for messages.
+/// Reads the YAML document, and collects all problems. The parameter `parent` of its methods is the
+/// dotted path of the enclosing map, as in `services[0]`. Messages use it to name an entry.
 struct Reader<'a> {
     file: &'a Path,
     problems: Vec<Problem>,
@@ -84,7 +87,7 @@ struct Reader<'a> {
 }
 
 impl OnionBalance {
-    /// Read and check a file.
+    /// Reads and checks a `config.yaml`.
     ///
     /// # Errors
     /// The file cannot be read, or has problems; the error lists all of them.
@@ -92,7 +95,7 @@ impl OnionBalance {
         OnionBalance::from_text(&read_file(file)?, file)
     }
 
-    /// Check the text of a file.
+    /// Parses and checks `text`, the contents of `file`.
     ///
     /// # Errors
     /// The error lists all problems of the text.
@@ -105,8 +108,8 @@ impl OnionBalance {
         let keys = ["services", "status-socket-location"];
         if let Some(top) = reader.map(&document, "", &keys) {
             services = reader.services(&document, top);
-            let typed = reader.text(top, "", "status-socket-location", false);
-            status_socket = typed.map(|(_, typed)| resolve_path(Path::new(""), typed));
+            let location = reader.text(top, "", "status-socket-location", false);
+            status_socket = location.map(|(_, path)| resolve_path(Path::new(""), path));
         }
         let Reader { problems, warnings, .. } = reader;
         match problems.is_empty() {
@@ -142,6 +145,7 @@ impl OnionBalance {
             problems.push(service.place.problem(reason, fix));
             return Err(ConfigError::wrong(&file, problems));
         }
+        // The generated text is valid, so reading it should find no problems.
         let (imported, unexpected) = raw::read(&self.to_toml(in_process));
         debug_assert!(unexpected.is_empty(), "{unexpected:?}");
         problems.extend(unexpected);
@@ -192,16 +196,21 @@ impl Reader<'_> {
     }
 
     /// Returns the entries of the map `node`, and warns of each key that is not in `known`.
-    fn map<'n>(&mut self, node: &'n YamlNode, key: &str, known: &[&str]) -> Option<&'n [MapEntry]> {
+    fn map<'n>(
+        &mut self,
+        node: &'n YamlNode,
+        parent: &str,
+        known: &[&str],
+    ) -> Option<&'n [MapEntry]> {
         let YamlValue::Map(entries) = &node.value else {
             let reason = format!("expected a map, found {}", node.value.kind());
             let fix = format!("write the keys {}", known.join(", "));
-            self.problems.push(Problem::at(node.line, key, reason, fix));
+            self.problems.push(Problem::at(node.line, parent, reason, fix));
             return None;
         };
         for entry in entries.iter().filter(|entry| !known.contains(&entry.key.as_str())) {
             let text = "OnionBalance does not read this key, and neither do we";
-            self.warn(entry.line, &path(key, &entry.key), text);
+            self.warn(entry.line, &dotted_path(parent, &entry.key), text);
         }
         Some(entries)
     }
@@ -211,7 +220,7 @@ impl Reader<'_> {
     fn text<'n>(
         &mut self,
         entries: &'n [MapEntry],
-        key: &str,
+        parent: &str,
         name: &str,
         is_required: bool,
     ) -> Option<(usize, &'n str)> {
@@ -225,25 +234,26 @@ impl Reader<'_> {
                     other => other.kind(),
                 };
                 let reason = format!("there is {kind} where a text should be");
-                let key = path(key, name);
+                let key = dotted_path(parent, name);
                 self.problems.push(Problem::at(entry.line, &key, reason, "write it in one line"));
             }
         }
         None
     }
 
-    /// Returns the elements of the list `name`, and reports a missing or empty list.
+    /// Returns the elements of the list `name` in `entries`, and reports a missing or empty list.
+    /// `map_node` is the map that has these entries; a missing list is reported at its line.
     fn list<'n>(
         &mut self,
-        place: &YamlNode,
+        map_node: &YamlNode,
         entries: &'n [MapEntry],
-        key: &str,
+        parent: &str,
         name: &str,
     ) -> &'n [YamlNode] {
-        let key = path(key, name);
+        let key = dotted_path(parent, name);
         let Some(entry) = entries.iter().find(|entry| entry.key == name) else {
             let fix = "was this file made for OnionBalance or GoBalance?";
-            self.problems.push(Problem::at(place.line, &key, "it is missing", fix));
+            self.problems.push(Problem::at(map_node.line, &key, "it is missing", fix));
             return &[];
         };
         match &entry.value.value {
@@ -260,6 +270,7 @@ impl Reader<'_> {
         }
     }
 
+    /// Reads the list `services`. `top` has the entries of the document's top-level map.
     fn services(&mut self, document: &YamlNode, top: &[MapEntry]) -> Vec<Frontend> {
         let list = self.list(document, top, "", "services");
         if let Some(excess) = list.get(SERVICES_MAX) {
@@ -273,34 +284,35 @@ impl Reader<'_> {
             let place = format!("services[{number}]");
             let Some(entries) = self.map(node, &place, &["key", "instances"]) else { continue };
             let instances = self.instances(node, entries, &place);
-            let key = self.text(entries, &place, "key", true);
-            if key.is_none() && !entries.iter().any(|entry| entry.key == "key") {
+            let key_file = self.text(entries, &place, "key", true);
+            if key_file.is_none() && !entries.iter().any(|entry| entry.key == "key") {
                 let fix = "name the file of the frontend's key";
-                let key = path(&place, "key");
+                let key = dotted_path(&place, "key");
                 self.problems.push(Problem::at(node.line, &key, "it is missing", fix));
             }
-            let Some((line, key)) = key else { continue };
-            let file = resolve_path(self.file, key);
+            let Some((line, key_file)) = key_file else { continue };
+            let file = resolve_path(self.file, key_file);
             if services.iter().any(|service| service.key == file) {
                 let reason = "another service has this key as well";
                 let fix = "give all the instances to one service";
-                self.problems.push(Problem::at(line, &path(&place, "key"), reason, fix));
+                self.problems.push(Problem::at(line, &dotted_path(&place, "key"), reason, fix));
             }
-            let taken = |name: &str| services.iter().any(|service| service.name == name);
-            let name = service_name(&file, number, taken);
+            let is_taken = |name: &str| services.iter().any(|service| service.name == name);
+            let name = service_name(&file, number, is_taken);
             services.push(Frontend { name, key: file, instances });
         }
         services
     }
 
+    /// Reads the list `instances` of one service. `entries` are the entries of `service_node`.
     fn instances(
         &mut self,
-        place: &YamlNode,
+        service_node: &YamlNode,
         entries: &[MapEntry],
-        key: &str,
+        parent: &str,
     ) -> Vec<RemoteConfig> {
-        let list = self.list(place, entries, key, "instances");
-        let key = path(key, "instances");
+        let list = self.list(service_node, entries, parent, "instances");
+        let key = dotted_path(parent, "instances");
         if let Some(excess) = list.get(REMOTES_MAX) {
             let fix = format!("keep {REMOTES_MAX} of them");
             let reason = "there are too many instances";
@@ -311,15 +323,16 @@ impl Reader<'_> {
         for (number, node) in list.iter().enumerate() {
             let key = format!("{key}[{number}]");
             let Some(entries) = self.map(node, &key, &["address", "name"]) else { continue };
-            let Some((line, typed)) = self.text(entries, &key, "address", true) else {
+            let Some((line, text)) = self.text(entries, &key, "address", true) else {
                 if !entries.iter().any(|entry| entry.key == "address") {
-                    let (key, fix) = (path(&key, "address"), "write the instance's onion address");
+                    let key = dotted_path(&key, "address");
+                    let fix = "write the instance's onion address";
                     self.problems.push(Problem::at(node.line, &key, "it is missing", fix));
                 }
                 continue;
             };
-            let address_key = path(&key, "address");
-            let address = match onion_alone(typed) {
+            let address_key = dotted_path(&key, "address");
+            let address = match onion_alone(text) {
                 Ok(address) if address.ends_with(".onion") => address,
                 Ok(address) => format!("{address}.onion"),
                 Err(error) => {
@@ -354,28 +367,29 @@ impl Reader<'_> {
     }
 }
 
-/// Returns the dotted path of the entry `name` in the map `key`.
-fn path(key: &str, name: &str) -> String {
-    if key.is_empty() { name.to_owned() } else { format!("{key}.{name}") }
+/// Returns the dotted path of the entry `name` in the map whose path is `parent`.
+fn dotted_path(parent: &str, name: &str) -> String {
+    if parent.is_empty() { name.to_owned() } else { format!("{parent}.{name}") }
 }
 
-/// Whether an instance may keep this name. The prefix `remote-` is reserved for generated names.
+/// Whether `name` is valid for a remote instance. The prefix `remote-` is reserved for the names
+/// that RustBalance generates.
 fn is_instance_name(name: &str) -> bool {
     let fits = name.chars().count() <= SERVICE_NAME_CHARS_MAX;
     fits && !name.chars().any(char::is_control) && !name.starts_with("remote-")
 }
 
 /// Names a service after its key file. Falls back to `service-N` if the file's name is invalid, is
-/// taken, or could put an onion address into logs and file names.
-fn service_name(key: &Path, number: usize, taken: impl Fn(&str) -> bool) -> String {
+/// taken, or is long enough to be an onion address, which must not appear in logs and file names.
+fn service_name(key: &Path, number: usize, is_taken: impl Fn(&str) -> bool) -> String {
     let stem = key.file_stem().and_then(|stem| stem.to_str()).unwrap_or_default();
     let is_name_char = |c: char| c.is_ascii_alphanumeric() || c == '_' || c == '-';
     // The length limit excludes onion addresses, which have 56 characters.
     let is_valid = (1..=32).contains(&stem.len()) && !stem.starts_with('-');
-    if is_valid && stem.chars().all(is_name_char) && !taken(stem) {
+    if is_valid && stem.chars().all(is_name_char) && !is_taken(stem) {
         return stem.to_owned();
     }
     let numbered = |number: usize| format!("service-{number}");
-    let free = (number + 1..).map(numbered).find(|name| !taken(name));
+    let free = (number + 1..).map(numbered).find(|name| !is_taken(name));
     free.expect("there are more numbers than services")
 }

@@ -4,9 +4,10 @@
 //! 2. `service` and `ports` convert the options of each service to a `[[service]]`.
 //! 3. `process` and `links` convert or refuse the options of the whole process, such as its proxy.
 //!
-//! Called by the commands `import` and `check`. Writes no file and reads no secret key. tor's
-//! directories belong to tor's user, so the configuration refers to the copies of the keys that
-//! `key import` makes.
+//! Called by the commands `import` and `check`. Writes no file and reads no secret key.
+//!
+//! tor's key files belong to tor's user, so the output does not use them in place. It begins with
+//! `rustbalance key import` commands that copy the keys, and refers to those copies.
 
 mod include;
 mod links;
@@ -24,7 +25,7 @@ pub use self::report::TorrcRefusal;
 use self::report::{TorrcLine, TorrcReport};
 use self::service::{DIRECTORY, TorrcService};
 use super::check_result;
-use super::escape::{shown, shown_path};
+use super::escape::{printable, printable_path};
 use crate::limits::{CONFIG_FILE_BYTES_MAX, SERVICES_MAX, TORRC_BYTES_MAX};
 
 /// The comment at the top of the output. The commands that copy the keys follow it.
@@ -37,8 +38,8 @@ const HEAD: &str = "\
 #
 ";
 
-/// Converts a torrc, and returns the configuration's text and warnings. The options in `without`
-/// (`--without`) are ignored.
+/// Converts a torrc, and returns the RustBalance configuration as TOML, and warnings. `without` has
+/// the names of the torrc options to ignore, as given with `--without`.
 ///
 /// # Errors
 /// A file cannot be read, a line is invalid, or an option that protects the services cannot be
@@ -86,16 +87,17 @@ fn convert(
     }
     let (service_lines, process_lines): (Vec<_>, Vec<_>) =
         lines.into_iter().partition(|line| line.option.is_some_and(process::is_service_option));
-    let refused = |problem: &str| Err(TorrcRefusal::at(&shown_path(file), problem));
+    let refused = |problem: &str| Err(TorrcRefusal::at(&printable_path(file), problem));
     if service_lines.is_empty() {
         report.finish()?;
         return refused("there is no HiddenServiceDir; give the torrc of an onion service");
     }
 
-    let services = services(&service_lines, &mut report);
+    let services = convert_services(&service_lines, &mut report);
     let mut text = HEAD.to_owned();
-    text.extend(services.iter().map(|service| format!("#   {}\n", service.key_import)));
+    text.extend(services.iter().map(|service| format!("#   {}\n", service.key_import_command)));
     text.extend(services.iter().map(|service| format!("\n{}", service.text)));
+    // The text after the services: comments on ignored options, then the process-wide tables.
     let mut rest = String::new();
     for line in left_out {
         report.warn(line, format_args!("left out by --without{}", omission_note(line)));
@@ -109,12 +111,14 @@ fn convert(
     if text.len() > CONFIG_FILE_BYTES_MAX {
         return refused("its configuration would be too large to be read; import fewer lines");
     }
-    check_result(&text, file, |_| false).map_err(|error| TorrcRefusal::of_result(&error))?;
+    check_result(&text, file, |_| false)
+        .map_err(|error| TorrcRefusal::from_config_error(&error))?;
     Ok((text, warnings))
 }
 
-/// Reports an unknown option name: as an error if it may abbreviate or misspell an option that
-/// configures or protects a service, otherwise as a warning.
+/// Reports a name that resolves to no single option of tor. It is an error if the name may be an
+/// abbreviation or a misspelling of a *critical* option: one that configures or protects a service.
+/// An abbreviation of other options is not reported, and any other name causes a warning.
 fn report_unknown(line: &TorrcLine, report: &mut TorrcReport) {
     let mut abbreviated = names::beginning_with(&line.name).peekable();
     let problem = if abbreviated.peek().is_some() {
@@ -127,15 +131,18 @@ fn report_unknown(line: &TorrcLine, report: &mut TorrcReport) {
     } else {
         return report.warn(line, "tor 0.4.9 has no such option; it is left out");
     };
-    let without = format!("import with `--without {}`{}", shown(&line.name), omission_note(line));
+    let without =
+        format!("import with `--without {}`{}", printable(&line.name), omission_note(line));
     report.refuse(line, format_args!("{problem}, or {without}"));
 }
 
-/// Returns the consequence of leaving `line` out, as the end of a message. Only a
-/// `HiddenServiceDir`, possibly misspelt, has one; for other lines the text is empty.
+/// Returns a clause to append to a message about ignoring `line`. If the line is a
+/// `HiddenServiceDir`, even a misspelt one, the clause warns that its ports then belong to the
+/// previous service. For other lines it is empty.
 fn omission_note(line: &TorrcLine) -> &'static str {
-    let meant = line.option.or_else(|| names::misspelled(&line.name, process::is_critical));
-    match meant == Some(DIRECTORY) {
+    let intended_option =
+        line.option.or_else(|| names::misspelled(&line.name, process::is_critical));
+    match intended_option == Some(DIRECTORY) {
         true => ", so that the ports below it join the service above",
         false => "",
     }
@@ -143,18 +150,20 @@ fn omission_note(line: &TorrcLine) -> &'static str {
 
 /// Whether `file` is a torrc, judged by option names that only a torrc has.
 pub fn is_torrc(file: &Path) -> bool {
-    const BEGINNINGS: [&str; 5] =
+    const PREFIXES: [&str; 5] =
         ["hiddenservice", "%include", "socksport", "controlport", "datadirectory"];
     let is_option = |line: &str| {
         let line = line.trim_start_matches([' ', '\t', '\u{feff}']).to_ascii_lowercase();
+        // `name = value`, or a single word, is not taken for a torrc line.
         let is_assignment = line.split_whitespace().nth(1).is_none_or(|word| word.starts_with('='));
-        BEGINNINGS.iter().any(|beginning| line.starts_with(beginning)) && !is_assignment
+        PREFIXES.iter().any(|prefix| line.starts_with(prefix)) && !is_assignment
     };
     include::read_text(file, TORRC_BYTES_MAX).is_ok_and(|(text, _)| text.lines().any(is_option))
 }
 
 /// Groups the `HiddenService*` lines by `HiddenServiceDir`, and converts each group to a service.
-fn services(lines: &[&TorrcLine], report: &mut TorrcReport) -> Vec<TorrcService> {
+fn convert_services(lines: &[&TorrcLine], report: &mut TorrcReport) -> Vec<TorrcService> {
+    // In a torrc, a `/` before an option's name clears the option's earlier values.
     for line in lines.iter().filter(|line| line.clears) {
         report.refuse(line, "a / before an option of a service is not read; remove the line");
     }

@@ -1,7 +1,8 @@
-//! A YAML document as a tree whose values know their line.
+//! Parses a YAML document into a tree in which each value has its line number.
 //!
-//! Holds what the libraries of OnionBalance and GoBalance read: maps, lists and texts. Aliases are
-//! refused, since a few of them can stand for a tree that fits no memory.
+//! The import of OnionBalance and GoBalance configurations uses it. It supports what those files
+//! need: maps, lists and strings. It refuses aliases (`*name`), because a few nested aliases can
+//! expand to a tree that exhausts the memory.
 
 use saphyr_parser::{Event, Parser, ScalarStyle, Span};
 
@@ -9,7 +10,7 @@ use crate::characters::lookalike;
 use crate::limits::YAML_DEPTH_MAX;
 use crate::problem::Problem;
 
-/// A value and where it begins.
+/// A value, and the line in which it begins.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct YamlNode {
     /// Line in the file, from 1.
@@ -17,12 +18,12 @@ pub(super) struct YamlNode {
     pub value: YamlValue,
 }
 
-/// What can stand in a document.
+/// A value in a YAML document.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum YamlValue {
-    /// Nothing, or a word for it.
+    /// An empty value, `~` or `null`.
     Null,
-    /// A text, a number, a truth value: as it was typed.
+    /// A string, number or boolean, as written in the file.
     Text(String),
     List(Vec<YamlNode>),
     /// A map, in the order of the file.
@@ -33,12 +34,13 @@ pub(super) enum YamlValue {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct MapEntry {
     pub key: String,
+    /// The line of the key.
     pub line: usize,
     pub value: YamlNode,
 }
 
 impl YamlValue {
-    /// What it is, for a sentence.
+    /// Returns the name of the value's type, for an error message.
     pub(super) fn kind(&self) -> &'static str {
         match self {
             YamlValue::Null => "nothing",
@@ -49,49 +51,53 @@ impl YamlValue {
     }
 }
 
-/// A list or map whose end has not come yet.
+/// A list or map that is still being parsed. The first field is the line in which it begins.
 enum OpenCollection {
     List(usize, Vec<YamlNode>),
-    /// A map, and the key whose value comes next.
+    /// The last field is a key that still waits for its value, with the key's line.
     Map(usize, Vec<MapEntry>, Option<(String, usize)>),
 }
 
-/// What has been read so far.
+/// Builds the tree from the parser's events.
 #[derive(Default)]
-struct Tree {
-    /// From the outermost inwards.
+struct YamlTreeBuilder {
+    /// The lists and maps that have begun but not ended, the outermost first.
     open: Vec<OpenCollection>,
-    /// The document, once it is there.
+    /// The document's top-level value, once it is complete.
     root: Option<YamlNode>,
 }
 
-/// Read a text with one document. An empty one is [`YamlValue::Null`].
+/// Parses a text that contains one YAML document. An empty text yields [`YamlValue::Null`].
 ///
 /// # Errors
-/// The first mistake.
+/// Returns the first problem in the text.
 pub(super) fn read(text: &str) -> Result<YamlNode, Problem> {
-    // YAML takes them for parts of a key, and the key would be passed over as an unknown one.
-    for (at, line) in text.trim_start_matches('\u{feff}').lines().enumerate() {
+    // Refuse characters that only look like syntax, such as a no-break space or a typographic dash.
+    // YAML would read one as part of a key, and the import would skip that key as unknown. A line
+    // with a colon is checked up to and including the first character of its value.
+    for (index, line) in text.trim_start_matches('\u{feff}').lines().enumerate() {
         let line = line.split_once('#').map_or(line, |(before, _)| before);
         let value = line.split_once(':').map_or("", |(_, value)| value.trim_start_matches(' '));
-        let value = value.get(value.chars().next().map_or(0, char::len_utf8)..).unwrap_or_default();
-        if let Some((reason, fix)) = lookalike(&line[..line.len() - value.len()]) {
-            return Err(Problem::at(at + 1, "", reason, fix));
+        let unchecked =
+            value.get(value.chars().next().map_or(0, char::len_utf8)..).unwrap_or_default();
+        if let Some((reason, fix)) = lookalike(&line[..line.len() - unchecked.len()]) {
+            return Err(Problem::at(index + 1, "", reason, fix));
         }
     }
-    let mut tree = Tree::default();
+    let mut builder = YamlTreeBuilder::default();
     for event in Parser::new_from_str(text) {
         let (event, span) = event.map_err(|error| {
             let reason = format!("this is not YAML ({})", error.info());
             Problem::at(error.marker().line(), "", reason, "correct the line")
         })?;
-        tree.take(event, span)?;
+        builder.handle_event(event, span)?;
     }
-    Ok(tree.root.unwrap_or(YamlNode { line: 1, value: YamlValue::Null }))
+    Ok(builder.root.unwrap_or(YamlNode { line: 1, value: YamlValue::Null }))
 }
 
-impl Tree {
-    fn take(&mut self, event: Event<'_>, span: Span) -> Result<(), Problem> {
+impl YamlTreeBuilder {
+    /// Applies one event of the parser to the tree.
+    fn handle_event(&mut self, event: Event<'_>, span: Span) -> Result<(), Problem> {
         let line = span.start.line();
         let refused = |reason: &str, fix: &str| Err(Problem::at(line, "", reason, fix));
         if let Event::Scalar(_, _, _, Some(tag))
@@ -109,12 +115,12 @@ impl Tree {
                 return refused("an alias (`*name`) is not read here", "write the value out");
             }
             Event::Scalar(text, style, ..) => {
-                let plain = matches!(style, ScalarStyle::Plain);
+                let is_unquoted = matches!(style, ScalarStyle::Plain);
                 let value = match &*text {
-                    "" | "~" | "null" | "Null" | "NULL" if plain => YamlValue::Null,
+                    "" | "~" | "null" | "Null" | "NULL" if is_unquoted => YamlValue::Null,
                     text => YamlValue::Text(text.to_owned()),
                 };
-                return self.put(YamlNode { line, value });
+                return self.add_node(YamlNode { line, value });
             }
             Event::SequenceStart(..) => self.open.push(OpenCollection::List(line, Vec::new())),
             Event::MappingStart(..) => self.open.push(OpenCollection::Map(line, Vec::new(), None)),
@@ -128,7 +134,7 @@ impl Tree {
                     }
                     None => return refused("something ends here that has not begun", "correct it"),
                 };
-                return self.put(node);
+                return self.add_node(node);
             }
             Event::DocumentStart(_)
             | Event::DocumentEnd
@@ -142,8 +148,9 @@ impl Tree {
         Ok(())
     }
 
-    /// A value is complete: it goes where one is expected.
-    fn put(&mut self, node: YamlNode) -> Result<(), Problem> {
+    /// Adds a complete value to the innermost open list or map, or makes it the root if none is
+    /// open. In a map, the values are alternately a key and that key's value.
+    fn add_node(&mut self, node: YamlNode) -> Result<(), Problem> {
         let YamlNode { line, .. } = node;
         match self.open.last_mut() {
             None => self.root = Some(node),

@@ -1,4 +1,14 @@
-//! The keys of `[cluster]`, `[cluster.hydra]` and `[cluster.roulette]`.
+//! Declares the configuration keys of `[cluster]`, `[cluster.hydra]` and `[cluster.roulette]`.
+//!
+//! A *node* is one machine of a cluster. The *publisher* is the node that uploads the descriptors.
+//! *Hydra* replaces a flooded node with a standby node, which is called a *swap*. *Roulette*
+//! changes which nodes are in the descriptors once per *epoch*. A node's *turn* is the time in
+//! which Roulette has selected it.
+//!
+//! A declaration reads `key: type = default, effect, closure`. The effect says whether a change
+//! needs a reload or a restart. The closure returns the value that `rustbalance check --explain`
+//! prints. The doc comments are copied into the example configuration and the reference
+//! documentation. [`crate::declaration::table`] describes the full syntax.
 
 use rustbalance_policy::hydra::HydraMode;
 
@@ -10,8 +20,8 @@ use crate::limits::{
     CLUSTER_ROTATION_SECONDS_DEFAULT, HYDRA_SWAPS_PER_HOUR_DEFAULT, ROULETTE_DRAW_DEFAULT,
     ROULETTE_EPOCH_SECONDS_DEFAULT,
 };
-use crate::schema::{absent, number, switch, text, unset};
-use crate::settings::{PACES, RouletteLevel};
+use crate::schema::{number, subtable, switch, text, unset};
+use crate::settings::{PROFILES, RouletteLevel};
 use crate::shown::{Shown, word};
 
 table! {
@@ -43,7 +53,7 @@ table! {
 
         /// `"lan"` for round trips of a few milliseconds between nodes; `"wan"` for up to half a
         /// second, which detects a dead publisher four times later. The same on all nodes.
-        profile: Text = text("lan"), Restart, |config| word(&PACES, &config.cluster.pace);
+        profile: Text = text("lan"), Restart, |config| word(&PROFILES, &config.cluster.pace);
 
         /// This node's weight in the draw for the publisher, 0 to 100; 0: it publishes only if no
         /// other node can.
@@ -70,8 +80,8 @@ table! {
         evict_s: Number = number(CLUSTER_EVICT_SECONDS_DEFAULT), Restart,
             |config| config.cluster.evict_after;
 
-        hydra: RawClusterHydra = absent(), Restart, |_| Shown::Nothing;
-        roulette: RawRoulette = absent(), Restart, |_| Shown::Nothing;
+        hydra: RawClusterHydra = subtable(), Restart, |_| Shown::Nothing;
+        roulette: RawRoulette = subtable(), Restart, |_| Shown::Nothing;
     }
 }
 

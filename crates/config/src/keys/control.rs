@@ -1,4 +1,10 @@
-//! The keys of `[control]`: the control port.
+//! Declares the configuration keys of `[control]`. They configure RustBalance's control port, which
+//! speaks a part of tor's control protocol.
+//!
+//! A declaration reads `key: type = default, effect, closure`. The effect says whether a change
+//! needs a reload or a restart. The closure returns the value that `rustbalance check --explain`
+//! prints. The doc comments are copied into the example configuration and the reference
+//! documentation. [`crate::declaration::table`] describes the full syntax.
 
 use rustbalance_types::redact::REDACTED;
 

@@ -1,4 +1,10 @@
-//! The keys of `[defence]`: the checks against guard discovery.
+//! Declares the configuration keys of `[defence]`. They configure the checks that detect guard
+//! discovery attacks, as C tor's vanguards add-on does.
+//!
+//! A declaration reads `key: type = default, effect, closure`. The effect says whether a change
+//! needs a reload or a restart. The closure returns the value that `rustbalance check --explain`
+//! prints. The doc comments are copied into the example configuration and the reference
+//! documentation. [`crate::declaration::table`] describes the full syntax.
 
 use crate::declaration::table;
 use crate::full::FullConfig;

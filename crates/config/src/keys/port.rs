@@ -1,4 +1,16 @@
-//! The keys of `[[service.port]]`, its backends and its health checks.
+//! Declares the configuration keys of `[[service.port]]`, of its backends and of its health checks.
+//!
+//! A *backend* is a server to which the port's streams are forwarded. Each client circuit has a
+//! class, its *verdict*: normal, preferred or banned. A backend's *lane* is the class that the
+//! backend serves.
+//!
+//! A declaration reads `key: type = default, effect, closure`. The effect says whether a change
+//! needs a reload or a restart. The closure returns the value that `rustbalance check --explain`
+//! prints. The doc comments are copied into the example configuration and the reference
+//! documentation. [`crate::declaration::table`] describes the full syntax.
+//!
+//! If a doc comment starts with an empty line, the example configuration shows the key under the
+//! comment of the preceding key.
 
 use rustbalance_proxy::config::{
     BackendAddress, BackendConfig, CheckConfig, CheckRequest, PortConfig, PortTarget,
@@ -14,7 +26,7 @@ use crate::limits::{
     CHECK_TIMEOUT_SECONDS_DEFAULT, HALF_CLOSE_SECONDS_DEFAULT, RESOLVE_SECONDS_DEFAULT,
 };
 use crate::reader::{At, Document, TableReader, TextOrTable};
-use crate::schema::{Table, absent, needed, number, switch, text, unset};
+use crate::schema::{Table, needed, number, subtable, switch, text, unset};
 use crate::shown::{Shown, quoted, word};
 
 table! {
@@ -40,7 +52,7 @@ table! {
         /// List of servers, 1 to 256: addresses, or tables. Host names are refused unless they are
         /// allowed below: the DNS query would show others what this service talks to.
         backends: Backends = needed("needed, unless `hello`", "[\"127.0.0.1:8080\"]"), Reload,
-            |port| backends(port);
+            |port| show_backends(port);
 
         /// Host names that backends may have, at most 256. Use them only with your own resolver:
         /// they are looked up outside Tor, when the configuration is read, at each interval, and
@@ -48,12 +60,12 @@ table! {
         ///
         /// See [Host names](docs/backends.md#host-names).
         allow_hostnames: Texts = unset("none", "[\"app.internal\"]"), "looked up past Tor", Reload,
-            |port| host_names(port);
+            |port| show_host_names(port);
 
         ///
         /// Seconds from one look-up of such a name to the next, 1 to 86400.
         resolve_interval_s: Number = number(RESOLVE_SECONDS_DEFAULT), Reload,
-            |port| match host_names(port) {
+            |port| match show_host_names(port) {
                 Shown::Value(_) => Shown::from(port.resolve_interval),
                 _ => Shown::Nothing,
             };
@@ -115,7 +127,7 @@ table! {
 
         ///
         /// The table `[service.port.check]`, below. Without it no backend is checked.
-        check: Option<RawCheck> = absent(), Reload, |_| Shown::Nothing;
+        check: Option<RawCheck> = subtable(), Reload, |_| Shown::Nothing;
     }
 }
 
@@ -214,19 +226,19 @@ impl KeyType for Backends {
                 address: Some(address),
                 ..RawBackend::default()
             },
-            TextOrTable::Table(table) => RawBackend::take(&table, document),
+            TextOrTable::Table(table) => RawBackend::from_table(&table, document),
         });
         Some(At { value: backends.collect(), line: list.line, key: list.key })
     }
 }
 
-/// Prints a port's backends for `check --explain`, each as an inline table.
-fn backends(port: &PortConfig) -> Shown {
+/// Formats a port's backends for `check --explain`, each as an inline table.
+fn show_backends(port: &PortConfig) -> Shown {
     let PortTarget::Backends(backends) = &port.target else { return Shown::Nothing };
     let mut list = "[\n".to_owned();
     for backend in backends {
         let keys = RawBackend::TABLE.keys.iter().zip(RawBackend::SHOWN);
-        let values = keys.filter_map(|(key, shown)| match shown(backend) {
+        let values = keys.filter_map(|(key, show_value)| match show_value(backend) {
             Shown::Value(value) => Some(format!("{} = {value}", key.name)),
             Shown::Unset | Shown::Nothing => None,
         });
@@ -236,8 +248,8 @@ fn backends(port: &PortConfig) -> Shown {
     Shown::Value(list)
 }
 
-/// Prints the host names among a port's backends for `check --explain`, if there are any.
-fn host_names(port: &PortConfig) -> Shown {
+/// Formats the host names among a port's backends for `check --explain`, if there are any.
+fn show_host_names(port: &PortConfig) -> Shown {
     let PortTarget::Backends(backends) = &port.target else { return Shown::Nothing };
     let name = |address: &BackendAddress| match address {
         BackendAddress::Name { host, .. } => Some(quoted(host)),
@@ -250,12 +262,12 @@ fn host_names(port: &PortConfig) -> Shown {
     }
 }
 
-/// The values of `lane`, each with the verdict of the circuits that such a backend serves.
+/// The values of a backend's key `lane`, each with the class of circuits that the backend serves.
 pub(crate) const LANES: [(&str, Verdict); 3] =
     [("normal", Verdict::Normal), ("preferred", Verdict::Preferred), ("banned", Verdict::Banned)];
 
-/// The value of `proxy_protocol` for C tor's variant of the PROXY v1 header. `PortConfig` stores it
-/// as `V1`, like `"v1"`.
+/// The value of `proxy_protocol` for C tor's variant of the PROXY v1 header. `PortConfig` stores
+/// both this value and `"v1"` as `V1`; `FullPort::has_tor_header` distinguishes them.
 pub(crate) const PROXY_PROTOCOL_TOR: &str = "tor";
 
 /// The values of `proxy_protocol`, each with the version of the PROXY header.

@@ -1,4 +1,9 @@
-//! The keys of `[service.pow]`: a service's proof of work.
+//! Declares the configuration keys of `[service.pow]`: a service's proof-of-work defence.
+//!
+//! A declaration reads `key: type = default, effect, closure`. The effect says whether a change
+//! needs a reload or a restart. The closure returns the value that `rustbalance check --explain`
+//! prints. The doc comments are copied into the example configuration and the reference
+//! documentation. [`crate::declaration::table`] describes the full syntax.
 
 use crate::declaration::table;
 use crate::full::FullService;

@@ -1,5 +1,20 @@
-//! The keys of the whole process: the top of the file, `[turbo]`, `[ctor]`, `[[listen]]`, `[admin]`
-//! and `[log]`.
+//! Declares the configuration keys that apply to the whole process: the top-level keys, `[vault]`,
+//! `[turbo]`, `[ctor]`, `[[listen]]`, `[admin]` and `[log]`.
+//!
+//! | term | meaning |
+//! |---|---|
+//! | instance | a set of introduction points and circuits that carries part of a service |
+//! | data core | the thread that runs one instance and carries its clients |
+//! | control core | the thread that has the Tor directory and the keys, and publishes descriptors |
+//! | stack | arti's link, guard and circuit managers, with a Tor directory |
+//! | vault | the component that holds a service's master key |
+//! | sealed key | an encrypted key file |
+//! | credentials | the keys for publishing in some time periods, without the master key |
+//!
+//! A declaration reads `key: type = default, effect, closure`. The effect says whether a change
+//! needs a reload or a restart. The closure returns the value that `rustbalance check --explain`
+//! prints. The doc comments are copied into the example configuration and the reference
+//! documentation. [`crate::declaration::table`] describes the full syntax.
 
 use std::path::Path;
 
@@ -15,7 +30,7 @@ use crate::limits::{
     ADDED_SERVICES_DEFAULT, CREDENTIALS_WARN_DAYS_DEFAULT, DRAIN_SECONDS_DEFAULT,
     LISTEN_BACKLOG_DEFAULT,
 };
-use crate::schema::{absent, foreign, needed, number, switch, text, unset, written};
+use crate::schema::{foreign, needed, number, subtable, switch, text, toml_literal, unset};
 use crate::settings::{
     ADMIN_SOCKET_DEFAULT, InstanceCount, LOG_LEVEL_DEFAULT, LogFormat, StackCount,
 };
@@ -57,18 +72,18 @@ table! {
         added_services_max: Number = number(ADDED_SERVICES_DEFAULT as u64), Reload,
             |config| config.extension.added_services_max() as u64;
 
-        services as "service": Vec<RawService> = absent(), Reload, |_| Shown::Nothing;
-        vault: RawVault = absent(), Reload, |_| Shown::Nothing;
-        turbo: RawTurbo = absent(), Restart, |_| Shown::Nothing;
-        hydra: RawHydra = absent(), Reload, |_| Shown::Nothing;
-        defence: RawDefence = absent(), Reload, |_| Shown::Nothing;
-        single_onion: RawSingleOnion = absent(), Restart, |_| Shown::Nothing;
-        ctor: RawCtor = absent(), Restart, |_| Shown::Nothing;
-        listens as "listen": Vec<RawListen> = absent(), Reload, |_| Shown::Nothing;
-        cluster: RawCluster = absent(), Restart, |_| Shown::Nothing;
-        admin: RawAdmin = absent(), Restart, |_| Shown::Nothing;
-        control: RawControl = absent(), Restart, |_| Shown::Nothing;
-        log: RawLog = absent(), Restart, |_| Shown::Nothing;
+        services as "service": Vec<RawService> = subtable(), Reload, |_| Shown::Nothing;
+        vault: RawVault = subtable(), Reload, |_| Shown::Nothing;
+        turbo: RawTurbo = subtable(), Restart, |_| Shown::Nothing;
+        hydra: RawHydra = subtable(), Reload, |_| Shown::Nothing;
+        defence: RawDefence = subtable(), Reload, |_| Shown::Nothing;
+        single_onion: RawSingleOnion = subtable(), Restart, |_| Shown::Nothing;
+        ctor: RawCtor = subtable(), Restart, |_| Shown::Nothing;
+        listens as "listen": Vec<RawListen> = subtable(), Reload, |_| Shown::Nothing;
+        cluster: RawCluster = subtable(), Restart, |_| Shown::Nothing;
+        admin: RawAdmin = subtable(), Restart, |_| Shown::Nothing;
+        control: RawControl = subtable(), Restart, |_| Shown::Nothing;
+        log: RawLog = subtable(), Restart, |_| Shown::Nothing;
 
         /// arti's own configuration, as in `arti.toml`, without its storage table, which is
         /// `state_dir`'s. Unknown keys are errors. Nothing has to be here; the public Tor network
@@ -162,7 +177,7 @@ table! {
         /// kernel chooses.
         ///
         /// With IPv4 source addresses no relay is reached over IPv6.
-        source_addresses: Texts = written("[]"), Restart, |config| {
+        source_addresses: Texts = toml_literal("[]"), Restart, |config| {
             let addresses = config.turbo.source_addresses.iter().map(ToString::to_string);
             Shown::Value(format!("{:?}", addresses.collect::<Vec<_>>()))
         };
@@ -265,7 +280,7 @@ table! {
 
         /// Further host names that browsers may ask for, as in `["tor.example.org"]` behind a
         /// proxy. Requests with a bearer token, `/healthz` and `/readyz` need none.
-        hosts: Texts = written("[]"), Restart,
+        hosts: Texts = toml_literal("[]"), Restart,
             |config| Shown::Value(format!("{:?}", config.admin.hosts));
 
         /// `true`: the dashboard is an onion service as well, for Tor Browser, which reaches no

@@ -1,4 +1,16 @@
-//! The keys of `[[service]]`, `[service.clients]` and `[[service.remote]]`.
+//! Declares the configuration keys of `[[service]]`, `[service.clients]` and `[[service.remote]]`.
+//!
+//! An *instance* is a set of introduction points and circuits that carries part of a service. A
+//! *standby* is an instance whose points are not published until *Hydra*, the flood defence, lets
+//! it replace a flooded instance.
+//!
+//! A declaration reads `key: type = default, effect, closure`. The effect says whether a change
+//! needs a reload or a restart. The closure returns the value that `rustbalance check --explain`
+//! prints. The doc comments are copied into the example configuration and the reference
+//! documentation. [`crate::declaration::table`] describes the full syntax.
+//!
+//! If a doc comment starts with an empty line, the example configuration shows the key under the
+//! comment of the preceding key.
 
 use rustbalance_onion::config::RemoteConfig;
 use rustbalance_proxy::config::{OverLimit, Rate};
@@ -11,7 +23,7 @@ use crate::limits::{
     INTRO_POINTS_DEFAULT, INTRO_POINTS_PER_INSTANCE_DEFAULT, REMOTE_INTERVAL_SECONDS_MAX_DEFAULT,
     REMOTE_INTERVAL_SECONDS_MIN_DEFAULT, STREAMS_PER_CIRCUIT_DEFAULT, THEFT_CHECK_SECONDS_DEFAULT,
 };
-use crate::schema::{absent, needed, number, switch, text, unset};
+use crate::schema::{needed, number, subtable, switch, text, unset};
 use crate::settings::{SERVICE_NAME_DEFAULT, Service};
 use crate::shown::{Shown, word};
 
@@ -34,7 +46,7 @@ table! {
         key: Text = text("/var/lib/rustbalance/main.key").in_words("`<name>.key` in `state_dir`"),
             Reload, |service| match service.credentials_path {
                 Some(_) => Shown::Nothing,
-                None if service.has_clusters_key => Shown::from(CLUSTERS_KEY),
+                None if service.has_clusters_key => Shown::from(KEY_FROM_CLUSTER),
                 None => Shown::from(service.key_path.as_deref()),
             };
 
@@ -100,7 +112,7 @@ table! {
         ///
         /// New streams in a burst, after a quiet time.
         streams_per_circuit_burst: Number = unset("ten seconds' worth", "200"), Reload,
-            |service| burst(service.circuit_limits.streams);
+            |service| show_burst(service.circuit_limits.streams);
 
         /// Bytes a second that one client circuit may carry, both ways together, and in a burst.
         bytes_per_circuit_per_second: Number = unset("no limit", "5000000"), Reload,
@@ -109,7 +121,7 @@ table! {
         ///
         /// Bytes in a burst, after a quiet time.
         bytes_per_circuit_burst: Number = unset("ten seconds' worth", "50000000"), Reload,
-            |service| burst(service.circuit_limits.bytes);
+            |service| show_burst(service.circuit_limits.bytes);
 
         /// What happens when a circuit exceeds one of these limits, or is banned (`rustbalance
         /// circuit ban`): `"end"`, its stream ends or is refused; `"close"`, the circuit closes
@@ -146,24 +158,24 @@ table! {
         /// fetches of their descriptors after a change, 1 to 3600; and between two fetches while
         /// nothing changes. A value below 15 brings a warning.
         remote_interval_min_s: Number = number(REMOTE_INTERVAL_SECONDS_MIN_DEFAULT), Reload,
-            |service| remote_interval(service, service.settings.remote_interval.min);
+            |service| show_remote_interval(service, service.settings.remote_interval.min);
 
         ///
         /// Seconds between two fetches while nothing changes, up to 3600.
         remote_interval_max_s: Number = number(REMOTE_INTERVAL_SECONDS_MAX_DEFAULT), Reload,
-            |service| remote_interval(service, service.settings.remote_interval.max);
+            |service| show_remote_interval(service, service.settings.remote_interval.max);
 
         /// The table `[service.clients]`.
-        clients: RawClients = absent(), Reload, |_| Shown::Nothing;
+        clients: RawClients = subtable(), Reload, |_| Shown::Nothing;
 
         /// The table `[service.pow]`.
-        pow: RawPow = absent(), Reload, |_| Shown::Nothing;
+        pow: RawPow = subtable(), Reload, |_| Shown::Nothing;
 
         /// Tables `[[service.port]]`, at least one, at most 256.
-        ports as "port": Vec<RawPort> = absent(), Reload, |_| Shown::Nothing;
+        ports as "port": Vec<RawPort> = subtable(), Reload, |_| Shown::Nothing;
 
         /// Tables `[[service.remote]]`, at most 64.
-        remotes as "remote": Vec<RawRemote> = absent(), Reload, |_| Shown::Nothing;
+        remotes as "remote": Vec<RawRemote> = subtable(), Reload, |_| Shown::Nothing;
     }
 }
 
@@ -211,18 +223,18 @@ table! {
     }
 }
 
-/// Prints the burst for `check --explain`, if a rate is set.
-fn burst(rate: Option<Rate>) -> Shown {
+/// Formats the burst of a rate limit for `check --explain`, if the limit is set.
+fn show_burst(rate: Option<Rate>) -> Shown {
     Shown::if_some(rate.map(|rate| rate.burst))
 }
 
-/// Prints `interval` for `check --explain`, if the service has remote instances.
-fn remote_interval(service: &Service, interval: std::time::Duration) -> Shown {
+/// Formats `interval` for `check --explain`, if the service has remote instances.
+fn show_remote_interval(service: &Service, interval: std::time::Duration) -> Shown {
     Shown::if_some((!service.settings.remotes.is_empty()).then_some(interval))
 }
 
-/// `key = "cluster"`: the service's key comes from another node of the cluster.
-pub(crate) const CLUSTERS_KEY: &str = "cluster";
+/// The value of `key` which means that the service gets its key from another node of the cluster.
+pub(crate) const KEY_FROM_CLUSTER: &str = "cluster";
 
 /// The values of `over_limit`, each with the action on a circuit that exceeds a limit.
 pub(crate) const OVER_LIMIT: [(&str, OverLimit); 2] =

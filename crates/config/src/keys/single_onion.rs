@@ -1,9 +1,15 @@
-//! The keys of `[single_onion]`: services that do not hide their location.
+//! Declares the configuration keys of `[single_onion]`, the mode in which services do not hide
+//! their location.
+//!
+//! A declaration reads `key: type = default, effect, closure`. The effect says whether a change
+//! needs a reload or a restart. The closure returns the value that `rustbalance check --explain`
+//! prints. The doc comments are copied into the example configuration and the reference
+//! documentation. [`crate::declaration::table`] describes the full syntax.
 
 use crate::declaration::table;
 use crate::full::FullConfig;
 use crate::kinds::{Switch, Texts};
-use crate::schema::{switch, written};
+use crate::schema::{switch, toml_literal};
 use crate::shown::Shown;
 
 table! {
@@ -22,7 +28,7 @@ table! {
             |config| config.single_onion().is_some();
 
         /// Onion addresses that were served anonymously, and whose location may become public.
-        confirmed: Texts = written("[]"), Reload, |config| {
+        confirmed: Texts = toml_literal("[]"), Reload, |config| {
             let addresses = config.single_onion().into_iter().flat_map(|mode| &mode.confirmed);
             Shown::Value(format!("{:?}", addresses.map(ToString::to_string).collect::<Vec<_>>()))
         };

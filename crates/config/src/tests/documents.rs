@@ -123,14 +123,17 @@ fn what_holds_from_the_next_start_on_is_told_and_nothing_else() {
                 Effect::Restart if table.heading == "[single_onion]" => {
                     let both = "[single_onion]\nenabled = true\nlocation_is_public = true";
                     let found = restart::differences(&before, &good(&format!("{MINIMAL}{both}")));
-                    assert!(found.contains(&restart::name(table, key)), "{found:?}");
+                    assert!(found.contains(&restart::display_name(table, key)), "{found:?}");
                 }
                 Effect::Restart if key.default.line != ExampleLine::Foreign => {
-                    assert_eq!(found, Some(vec![restart::name(table, key)]));
+                    assert_eq!(found, Some(vec![restart::display_name(table, key)]));
                 }
                 Effect::Restart => {
                     let now = good(&format!("{MINIMAL}[arti.vanguards]\nmode = \"lite\"\n"));
-                    assert_eq!(restart::differences(&before, &now), [restart::name(table, key)]);
+                    assert_eq!(
+                        restart::differences(&before, &now),
+                        [restart::display_name(table, key)]
+                    );
                 }
                 Effect::Reload | Effect::Start => {
                     assert_eq!(found.unwrap_or_default(), Vec::<String>::new(), "{}", key.name);
@@ -288,7 +291,7 @@ fn restart_keys() -> String {
     for table in RawConfig::TABLE.all() {
         let keys = table.keys.iter();
         let keys = keys.filter(|key| key.effect == Effect::Restart && key.inner.is_none());
-        names.extend(keys.map(|key| format!("`{}`", restart::name(table, key))));
+        names.extend(keys.map(|key| format!("`{}`", restart::display_name(table, key))));
     }
     names.dedup();
     format!("{}\n", names.join(", "))

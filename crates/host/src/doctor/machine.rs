@@ -1,5 +1,9 @@
-//! What `doctor` checks on the machine. For each check, one function reads the value, and another,
-//! which reads nothing, judges it.
+//! The checks of `rustbalance doctor` that concern the machine: clock, kernel, CPUs, memory and
+//! resource limits. The public functions read the machine's values. They pass each value to a
+//! private function that only judges it, so that tests can supply any value.
+//!
+//! A *data core* is a thread that carries clients, and the *control core* is the thread that
+//! handles the directory and descriptors. `run` is the command `rustbalance run`.
 
 use std::path::Path;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
@@ -11,8 +15,9 @@ use rustbalance_runtime::{memory, pinning};
 use super::{Finding, Grade, finding};
 use crate::{limits, tune};
 
-/// Signs of a running NTP client. Whether the kernel believes its clock, adjtimex(2), cannot be
-/// asked without `unsafe`.
+/// Files whose existence shows that an NTP client is running, each with the text to report.
+/// adjtimex(2) would tell directly whether the clock is synchronized, but calling it needs
+/// `unsafe`.
 const NTP_SIGNS: &[(&str, &str)] = &[
     ("/run/systemd/timesync/synchronized", "systemd-timesyncd has set the clock"),
     ("/run/chrony/chronyd.pid", "chronyd runs"),
@@ -24,10 +29,10 @@ const NTP_SIGNS: &[(&str, &str)] = &[
 /// The oldest kernel that this version is tested on: Debian 12's.
 const KERNEL_TESTED: (u32, u32) = (6, 1);
 
-/// Memory for a core's instance and some 2,000 clients of it, in megabytes.
+/// The memory that one data core needs to serve about 2,000 clients, in megabytes.
 const MEGABYTES_PER_CORE_WANTED: u64 = 300;
 
-/// The findings that need no configuration.
+/// Runs the checks that do not depend on the configuration.
 pub fn findings() -> Vec<Finding> {
     let cpus = pinning::available_cores().len();
     let mut findings = vec![
@@ -46,24 +51,26 @@ pub fn findings() -> Vec<Finding> {
         randomness(&read("/proc/sys/kernel/random/entropy_avail")),
         core_dumps(&read("/proc/sys/kernel/core_pattern")),
     ];
-    let limit = |what, resource, judge: fn(u64) -> Finding| match getrlimit(resource) {
+    let check_limit = |what, resource, judge: fn(u64) -> Finding| match getrlimit(resource) {
         Ok((soft, hard)) => judge(if what == "open files" { hard } else { soft }),
         Err(error) => finding(Grade::Warn, what, format!("cannot tell: {error}")),
     };
-    findings.push(limit("open files", Resource::RLIMIT_NOFILE, descriptors));
-    findings.push(limit("locked memory", Resource::RLIMIT_MEMLOCK, locked_memory));
+    findings.push(check_limit("open files", Resource::RLIMIT_NOFILE, open_files));
+    findings.push(check_limit("locked memory", Resource::RLIMIT_MEMLOCK, locked_memory));
     findings
 }
 
-/// A file of the kernel's; nothing where there is none.
+/// Reads a file of `/proc` or `/sys`. Returns an empty string if it cannot be read.
 fn read(path: &str) -> String {
     std::fs::read_to_string(path).unwrap_or_default().trim().to_owned()
 }
 
+/// Returns the text of the first entry of [`NTP_SIGNS`] whose file exists.
 fn ntp_sign() -> Option<&'static str> {
     NTP_SIGNS.iter().find(|(path, _)| Path::new(path).exists()).map(|(_, text)| *text)
 }
 
+/// Checks that the date is plausible, and that there is a `sign` of a running NTP client.
 fn clock(now: SystemTime, sign: Option<&str>) -> Finding {
     let year_2025 = UNIX_EPOCH + Duration::from_secs(1_735_689_600);
     match sign {
@@ -98,33 +105,35 @@ fn kernel(release: &str) -> Finding {
     }
 }
 
-/// Major and minor version of a release such as `6.1.0-37-amd64`.
+/// Parses the major and minor version from a kernel release such as `6.1.0-37-amd64`.
 fn version(release: &str) -> Option<(u32, u32)> {
     let mut parts = release.split(|c: char| !c.is_ascii_digit());
     Some((parts.next()?.parse().ok()?, parts.next()?.parse().ok()?))
 }
 
-/// Whether io_uring can be used, and if not, what forbids it as far as the kernel tells.
+/// Judges the result of `probe`, an attempt to use io_uring. If that failed, looks for the cause in
+/// the kernel's `release`, in the sysctl `kernel.io_uring_disabled`, and in the text of
+/// `/proc/self/status`.
 fn io_uring(
-    tried: &Result<(), ProbeError>,
+    probe: &Result<(), ProbeError>,
     release: &str,
     disabled: &str,
-    status: &str,
+    proc_status: &str,
 ) -> Finding {
-    let Err(error) = tried else {
+    let Err(error) = probe else {
         return finding(Grade::Ok, "io_uring", "works, each data core runs on one".to_owned());
     };
-    let filtered = status
+    let has_seccomp_filter = proc_status
         .lines()
         .any(|line| line.strip_prefix("Seccomp:").is_some_and(|mode| mode.trim() == "2"));
-    let found = match disabled {
+    let cause = match disabled {
         "2" => "kernel.io_uring_disabled = 2 forbids it",
         "1" => "kernel.io_uring_disabled = 1 leaves it to CAP_SYS_ADMIN and kernel.io_uring_group",
         _ if version(release).is_none_or(|version| version < (6, 1)) => "Linux 6.1 is needed",
-        _ if filtered => "a seccomp filter (container?) may forbid it",
+        _ if has_seccomp_filter => "a seccomp filter (container?) may forbid it",
         _ => "nothing is known that forbids it",
     };
-    let text = format!("{error} ({found}): data cores run on epoll");
+    let text = format!("{error} ({cause}): data cores run on epoll");
     finding(Grade::Warn, "io_uring", text)
 }
 
@@ -151,6 +160,7 @@ fn cores(cpus: usize) -> Finding {
     }
 }
 
+/// Warns if the cgroup's CPU `quota`, in CPUs, is below the number of usable `cpus`.
 fn quota(cpus: usize, quota: Option<f64>) -> Finding {
     match quota {
         Some(granted) if granted < cpus as f64 => finding(
@@ -166,7 +176,8 @@ fn quota(cpus: usize, quota: Option<f64>) -> Finding {
     }
 }
 
-/// NUMA nodes, as the kernel lists them: `0`, `0-1`, `0,2-3`.
+/// Warns if the machine has several NUMA nodes. `online` is the kernel's list of nodes, such as
+/// `0`, `0-1` or `0,2-3`.
 fn numa(online: &str) -> Finding {
     match online.contains(['-', ',']) {
         true => finding(
@@ -180,8 +191,8 @@ fn numa(online: &str) -> Finding {
     }
 }
 
-fn randomness(available: &str) -> Finding {
-    match available.parse::<u32>() {
+fn randomness(entropy_bits: &str) -> Finding {
+    match entropy_bits.parse::<u32>() {
         Ok(bits) if bits < 128 => finding(
             Grade::Warn,
             "randomness",
@@ -192,16 +203,18 @@ fn randomness(available: &str) -> Finding {
     }
 }
 
-/// Listeners over TCP: what happens to connections that the kernel has accepted for a listener that
-/// closes. The setting belongs to the network namespace; in those of containers it begins with 0.
+/// Checks `net.ipv4.tcp_migrate_req`. If it is 0, closing a listening TCP socket resets the
+/// connections that still wait in its accept queue. Each network namespace has its own value, and
+/// in a container's namespace it starts as 0.
 pub fn listeners() -> Finding {
     listener_migration(&read("/proc/sys/net/ipv4/tcp_migrate_req"))
 }
 
+/// Judges the value of `net.ipv4.tcp_migrate_req`; an empty string means that it could not be read.
 fn listener_migration(migrate: &str) -> Finding {
-    let wanted = tune::wanted("net.ipv4.tcp_migrate_req");
+    let wanted = tune::wanted_number("net.ipv4.tcp_migrate_req");
     match migrate {
-        _ if migrate.parse::<u64>().is_ok_and(|now| now < wanted) => finding(
+        _ if migrate.parse::<u64>().is_ok_and(|current| current < wanted) => finding(
             Grade::Warn,
             "listeners",
             format!(
@@ -224,32 +237,34 @@ fn listener_migration(migrate: &str) -> Finding {
     }
 }
 
-/// Memory, which `memory_max` bounds.
+/// Checks that the `available` bytes of memory are enough for a data core on each CPU. Also reports
+/// how much of it the service may use with the default of the configuration key `memory_max`.
 fn memory(available: Option<u64>, cpus: usize) -> Finding {
     let Some(available) = available else {
         let text = "cannot tell how much there is -> write memory_max as an amount";
         return finding(Grade::Warn, "memory", text);
     };
     let (megabytes, percent) = (available / 1_000_000, limits::MEMORY_PERCENT_DEFAULT);
-    let share = megabytes / 100 * u64::from(percent);
+    let usable_mb = megabytes / 100 * u64::from(percent);
     match megabytes / cpus.max(1) as u64 {
         0..MEGABYTES_PER_CORE_WANTED => finding(
             Grade::Warn,
             "memory",
             format!(
-                "{megabytes} MB, of which a service may hold {share} ({percent} %): little for \
+                "{megabytes} MB, of which a service may hold {usable_mb} ({percent} %): little for \
                  {cpus} cores -> give it more, or lower turbo.instances"
             ),
         ),
         _ => finding(
             Grade::Ok,
             "memory",
-            format!("{megabytes} MB, of which a service may hold {share} ({percent} %)"),
+            format!("{megabytes} MB, of which a service may hold {usable_mb} ({percent} %)"),
         ),
     }
 }
 
-/// Core dumps: `run` switches them off for itself.
+/// Reports on core dumps, given the sysctl `kernel.core_pattern`. This never warns, because `run`
+/// disables core dumps for its own process.
 fn core_dumps(pattern: &str) -> Finding {
     let text = match pattern.starts_with('|') {
         true => "a handler collects them, but `run` switches them off for itself",
@@ -258,9 +273,10 @@ fn core_dumps(pattern: &str) -> Finding {
     finding(Grade::Ok, "core dumps", text)
 }
 
-/// Open files, by the hard limit, to which `run` raises the soft one.
-fn descriptors(hard: u64) -> Finding {
-    match hard < tune::wanted("LimitNOFILE") {
+/// Checks the hard limit on open files. The soft limit does not matter, because `run` raises it to
+/// the hard limit.
+fn open_files(hard: u64) -> Finding {
+    match hard < tune::wanted_number("LimitNOFILE") {
         true => finding(
             Grade::Warn,
             "open files",
@@ -272,31 +288,36 @@ fn descriptors(hard: u64) -> Finding {
     }
 }
 
-/// Rings for so many data cores, and as many again for an upgrade. How much locked memory each ring
-/// takes, if any, depends on the kernel, and all processes of the user share the limit. So this
-/// makes the rings, and drops them.
+/// Checks that an io_uring can be created for each of `cores` data cores, and as many again for the
+/// new process of an upgrade.
+///
+/// The check really creates the rings, and then drops them. A calculation would not do: how much
+/// locked memory a ring takes depends on the kernel, and all processes of a user share the limit.
 pub fn rings(cores: usize) -> Finding {
-    let (made, error) = ring::probe_rings(2 * cores);
-    let why = error.map_or_else(String::new, |error| ring::explain(&error));
-    rings_possible(made, cores, &why)
+    let (created, error) = ring::probe_rings(2 * cores);
+    let cause = error.map_or_else(String::new, |error| ring::explain(&error));
+    rings_possible(created, cores, &cause)
 }
 
-fn rings_possible(made: usize, cores: usize, why: &str) -> Finding {
-    if made >= 2 * cores {
+/// Judges the result of [`rings`]: `created` rings could be created, and `cause` explains why the
+/// next one could not.
+fn rings_possible(created: usize, cores: usize, cause: &str) -> Finding {
+    if created >= 2 * cores {
         let text = format!("{cores} can be made, and as many again for an upgrade");
         return finding(Grade::Ok, "rings", text);
     }
-    let lacking = if made < cores {
-        format!("{made} of {cores} can be made now: the other data cores")
+    let shortfall = if created < cores {
+        format!("{created} of {cores} can be made now: the other data cores")
     } else {
         format!("{cores} can be made, but not as many again: in an upgrade some data cores")
     };
-    finding(Grade::Warn, "rings", format!("{lacking} run on epoll -> {why}"))
+    finding(Grade::Warn, "rings", format!("{shortfall} run on epoll -> {cause}"))
 }
 
-/// Locked memory, which keeps open keys out of swap.
+/// Checks the soft limit on locked memory. Decrypted keys are locked in memory to keep them out of
+/// swap.
 fn locked_memory(soft: u64) -> Finding {
-    if soft >= tune::wanted("LimitMEMLOCK") {
+    if soft >= tune::wanted_number("LimitMEMLOCK") {
         return finding(Grade::Ok, "locked memory", "there is room for keys and io_uring");
     }
     let text =
@@ -304,20 +325,21 @@ fn locked_memory(soft: u64) -> Finding {
     finding(Grade::Warn, "locked memory", text)
 }
 
-/// What `tune` would change, a text for each setting. Names the one command that does all of it.
-pub fn tuning(wanting: &[String]) -> Finding {
-    let Some(first) = wanting.first() else {
+/// Warns if `rustbalance tune` would change any kernel setting, and names the command that applies
+/// the changes. `changes` has one description for each such setting.
+pub fn tuning(changes: &[String]) -> Finding {
+    let Some(first) = changes.first() else {
         return finding(
             Grade::Ok,
             "tuning",
             "the kernel's settings are as `rustbalance tune` has them",
         );
     };
-    let more = match wanting.len() {
+    let more = match changes.len() {
         1 => String::new(),
         count => format!(", and {} more", count - 1),
     };
-    let text = format!("{first}{more}; `rustbalance tune` shows why -> {}", tune::MEND);
+    let text = format!("{first}{more}; `rustbalance tune` shows why -> {}", tune::APPLY_COMMAND);
     finding(Grade::Warn, "tuning", text)
 }
 
@@ -386,7 +408,7 @@ mod tests {
 
     #[test]
     fn rings_are_needed_twice_in_an_upgrade() {
-        let grades = [8, 9, 7, 4, 3, 0].map(|made| rings_possible(made, 4, "no memory").grade);
+        let grades = [8, 9, 7, 4, 3, 0].map(|count| rings_possible(count, 4, "no memory").grade);
         assert_eq!(grades[..2], [Grade::Ok; 2]);
         assert_eq!(grades[2..], [Grade::Warn; 4]);
         let one = rings_possible(3, 4, "no memory");
@@ -396,7 +418,7 @@ mod tests {
 
     #[test]
     fn limits_and_randomness_are_judged() {
-        assert_eq!([descriptors(1024).grade, descriptors(65_536).grade], [Grade::Warn, Grade::Ok]);
+        assert_eq!([open_files(1024).grade, open_files(65_536).grade], [Grade::Warn, Grade::Ok]);
         assert_eq!(
             [locked_memory(65_536).grade, locked_memory(8 << 20).grade],
             [Grade::Warn, Grade::Ok]
@@ -408,8 +430,8 @@ mod tests {
     #[test]
     fn what_tune_would_change_ends_with_the_command_that_does_it() {
         assert_eq!(tuning(&[]).grade, Grade::Ok);
-        let wanting = ["a = 1, wanted 2".to_owned(), "b = 3, wanted 4".to_owned()];
-        let one = tuning(&wanting);
+        let changes = ["a = 1, wanted 2".to_owned(), "b = 3, wanted 4".to_owned()];
+        let one = tuning(&changes);
         assert!(one.text.starts_with("a = 1, wanted 2, and 1 more;"), "{one:?}");
         assert!(one.text.ends_with(" -> sudo rustbalance tune apply"), "{one:?}");
     }

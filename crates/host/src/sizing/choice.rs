@@ -1,5 +1,9 @@
-//! The operator's choice of the number of instances, as the state directory keeps it: it holds
-//! after a restart, and in a process that takes over, until `[turbo]` in the configuration changes.
+//! Stores the operator's *choice*: a number of instances, set with `rustbalance turbo`, that
+//! overrides the configuration's `[turbo]` section. An *instance* carries part of a service, and
+//! *Turbo* is the feature that runs several of them.
+//!
+//! The choice is kept in `turbo.json` in the state directory, so it survives restarts and upgrades.
+//! It stops applying when the configured number changes.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -9,35 +13,38 @@ use rustbalance_types::file_version;
 
 use crate::limits;
 
-/// How many instances shall serve.
+/// Whether Turbo is on, and with how many instances.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub struct TurboSetting {
-    /// Whether Turbo is on; without, one serves.
+    /// Whether Turbo is on. If it is off, one instance runs.
     pub enabled: bool,
-    /// Those that serve while it is on.
+    /// The number of instances while Turbo is on.
     pub instances: u16,
 }
 
 impl TurboSetting {
-    /// How many that is.
+    /// Returns the number of instances that run with this setting.
     pub fn count(self) -> u16 {
         if self.enabled { self.instances } else { 1 }
     }
 }
 
-/// What the configuration says of the number; the choice holds while that is the same.
+/// The number of instances as written in the configuration. It is stored with a choice, and the
+/// choice applies only while the configuration still has the same values.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub struct ConfiguredCount {
+    /// `enabled` of `[turbo]`.
     enabled: bool,
-    /// `instances`; `None` for `"auto"`.
+    /// `instances` of `[turbo]`; `None` for `"auto"`.
     instances: Option<u16>,
-    /// `instances` of `[ctor]`, where the choice is about these.
+    /// `instances` of `[ctor]`, if the choice is a number of C tor daemons.
     #[serde(default)]
     daemons: Option<u16>,
 }
 
 impl ConfiguredCount {
-    /// Take it from the configuration.
+    /// Copies the values from `[turbo]`. `daemons` is the configured number of C tor daemons, if
+    /// the choice is a number of daemons.
     pub fn of(turbo: &Turbo, daemons: Option<u16>) -> ConfiguredCount {
         let instances = match turbo.instances {
             InstanceCount::Auto => None,
@@ -47,24 +54,25 @@ impl ConfiguredCount {
     }
 }
 
+/// The contents of `turbo.json`.
 #[derive(serde::Serialize, serde::Deserialize)]
 struct ChoiceFile {
     chosen: TurboSetting,
-    /// The configuration that the choice overrides.
+    /// The configured values at the time of the choice.
     written: ConfiguredCount,
 }
 
-/// The file's path.
+/// Returns the path of the file that stores the choice.
 pub fn path(state_dir: &Path) -> PathBuf {
     state_dir.join("turbo.json")
 }
 
-/// The choice that holds in place of `written`, if there is one. An invalid file is logged and
-/// ignored.
-pub fn load(state_dir: &Path, written: ConfiguredCount) -> Option<TurboSetting> {
+/// Returns the stored choice, provided that it was made while the configuration had the values
+/// `configured`. An invalid file is logged and ignored.
+pub fn load(state_dir: &Path, configured: ConfiguredCount) -> Option<TurboSetting> {
     let path = path(state_dir);
     match read(&path) {
-        Ok(saved) => Some(saved.chosen).filter(|_| saved.written == written),
+        Ok(saved) => Some(saved.chosen).filter(|_| saved.written == configured),
         Err(error) if error.kind() == io::ErrorKind::NotFound => None,
         Err(error) => {
             tracing::warn!("cannot read {}: {error}; using [turbo]", path.display());
@@ -73,7 +81,7 @@ pub fn load(state_dir: &Path, written: ConfiguredCount) -> Option<TurboSetting> 
     }
 }
 
-/// Whether the file can be read.
+/// Checks that the file with the choice can be read and is valid.
 pub fn check(state_dir: &Path) -> io::Result<()> {
     read(&path(state_dir)).map(drop)
 }
@@ -85,20 +93,26 @@ fn read(path: &Path) -> io::Result<ChoiceFile> {
     saved.ok_or_else(|| io::Error::other("its contents are invalid"))
 }
 
-/// Store the choice; `None` removes the file.
-pub fn save(path: &Path, chosen: Option<TurboSetting>, written: ConfiguredCount) -> io::Result<()> {
+/// Stores the choice together with the `configured` values that it overrides. If `chosen` is
+/// `None`, removes the file.
+pub fn save(
+    path: &Path,
+    chosen: Option<TurboSetting>,
+    configured: ConfiguredCount,
+) -> io::Result<()> {
     match chosen {
         Some(chosen) => file_version::replace(
             path,
-            &serde_json::to_vec_pretty(&ChoiceFile { chosen, written })?,
+            &serde_json::to_vec_pretty(&ChoiceFile { chosen, written: configured })?,
         ),
         None => file_version::remove(path),
     }
 }
 
-/// At a start that has the state directory to itself: say that a choice holds in place of
-/// `[turbo]`, or remove one that was made in place of something else.
-pub fn settle(state_dir: &Path, chosen: Option<TurboSetting>) {
+/// Called at startup, except in an upgrade, when the old process still uses the state directory.
+/// `chosen` is the result of [`load`]. Logs the choice if one applies; otherwise removes the stale
+/// file, if any.
+pub fn log_or_remove(state_dir: &Path, chosen: Option<TurboSetting>) {
     match chosen.map(TurboSetting::count) {
         Some(instances) => tracing::info!(
             "instances: {instances}, as `rustbalance turbo` has set; [turbo] applies again after \
@@ -108,7 +122,8 @@ pub fn settle(state_dir: &Path, chosen: Option<TurboSetting>) {
     }
 }
 
-/// Remove the choice. One that stays on disk applies only if `[turbo]` returns to its old values.
+/// Removes the stored choice. A failure is only logged: the file that remains would apply again
+/// only if `[turbo]` returned to its old values.
 pub fn forget(state_dir: &Path) {
     let path = path(state_dir);
     if let Err(error) = file_version::remove(&path) {

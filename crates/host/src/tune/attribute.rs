@@ -1,5 +1,9 @@
-//! Attributes: the files and parameters that a setting is written to. One setting may have many, as
-//! an interrupt each.
+//! Finds, reads and writes the attributes of a tuning setting. A *setting* is an entry of the
+//! tuning profile. An *attribute* is one place on the machine that holds the setting's value: a
+//! file in `/proc` or `/sys`, an ethtool parameter, and so on. A setting may have many attributes,
+//! for example one file for each interrupt of a network card.
+//!
+//! `plan` reads attributes, and `change` writes them.
 
 use std::collections::BTreeSet;
 use std::io::{self, Write as _};
@@ -14,37 +18,40 @@ use super::machine::{Card, Machine};
 use super::profile::{Setting, SettingKind};
 use super::value::{Notation, Value, list_text};
 
-/// The file that tells irqbalance, until the next reboot (systemd.unit(5)).
-const IRQBALANCE: &str = "/run/systemd/system/irqbalance.service.d/60-rustbalance.conf";
-/// What stands in it, before the list of CPUs.
-const IRQBALANCE_HEAD: &str = "[Service]\nEnvironment=IRQBALANCE_BANNED_CPULIST=";
+/// The systemd drop-in that keeps irqbalance off RustBalance's CPUs. It is below `/run`, so it
+/// lasts until the next reboot (systemd.unit(5)).
+const IRQBALANCE_DROP_IN: &str = "/run/systemd/system/irqbalance.service.d/60-rustbalance.conf";
+/// The text of that drop-in, up to the list of CPUs.
+const DROP_IN_PREFIX: &str = "[Service]\nEnvironment=IRQBALANCE_BANNED_CPULIST=";
 
-const IRQBALANCE_NAME: &str = "irqbalance";
+const IRQBALANCE_PROCESS: &str = "irqbalance";
 
-/// Where one value is.
+/// A place on the machine that holds one value.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Attribute {
-    /// A file of the kernel's.
+    /// A file in `/proc` or `/sys`, by its path.
     File(String),
-    /// What irqbalance is told.
+    /// The list of CPUs to which irqbalance must not assign interrupts.
     Irqbalance,
-    /// A number that ethtool(8) shows with the first letter, and sets with the second; its name.
+    /// The numeric parameter `name` of a network card. `letters` are the options of ethtool(8) that
+    /// show and set it, such as `g` and `G`.
     Card { card: String, letters: (char, char), name: String },
     /// A parameter of the kernel's command line.
     Boot(String),
-    /// A limit of this process, as /proc/PID/limits calls it.
+    /// A resource limit of this process, by its name in /proc/PID/limits.
     Limit(&'static str),
 }
 
 /// An attribute, and the value that the profile wants there.
 #[derive(Clone, Debug)]
-pub(super) struct Wanted {
+pub(super) struct WantedValue {
     pub(super) attribute: Attribute,
     pub(super) value: Value,
 }
 
-/// The attributes that a setting may have on a machine, whatever is wanted of them.
-pub(super) fn every(setting: &Setting, machine: &Machine) -> Vec<Attribute> {
+/// Returns all attributes that `setting` can have on `machine`, including those for which no value
+/// is wanted.
+pub(super) fn all_attributes(setting: &Setting, machine: &Machine) -> Vec<Attribute> {
     let files = |card: &Card| files_of(card, setting.kind).into_iter().map(Attribute::File);
     let parameter = |letters: (char, char)| {
         let cards = machine.cards().into_iter();
@@ -55,7 +62,7 @@ pub(super) fn every(setting: &Setting, machine: &Machine) -> Vec<Attribute> {
         SettingKind::Sysctl | SettingKind::Listeners => {
             vec![Attribute::File(format!("/proc/sys/{}", setting.name.replace('.', "/")))]
         }
-        SettingKind::File => matching(&setting.file, machine),
+        SettingKind::File => expand_wildcard(&setting.file, machine),
         SettingKind::Limit if setting.name == "LimitMEMLOCK" => {
             vec![Attribute::Limit("Max locked memory")]
         }
@@ -71,31 +78,32 @@ pub(super) fn every(setting: &Setting, machine: &Machine) -> Vec<Attribute> {
     }
 }
 
-/// The attributes in which a setting is wanted on a machine, and the values.
-pub(super) fn of(setting: &Setting, machine: &Machine) -> Vec<Wanted> {
+/// Returns the attributes of `setting` for which a value is wanted on `machine`, each with that
+/// value.
+pub(super) fn wanted_values(setting: &Setting, machine: &Machine) -> Vec<WantedValue> {
     let value = match setting.kind {
         SettingKind::Interrupts
         | SettingKind::Receive
         | SettingKind::Transmit
         | SettingKind::Node => {
-            return of_cards(setting.kind, machine);
+            return wanted_card_values(setting.kind, machine);
         }
         SettingKind::Listeners => {
-            (!machine.listeners.is_empty()).then(|| Value::Set(machine.listeners.clone()))
+            (!machine.listener_ports.is_empty()).then(|| Value::Set(machine.listener_ports.clone()))
         }
         SettingKind::Irqbalance => {
-            let serving: BTreeSet<u16> =
+            let interrupt_cpus: BTreeSet<u16> =
                 machine.cards().into_iter().flat_map(|card| card.cpus).collect();
-            let banned = &machine.own_cpus - &serving;
+            let banned = &machine.own_cpus - &interrupt_cpus;
             let is_wanted = machine.has_spare_cpus() && !banned.is_empty();
-            (is_wanted && machine.runs(IRQBALANCE_NAME)).then_some(Value::Set(banned))
+            (is_wanted && machine.is_running(IRQBALANCE_PROCESS)).then_some(Value::Set(banned))
         }
         SettingKind::Boot => machine.has_spare_cpus().then(|| Value::Set(machine.own_cpus.clone())),
         SettingKind::Channels => {
             let queues = |card: Card| Value::Numbers(vec![card.cpus.len() as u64]);
-            let all = every(setting, machine).into_iter().zip(machine.cards());
+            let all = all_attributes(setting, machine).into_iter().zip(machine.cards());
             return all
-                .map(|(attribute, card)| Wanted { attribute, value: queues(card) })
+                .map(|(attribute, card)| WantedValue { attribute, value: queues(card) })
                 .collect();
         }
         SettingKind::Sysctl | SettingKind::File | SettingKind::Limit | SettingKind::Ring => {
@@ -103,27 +111,30 @@ pub(super) fn of(setting: &Setting, machine: &Machine) -> Vec<Wanted> {
         }
     };
     let Some(value) = value else { return Vec::new() };
-    let wanted = |attribute| Wanted { attribute, value: value.clone() };
-    every(setting, machine).into_iter().map(wanted).collect()
+    let wanted = |attribute| WantedValue { attribute, value: value.clone() };
+    all_attributes(setting, machine).into_iter().map(wanted).collect()
 }
 
-/// [`of`] for the settings that have files for each network card.
-fn of_cards(kind: SettingKind, machine: &Machine) -> Vec<Wanted> {
-    // irqbalance places the interrupts itself.
-    if kind == SettingKind::Interrupts && machine.runs(IRQBALANCE_NAME) {
+/// Does the work of [`wanted_values`] for the settings that have files for each network card.
+fn wanted_card_values(kind: SettingKind, machine: &Machine) -> Vec<WantedValue> {
+    // A running irqbalance assigns the interrupts to CPUs itself.
+    if kind == SettingKind::Interrupts && machine.is_running(IRQBALANCE_PROCESS) {
         return Vec::new();
     }
     let nodes = machine.own_numa_nodes();
-    // Of `count` files of a card, that with the number `turn`.
-    let value = |card: &Card, turn: usize, count: usize| match kind {
-        SettingKind::Interrupts => Some([card.cpus[turn.checked_rem(card.cpus.len())?]].into()),
-        // Enough queues reach every CPU by themselves.
+    // The wanted CPUs or NUMA nodes for file number `file_index` of a card's `count` files. `None`
+    // leaves the file as it is.
+    let value = |card: &Card, file_index: usize, count: usize| match kind {
+        SettingKind::Interrupts => {
+            Some([card.cpus[file_index.checked_rem(card.cpus.len())?]].into())
+        }
+        // Packet steering is needed only if the card has fewer queues than CPUs to handle them.
         SettingKind::Receive => {
             (count < card.cpus.len()).then(|| card.cpus.iter().copied().collect())
         }
         SettingKind::Transmit => (count > 1).then(|| {
             let cpus = machine.cpus.iter().enumerate();
-            cpus.filter(|(index, _)| index % count == turn).map(|(_, cpu)| *cpu).collect()
+            cpus.filter(|(index, _)| index % count == file_index).map(|(_, cpu)| *cpu).collect()
         }),
         _ => nodes.clone(),
     };
@@ -131,38 +142,40 @@ fn of_cards(kind: SettingKind, machine: &Machine) -> Vec<Wanted> {
     for card in machine.cards() {
         let files = files_of(&card, kind);
         let count = files.len();
-        wanted.extend(files.into_iter().enumerate().filter_map(|(turn, path)| {
-            let value = Value::Set(value(&card, turn, count)?);
-            Some(Wanted { attribute: Attribute::File(path), value })
+        wanted.extend(files.into_iter().enumerate().filter_map(|(file_index, path)| {
+            let value = Value::Set(value(&card, file_index, count)?);
+            Some(WantedValue { attribute: Attribute::File(path), value })
         }));
     }
     wanted
 }
 
-/// The files that a network card has for a setting.
+/// Returns the paths of the files that hold a setting of this `kind` for `card`.
 fn files_of(card: &Card, kind: SettingKind) -> Vec<String> {
-    let below = format!("/sys/class/net/{}", card.name);
+    let card_dir = format!("/sys/class/net/{}", card.name);
     let queues = |queues: &[String], file: &str| {
-        queues.iter().map(|queue| format!("{below}/queues/{queue}/{file}")).collect()
+        queues.iter().map(|queue| format!("{card_dir}/queues/{queue}/{file}")).collect()
     };
     match kind {
         SettingKind::Interrupts => {
             let file = |number| format!("/proc/irq/{number}/smp_affinity_list");
             card.interrupts.iter().map(file).collect()
         }
-        SettingKind::Receive => queues(&card.receive, "rps_cpus"),
-        SettingKind::Transmit => queues(&card.transmit, "xps_cpus"),
-        _ => vec![format!("{below}/device/numa_node")],
+        SettingKind::Receive => queues(&card.receive_queues, "rps_cpus"),
+        SettingKind::Transmit => queues(&card.transmit_queues, "xps_cpus"),
+        _ => vec![format!("{card_dir}/device/numa_node")],
     }
 }
 
-/// The files that a path with a `*` stands for; one that is not there stands for itself.
-fn matching(path: &str, machine: &Machine) -> Vec<Attribute> {
+/// Expands the `*` in `path`, if any, to the existing files. If none matches, returns `path`
+/// itself, so that the setting is reported as not available.
+fn expand_wildcard(path: &str, machine: &Machine) -> Vec<Attribute> {
     let Some((before, after)) = path.split_once('*') else {
         return vec![Attribute::File(path.to_owned())];
     };
-    let (directory, stem) = before.rsplit_once('/').unwrap_or(("", before));
-    let names = machine.names(directory).into_iter().filter(|name| name.starts_with(stem));
+    let (directory, prefix) = before.rsplit_once('/').unwrap_or(("", before));
+    let names =
+        machine.list_directory(directory).into_iter().filter(|name| name.starts_with(prefix));
     let paths = names.map(|name| format!("{directory}/{name}{after}"));
     let found: Vec<Attribute> =
         paths.filter(|path| machine.path(path).exists()).map(Attribute::File).collect();
@@ -170,11 +183,12 @@ fn matching(path: &str, machine: &Machine) -> Vec<Attribute> {
 }
 
 impl Attribute {
-    /// Its name, for people and for the file of originals.
+    /// Returns the name that identifies the attribute in reports, and in the file of saved original
+    /// values.
     pub(super) fn name(&self) -> String {
         match self {
             Attribute::File(path) => path.clone(),
-            Attribute::Irqbalance => IRQBALANCE.to_owned(),
+            Attribute::Irqbalance => IRQBALANCE_DROP_IN.to_owned(),
             Attribute::Card { card, letters: (_, set), name } => {
                 format!("ethtool -{set} {card} {name}")
             }
@@ -183,34 +197,37 @@ impl Attribute {
         }
     }
 
-    /// Whether each network namespace has one of its own.
+    /// Whether each network namespace has its own value of this attribute.
     pub(super) fn is_namespaced(&self) -> bool {
         matches!(self, Attribute::File(path) if path.starts_with("/proc/sys/net/"))
     }
 
-    pub(super) fn drops_link(&self) -> bool {
+    /// Whether a write may briefly take the network card's link down.
+    pub(super) fn may_drop_link(&self) -> bool {
         matches!(self, Attribute::Card { .. })
     }
 
-    /// Whether no process may write it, whatever its rights.
+    /// Whether the attribute is a file without write permission for anyone, or on a read-only
+    /// mount.
     pub(super) fn is_read_only(&self, machine: &Machine) -> bool {
         let Attribute::File(path) = self else { return false };
         let path = machine.path(path);
-        let mode = std::fs::metadata(&path).map_or(0, |about| about.mode());
+        let mode = std::fs::metadata(&path).map_or(0, |metadata| metadata.mode());
         let mount = statvfs(&path).map_or(FsFlags::empty(), |mount| mount.flags());
         mode & 0o222 == 0 || mount.contains(FsFlags::ST_RDONLY)
     }
 
-    /// What it says now, and the greatest number that it can have.
+    /// Returns the current value as text. For a network card's parameter, also returns the maximum
+    /// that the card supports.
     ///
     /// # Errors
-    /// What the system said.
+    /// If the attribute does not exist or cannot be read, or if ethtool fails.
     pub(super) fn read(&self, machine: &Machine) -> io::Result<(String, Option<u64>)> {
         let found = match self {
             Attribute::File(path) => machine.read(path)?,
             Attribute::Irqbalance => {
-                let text = machine.text(IRQBALANCE).unwrap_or_default();
-                text.strip_prefix(IRQBALANCE_HEAD).unwrap_or_default().to_owned()
+                let text = machine.try_read(IRQBALANCE_DROP_IN).unwrap_or_default();
+                text.strip_prefix(DROP_IN_PREFIX).unwrap_or_default().to_owned()
             }
             Attribute::Card { card, letters: (show, _), name } => {
                 return card_parameter(machine, card, *show, name);
@@ -231,20 +248,21 @@ impl Attribute {
         Ok((found, None))
     }
 
-    /// Write a value.
+    /// Writes `text` as the attribute's new value.
     ///
     /// # Errors
-    /// What the system said.
+    /// If the write, ethtool or systemctl fails. Boot parameters and limits cannot be written.
     pub(super) fn write(&self, machine: &Machine, text: &str) -> io::Result<()> {
         match self {
             Attribute::File(path) => {
-                // Never makes one: what the kernel does not have is skipped.
+                // Never create the file: a setting that this kernel lacks is skipped.
                 let mut file =
                     no_follow::options().write(true).truncate(true).open(machine.path(path))?;
-                // In one call, and never empty: the kernel takes each write as a whole value.
+                // Use a single write, because the kernel takes each write as a whole value. The
+                // newline keeps the write from being empty.
                 file.write_all(format!("{text}\n").as_bytes())
             }
-            Attribute::Irqbalance => tell_irqbalance(machine, text),
+            Attribute::Irqbalance => ban_irqbalance_cpus(machine, text),
             Attribute::Card { card, letters: (_, set), name } => {
                 let arguments = [&format!("-{set}"), card, name, text];
                 machine.programs.as_ref().map_or_else(
@@ -257,14 +275,15 @@ impl Attribute {
     }
 }
 
-/// Ban these CPUs in irqbalance; an empty list removes our drop-in.
-fn tell_irqbalance(machine: &Machine, cpus: &str) -> io::Result<()> {
-    let file = machine.path(IRQBALANCE);
+/// Keeps irqbalance from assigning interrupts to `cpus`: writes our drop-in, and restarts
+/// irqbalance. An empty list removes the drop-in.
+fn ban_irqbalance_cpus(machine: &Machine, cpus: &str) -> io::Result<()> {
+    let file = machine.path(IRQBALANCE_DROP_IN);
     if cpus.is_empty() {
         std::fs::remove_file(&file)?;
     } else {
         std::fs::create_dir_all(file.parent().unwrap_or(Path::new("/")))?;
-        let text = format!("{IRQBALANCE_HEAD}{cpus}\n");
+        let text = format!("{DROP_IN_PREFIX}{cpus}\n");
         no_follow::create(&file, 0o644)?.write_all(text.as_bytes())?;
     }
     let Some(programs) = &machine.programs else { return Ok(()) };
@@ -272,8 +291,9 @@ fn tell_irqbalance(machine: &Machine, cpus: &str) -> io::Result<()> {
     run(&programs.systemctl, &["try-restart", "irqbalance.service"]).map(drop)
 }
 
-/// A parameter of a network card, and the greatest that the card can have. ethtool shows all of a
-/// kind twice: the greatest first.
+/// Returns the current value and the maximum of a network card's parameter. `show` is the ethtool
+/// option that prints it. ethtool prints each parameter twice: first its maximum, then its current
+/// value.
 fn card_parameter(
     machine: &Machine,
     card: &str,
@@ -286,27 +306,27 @@ fn card_parameter(
     let lines = text.lines().filter_map(|line| line.split_once(':'));
     let mut found = lines.filter(|(key, _)| key.trim().eq_ignore_ascii_case(name));
     let mut next = || found.next().map(|(_, value)| value.trim().to_owned()).ok_or_else(missing);
-    let (most, now) = (next()?, next()?);
-    Ok((now, Some(most.parse().map_err(|_| missing())?)))
+    let (maximum, current) = (next()?, next()?);
+    Ok((current, Some(maximum.parse().map_err(|_| missing())?)))
 }
 
-/// Run a program to its end; returns what it says.
+/// Runs a program, waits for it to exit, and returns its standard output.
 fn run(program: &Path, arguments: &[impl AsRef<std::ffi::OsStr>]) -> io::Result<String> {
     let output = Command::new(program).args(arguments).env("LC_ALL", "C").output()?;
     if output.status.success() {
         return Ok(String::from_utf8_lossy(&output.stdout).into_owned());
     }
-    let said = String::from_utf8_lossy(&output.stderr);
-    let first = said.lines().next().unwrap_or("it failed without a word");
+    let stderr = String::from_utf8_lossy(&output.stderr);
+    let first = stderr.lines().next().unwrap_or("it failed without a word");
     Err(io::Error::other(format!("{}: {first}", program.display())))
 }
 
-/// A value as people read it.
-pub(super) fn shown(form: Notation, value: &Value) -> String {
+/// Formats a value for reports to the operator.
+pub(super) fn display_text(notation: Notation, value: &Value) -> String {
     match value {
         Value::Numbers(numbers) if numbers[..] == [u64::MAX] => "unlimited".to_owned(),
         Value::Set(set) if set.is_empty() => "none".to_owned(),
         Value::Set(set) => list_text(set),
-        _ => form.text(value),
+        _ => notation.format(value),
     }
 }

@@ -1,5 +1,9 @@
-//! `apply` and `rollback`: what writes to the kernel. The originals are on disk before the first
-//! write, so a SIGKILL at any moment leaves nothing that `rollback` could not restore.
+//! `tune apply` and `tune rollback`, the only code that changes kernel settings. An *attribute* is
+//! a file or parameter that holds a setting. Its *original* is the value that it had before the
+//! first `apply`.
+//!
+//! The originals are on disk before the first write, so `rollback` can restore everything even if
+//! `apply` is killed at any moment.
 
 use super::attribute::{self, Attribute};
 use super::machine::Machine;
@@ -8,86 +12,98 @@ use super::plan::{Change, PlanLine, TuneStep};
 use super::profile::{Profile, Setting};
 use super::value::Notation;
 
-/// Make the changes of a plan; each line says what became of it.
+/// Makes the changes of a plan, and stores the outcome of each change in its line.
 ///
 /// # Errors
-/// [`OriginalsError`]: without originals on disk nothing is written.
+/// [`OriginalsError`] if the originals cannot be saved. If the first save fails, no setting is
+/// changed.
 pub fn apply(
     lines: &mut [PlanLine],
     machine: &Machine,
     originals: &mut Originals,
 ) -> Result<(), OriginalsError> {
     for change in lines.iter().filter_map(|line| line.change.as_ref()) {
-        originals.note(&change.attribute.name(), &change.before, &change.after);
+        originals.record_write(&change.attribute.name(), &change.before, &change.after);
     }
-    killed_here();
+    crash_point();
     originals.save()?;
     for line in lines {
         let Some(change) = line.change.take() else { continue };
-        killed_here();
-        (line.step, line.note) = make(&change, machine, originals);
+        crash_point();
+        (line.step, line.note) = apply_change(&change, machine, originals);
     }
-    killed_here();
+    crash_point();
     originals.save()
 }
 
-fn make(change: &Change, machine: &Machine, originals: &mut Originals) -> (TuneStep, String) {
-    let Change { attribute, form, before, after } = change;
+/// Writes one change, and reads the value back. Returns the outcome, and a note for the report.
+fn apply_change(
+    change: &Change,
+    machine: &Machine,
+    originals: &mut Originals,
+) -> (TuneStep, String) {
+    let Change { attribute, notation, before, after } = change;
     let name = attribute.name();
-    let written = attribute.write(machine, after);
-    let now = present(attribute, *form, machine);
+    let write_result = attribute.write(machine, after);
+    let now = current_value(attribute, *notation, machine);
+    // The kernel may have adjusted the value. Record the result, so that `rollback` knows it as
+    // ours.
     if let Some(now) = now.as_ref().filter(|now| *now != after && *now != before) {
-        originals.note(&name, before, now);
+        originals.record_write(&name, before, now);
     }
-    match written {
+    match write_result {
         Ok(()) if now.as_ref() == Some(after) => (TuneStep::Changed, String::new()),
         Ok(()) => {
-            originals.refuse(&name);
+            originals.record_refusal(&name);
             let now = now.unwrap_or_else(|| "nothing".to_owned());
             (TuneStep::Refused, format!("{after} was written, but the kernel reports {now}"))
         }
         Err(error) => {
-            originals.refuse(&name);
+            originals.record_refusal(&name);
             (TuneStep::Refused, format!("the system refused the value: {error}"))
         }
     }
 }
 
-/// Restore the originals; returns a line for each. What was changed since then stays,
-/// unless `force` says otherwise.
+/// Restores the originals, and returns a report line for each. An attribute that something else has
+/// changed since `apply` is restored only with `force`.
 ///
 /// # Errors
-/// [`OriginalsError`]: what was restored is restored.
+/// [`OriginalsError`] if the file of originals cannot be updated. The restored values stay in
+/// effect.
 pub fn rollback(
     profile: &Profile,
     machine: &Machine,
     originals: &mut Originals,
     force: bool,
 ) -> Result<Vec<PlanLine>, OriginalsError> {
-    let mut known = Vec::new();
+    let mut profile_attributes = Vec::new();
     for setting in &profile.settings {
-        let attributes = attribute::every(setting, machine).into_iter();
-        known.extend(attributes.map(|attribute| (setting, attribute)));
+        let attributes = attribute::all_attributes(setting, machine).into_iter();
+        profile_attributes.extend(attributes.map(|attribute| (setting, attribute)));
     }
     let mut lines = Vec::new();
-    // The last write first.
+    // Undo the writes in reverse order.
     for original in originals.all().to_vec().into_iter().rev() {
-        let found = known.iter().find(|(_, attribute)| attribute.name() == original.attribute);
+        let found =
+            profile_attributes.iter().find(|(_, attribute)| attribute.name() == original.attribute);
         let line = match found {
             Some((setting, attribute)) => restore(setting, attribute, &original, machine, force),
-            None => unknown(&original, machine),
+            None => unknown_attribute_line(&original, machine),
         };
+        // `Left` means that the original was not restored: keep it for a later `rollback`.
         if line.step != TuneStep::Left {
             originals.forget(&original.attribute);
         }
         lines.push(line);
     }
-    originals.end();
-    killed_here();
+    originals.clear_refusals_if_empty();
+    crash_point();
     originals.save()?;
     Ok(lines)
 }
 
+/// Writes one original back, if that is possible and allowed. Returns the line for the report.
 fn restore(
     setting: &Setting,
     attribute: &Attribute,
@@ -95,36 +111,36 @@ fn restore(
     machine: &Machine,
     force: bool,
 ) -> PlanLine {
-    let form = setting.form();
+    let notation = setting.notation();
     let line = |step, note: String| PlanLine {
-        now: present(attribute, form, machine),
+        now: current_value(attribute, notation, machine),
         ..PlanLine::of(setting, attribute, step, original.before.clone(), note)
     };
-    // Another program may have written the file of originals.
-    let Some(before) = form.read(&original.before) else {
+    // Do not trust the saved value: another program may have edited the file of originals.
+    let Some(before) = notation.parse(&original.before) else {
         return line(
             TuneStep::Left,
             "the saved original value is invalid; reboot to restore the setting".to_owned(),
         );
     };
-    let Some(now) = present(attribute, form, machine) else {
+    let Some(now) = current_value(attribute, notation, machine) else {
         return line(TuneStep::Skipped, "the setting no longer exists".to_owned());
     };
-    let before = form.text(&before);
+    let before = notation.format(&before);
     if now == before {
         return line(TuneStep::Ok, String::new());
     }
-    if let Some(shared) = machine.skip_reason.filter(|_| !attribute.is_namespaced()) {
-        return line(TuneStep::Left, shared.to_owned());
+    if let Some(reason) = machine.skip_reason.filter(|_| !attribute.is_namespaced()) {
+        return line(TuneStep::Left, reason.to_owned());
     }
     if !force && !original.after.contains(&now) {
-        let ours = original.after.last().map_or("", String::as_str);
-        let note = format!("changed from {ours} after `apply`; --force restores the original");
+        let applied = original.after.last().map_or("", String::as_str);
+        let note = format!("changed from {applied} after `apply`; --force restores the original");
         return line(TuneStep::Left, note);
     }
-    killed_here();
+    crash_point();
     match attribute.write(machine, &before) {
-        Ok(()) if present(attribute, form, machine).as_ref() == Some(&before) => {
+        Ok(()) if current_value(attribute, notation, machine).as_ref() == Some(&before) => {
             line(TuneStep::Restored, String::new())
         }
         Ok(()) => line(TuneStep::Left, "the kernel refused the original value".to_owned()),
@@ -132,8 +148,9 @@ fn restore(
     }
 }
 
-/// An original that no setting of the profile leads to.
-fn unknown(original: &Original, machine: &Machine) -> PlanLine {
+/// Returns the report line for an original whose attribute belongs to no setting of the profile.
+/// Such an original is never written back.
+fn unknown_attribute_line(original: &Original, machine: &Machine) -> PlanLine {
     let is_gone = !machine.path(&original.attribute).exists();
     let (step, note) = match is_gone {
         true => (TuneStep::Skipped, "the setting no longer exists"),
@@ -145,14 +162,15 @@ fn unknown(original: &Original, machine: &Machine) -> PlanLine {
     PlanLine::unknown(original, step, note)
 }
 
-/// What an attribute says now, in the form in which we write it.
-fn present(attribute: &Attribute, form: Notation, machine: &Machine) -> Option<String> {
+/// Returns an attribute's current value, formatted as we would write it; `None` if it cannot be
+/// read or parsed.
+fn current_value(attribute: &Attribute, notation: Notation, machine: &Machine) -> Option<String> {
     let (text, _) = attribute.read(machine).ok()?;
-    Some(form.text(&form.read(&text)?))
+    Some(notation.format(&notation.parse(&text)?))
 }
 
-/// A test may have the process killed here.
-fn killed_here() {
+/// Marks a point at which a test can have the process killed, to simulate a crash.
+fn crash_point() {
     #[cfg(feature = "fault-injection")]
-    super::fault::killed_here();
+    super::fault::crash_point();
 }

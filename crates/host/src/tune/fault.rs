@@ -1,20 +1,20 @@
-//! Faults on demand, for tests: only in programs that are built with the feature `fault-injection`,
-//! which no release is.
+//! Lets tests simulate a crash of `tune apply` or `tune rollback`. Compiled only with the feature
+//! `fault-injection`, which release builds do not have.
 //!
-//! `RUSTBALANCE_FAULT=tune-killed:NUMBER` kills the process before its write of that number, to
-//! disk or to the kernel.
+//! `change` calls [`crash_point`] before each write to disk or to the kernel. With
+//! `RUSTBALANCE_FAULT=tune-killed:N`, the Nth call kills the process.
 
 use std::sync::atomic::{AtomicU32, Ordering};
 
 use nix::sys::signal::{Signal, raise};
 
-/// Kills the process where a test has asked for that.
-pub(super) fn killed_here() {
-    static PASSED: AtomicU32 = AtomicU32::new(0);
-    let number = PASSED.fetch_add(1, Ordering::Relaxed) + 1;
+/// Counts this call, and raises SIGKILL if it is the call that `RUSTBALANCE_FAULT` names.
+pub(super) fn crash_point() {
+    static CALLS: AtomicU32 = AtomicU32::new(0);
+    let call_number = CALLS.fetch_add(1, Ordering::Relaxed) + 1;
     let fault = std::env::var("RUSTBALANCE_FAULT").unwrap_or_default();
-    let asked = fault.strip_prefix("tune-killed:").and_then(|asked| asked.parse().ok());
-    if asked == Some(number) {
+    let fatal_call = fault.strip_prefix("tune-killed:").and_then(|text| text.parse().ok());
+    if fatal_call == Some(call_number) {
         raise(Signal::SIGKILL).expect("a process may end itself");
     }
 }

@@ -1,5 +1,6 @@
-//! Describes the machine to tune: its CPUs and which of them RustBalance uses, its network cards,
-//! and whether its kernel settings belong to a container's host.
+//! Describes the machine for `rustbalance tune`: its CPUs and which of them RustBalance uses, its
+//! network cards, and whether this process runs in a container, where most kernel settings are the
+//! host's.
 //!
 //! All paths are resolved below a root directory, `/` or `--root`, so a copy of a machine's files
 //! can stand in for the machine.
@@ -15,7 +16,7 @@ use rustbalance_proxy::config::{BackendAddress, PortTarget};
 use rustbalance_types::bounded_file;
 
 use super::drop_ins::DropIns;
-use super::sysctl_d::Setters;
+use super::sysctl_d::SysctlLines;
 use super::unit_cpus::UnitCpus;
 use super::value;
 use crate::topology::Topology;
@@ -40,22 +41,23 @@ pub(crate) struct Programs {
 #[derive(Clone, Debug)]
 pub struct Machine {
     root: PathBuf,
-    /// `None` if the root is not `/`: the programs would change the running machine, not the copy.
+    /// The paths of ethtool and systemctl. `None` if the root is not `/`: these programs would
+    /// change the running machine, not the copy.
     pub(crate) programs: Option<Programs>,
     /// The online CPUs.
     pub cpus: BTreeSet<u16>,
     /// The online CPUs, physical cores before their SMT siblings.
-    order: Vec<u16>,
-    /// The CPUs to which RustBalance pins its threads and daemons; without pinning, all allowed
-    /// CPUs.
+    ordered_cpus: Vec<u16>,
+    /// RustBalance's own CPUs: those to which it pins its threads and its C tor daemons. Without
+    /// pinning, all CPUs that it may use.
     pub(crate) own_cpus: BTreeSet<u16>,
     /// The TCP ports of RustBalance's listeners, and of backends on this machine.
-    pub listeners: BTreeSet<u16>,
+    pub listener_ports: BTreeSet<u16>,
     /// Why machine-wide settings are skipped. Set only in a container or a network namespace.
     pub skip_reason: Option<&'static str>,
     /// The lines of sysctl.d that set sysctls at boot.
-    pub(crate) setters: Setters,
-    /// A sentence for each file of sysctl.d or systemd that cannot be read.
+    pub(crate) sysctl_lines: SysctlLines,
+    /// A warning for each file of sysctl.d or systemd that cannot be read.
     pub warnings: Vec<String>,
 }
 
@@ -64,10 +66,12 @@ pub struct Machine {
 pub struct Card {
     /// The interface name.
     pub name: String,
+    /// The IRQ numbers of the card's MSI interrupts.
     pub(crate) interrupts: BTreeSet<u16>,
     /// The names of the receive queues, in order.
-    pub(crate) receive: Vec<String>,
-    pub(crate) transmit: Vec<String>,
+    pub(crate) receive_queues: Vec<String>,
+    /// The names of the transmit queues, in order.
+    pub(crate) transmit_queues: Vec<String>,
     /// The CPUs that should handle the card's interrupts and queues, the best first.
     pub cpus: Vec<u16>,
 }
@@ -77,28 +81,29 @@ impl Machine {
     pub fn at(root: &Path, config: Option<&Config>) -> Machine {
         let programs =
             Programs { ethtool: PathBuf::from("ethtool"), systemctl: PathBuf::from("systemctl") };
-        let mut files = DropIns::below(root);
-        let setters = Setters::read(&mut files);
+        let mut files = DropIns::new(root);
+        let sysctl_lines = SysctlLines::read(&mut files);
         let systemd_unit =
             UnitCpus::read(&mut files, config.and_then(|config| config.file.as_deref()));
         let mut machine = Machine {
             root: root.to_owned(),
             programs: (root == Path::new("/")).then_some(programs),
             cpus: BTreeSet::new(),
-            order: Vec::new(),
+            ordered_cpus: Vec::new(),
             own_cpus: BTreeSet::new(),
-            listeners: config.map(listeners).unwrap_or_default(),
+            listener_ports: config.map(listener_ports).unwrap_or_default(),
             skip_reason: None,
-            setters,
+            sysctl_lines,
             warnings: files.warnings,
         };
         machine.skip_reason = machine.find_skip_reason();
-        let online = machine.text("/sys/devices/system/cpu/online").unwrap_or_default();
+        let online = machine.try_read("/sys/devices/system/cpu/online").unwrap_or_default();
         machine.cpus = value::list(&online).unwrap_or_default();
-        machine.order = numbers(topology(root, &machine.cpus).order().iter().copied()).collect();
+        machine.ordered_cpus =
+            to_u16(topology(root, &machine.cpus).order().iter().copied()).collect();
         let allowed = systemd_unit.allowed(&machine.cpus);
-        let pinned =
-            config.and_then(|config| pinned(config, &topology(root, &allowed), systemd_unit.quota));
+        let pinned = config
+            .and_then(|config| pinned_cpus(config, &topology(root, &allowed), systemd_unit.quota));
         machine.own_cpus = pinned.unwrap_or(allowed);
         machine
     }
@@ -117,19 +122,19 @@ impl Machine {
         Ok(text.trim_end().to_owned())
     }
 
-    /// [`Machine::read`], with `None` for any error.
-    pub fn text(&self, path: &str) -> Option<String> {
+    /// Like [`Machine::read`], but returns `None` on any error.
+    pub fn try_read(&self, path: &str) -> Option<String> {
         self.read(path).ok()
     }
 
     /// Returns the names in a directory, sorted. Trailing numbers sort numerically.
-    pub fn names(&self, directory: &str) -> Vec<String> {
+    pub fn list_directory(&self, directory: &str) -> Vec<String> {
         let Ok(entries) = std::fs::read_dir(self.path(directory)) else { return Vec::new() };
         let names = entries.filter_map(|entry| entry.ok()?.file_name().into_string().ok());
         let mut names: Vec<String> = names.collect();
         names.sort_by_key(|name| {
-            let stem = name.trim_end_matches(|c: char| c.is_ascii_digit()).len();
-            (name[..stem].to_owned(), name[stem..].parse::<u64>().unwrap_or(0))
+            let prefix_len = name.trim_end_matches(|c: char| c.is_ascii_digit()).len();
+            (name[..prefix_len].to_owned(), name[prefix_len..].parse::<u64>().unwrap_or(0))
         });
         names
     }
@@ -141,22 +146,25 @@ impl Machine {
 
     /// Returns the network cards. Virtual interfaces, which have no device, are left out.
     pub(crate) fn cards(&self) -> Vec<Card> {
-        let names = self.names("/sys/class/net").into_iter();
+        let names = self.list_directory("/sys/class/net").into_iter();
         let card = |name: String| {
             let dir = format!("/sys/class/net/{name}");
             if !self.path(&format!("{dir}/device")).exists() {
                 return None;
             }
             // With virtio, the interrupts belong to the parent device.
-            let places = ["device/msi_irqs", "device/../msi_irqs"];
-            let interrupts = places.map(|place| self.names(&format!("{dir}/{place}")));
+            let subpaths = ["device/msi_irqs", "device/../msi_irqs"];
+            let interrupts =
+                subpaths.map(|subpath| self.list_directory(&format!("{dir}/{subpath}")));
             let interrupts = interrupts.into_iter().find(|names| !names.is_empty());
-            let queues = self.names(&format!("{dir}/queues")).into_iter();
-            let (receive, transmit) = queues.partition(|queue| queue.starts_with("rx-"));
+            let queues = self.list_directory(&format!("{dir}/queues")).into_iter();
+            let (receive_queues, transmit_queues) =
+                queues.partition(|queue| queue.starts_with("rx-"));
             let numbers = interrupts.unwrap_or_default();
             let interrupts = numbers.iter().filter_map(|number| number.parse().ok()).collect();
-            let mut card = Card { name, interrupts, receive, transmit, cpus: Vec::new() };
-            card.cpus = self.cpus_for(&card);
+            let mut card =
+                Card { name, interrupts, receive_queues, transmit_queues, cpus: Vec::new() };
+            card.cpus = self.interrupt_cpus(&card);
             Some(card)
         };
         names.filter_map(card).collect()
@@ -164,16 +172,16 @@ impl Machine {
 
     /// Returns the NUMA nodes of RustBalance's CPUs; `None` if the machine has only one node.
     pub(crate) fn own_numa_nodes(&self) -> Option<BTreeSet<u16>> {
-        let online = value::list(&self.text("/sys/devices/system/node/online")?)?;
+        let online = value::list(&self.try_read("/sys/devices/system/node/online")?)?;
         let has_own_cpu = |node: &u16| !self.cpus_of_node(*node).is_disjoint(&self.own_cpus);
         (online.len() > 1).then(|| online.into_iter().filter(has_own_cpu).collect())
     }
 
     /// Whether a process with this name is running.
-    pub fn runs(&self, program: &str) -> bool {
+    pub fn is_running(&self, program: &str) -> bool {
         let is_number = |name: &String| name.bytes().all(|byte| byte.is_ascii_digit());
-        let mut processes = self.names("/proc").into_iter().filter(is_number);
-        processes.any(|pid| self.text(&format!("/proc/{pid}/comm")).as_deref() == Some(program))
+        let mut processes = self.list_directory("/proc").into_iter().filter(is_number);
+        processes.any(|pid| self.try_read(&format!("/proc/{pid}/comm")).as_deref() == Some(program))
     }
 
     /// Returns the inode number of this process's network namespace; `None` in the initial
@@ -185,26 +193,27 @@ impl Machine {
     }
 
     fn cpus_of_node(&self, node: u16) -> BTreeSet<u16> {
-        let cpus = self.text(&format!("/sys/devices/system/node/node{node}/cpulist"));
+        let cpus = self.try_read(&format!("/sys/devices/system/node/node{node}/cpulist"));
         cpus.and_then(|cpus| value::list(&cpus)).unwrap_or_default()
     }
 
-    /// Returns the CPUs of the card's NUMA node that RustBalance does not use. If these are too
-    /// few, RustBalance's own CPUs on that node are appended.
-    fn cpus_for(&self, card: &Card) -> Vec<u16> {
+    /// Returns the CPUs that should handle the card's interrupts: those on the card's NUMA node
+    /// that RustBalance does not use. If these are too few, RustBalance's own CPUs on that node are
+    /// appended.
+    fn interrupt_cpus(&self, card: &Card) -> Vec<u16> {
         // With virtio, the node belongs to the parent device. -1 means no node.
-        let node = ["device/numa_node", "device/../numa_node"].into_iter().find_map(|place| {
-            self.text(&format!("/sys/class/net/{}/{place}", card.name))?.parse().ok()
+        let node = ["device/numa_node", "device/../numa_node"].into_iter().find_map(|subpath| {
+            self.try_read(&format!("/sys/class/net/{}/{subpath}", card.name))?.parse().ok()
         });
         let local = node.map(|node| self.cpus_of_node(node));
         let local = local.filter(|local| !local.is_disjoint(&self.cpus));
         let is_local = |cpu: &u16| local.as_ref().is_none_or(|local| local.contains(cpu));
-        let local_cpus = self.order.iter().copied().filter(is_local);
-        let (own, mut cpus): (Vec<u16>, Vec<u16>) =
+        let local_cpus = self.ordered_cpus.iter().copied().filter(is_local);
+        let (own_local_cpus, mut cpus): (Vec<u16>, Vec<u16>) =
             local_cpus.partition(|cpu| self.own_cpus.contains(cpu));
         let needed = self.own_cpus.len().div_ceil(limits::CPUS_PER_INTERRUPT_CPU_MAX);
         if cpus.len() < needed.max(limits::INTERRUPT_CPUS_MIN) {
-            cpus.extend(own);
+            cpus.extend(own_local_cpus);
         }
         cpus
     }
@@ -212,14 +221,14 @@ impl Machine {
     /// Whether `/proc` or `/sys` below the root is the kernel's file system, and not a copy.
     fn is_live(&self) -> bool {
         let has_type = |path: &str, magic| {
-            statfs(&self.path(path)).is_ok_and(|disk| disk.filesystem_type() == magic)
+            statfs(&self.path(path)).is_ok_and(|mount| mount.filesystem_type() == magic)
         };
         has_type("/proc", PROC_SUPER_MAGIC) || has_type("/sys", SYSFS_MAGIC)
     }
 
-    /// Returns the reason not to write machine-wide settings, if this process is in a namespace.
-    /// The settings of fs, vm, kernel and devices are then the host's, although a container's root
-    /// may be allowed to write them.
+    /// Returns the reason not to write machine-wide settings, if this process is in a container or
+    /// a network namespace. The sysctls `fs.*`, `vm.*` and `kernel.*` and the settings of devices
+    /// are then the host's, although a container's root user may be allowed to write them.
     fn find_skip_reason(&self) -> Option<&'static str> {
         if !self.is_live() {
             return None;
@@ -245,20 +254,20 @@ fn topology(root: &Path, cpus: &BTreeSet<u16>) -> Topology {
 }
 
 /// Converts CPU numbers to `u16`, the type that `tune` uses.
-fn numbers(cpus: impl Iterator<Item = usize>) -> impl Iterator<Item = u16> {
+fn to_u16(cpus: impl Iterator<Item = usize>) -> impl Iterator<Item = u16> {
     cpus.filter_map(|cpu| u16::try_from(cpu).ok())
 }
 
 /// Returns the CPUs to which this configuration pins threads and daemons; `None` without pinning.
-fn pinned(config: &Config, topology: &Topology, quota: Option<f64>) -> Option<BTreeSet<u16>> {
+fn pinned_cpus(config: &Config, topology: &Topology, quota: Option<f64>) -> Option<BTreeSet<u16>> {
     let plan = sizing::plan_for_topology(config, topology, quota);
     let daemons = cpus::cpus_beside(&plan, topology.order(), usize::from(config.ctor.instances));
     let used = plan.data.iter().copied().chain(plan.control).chain(daemons);
-    plan.is_pinned().then(|| numbers(used).collect())
+    plan.is_pinned().then(|| to_u16(used).collect())
 }
 
 /// Returns the TCP ports on which RustBalance listens, and the ports of its backends on loopback.
-fn listeners(config: &Config) -> BTreeSet<u16> {
+fn listener_ports(config: &Config) -> BTreeSet<u16> {
     let port = |address: &BackendAddress, is_listener: bool| match address {
         BackendAddress::Tcp(address) if is_listener || address.ip().is_loopback() => {
             Some(address.port())
@@ -266,16 +275,17 @@ fn listeners(config: &Config) -> BTreeSet<u16> {
         BackendAddress::Localhost { port } => Some(*port),
         _ => None,
     };
-    let own = [config.admin.listen, config.cluster.listen.filter(|_| config.cluster.enabled)];
+    let own_addresses =
+        [config.admin.listen, config.cluster.listen.filter(|_| config.cluster.enabled)];
     let mut ports: BTreeSet<u16> =
-        own.into_iter().flatten().map(|address| address.port()).collect();
+        own_addresses.into_iter().flatten().map(|address| address.port()).collect();
     ports.extend(config.listens.iter().filter_map(|listen| port(&listen.address, true)));
     for service_port in config.services.iter().flat_map(|service| &service.ports) {
         if let PortTarget::Backends(backends) = &service_port.target {
             ports.extend(backends.iter().filter_map(|backend| port(&backend.address, false)));
         }
     }
-    // With 0 the kernel chooses a port.
+    // Port 0 is not a real port: it lets the kernel choose one.
     ports.remove(&0);
     ports
 }

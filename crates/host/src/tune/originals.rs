@@ -1,12 +1,13 @@
-//! The originals: what each attribute said before we wrote it first. On disk, synced, before the
-//! first write, so that `rollback` finds them also after a crash.
+//! Stores the *originals*: the values that kernel settings had before `tune apply` first changed
+//! them. There is one for each *attribute*, a file or parameter that holds a setting. The originals
+//! are synced to disk before the first change, so `tune rollback` finds them even after a crash.
 //!
-//! The kernel forgets all of it at a reboot, and the file then counts as empty. Each network
-//! namespace has one of its own, in a directory that only root can change.
+//! A reboot resets the kernel's settings, so a file from an earlier boot counts as empty. Each
+//! network namespace has its own file. The files are in a directory that only root can change.
 //!
-//! An older version keeps the file in the service's state directory. A file that is found there is
-//! moved, and the service's user may have changed it. So `rollback` writes only attributes that the
-//! profile names, and only values of their form.
+//! Older versions of RustBalance kept the file in the service's state directory. Such a *legacy*
+//! file is moved to the new directory. The service's user may have edited it, so `rollback` writes
+//! only attributes that the tuning profile names, and only values that parse for the attribute.
 
 use std::fs::{DirBuilder, File, Metadata, TryLockError};
 use std::io;
@@ -22,10 +23,11 @@ use serde::{Deserialize, Serialize};
 use super::machine::Machine;
 use crate::limits;
 
-/// The directory, below the root. No instance of `rustbalance@.service` has a name like it.
+/// The directory for the files, relative to the machine's root. The name cannot collide with the
+/// state directory of any `rustbalance@.service` unit.
 const DIRECTORY: &str = "var/lib/rustbalance.tune";
 
-/// Why there are no originals to work with.
+/// Why the originals cannot be read or saved.
 #[derive(Debug, thiserror::Error)]
 pub enum OriginalsError {
     /// A file or directory cannot be used.
@@ -35,11 +37,11 @@ pub enum OriginalsError {
         fix = remedy(.source)
     )]
     Io {
-        /// What was done.
+        /// The operation that failed, as a verb.
         action: &'static str,
-        /// To what.
+        /// The file or directory.
         path: PathBuf,
-        /// What the system said.
+        /// The I/O error.
         #[source]
         source: io::Error,
     },
@@ -53,7 +55,7 @@ pub enum OriginalsError {
         /// The directory.
         path: PathBuf,
     },
-    /// Another `tune` runs.
+    /// Another `tune` has locked the directory.
     #[error(
         "another `rustbalance tune` works with {path}; wait for its end",
         path = .path.display()
@@ -62,12 +64,12 @@ pub enum OriginalsError {
         /// The directory.
         path: PathBuf,
     },
-    /// A later RustBalance has written the file.
+    /// A newer version of RustBalance has written the file.
     #[error("cannot read {path}: {source}; run `tune` of that RustBalance", path = .path.display())]
-    Later {
+    NewerVersion {
         /// The file.
         path: PathBuf,
-        /// Its version.
+        /// The error of the version check.
         #[source]
         source: io::Error,
     },
@@ -80,12 +82,13 @@ pub enum OriginalsError {
     Broken {
         /// The file.
         path: PathBuf,
-        /// What is wrong with it.
+        /// The parse error.
         #[source]
         source: serde_json::Error,
     },
 }
 
+/// Returns the advice for the operator that goes with an I/O error.
 fn remedy(error: &io::Error) -> &'static str {
     match error.kind() {
         io::ErrorKind::InvalidInput | io::ErrorKind::FileTooLarge => "move the file away",
@@ -93,24 +96,26 @@ fn remedy(error: &io::Error) -> &'static str {
     }
 }
 
-/// One attribute that `tune` has written, or was about to write.
+/// The original value of an attribute that `tune` has written, or was about to write.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Original {
     /// The attribute's name.
     pub attribute: String,
-    /// What it said.
+    /// The value before the first write.
     pub before: String,
-    /// Everything that we have written since, or were about to.
+    /// Every value that `tune` has written since, or was about to write. If the attribute has none
+    /// of these values, something else has changed it.
     pub after: Vec<String>,
 }
 
+/// The contents of the JSON file.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 struct OriginalsFile {
-    /// The number that the kernel has given to this run of the machine.
+    /// The kernel's `boot_id` when the file was written.
     boot: String,
-    /// In the order of the first writes.
+    /// The originals, in the order in which their attributes were first written.
     originals: Vec<Original>,
-    /// Attributes whose new value the kernel did not take.
+    /// The attributes whose new value the kernel has refused.
     refused: Vec<String>,
 }
 
@@ -118,62 +123,69 @@ struct OriginalsFile {
 #[derive(Debug)]
 pub struct Originals {
     path: PathBuf,
-    saved: OriginalsFile,
+    /// The contents in memory, including changes that are not saved yet.
+    contents: OriginalsFile,
+    /// The contents of the file at `path`, as last read or written.
     on_disk: OriginalsFile,
-    /// The directory, locked; nothing for those that only read.
+    /// The open directory, which holds the lock; `None` after [`Originals::inspect`].
     _lock: Option<File>,
 }
 
 impl Originals {
-    /// Read the originals without a lock.
+    /// Reads the originals without locking their directory. For callers that change nothing.
     ///
     /// # Errors
-    /// [`OriginalsError::Later`], [`OriginalsError::Broken`], and [`OriginalsError::Io`] where they
-    /// are there and cannot be read.
+    /// [`OriginalsError::NewerVersion`], [`OriginalsError::Broken`] or [`OriginalsError::Io`], if
+    /// the file exists but cannot be read.
     pub fn inspect(machine: &Machine, root: &Path) -> Result<Originals, OriginalsError> {
-        let directories = Directories::find(root, named_directory());
-        Ok(Originals::open(machine, &directories, None)?.0)
+        let directories = Directories::find(root, systemd_state_directory());
+        Ok(Originals::load(machine, &directories, None)?.0)
     }
 
-    /// Lock the directory against another `tune`, and read the originals.
+    /// Locks the directory against another `tune`, and reads the originals. Moves a legacy file
+    /// into the directory.
     ///
     /// # Errors
     /// [`OriginalsError`].
-    pub fn take(machine: &Machine, root: &Path) -> Result<Originals, OriginalsError> {
-        Originals::take_in(machine, &Directories::find(root, named_directory()))
+    pub fn lock_and_read(machine: &Machine, root: &Path) -> Result<Originals, OriginalsError> {
+        Originals::lock_and_read_in(machine, &Directories::find(root, systemd_state_directory()))
     }
 
-    /// [`Originals::take`], in these directories.
-    pub(crate) fn take_in(
+    /// Like [`Originals::lock_and_read`], but with the given `directories`.
+    pub(crate) fn lock_and_read_in(
         machine: &Machine,
         directories: &Directories,
     ) -> Result<Originals, OriginalsError> {
-        let directory = &directories.own;
-        let failed = |action, path: &Path| {
+        let directory = &directories.current;
+        let io_error = |action, path: &Path| {
             let path = path.to_owned();
             move |source| OriginalsError::Io { action, path, source }
         };
         let mut builder = DirBuilder::new();
-        builder.recursive(true).mode(0o700).create(directory).map_err(failed("make", directory))?;
-        let lock = File::open(directory).map_err(failed("open", directory))?;
-        let found = lock.metadata().map_err(failed("open", directory))?;
-        if !is_ours(&found) || found.mode() & 0o022 != 0 {
+        builder
+            .recursive(true)
+            .mode(0o700)
+            .create(directory)
+            .map_err(io_error("make", directory))?;
+        let lock = File::open(directory).map_err(io_error("open", directory))?;
+        let metadata = lock.metadata().map_err(io_error("open", directory))?;
+        if !is_owned_by_us(&metadata) || metadata.mode() & 0o022 != 0 {
             return Err(OriginalsError::Exposed { path: directory.clone() });
         }
         lock.try_lock().map_err(|error| match error {
             TryLockError::WouldBlock => OriginalsError::InUse { path: directory.clone() },
-            TryLockError::Error(source) => failed("lock", directory)(source),
+            TryLockError::Error(source) => io_error("lock", directory)(source),
         })?;
-        let (mut originals, former) = Originals::open(machine, directories, Some(lock))?;
-        if let Some(former) = former {
+        let (mut originals, legacy) = Originals::load(machine, directories, Some(lock))?;
+        if let Some(legacy) = legacy {
             originals.save()?;
-            std::fs::remove_file(&former).map_err(failed("remove", &former))?;
+            std::fs::remove_file(&legacy).map_err(io_error("remove", &legacy))?;
         }
         Ok(originals)
     }
 
-    /// Read the originals. Also returns their path if they are in the service's state directory.
-    fn open(
+    /// Reads the originals. If they come from a legacy file, also returns that file's path.
+    fn load(
         machine: &Machine,
         directories: &Directories,
         lock: Option<File>,
@@ -182,38 +194,41 @@ impl Originals {
             Some(number) => format!("tuning-{number}.json"),
             None => "tuning.json".to_owned(),
         };
-        let path = directories.own.join(&name);
-        let boot = machine.text("/proc/sys/kernel/random/boot_id").unwrap_or_default();
+        let path = directories.current.join(&name);
+        let boot = machine.try_read("/proc/sys/kernel/random/boot_id").unwrap_or_default();
         let on_disk = read(&path)?;
-        let former = directories.former_file(&name).filter(|_| on_disk.is_none());
-        let saved = match &former {
-            Some(former) => read(former)?,
+        let legacy = directories.legacy_file(&name).filter(|_| on_disk.is_none());
+        let contents = match &legacy {
+            Some(legacy) => read(legacy)?,
             None => on_disk.clone(),
         };
-        // What an earlier run of the machine had is forgotten.
-        let saved = saved.filter(|saved| saved.boot == boot);
-        let saved = saved.unwrap_or(OriginalsFile { boot, ..OriginalsFile::default() });
-        Ok((Originals { path, saved, on_disk: on_disk.unwrap_or_default(), _lock: lock }, former))
+        // Ignore originals from an earlier boot.
+        let contents = contents.filter(|contents| contents.boot == boot);
+        let contents = contents.unwrap_or(OriginalsFile { boot, ..OriginalsFile::default() });
+        let on_disk = on_disk.unwrap_or_default();
+        Ok((Originals { path, contents, on_disk, _lock: lock }, legacy))
     }
 
-    /// All, in the order of the first writes.
+    /// Returns all originals, in the order in which their attributes were first written.
     pub fn all(&self) -> &[Original] {
-        &self.saved.originals
+        &self.contents.originals
     }
 
     /// Whether the kernel has refused our value of this attribute.
     pub fn was_refused(&self, attribute: &str) -> bool {
-        self.saved.refused.iter().any(|refused| refused == attribute)
+        self.contents.refused.iter().any(|refused| refused == attribute)
     }
 
-    /// Note that an attribute says `before`, and is to say `after`. The first original stays.
-    pub fn note(&mut self, attribute: &str, before: &str, after: &str) {
-        self.saved.refused.retain(|refused| refused != attribute);
-        let known = self.saved.originals.iter_mut().find(|known| known.attribute == attribute);
-        match known {
-            Some(known) if known.after.iter().any(|one| one == after) => {}
-            Some(known) => known.after.push(after.to_owned()),
-            None => self.saved.originals.push(Original {
+    /// Records, in memory, that `attribute` is being changed from `before` to `after`. If the
+    /// attribute already has an original, that one is kept and `before` is ignored.
+    pub fn record_write(&mut self, attribute: &str, before: &str, after: &str) {
+        self.contents.refused.retain(|refused| refused != attribute);
+        let original =
+            self.contents.originals.iter_mut().find(|original| original.attribute == attribute);
+        match original {
+            Some(original) if original.after.iter().any(|value| value == after) => {}
+            Some(original) => original.after.push(after.to_owned()),
+            None => self.contents.originals.push(Original {
                 attribute: attribute.to_owned(),
                 before: before.to_owned(),
                 after: vec![after.to_owned()],
@@ -221,85 +236,92 @@ impl Originals {
         }
     }
 
-    pub(crate) fn refuse(&mut self, attribute: &str) {
-        self.saved.refused.push(attribute.to_owned());
+    /// Records that the kernel has refused our value for `attribute`.
+    pub(crate) fn record_refusal(&mut self, attribute: &str) {
+        self.contents.refused.push(attribute.to_owned());
     }
 
-    /// Forget an attribute, which has its original value.
+    /// Forgets the original of `attribute`, once nothing is left to restore there.
     pub fn forget(&mut self, attribute: &str) {
-        self.saved.originals.retain(|known| known.attribute != attribute);
+        self.contents.originals.retain(|original| original.attribute != attribute);
     }
 
-    /// Write them to disk, and sync them; without originals there is no file.
+    /// Writes the originals to disk and syncs them, if they have changed. Removes the file if there
+    /// is nothing to store.
     ///
     /// # Errors
     /// [`OriginalsError::Io`].
     pub fn save(&mut self) -> Result<(), OriginalsError> {
-        if self.saved == self.on_disk {
+        if self.contents == self.on_disk {
             return Ok(());
         }
-        let written = if self.saved.originals.is_empty() && self.saved.refused.is_empty() {
+        let written = if self.contents.originals.is_empty() && self.contents.refused.is_empty() {
             match std::fs::remove_file(&self.path) {
                 Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),
                 _ => whole_file::sync_name(&self.path),
             }
         } else {
-            let text = serde_json::to_vec_pretty(&self.saved).map_err(io::Error::from);
+            let text = serde_json::to_vec_pretty(&self.contents).map_err(io::Error::from);
             text.and_then(|text| whole_file::replace(&self.path, &text))
         };
         let path = self.path.clone();
         written.map_err(|source| OriginalsError::Io { action: "write", path, source })?;
-        self.on_disk = self.saved.clone();
+        self.on_disk = self.contents.clone();
         Ok(())
     }
 
-    /// Forget what was refused: nothing of ours is left.
-    pub fn end(&mut self) {
-        if self.saved.originals.is_empty() {
-            self.saved.refused.clear();
+    /// Called at the end of a rollback. If no original is left to restore, also forgets which
+    /// values the kernel has refused.
+    pub fn clear_refusals_if_empty(&mut self) {
+        if self.contents.originals.is_empty() {
+            self.contents.refused.clear();
         }
     }
 }
 
+/// The directories in which a file of originals may be.
 pub(crate) struct Directories {
-    own: PathBuf,
-    /// Whether `own` is not there yet.
+    /// The directory that this version uses.
+    current: PathBuf,
+    /// Whether `current` does not exist yet.
     is_first_use: bool,
     /// The service's state directory, where an older version may have left the file.
-    former: Option<PathBuf>,
+    legacy: Option<PathBuf>,
 }
 
 impl Directories {
-    /// The directory that is `named`, if no other user can change it; else ours below `root`.
-    pub(crate) fn find(root: &Path, named: Option<PathBuf>) -> Directories {
+    /// Chooses the directory for the originals. That is `systemd_dir`, from `$STATE_DIRECTORY`, if
+    /// no other user can change it. Otherwise it is [`DIRECTORY`] below `root`.
+    pub(crate) fn find(root: &Path, systemd_dir: Option<PathBuf>) -> Directories {
         let state_dir = root.join(SYSTEM_STATE_DIR.trim_start_matches('/'));
-        let (own, former) = match named {
-            Some(named) if is_protected(&named) => (named, None),
-            named => (root.join(DIRECTORY), Some(named.unwrap_or(state_dir))),
+        let (current, legacy) = match systemd_dir {
+            Some(systemd_dir) if is_protected(&systemd_dir) => (systemd_dir, None),
+            systemd_dir => (root.join(DIRECTORY), Some(systemd_dir.unwrap_or(state_dir))),
         };
-        Directories { is_first_use: !own.exists(), own, former }
+        Directories { is_first_use: !current.exists(), current, legacy }
     }
 
-    /// The file of this name that an older version has left. systemd gives all files of a state
-    /// directory to the service's user, so a file of another user counts, but at the first use
-    /// only.
-    fn former_file(&self, name: &str) -> Option<PathBuf> {
-        let path = self.former.as_ref()?.join(name);
-        let found = path.symlink_metadata().ok()?;
-        (found.is_file() && (is_ours(&found) || self.is_first_use)).then_some(path)
+    /// Returns the path of the legacy file `name`, if it exists and may be used. A file that
+    /// belongs to another user is accepted only if `current` did not exist yet. It is accepted at
+    /// all because systemd makes the service's user the owner of every file in a state directory.
+    fn legacy_file(&self, name: &str) -> Option<PathBuf> {
+        let path = self.legacy.as_ref()?.join(name);
+        let metadata = path.symlink_metadata().ok()?;
+        (metadata.is_file() && (is_owned_by_us(&metadata) || self.is_first_use)).then_some(path)
     }
 }
 
-/// The first directory of systemd's `$STATE_DIRECTORY`.
-fn named_directory() -> Option<PathBuf> {
-    let named = std::env::var("STATE_DIRECTORY").ok()?;
-    named.split(':').next().filter(|first| !first.is_empty()).map(PathBuf::from)
+/// Returns the first directory in systemd's `$STATE_DIRECTORY`.
+fn systemd_state_directory() -> Option<PathBuf> {
+    let directories = std::env::var("STATE_DIRECTORY").ok()?;
+    directories.split(':').next().filter(|first| !first.is_empty()).map(PathBuf::from)
 }
 
-fn is_ours(file: &Metadata) -> bool {
+fn is_owned_by_us(file: &Metadata) -> bool {
     file.uid() == nix::unistd::geteuid().as_raw()
 }
 
+/// Reads a file of originals; `None` if it does not exist.
 fn read(path: &Path) -> Result<Option<OriginalsFile>, OriginalsError> {
     let path = path.to_owned();
     let file = no_follow::options().read(true).open(&path);
@@ -308,7 +330,7 @@ fn read(path: &Path) -> Result<Option<OriginalsFile>, OriginalsError> {
             Ok(()) => serde_json::from_slice(&text)
                 .map(Some)
                 .map_err(|source| OriginalsError::Broken { path, source }),
-            Err(source) => Err(OriginalsError::Later { path, source }),
+            Err(source) => Err(OriginalsError::NewerVersion { path, source }),
         },
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
         Err(source) => Err(OriginalsError::Io { action: "read", path, source }),

@@ -1,85 +1,93 @@
-//! The plan: for each attribute what holds now, what is wanted, and what `apply` would do about it.
-//! Reads, and changes nothing.
+//! Builds the *plan* that `rustbalance tune` prints and `tune apply` carries out. Building it
+//! changes nothing on the machine.
+//!
+//! The *profile* lists the wanted settings. Each setting is held in one or more *attributes*: files
+//! in `/proc` or `/sys`, ethtool parameters, and so on. The plan has a line for each attribute,
+//! with its current value, its wanted value, and what `apply` would do.
 
 use std::io;
 
 use serde::Serialize;
 
-use super::attribute::{self, Attribute, Wanted, shown};
+use super::attribute::{self, Attribute, WantedValue, display_text};
 use super::machine::Machine;
 use super::originals::Original;
 use super::profile::{Profile, Setting, SettingKind, Unit};
-use super::sysctl_d::Setter;
+use super::sysctl_d::SysctlLine;
 use super::value::{AllowedChange, Notation, Value};
 
-/// What is to be done about an attribute, or was done.
+/// The action that is planned for an attribute, or the outcome of `apply` or `rollback`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "lowercase")]
 pub enum TuneStep {
-    /// Nothing: it is as wanted.
+    /// The attribute already has the wanted value.
     Ok,
-    /// `apply` changes it.
+    /// `apply` would change the value.
     Change,
-    /// It was changed.
+    /// `apply` has changed the value.
     Changed,
-    /// It is for the administrator to decide: it is reported, and never changed.
+    /// The value differs, but is only reported: the administrator decides whether to change it.
     Advice,
-    /// The administrator's own file says otherwise.
+    /// The value is kept, because a sysctl file of the administrator sets a different value than
+    /// the profile.
     Kept,
-    /// It cannot be changed here.
+    /// The attribute cannot be read or changed on this machine.
     Skipped,
-    /// The kernel did not take the value.
+    /// The kernel has refused the value.
     Refused,
-    /// It has its original value again.
+    /// `rollback` has restored the original value.
     Restored,
-    /// It has neither our value nor the original: it was changed since then.
+    /// `rollback` has left the value as it is, for example because something else changed it after
+    /// `apply`. The line's note gives the reason.
     Left,
 }
 
-/// A line of the plan.
+/// The plan, or the outcome, for one attribute.
 #[derive(Clone, Debug, Serialize)]
 pub struct PlanLine {
-    /// What is done.
+    /// The planned action, or its outcome.
     pub step: TuneStep,
-    /// The setting.
+    /// The setting's name.
     pub name: String,
-    /// Where it is.
+    /// The attribute's name, such as a file's path.
     pub attribute: String,
-    /// What holds; `None` where that cannot be told.
+    /// The current value; `None` if it cannot be read.
     pub now: Option<String>,
-    /// What is to hold.
+    /// The value that the attribute should have.
     pub wanted: String,
     pub(crate) unit: Unit,
     pub(crate) direction: AllowedChange,
-    /// The file and line that set it when the machine starts.
+    /// The `file:line` of the sysctl configuration that sets the value at boot, if any.
     pub set_by: Option<String>,
-    /// Why this is done, where that is not plain.
+    /// The reason for `step`; empty if it needs no explanation.
     pub note: String,
     /// What the setting is good for.
     pub why: String,
+    /// What may go wrong with the wanted value.
     pub(crate) danger: String,
-    /// Where it is documented.
+    /// Where the setting is documented.
     pub source: String,
+    /// What a measurement of the setting's effect found; may be empty.
     pub(crate) measured: String,
-    /// What `apply` writes, and where.
+    /// The write that `apply` has to make; set only if `step` is [`TuneStep::Change`].
     #[serde(skip)]
     pub change: Option<Change>,
 }
 
-/// A change that is to be made.
+/// A pending write to one attribute.
 #[derive(Clone, Debug)]
 pub struct Change {
-    /// Where.
+    /// The attribute to write.
     pub attribute: Attribute,
-    pub(crate) form: Notation,
-    /// The value now, as it is written.
+    pub(crate) notation: Notation,
+    /// The current value, formatted for writing to the attribute.
     pub before: String,
-    /// The new one.
+    /// The new value, in the same format.
     pub after: String,
 }
 
 impl PlanLine {
-    /// A line about an attribute of a setting.
+    /// Creates a line for an attribute of `setting`, without a current value and without a change.
     pub fn of(
         setting: &Setting,
         attribute: &Attribute,
@@ -105,7 +113,8 @@ impl PlanLine {
         }
     }
 
-    /// A line about an original that the profile does not have.
+    /// Creates a line for a saved original value whose attribute belongs to no setting of the
+    /// profile.
     pub(crate) fn unknown(original: &Original, step: TuneStep, note: &str) -> PlanLine {
         PlanLine {
             step,
@@ -126,93 +135,98 @@ impl PlanLine {
     }
 }
 
-/// The whole plan. `with_links` allows changes that may drop a network card's link.
-pub fn plan(profile: &Profile, machine: &Machine, with_links: bool) -> Vec<PlanLine> {
-    let survey = Survey { machine, with_links };
-    let of = |setting| {
-        let wanted = attribute::of(setting, machine).into_iter();
-        wanted.map(|wanted| survey.line(setting, &wanted)).collect::<Vec<_>>()
+/// Builds the plan for `machine`. With `allow_link_drop`, it includes changes that may briefly take
+/// a network card's link down.
+pub fn plan(profile: &Profile, machine: &Machine, allow_link_drop: bool) -> Vec<PlanLine> {
+    let builder = LineBuilder { machine, allow_link_drop };
+    let lines_of = |setting| {
+        let wanted = attribute::wanted_values(setting, machine).into_iter();
+        wanted.map(|wanted| builder.line(setting, &wanted)).collect::<Vec<_>>()
     };
-    profile.settings.iter().flat_map(of).collect()
+    profile.settings.iter().flat_map(lines_of).collect()
 }
 
 /// Makes the lines of a plan for one machine.
-struct Survey<'a> {
+struct LineBuilder<'a> {
     machine: &'a Machine,
-    /// Whether changes that may drop a link are allowed.
-    with_links: bool,
+    /// Whether changes that may take a network card's link down are allowed.
+    allow_link_drop: bool,
 }
 
-/// What is to be done, and why.
+/// A step, and the note that explains it.
 type Decision = (TuneStep, String);
 
-impl Survey<'_> {
-    fn line(&self, setting: &Setting, wanted: &Wanted) -> PlanLine {
-        let (form, attribute) = (setting.form(), &wanted.attribute);
-        let setter = self.machine.setters.of(&setting.name);
-        let wanted_text = shown(form, &wanted.value);
+impl LineBuilder<'_> {
+    /// Reads one attribute, compares it with the wanted value, and returns its line.
+    fn line(&self, setting: &Setting, wanted: &WantedValue) -> PlanLine {
+        let (notation, attribute) = (setting.notation(), &wanted.attribute);
+        let boot_line = self.machine.sysctl_lines.line_for(&setting.name);
+        let wanted_text = display_text(notation, &wanted.value);
         let mut line =
             PlanLine::of(setting, attribute, TuneStep::Skipped, wanted_text, String::new());
-        line.set_by = setter.map(|setter| setter.place.clone());
-        let (text, most) = match attribute.read(self.machine) {
+        line.set_by = boot_line.map(|boot_line| boot_line.location.clone());
+        let (text, maximum) = match attribute.read(self.machine) {
             Ok(read) => read,
             Err(error) => {
-                line.note = unreadable(&error, setting);
+                line.note = unreadable_note(&error, setting);
                 return line;
             }
         };
-        let Some(now) = form.read(&text) else {
+        let Some(now) = notation.parse(&text) else {
             line.note = format!("it says {text:?}, which this version cannot read");
             return line;
         };
-        line.now = Some(shown(form, &now));
-        let aim = |now: &Value| {
+        line.now = Some(display_text(notation, &now));
+        let target_for = |now: &Value| {
             let is_range = setting.is_range();
-            setting.direction.target_value(form, now, &bounded(&wanted.value, most), is_range)
+            setting.direction.target_value(notation, now, &capped(&wanted.value, maximum), is_range)
         };
-        let aimed = aim(&now);
-        line.wanted = shown(form, &aimed);
-        if aimed == now || is_enough(setting, &now, &aimed) {
+        let target = target_for(&now);
+        line.wanted = display_text(notation, &target);
+        if target == now || is_sufficient_limit(setting, &now, &target) {
             line.step = TuneStep::Ok;
             return line;
         }
-        // What the administrator's file sets counts only where it is not what we want as well.
-        let differs = |setter: &&Setter| {
-            let theirs = form.read(&setter.value);
-            setter.is_administrators() && theirs.is_none_or(|theirs| aim(&theirs) != theirs)
+        // A line in the administrator's sysctl files blocks the change only if its value does not
+        // satisfy the profile.
+        let conflicts = |boot_line: &&SysctlLine| {
+            let at_boot = notation.parse(&boot_line.value);
+            boot_line.is_from_administrator()
+                && at_boot.is_none_or(|at_boot| target_for(&at_boot) != at_boot)
         };
-        (line.step, line.note) = self.decide(setting, attribute, setter.filter(differs));
+        (line.step, line.note) = self.decide(setting, attribute, boot_line.filter(conflicts));
         if line.step == TuneStep::Change {
             line.change = Some(Change {
                 attribute: attribute.clone(),
-                form,
-                before: form.text(&now),
-                after: form.text(&aimed),
+                notation,
+                before: notation.format(&now),
+                after: notation.format(&target),
             });
         }
         line
     }
 
-    /// What is to be done about a value that differs; `setter` is the administrator's own.
+    /// Decides what to do about an attribute whose value differs from the wanted value.
+    /// `conflicting_line` is a line of the administrator's sysctl files that sets another value.
     fn decide(
         &self,
         setting: &Setting,
         attribute: &Attribute,
-        setter: Option<&Setter>,
+        conflicting_line: Option<&SysctlLine>,
     ) -> Decision {
         if setting.direction == AllowedChange::Report {
-            return (TuneStep::Advice, advice(setting));
+            return (TuneStep::Advice, advice_note(setting));
         }
-        if let Some(shared) = self.machine.skip_reason.filter(|_| !attribute.is_namespaced()) {
-            return (TuneStep::Skipped, shared.to_owned());
+        if let Some(reason) = self.machine.skip_reason.filter(|_| !attribute.is_namespaced()) {
+            return (TuneStep::Skipped, reason.to_owned());
         }
-        if let Some(setter) = setter {
-            return (TuneStep::Kept, format!("{} sets {}, and wins", setter.place, setter.value));
+        if let Some(line) = conflicting_line {
+            return (TuneStep::Kept, format!("{} sets {}, and wins", line.location, line.value));
         }
         if attribute.is_read_only(self.machine) {
             return (TuneStep::Skipped, "read-only on this machine".to_owned());
         }
-        if attribute.drops_link() && !self.with_links {
+        if attribute.may_drop_link() && !self.allow_link_drop {
             return (
                 TuneStep::Advice,
                 "may drop the link: `tune apply --nic` changes it".to_owned(),
@@ -222,7 +236,8 @@ impl Survey<'_> {
     }
 }
 
-fn advice(setting: &Setting) -> String {
+/// Returns the note for a setting that is only reported: where the administrator can change it.
+fn advice_note(setting: &Setting) -> String {
     match setting.kind {
         SettingKind::Boot => "a boot parameter: GRUB_CMDLINE_LINUX in /etc/default/grub".to_owned(),
         SettingKind::Limit => format!("in the service's unit: {}", setting.name),
@@ -231,8 +246,8 @@ fn advice(setting: &Setting) -> String {
     }
 }
 
-/// A limit and a sysctl that are only reported may be above what is wanted, where more is better.
-fn is_enough(setting: &Setting, now: &Value, wanted: &Value) -> bool {
+/// Whether the setting is a resource limit that is at least as high as wanted.
+fn is_sufficient_limit(setting: &Setting, now: &Value, wanted: &Value) -> bool {
     match (now, wanted) {
         (Value::Numbers(now), Value::Numbers(wanted)) => {
             setting.kind == SettingKind::Limit && now >= wanted
@@ -241,17 +256,17 @@ fn is_enough(setting: &Setting, now: &Value, wanted: &Value) -> bool {
     }
 }
 
-/// No more than an attribute can have.
-fn bounded(value: &Value, most: Option<u64>) -> Value {
-    match (value, most) {
-        (Value::Numbers(numbers), Some(most)) => {
-            Value::Numbers(numbers.iter().map(|number| *number.min(&most)).collect())
+/// Caps the numbers in `value` at `maximum`, the largest value that the attribute supports.
+fn capped(value: &Value, maximum: Option<u64>) -> Value {
+    match (value, maximum) {
+        (Value::Numbers(numbers), Some(maximum)) => {
+            Value::Numbers(numbers.iter().map(|number| *number.min(&maximum)).collect())
         }
         _ => value.clone(),
     }
 }
 
-fn unreadable(error: &io::Error, setting: &Setting) -> String {
+fn unreadable_note(error: &io::Error, setting: &Setting) -> String {
     match error.kind() {
         io::ErrorKind::NotFound => {
             format!("not available on this machine (needs Linux {} or later)", setting.since)

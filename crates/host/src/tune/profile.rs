@@ -1,8 +1,9 @@
-//! The profile: what is to be set on a machine, why, and what may go wrong. Data of
-//! `tuning/*.toml`, which is compiled in, or of a directory that the operator names.
+//! Parses and checks the tuning *profile*: the list of kernel settings that `rustbalance tune`
+//! wants, each with its purpose and its risk. The built-in profile is compiled in from
+//! `tuning/*.toml`. With `--profile`, the operator can name another directory.
 //!
-//! `tuning/README.md` says how a line is written. A wrong one is refused with file, line and
-//! reason.
+//! `tuning/README.md` describes the format. An invalid setting is reported with its file, its line
+//! and the reason.
 
 use std::path::{Path, PathBuf};
 
@@ -14,7 +15,7 @@ use toml::Spanned;
 use super::value::{AllowedChange, Notation, Value};
 use crate::limits;
 
-const FILES: &[(&str, &str)] = &[
+const BUILT_IN_FILES: &[(&str, &str)] = &[
     ("tuning/network.toml", include_str!("../../tuning/network.toml")),
     ("tuning/memory.toml", include_str!("../../tuning/memory.toml")),
     ("tuning/interrupts.toml", include_str!("../../tuning/interrupts.toml")),
@@ -22,78 +23,83 @@ const FILES: &[(&str, &str)] = &[
     ("tuning/nic.toml", include_str!("../../tuning/nic.toml")),
 ];
 
-/// What a setting is a setting of.
+/// The kind of thing that a setting changes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum SettingKind {
-    /// A sysctl of that name.
+    /// The sysctl that has the setting's name.
     #[default]
     Sysctl,
-    /// The file that `file` names; one `*` stands for any name.
+    /// The file that [`Setting::file`] names. The path may contain one `*` as a wildcard.
     File,
-    /// A limit of this process, as systemd's units call it.
+    /// A resource limit of this process, named as in a systemd unit, such as `LimitNOFILE`.
     Limit,
-    /// Ports that no outgoing connection gets.
+    /// The ports that are reserved for listeners, so that no outgoing connection gets one as its
+    /// source port.
     Listeners,
-    /// The CPUs that irqbalance leaves out.
+    /// The CPUs to which irqbalance must not assign interrupts.
     Irqbalance,
-    /// Interrupts of network cards.
+    /// The CPU affinity of the network cards' interrupts.
     Interrupts,
-    /// CPUs that take over received packets.
+    /// Receive packet steering (RPS): the CPUs that process a queue's received packets.
     Receive,
-    /// CPUs that send through a queue.
+    /// Transmit packet steering (XPS): the CPUs that send through each queue.
     Transmit,
     /// The NUMA node of a network card.
     Node,
     /// A parameter of the kernel's command line.
     Boot,
-    /// The ring of a network card, in packets.
+    /// The size of a network card's ring buffer, in packets.
     Ring,
-    /// The queues of a network card.
+    /// The number of a network card's queues, which ethtool calls channels.
     Channels,
 }
 
-/// What a number counts; bounds it as well.
+/// The unit of a setting's value. It also determines which numbers are valid.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize, Serialize)]
 #[serde(rename_all = "lowercase")]
 pub(crate) enum Unit {
     Bytes,
     Connections,
     Packets,
-    /// Descriptors.
+    /// File descriptors.
     Files,
-    /// Ports: two numbers are the first and the last.
+    /// Port numbers. Two numbers are the first and the last port of a range.
     Ports,
     Percent,
-    /// 0 is off; what 1 and 2 mean is said where the setting is from.
+    /// 0 is off. The page in [`Setting::source`] says what 1 and 2 mean.
     Switch,
+    /// A word instead of a number, such as `bbr`.
     Word,
-    /// CPUs, computed from `[turbo]`.
+    /// A set of CPUs, computed from the CPUs that the configuration's `[turbo]` section gives
+    /// RustBalance.
     Cpus,
-    /// NUMA nodes, computed from `[turbo]`.
+    /// A set of NUMA nodes: those that have RustBalance's CPUs.
     Nodes,
 }
 
-/// One setting.
+/// One checked `[[setting]]` of the profile.
 #[derive(Clone, Debug)]
 pub struct Setting {
-    /// Its name: for a sysctl, the sysctl's.
+    /// The setting's name. For a sysctl, this is the sysctl's name.
     pub name: String,
-    /// What it is a setting of.
+    /// The kind of thing that the setting changes.
     pub kind: SettingKind,
     /// The file, for [`SettingKind::File`].
     pub file: String,
-    /// The value; `None` where it follows from the machine.
+    /// The wanted value; `None` if it is computed from the machine and the configuration.
     pub value: Option<Value>,
     pub(crate) unit: Unit,
     pub(crate) direction: AllowedChange,
-    /// What it is good for.
+    /// The purpose of the setting.
     pub why: String,
+    /// What may go wrong with the wanted value.
     pub(crate) danger: String,
-    /// Where that is documented.
+    /// Where the setting is documented.
     pub source: String,
-    /// The first kernel that has it.
+    /// The first Linux version that has the setting.
     pub since: String,
+    /// What a measurement of the setting's effect found; may be empty.
     pub(crate) measured: String,
 }
 
@@ -104,6 +110,7 @@ pub struct Profile {
     pub settings: Vec<Setting>,
 }
 
+/// A profile's file as parsed from TOML, before its settings are checked.
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
 struct RawFile {
@@ -130,28 +137,30 @@ struct RawSetting {
 }
 
 impl Profile {
-    /// The profile of this version.
+    /// Returns the profile that is compiled into the program.
     ///
     /// # Panics
-    /// Never: a test reads it.
+    /// If the compiled-in files are invalid, which a test rules out.
     pub fn built_in() -> Profile {
-        let files = FILES.iter().map(|(name, text)| (PathBuf::from(name), (*text).to_owned()));
-        Profile::of(files).expect("a test reads these files")
+        let files =
+            BUILT_IN_FILES.iter().map(|(name, text)| (PathBuf::from(name), (*text).to_owned()));
+        Profile::parse(files).expect("a test reads these files")
     }
 
-    /// The profile of a directory: its `*.toml`, by name.
+    /// Loads a profile from the `*.toml` files of `directory`, in the order of their names.
     ///
     /// # Errors
-    /// The file that cannot be read, or its mistakes.
+    /// [`ConfigError`] if a file cannot be read or is invalid, or if there are no files or too
+    /// many.
     pub fn load(directory: &Path) -> Result<Profile, ConfigError> {
-        let failed = |path: &Path| {
+        let read_error = |path: &Path| {
             let path = path.to_owned();
             move |source| ConfigError::Read { path, source }
         };
         let mut paths = Vec::new();
-        for entry in std::fs::read_dir(directory).map_err(failed(directory))? {
-            let path = entry.map_err(failed(directory))?.path();
-            if path.extension().is_some_and(|ending| ending == "toml") {
+        for entry in std::fs::read_dir(directory).map_err(read_error(directory))? {
+            let path = entry.map_err(read_error(directory))?.path();
+            if path.extension().is_some_and(|extension| extension == "toml") {
                 paths.push(path);
             }
         }
@@ -165,13 +174,14 @@ impl Profile {
         let mut files = Vec::new();
         for path in paths {
             let text = bounded_file::read_regular_text(&path, limits::PROFILE_BYTES_MAX);
-            let text = text.map_err(failed(&path))?;
+            let text = text.map_err(read_error(&path))?;
             files.push((path, text));
         }
-        Profile::of(files.into_iter())
+        Profile::parse(files.into_iter())
     }
 
-    /// The number that a setting has; of several, the last.
+    /// Returns the wanted value of the setting `name`, if it is numeric. Of a value with several
+    /// numbers, returns the last.
     pub fn number(&self, name: &str) -> Option<u64> {
         match &self.settings.iter().find(|setting| setting.name == name)?.value {
             Some(Value::Numbers(numbers)) => numbers.last().copied(),
@@ -179,38 +189,41 @@ impl Profile {
         }
     }
 
-    fn of(files: impl Iterator<Item = (PathBuf, String)>) -> Result<Profile, ConfigError> {
+    /// Parses and checks `files`, each given as its path and its text.
+    fn parse(files: impl Iterator<Item = (PathBuf, String)>) -> Result<Profile, ConfigError> {
         let mut settings: Vec<Setting> = Vec::new();
         for (file, text) in files {
-            let line = |at: usize| text.bytes().take(at).filter(|byte| *byte == b'\n').count() + 1;
+            let line_at =
+                |at: usize| text.bytes().take(at).filter(|byte| *byte == b'\n').count() + 1;
             let raw: RawFile = toml::from_str(&text).map_err(|error| {
                 let reason = error.message().trim().replace('\n', ", ");
-                let line = error.span().map(|span| line(span.start));
+                let line = error.span().map(|span| line_at(span.start));
                 let fix = "tuning/README.md has every key".to_owned();
                 let problems = vec![Problem { line, key: String::new(), reason, fix }];
                 ConfigError::Wrong { file: file.clone(), problems }
             })?;
             let mut problems = Vec::new();
             for raw in raw.setting {
-                let same =
+                let is_same =
                     |other: &Setting| (&other.name, other.kind) == (raw.name.as_ref(), raw.kind);
-                let twice = settings.iter().any(same);
-                let (at, name) = (line(raw.name.span().start), raw.name.get_ref().clone());
-                let wrong = |(at, reason, fix): Mistake| Problem {
-                    line: Some(line(at)),
+                let is_duplicate = settings.iter().any(is_same);
+                let name_line = line_at(raw.name.span().start);
+                let name = raw.name.get_ref().clone();
+                let to_problem = |(at, reason, fix): Mistake| Problem {
+                    line: Some(line_at(at)),
                     key: name.clone(),
                     reason,
                     fix,
                 };
                 match raw.checked() {
-                    _ if twice => problems.push(Problem {
-                        line: Some(at),
+                    _ if is_duplicate => problems.push(Problem {
+                        line: Some(name_line),
                         key: name.clone(),
                         reason: "it is there twice".to_owned(),
                         fix: "keep one of them".to_owned(),
                     }),
                     Ok(setting) => settings.push(setting),
-                    Err(mistake) => problems.push(wrong(mistake)),
+                    Err(mistake) => problems.push(to_problem(mistake)),
                 }
             }
             if !problems.is_empty() {
@@ -221,10 +234,11 @@ impl Profile {
     }
 }
 
-/// The byte in the file, what is wrong there, and what to write.
+/// An error in a profile's file: its byte offset, what is wrong, and how to fix it.
 type Mistake = (usize, String, String);
 
 impl RawSetting {
+    /// Checks the setting, and converts it to a [`Setting`].
     fn checked(self) -> Result<Setting, Mistake> {
         let name = self.name.get_ref();
         let is_path = |text: &str, separator| {
@@ -235,21 +249,21 @@ impl RawSetting {
             return Err((self.name.span().start, "this is no name of a sysctl".to_owned(), fix));
         }
         let file = self.file.as_ref().map_or("", |file| file.get_ref().as_str());
-        let is_kernels = file.starts_with("/sys/") || file.starts_with("/proc/");
-        let file_fits = if self.kind == SettingKind::File {
-            is_kernels && is_path(file, '/') && file.matches('*').count() <= 1
+        let is_kernel_file = file.starts_with("/sys/") || file.starts_with("/proc/");
+        let is_file_valid = if self.kind == SettingKind::File {
+            is_kernel_file && is_path(file, '/') && file.matches('*').count() <= 1
         } else {
             file.is_empty()
         };
-        if !file_fits {
+        if !is_file_valid {
             let at = self.file.as_ref().unwrap_or(&self.name).span().start;
             let fix = "write a path below /proc or /sys with kind = \"file\", else none".to_owned();
             return Err((at, "`file` is not valid for this `kind`".to_owned(), fix));
         }
         let value = self.value()?;
-        let compares =
+        let needs_ordering =
             matches!(self.direction.get_ref(), AllowedChange::Raise | AllowedChange::Lower);
-        if compares && matches!(value, Some(Value::Word(_))) {
+        if needs_ordering && matches!(value, Some(Value::Word(_))) {
             let fix = "write direction = \"set\" or \"report\"".to_owned();
             let reason = "a word is neither above nor below another".to_owned();
             return Err((self.direction.span().start, reason, fix));
@@ -269,26 +283,27 @@ impl RawSetting {
         })
     }
 
-    /// Its value, where that does not follow from the machine.
+    /// Parses and checks the wanted value. Returns `None` for a kind whose value is computed.
     fn value(&self) -> Result<Option<Value>, Mistake> {
         let (at, unit) = (self.value.span().start, *self.unit.get_ref());
-        if let Some((word, wanted)) = self.kind.computed() {
-            return match self.value.get_ref().as_str() == Some(word) {
-                _ if unit != wanted => Err(self.wrong_unit()),
+        if let Some((placeholder, required_unit)) = self.kind.placeholder() {
+            return match self.value.get_ref().as_str() == Some(placeholder) {
+                _ if unit != required_unit => Err(self.wrong_unit()),
                 true => Ok(None),
                 false => {
-                    Err((at, "this follows from the machine".into(), format!("write {word:?}")))
+                    let fix = format!("write {placeholder:?}");
+                    Err((at, "this follows from the machine".into(), fix))
                 }
             };
         }
         let numbers = match self.value.get_ref() {
             toml::Value::String(word) if unit == Unit::Word => {
-                let read = Notation::Word.read(word).filter(|_| !word.contains('['));
+                let parsed = Notation::Word.parse(word).filter(|_| !word.contains('['));
                 let wrong = || (at, "this is no word".into(), "write one without blanks".into());
-                return read.ok_or_else(wrong).map(Some);
+                return parsed.ok_or_else(wrong).map(Some);
             }
             toml::Value::Integer(number) => vec![*number],
-            toml::Value::Array(all) => all.iter().filter_map(toml::Value::as_integer).collect(),
+            toml::Value::Array(items) => items.iter().filter_map(toml::Value::as_integer).collect(),
             _ => Vec::new(),
         };
         let Some((low, high)) = unit.range().filter(|_| !numbers.is_empty()) else {
@@ -312,8 +327,9 @@ impl RawSetting {
 }
 
 impl SettingKind {
-    /// For what follows from the machine: the word that stands as its value, and its unit.
-    fn computed(self) -> Option<(&'static str, Unit)> {
+    /// If the value of this kind is computed from the machine, returns the placeholder that the
+    /// profile must give as `value`, and the required unit.
+    fn placeholder(self) -> Option<(&'static str, Unit)> {
         match self {
             SettingKind::Sysctl | SettingKind::File | SettingKind::Limit | SettingKind::Ring => {
                 None
@@ -330,7 +346,7 @@ impl SettingKind {
 }
 
 impl Unit {
-    /// The least and the greatest number of this unit; `None` for what is no number.
+    /// Returns the smallest and the largest valid number; `None` if the unit is not numeric.
     fn range(self) -> Option<(i64, i64)> {
         match self {
             Unit::Bytes => Some((1, 1 << 40)),
@@ -344,7 +360,8 @@ impl Unit {
 }
 
 impl Setting {
-    pub(crate) fn form(&self) -> Notation {
+    /// Returns the text format in which the kernel shows and accepts this setting's value.
+    pub(crate) fn notation(&self) -> Notation {
         match self.kind {
             SettingKind::Receive | SettingKind::Transmit => Notation::Mask,
             SettingKind::Ring | SettingKind::Channels => Notation::Numbers,
@@ -356,9 +373,9 @@ impl Setting {
         }
     }
 
-    /// Whether its two numbers are the ends of a range.
+    /// Whether the value is two numbers that are the ends of a port range.
     pub(crate) fn is_range(&self) -> bool {
         self.unit == Unit::Ports
-            && matches!(&self.value, Some(Value::Numbers(all)) if all.len() == 2)
+            && matches!(&self.value, Some(Value::Numbers(numbers)) if numbers.len() == 2)
     }
 }

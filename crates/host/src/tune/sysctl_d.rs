@@ -1,5 +1,6 @@
-//! Finds the line that sets a sysctl at boot. Among the files of sysctl.d(5) and /etc/sysctl.conf,
-//! that is the last line with the sysctl's exact name, or else the last pattern that matches it.
+//! Finds the configuration line that sets a sysctl at boot, so that `tune` does not override the
+//! administrator's own value. Among the files of sysctl.d(5) and /etc/sysctl.conf, the last line
+//! with the sysctl's exact name wins. Without such a line, the last matching pattern wins.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
@@ -17,66 +18,66 @@ const DIRECTORIES: [&str; 5] = [
 ];
 
 /// The file that sysctl(8) reads last.
-const LAST: &str = "/etc/sysctl.conf";
+const SYSCTL_CONF: &str = "/etc/sysctl.conf";
 
 /// A line that sets a sysctl.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Setter {
-    /// `file:line`.
-    pub(super) place: String,
+pub(super) struct SysctlLine {
+    /// Where the line is, as `file:line`.
+    pub(super) location: String,
     pub(super) value: String,
 }
 
 /// All lines that set sysctls.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Setters {
+pub(crate) struct SysctlLines {
     /// The last line for each exact name.
-    named: BTreeMap<String, Setter>,
+    by_name: BTreeMap<String, SysctlLine>,
     /// Lines with `*` or `?` in their key, in their order.
-    patterns: Vec<(String, Setter)>,
+    patterns: Vec<(String, SysctlLine)>,
     /// The sysctls that a line `-key` excludes from all patterns.
     excluded: BTreeSet<String>,
 }
 
-impl Setter {
+impl SysctlLine {
     /// Whether the line is in a file of the administrator, and not of the distribution.
-    pub(super) fn is_administrators(&self) -> bool {
-        !self.place.starts_with("/usr/lib/") && !self.place.starts_with("/lib/")
+    pub(super) fn is_from_administrator(&self) -> bool {
+        !self.location.starts_with("/usr/lib/") && !self.location.starts_with("/lib/")
     }
 }
 
-impl Setters {
-    pub(super) fn read(files: &mut DropIns<'_>) -> Setters {
-        let mut setters = Setters::default();
-        for path in files.files(&DIRECTORIES).into_iter().chain([PathBuf::from(LAST)]) {
-            let text = files.text(&path).unwrap_or_default();
+impl SysctlLines {
+    pub(super) fn read(files: &mut DropIns<'_>) -> SysctlLines {
+        let mut sysctl_lines = SysctlLines::default();
+        for path in files.conf_files(&DIRECTORIES).into_iter().chain([PathBuf::from(SYSCTL_CONF)]) {
+            let text = files.read_text(&path).unwrap_or_default();
             let lines = (1..).zip(text.lines().map(str::trim));
             for (number, line) in lines.filter(|(_, line)| !line.starts_with(['#', ';'])) {
-                setters.add(line, format!("{}:{number}", path.display()));
+                sysctl_lines.add(line, format!("{}:{number}", path.display()));
             }
         }
-        setters
+        sysctl_lines
     }
 
     /// Returns the line that sets the sysctl `name` at boot.
-    pub(super) fn of(&self, name: &str) -> Option<&Setter> {
+    pub(super) fn line_for(&self, name: &str) -> Option<&SysctlLine> {
         let mut patterns = self.patterns.iter().rev().filter(|_| !self.excluded.contains(name));
-        let matching = || patterns.find(|(key, _)| matches(key, name)).map(|(_, setter)| setter);
-        self.named.get(name).or_else(matching)
+        let matching = || patterns.find(|(key, _)| matches(key, name)).map(|(_, entry)| entry);
+        self.by_name.get(name).or_else(matching)
     }
 
-    /// Parses and stores a line that is not a comment.
-    fn add(&mut self, line: &str, place: String) {
-        let name = |key: &str| key.trim().trim_start_matches(['-', '/']).replace('/', ".");
+    /// Parses and stores a line that is not a comment. `location` is its `file:line`.
+    fn add(&mut self, line: &str, location: String) {
+        let sysctl_name = |key: &str| key.trim().trim_start_matches(['-', '/']).replace('/', ".");
         let Some((key, value)) = line.split_once('=') else {
-            self.excluded.extend(line.starts_with('-').then(|| name(line)));
+            self.excluded.extend(line.starts_with('-').then(|| sysctl_name(line)));
             return;
         };
-        let setter = Setter { place, value: value.trim().to_owned() };
+        let entry = SysctlLine { location, value: value.trim().to_owned() };
         if key.contains(['*', '?']) {
-            self.patterns.push((name(key), setter));
+            self.patterns.push((sysctl_name(key), entry));
         } else {
-            self.named.insert(name(key), setter);
+            self.by_name.insert(sysctl_name(key), entry);
         }
     }
 }
@@ -84,18 +85,18 @@ impl Setters {
 /// Whether a glob(7) pattern matches a sysctl's name. No wildcard matches a dot.
 fn matches(pattern: &str, name: &str) -> bool {
     let name = name.as_bytes();
-    // `reached[n]`: whether the pattern so far matches the first `n` bytes of the name.
-    let mut reached: Vec<bool> = (0..=name.len()).map(|length| length == 0).collect();
-    for wanted in pattern.bytes() {
-        let mut next = vec![wanted == b'*' && reached[0]];
+    // `matched[n]`: whether the pattern so far matches the first `n` bytes of the name.
+    let mut matched: Vec<bool> = (0..=name.len()).map(|length| length == 0).collect();
+    for pattern_byte in pattern.bytes() {
+        let mut next = vec![pattern_byte == b'*' && matched[0]];
         for (at, byte) in name.iter().copied().enumerate() {
-            next.push(match wanted {
-                b'*' => reached[at + 1] || next[at] && byte != b'.',
-                b'?' => reached[at] && byte != b'.',
-                _ => reached[at] && byte == wanted,
+            next.push(match pattern_byte {
+                b'*' => matched[at + 1] || next[at] && byte != b'.',
+                b'?' => matched[at] && byte != b'.',
+                _ => matched[at] && byte == pattern_byte,
             });
         }
-        reached = next;
+        matched = next;
     }
-    reached[name.len()]
+    matched[name.len()]
 }

@@ -25,7 +25,7 @@ use super::profile::Profile;
 /// from its `fork` to its `exec`.
 fn take(machine: &Machine, root: &Path) -> Originals {
     loop {
-        match Originals::take(machine, root) {
+        match Originals::lock_and_read(machine, root) {
             Err(OriginalsError::InUse { path }) => {
                 let free = File::open(path).and_then(|directory| directory.lock());
                 free.expect("it can be waited for");
@@ -332,6 +332,6 @@ fn a_second_command_is_refused_while_one_works() {
     let machine = tree.machine();
     let root: &Path = tree.root.path();
     let _taken = take(&machine, root);
-    let error = Originals::take(&machine, root).expect_err("they are taken").to_string();
+    let error = Originals::lock_and_read(&machine, root).expect_err("they are taken").to_string();
     assert!(error.contains("another `rustbalance tune`"), "{error}");
 }

@@ -1,5 +1,5 @@
-//! Values of kernel settings: their text formats, and the choice between the current and the wanted
-//! value.
+//! The values of kernel settings, for `rustbalance tune`: parses and formats them, and computes the
+//! value to write from a setting's current and wanted values.
 
 use std::collections::BTreeSet;
 
@@ -12,18 +12,19 @@ pub enum Value {
     Numbers(Vec<u64>),
     /// A word.
     Word(String),
-    /// CPUs, ports or nodes.
+    /// A set of CPUs, ports or NUMA nodes.
     Set(BTreeSet<u16>),
 }
 
-/// How a value is written.
+/// The text format of a value in the kernel's files.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Notation {
     /// Numbers with blanks between them.
     Numbers,
-    /// A word. If the file lists all choices, as in `always [never]`, the value is in brackets.
+    /// A word. If the kernel lists all choices, as in `always [never]`, the value is the word in
+    /// brackets.
     Word,
-    /// `0-2,5`.
+    /// A list of numbers and ranges, such as `0-2,5`.
     List,
     /// A hexadecimal bit mask, in comma-separated groups of 32 bits.
     Mask,
@@ -33,8 +34,8 @@ pub(crate) enum Notation {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize, serde::Serialize)]
 #[serde(rename_all = "lowercase")]
 pub(crate) enum AllowedChange {
-    /// Only upwards: a larger current value is kept. A range or a set only grows, and a mask is
-    /// written only if it is empty.
+    /// Only upwards: a larger current value is kept. A range or a set only grows. A CPU mask is
+    /// written only if the current mask is empty.
     Raise,
     /// Only downwards.
     Lower,
@@ -46,7 +47,7 @@ pub(crate) enum AllowedChange {
 
 impl Notation {
     /// Parses `text`; `None` if it is not in this notation.
-    pub(super) fn read(self, text: &str) -> Option<Value> {
+    pub(super) fn parse(self, text: &str) -> Option<Value> {
         let text = text.trim();
         match self {
             Notation::Numbers => {
@@ -61,11 +62,12 @@ impl Notation {
                 is_word.then(|| Value::Word(word.to_owned()))
             }
             Notation::List => list(text).map(Value::Set),
-            Notation::Mask => mask(text).map(Value::Set),
+            Notation::Mask => parse_mask(text).map(Value::Set),
         }
     }
 
-    pub(super) fn text(self, value: &Value) -> String {
+    /// Formats `value` as the kernel accepts it.
+    pub(super) fn format(self, value: &Value) -> String {
         match value {
             Value::Numbers(numbers) => {
                 let texts: Vec<String> = numbers.iter().map(u64::to_string).collect();
@@ -98,8 +100,8 @@ impl AllowedChange {
             (Value::Numbers(current), Value::Numbers(wanted)) if current.len() == wanted.len() => {
                 let pairs = current.iter().zip(wanted).enumerate();
                 let targets = pairs.map(|(index, (current, wanted))| {
-                    let upwards = upwards != (is_range && index == 0);
-                    if upwards { *current.max(wanted) } else { *current.min(wanted) }
+                    let takes_larger = upwards != (is_range && index == 0);
+                    if takes_larger { *current.max(wanted) } else { *current.min(wanted) }
                 });
                 Value::Numbers(targets.collect())
             }
@@ -122,6 +124,7 @@ pub(super) fn list(text: &str) -> Option<BTreeSet<u16>> {
     Some(set)
 }
 
+/// Formats a set as a list such as `0-2,5`.
 pub(super) fn list_text(set: &BTreeSet<u16>) -> String {
     let mut runs: Vec<(u16, u16)> = Vec::new();
     for number in set.iter().copied() {
@@ -137,7 +140,8 @@ pub(super) fn list_text(set: &BTreeSet<u16>) -> String {
     runs.iter().map(run).collect::<Vec<_>>().join(",")
 }
 
-fn mask(text: &str) -> Option<BTreeSet<u16>> {
+/// Parses a [`Notation::Mask`] into the numbers of its set bits.
+fn parse_mask(text: &str) -> Option<BTreeSet<u16>> {
     let mut set = BTreeSet::new();
     for (group, digits) in text.rsplit(',').enumerate() {
         let bits = u32::from_str_radix(digits, 16).ok()?;
@@ -147,6 +151,7 @@ fn mask(text: &str) -> Option<BTreeSet<u16>> {
     Some(set)
 }
 
+/// Formats a set as a [`Notation::Mask`].
 fn mask_text(set: &BTreeSet<u16>) -> String {
     let groups = set.last().map_or(0, |last| last / 32) + 1;
     let bits = |group: u16| {
@@ -162,11 +167,11 @@ fn mask_text(set: &BTreeSet<u16>) -> String {
 mod tests {
     use super::{AllowedChange, Notation, Value};
 
-    /// Calls [`AllowedChange::aim`] with texts.
+    /// Calls [`AllowedChange::target_value`] with texts.
     fn aim(direction: AllowedChange, form: Notation, current: &str, wanted: &str) -> String {
-        let read = |text| form.read(text).unwrap_or_else(|| panic!("{text:?} is no {form:?}"));
+        let read = |text| form.parse(text).unwrap_or_else(|| panic!("{text:?} is no {form:?}"));
         let is_range = wanted == "15000 64000";
-        form.text(&direction.target_value(form, &read(current), &read(wanted), is_range))
+        form.format(&direction.target_value(form, &read(current), &read(wanted), is_range))
     }
 
     /// Proves that a value that is already better than the profile's is never made worse.
@@ -192,19 +197,19 @@ mod tests {
     #[test]
     fn lists_masks_and_choices_are_read_as_the_kernel_writes_them() {
         assert_eq!(
-            Notation::Word.read("always [madvise] never\n"),
+            Notation::Word.parse("always [madvise] never\n"),
             Some(Value::Word("madvise".into()))
         );
-        assert_eq!(Notation::Word.read("two words"), None);
-        assert_eq!(Notation::Numbers.read("-1"), None);
-        assert_eq!(Notation::Numbers.read(""), None);
-        assert_eq!(Notation::List.read("0-x"), None);
-        let high = Notation::Mask.read("00000001,80000000,00000003").expect("a mask");
-        assert_eq!(Notation::List.text(&high), "0-1,63-64");
-        assert_eq!(Notation::Mask.text(&high), "00000001,80000000,00000003");
-        let empty = Notation::List.read("\n").expect("an empty list");
+        assert_eq!(Notation::Word.parse("two words"), None);
+        assert_eq!(Notation::Numbers.parse("-1"), None);
+        assert_eq!(Notation::Numbers.parse(""), None);
+        assert_eq!(Notation::List.parse("0-x"), None);
+        let high = Notation::Mask.parse("00000001,80000000,00000003").expect("a mask");
+        assert_eq!(Notation::List.format(&high), "0-1,63-64");
+        assert_eq!(Notation::Mask.format(&high), "00000001,80000000,00000003");
+        let empty = Notation::List.parse("\n").expect("an empty list");
         assert_eq!(
-            (Notation::List.text(&empty), Notation::Mask.text(&empty)),
+            (Notation::List.format(&empty), Notation::Mask.format(&empty)),
             ("".into(), "00000000".into())
         );
     }

@@ -108,12 +108,12 @@ fn a_link_passes_from_process_to_process_under_load_and_no_cell_is_lost() {
                 for number in 1..=turn {
                     round_trip(&mut pipe, 100 + turn, number).await;
                 }
-                inherited.take();
+                inherited.take_over();
                 round_trip(&mut pipe, 100 + turn, 99).await;
                 round_trip(&mut old_pipe, 99 + turn, 99).await;
             };
             futures::join!(exchange(&old, turn, 20_000), exchange(&new, 10 + turn, 20_000), take);
-            assert!(inherited.are_taken());
+            assert!(inherited.are_taken_over());
             assert_eq!(old.with_connection(|open| open.is_guest()), Some(true));
             old_pipe = pipe;
             old = new;
@@ -151,7 +151,7 @@ fn a_direct_link_that_is_idle_in_its_host_stays_for_its_guest() {
     on_ring(|| async {
         let (_link, mut old_pipe, destroyed) = as_direct(first_process(SUITES[0])).await;
         let (inherited, mut pipe) = next_process(101).await;
-        inherited.take();
+        inherited.take_over();
         round_trip(&mut pipe, 101, 1).await;
         drop(pipe);
         round_trip(&mut old_pipe, 100, 1).await;

@@ -1,4 +1,5 @@
-//! Splits one direction of a link into cells (tor-spec, "Cell format"). A cell may span reads.
+//! Splits the byte stream of one direction of a link to a relay into cells (tor-spec, "Cell
+//! format"). A cell may be spread over several reads.
 
 use rustbalance_circuit::cell::{self, CELL_BYTES, COMMAND_AT, command};
 
@@ -17,13 +18,14 @@ pub struct LinkCell<'a> {
 #[derive(Default)]
 pub(crate) struct Framer {
     /// Whether VERSIONS has been read. It is the first cell, and the only cell with a two-byte ID.
-    has_versions: bool,
+    is_past_versions: bool,
     /// The received part of an incomplete cell: less than 65,542 bytes.
     pub(super) partial: Vec<u8>,
 }
 
 impl<'a> LinkCell<'a> {
-    /// Reads the header of any cell but the first.
+    /// Parses the header of a whole cell. The cell must not be the link's first, VERSIONS, whose
+    /// circuit ID is shorter.
     pub(crate) fn new(bytes: &'a [u8]) -> LinkCell<'a> {
         let command = bytes[COMMAND_AT];
         let circuit = if is_variable_length(command) { 0 } else { cell::circuit_id(bytes) };
@@ -32,19 +34,19 @@ impl<'a> LinkCell<'a> {
 }
 
 impl Framer {
-    /// Creates a framer for a stream that does not begin with VERSIONS.
+    /// Creates a framer for a stream whose VERSIONS cell has already passed, or that has none.
     pub(crate) fn after_versions() -> Framer {
-        Framer { has_versions: true, partial: Vec::new() }
+        Framer { is_past_versions: true, partial: Vec::new() }
     }
 
-    /// Calls `on_cell` for each cell that `bytes` complete, in order. Only a cell that began in an
-    /// earlier call is copied.
+    /// Takes the next `bytes` of the stream, and calls `on_cell` for each cell that is now
+    /// complete, in order. Only a cell that is spread over several calls is copied.
     pub(crate) fn read(&mut self, mut bytes: &[u8], mut on_cell: impl FnMut(LinkCell<'_>)) {
         while !bytes.is_empty() {
             let piece;
             if self.partial.is_empty() && bytes.len() >= self.bytes_needed(bytes) {
                 (piece, bytes) = bytes.split_at(self.bytes_needed(bytes));
-                on_cell(self.complete(piece));
+                on_cell(self.parse_cell(piece));
                 continue;
             }
             let missing = self.bytes_needed(&self.partial) - self.partial.len();
@@ -53,7 +55,7 @@ impl Framer {
             self.partial.extend_from_slice(piece);
             if self.partial.len() == self.bytes_needed(&self.partial) {
                 let whole = std::mem::take(&mut self.partial);
-                on_cell(self.complete(&whole));
+                on_cell(self.parse_cell(&whole));
             }
         }
     }
@@ -61,9 +63,9 @@ impl Framer {
     /// Returns the length of the cell that begins with `start`, or the length of a header if
     /// `start` is too short to determine it.
     fn bytes_needed(&self, start: &[u8]) -> usize {
-        let id_bytes = if self.has_versions { COMMAND_AT } else { 2 };
+        let id_bytes = if self.is_past_versions { COMMAND_AT } else { 2 };
         match start.get(id_bytes..id_bytes + 3) {
-            Some(&[command, _, _]) if self.has_versions && !is_variable_length(command) => {
+            Some(&[command, _, _]) if self.is_past_versions && !is_variable_length(command) => {
                 CELL_BYTES
             }
             Some(&[_, high, low]) => id_bytes + 3 + usize::from(u16::from_be_bytes([high, low])),
@@ -71,8 +73,9 @@ impl Framer {
         }
     }
 
-    fn complete<'a>(&mut self, bytes: &'a [u8]) -> LinkCell<'a> {
-        match std::mem::replace(&mut self.has_versions, true) {
+    /// Parses the header of a whole cell. The stream's first cell is taken to be VERSIONS.
+    fn parse_cell<'a>(&mut self, bytes: &'a [u8]) -> LinkCell<'a> {
+        match std::mem::replace(&mut self.is_past_versions, true) {
             true => LinkCell::new(bytes),
             false => LinkCell { circuit: 0, command: command::VERSIONS, bytes },
         }

@@ -1,10 +1,15 @@
-//! The state of a [`Multiplexer`] that passes to another process with the link's socket:
+//! Exports and imports the state of a [`Multiplexer`]. In an upgrade, the old process sends this
+//! state to the new process when it hands a link's socket over. The format is:
 //!
 //! ```text
-//!   count | IDs in use | count | IDs held back from reuse | the relay's incomplete last cell
+//!   count | circuit IDs in use | count | circuit IDs held back from reuse | partial cell
 //! ```
 //!
-//! Each count and each circuit ID has four bytes.
+//! Each count and each ID has four bytes. The partial cell is the start of a cell from the relay
+//! whose end has not arrived yet.
+//!
+//! The process without the socket is the *guest*. It sends and receives its cells through the other
+//! process, whose multiplexer treats it as one more party (an owner of circuits).
 
 use std::time::Instant;
 
@@ -13,13 +18,14 @@ use tor_bytes::Reader;
 use super::{CellSink, LinkParty, Multiplexer};
 
 impl Multiplexer {
-    /// Creates the multiplexer of a link whose handshake an earlier process did.
+    /// Creates the multiplexer for a link that an earlier process has opened.
     pub(crate) fn inherited() -> Multiplexer {
         Multiplexer { is_inherited: true, ..Multiplexer::default() }
     }
 
-    /// Exports the state for the other process, whose circuits belonged to the party `guest`. From
-    /// now on that process forwards whole cells to this process.
+    /// Exports the state in the old process. The IDs of `guest`, the new process, are left out,
+    /// since that process knows them. The partial cell moves out too: from now on the new process
+    /// reads from the relay, and forwards only whole cells to this process.
     pub(crate) fn export(&mut self, guest: LinkParty) -> Vec<u8> {
         self.ids.owners.retain(|_, owner| *owner != Some(guest));
         let mut state = Vec::new();
@@ -32,7 +38,7 @@ impl Multiplexer {
         state
     }
 
-    /// Imports the other process's state. Its circuits belong to the party `guest` from now on.
+    /// Imports the state in the new process. The old process's circuits are assigned to `guest`.
     pub(crate) fn import(
         &mut self,
         mut state: Reader<'_>,

@@ -1,22 +1,24 @@
 //! The timer of a link's padding (padding-spec, "Connection-level padding").
 //!
-//! arti decides whether a link is padded: it is if arti writes PADDING cells. But arti's timer
-//! does not see the engines' cells, so it would pad a busy link, which neither arti nor C tor
-//! normally does. Therefore arti's PADDING cells are dropped, and this timer sends a PADDING after
-//! a random time without any outgoing cell.
+//! arti decides whether a link is padded, and shows its decision by writing PADDING cells. But
+//! arti's timer does not see the cells that RustBalance's circuit engines send on the same link. It
+//! would thus pad a busy link, which neither arti nor C tor normally does. Therefore the
+//! multiplexer drops arti's PADDING cells, and uses this timer to send its own PADDING after a
+//! random time without any outgoing cell.
 
 use std::time::{Duration, Instant};
 
 use rand::{Rng, RngExt as _};
 
-/// The timer is checked at intervals of the shortest timeout. If that is near zero, the interval is
-/// the longest timeout divided by this number.
+/// Limits how often the timer is checked: the interval is the shortest timeout, but at least the
+/// longest timeout divided by this number.
 const CHECKS_MAX: u32 = 16;
 
-/// The padding of one link.
+/// The padding timer of one link.
 #[derive(Default)]
 pub(super) struct Padding {
-    /// The shortest and the longest timeout. While it is `None`, arti's PADDING cells are sent.
+    /// The shortest and the longest timeout. While this is `None`, the timer is off, and arti's
+    /// PADDING cells are not dropped.
     pub(super) range: Option<(Duration, Duration)>,
     /// When arti last wrote a cell; `None` before arti's first PADDING, and after arti stops
     /// padding.
@@ -36,14 +38,14 @@ impl Padding {
         is_padding && self.range.is_some()
     }
 
-    /// Records a sent cell. Each idle period draws a new timeout: if a long timeout were kept, a
-    /// link whose idle periods are all shorter would never be padded again.
+    /// Records a sent cell. Each idle period gets a new random timeout. If a long timeout were
+    /// kept, a link whose idle periods are all shorter would never be padded again.
     pub(super) fn note_sent(&mut self, now: Instant) {
         (self.sent_at, self.timeout) = (Some(now), None);
     }
 
-    /// Returns when to check the timer again. That may be before the due time, because a cell sent
-    /// meanwhile draws a new timeout, which may be shorter.
+    /// Returns when to check the timer again. That may be before the PADDING is due: if a cell is
+    /// sent meanwhile, a new timeout is chosen, which may end earlier.
     pub(super) fn next_check(&mut self, now: Instant, rng: &mut impl Rng) -> Option<Instant> {
         let (shortest, longest) = self.range?;
         let due = self.due(now, rng)?.min(now + shortest.max(longest / CHECKS_MAX));

@@ -1,5 +1,9 @@
-//! Joins a link's socket, TLS session and multiplexer: encrypts and sends cells, and routes
-//! received cells to arti and the engines. The link's task, not this module, wakes them.
+//! Joins a link's socket, TLS session and multiplexer. A [`LinkConnection`] encrypts and sends
+//! cells, and queues received cells for the link's *parties*: arti and the circuit engines. Each
+//! engine is attached through a numbered *port*.
+//!
+//! The link's task calls this module, and so does an engine on the same core as the task. Waking
+//! the parties is left to the task.
 
 mod forwarding;
 
@@ -27,6 +31,7 @@ pub(crate) struct LinkConnection {
     /// `None` while the other process of an upgrade has the TLS state. `stream` is then the unix
     /// socket to that process.
     session: Option<TlsSession>,
+    /// The state for sharing the link with the other process of an upgrade.
     forwarding: Forwarding,
     multiplexer: Multiplexer,
     pub(super) parties: LinkParties,
@@ -56,29 +61,31 @@ impl LinkConnection {
         }
     }
 
+    /// Returns the recording of the link's handshake, which is needed for an upgrade.
     pub(crate) fn transcript(&mut self) -> &mut Transcript {
         &mut self.parties.transcript
     }
 
     /// Adds an engine's port and returns its number, or `None` if the link has too many ports.
+    /// `padding_range` is the shortest and the longest idle time before a PADDING cell is sent.
     pub(super) fn attach(
         &mut self,
         port: &Arc<PortState>,
-        padding: (Duration, Duration),
+        padding_range: (Duration, Duration),
     ) -> Option<u32> {
         let has_room = self.parties.ports.len() < limits::ENGINES_MAX;
         self.last_port = self.last_port.checked_add(1).filter(|_| has_room)?;
         self.parties.ports.insert(self.last_port, Arc::clone(port));
-        self.multiplexer.take_over_padding(padding);
+        self.multiplexer.take_over_padding(padding_range);
         Some(self.last_port)
     }
 
     /// Remove a port, and destroy its circuits.
     pub(super) fn detach(&mut self, port: u32) {
-        let mut wire = Vec::new();
+        let mut outgoing = Vec::new();
         self.parties.ports.remove(&port);
-        self.multiplexer.remove_engine(port, &mut wire, time::now(), &mut self.parties);
-        self.send(wire, limits::RECORD_DATA_BYTES_MAX);
+        self.multiplexer.remove_engine(port, &mut outgoing, time::now(), &mut self.parties);
+        self.send(outgoing, limits::RECORD_DATA_BYTES_MAX);
     }
 
     pub(super) fn send_for_engine(&mut self, port: u32, mut batch: Vec<u8>) {
@@ -87,28 +94,28 @@ impl LinkConnection {
     }
 
     pub(super) fn send_for_arti(&mut self, bytes: &[u8]) {
-        let mut wire = pool::take(bytes.len() + limits::BATCH_TLS_BYTES_MAX);
-        self.multiplexer.send_for_arti(bytes, &mut wire, time::now(), &mut self.parties);
-        self.send(wire, limits::RECORD_DATA_BYTES_MAX);
+        let mut outgoing = pool::take(bytes.len() + limits::BATCH_TLS_BYTES_MAX);
+        self.multiplexer.send_for_arti(bytes, &mut outgoing, time::now(), &mut self.parties);
+        self.send(outgoing, limits::RECORD_DATA_BYTES_MAX);
     }
 
     /// Sends a PADDING if one is due. Returns the deadline for the next call.
     pub(super) fn pad(&mut self) -> Option<Instant> {
-        let mut wire = Vec::new();
-        let due = self.multiplexer.pad(&mut wire, time::now(), &mut rand::rng());
+        let mut outgoing = Vec::new();
+        let due = self.multiplexer.pad(&mut outgoing, time::now(), &mut rand::rng());
         if !self.is_handing_over() {
-            self.send(wire, limits::RECORD_DATA_BYTES_MAX);
+            self.send(outgoing, limits::RECORD_DATA_BYTES_MAX);
         }
         due
     }
 
     /// Decrypts a buffer of received bytes, and routes its cells. Returns `false` if the relay has
     /// closed the link.
-    pub(super) fn receive(&mut self, mut piece: Vec<u8>) -> io::Result<bool> {
+    pub(super) fn receive(&mut self, mut received: Vec<u8>) -> io::Result<bool> {
         let Some(session) = &mut self.session else {
-            return self.receive_forwarded(piece).map(|()| true);
+            return self.receive_forwarded(received).map(|()| true);
         };
-        let opened = session.open(&mut piece, &mut self.plaintext, &mut self.sealed);
+        let opened = session.open(&mut received, &mut self.plaintext, &mut self.sealed);
         self.send_sealed();
         let Plaintext { copied, in_place } = &mut self.plaintext;
         if !copied.is_empty() || in_place.iter().any(|data| !data.is_empty()) {
@@ -118,20 +125,21 @@ impl LinkConnection {
         let copied = Bytes::from(std::mem::take(copied));
         self.parties
             .with_buffer(&copied, |parties| self.multiplexer.receive(&copied, now, parties));
-        let piece = pool::share(piece);
-        self.parties.with_buffer(&piece, |parties| {
+        let received = pool::share(received);
+        self.parties.with_buffer(&received, |parties| {
             in_place
                 .drain(..)
-                .for_each(|data| self.multiplexer.receive(&piece[data], now, parties));
+                .for_each(|data| self.multiplexer.receive(&received[data], now, parties));
         });
         opened
     }
 
-    /// Encrypts cells in place and sends them. After every `write_bytes` bytes, a new TLS record
-    /// begins. A guest in an upgrade has no TLS session, and sends the cells as they are.
+    /// Encrypts cells in place and sends them. A TLS record never spans a multiple of
+    /// `write_bytes`. While the other process of an upgrade has the TLS state, the cells go to that
+    /// process without TLS.
     fn send(&mut self, cells: Vec<u8>, write_bytes: usize) {
         let length = cells.len();
-        self.sealed.vector = cells;
+        self.sealed.buffer = cells;
         for start in (0..length).step_by(write_bytes) {
             let part = start..length.min(start + write_bytes);
             match &mut self.session {
@@ -142,10 +150,11 @@ impl LinkConnection {
         self.send_sealed();
     }
 
+    /// Sends the bytes that `self.sealed` has collected, and empties it.
     fn send_sealed(&mut self) {
-        let vector = std::mem::take(&mut self.sealed.vector);
-        if !vector.is_empty() {
-            self.stream.send_parts(vector, &self.sealed.parts);
+        let buffer = std::mem::take(&mut self.sealed.buffer);
+        if !buffer.is_empty() {
+            self.stream.send_parts(buffer, &self.sealed.parts);
         }
         self.sealed.parts.clear();
     }

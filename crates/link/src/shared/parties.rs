@@ -1,4 +1,11 @@
-//! Delivers a link's routed cells to its parties: arti, the engines, and the guest of an upgrade.
+//! Queues a link's received cells for its *parties*, the owners of its circuits. The multiplexer
+//! chooses the party for each cell, and calls [`LinkParties`] as its [`CellSink`]. The parties are:
+//!
+//! * arti;
+//! * the circuit engines, each attached to the link through a numbered *port*;
+//! * in an upgrade, the *guest*: the other process, which uses the link through this process.
+//!
+//! An engine gets its cells in *runs*: cells for it that are adjacent in one receive buffer.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -17,20 +24,20 @@ use crate::limits;
 use crate::multiplexer::{CellSink, LinkCell, LinkParty};
 use crate::transcript::Transcript;
 
-/// The engine number under which the other process of an upgrade (the guest) owns circuits. Real
-/// ports are numbered from 1.
+/// The port number that stands for the guest. The engines' ports are numbered from 1.
 pub(super) const GUEST_PORT: u32 = 0;
 
 /// The state that a link and one engine share.
 pub(super) struct PortState {
     /// Runs of consecutive cells from the relay. The link pushes, and the engine pops.
     pub(super) inward: SegQueue<Bytes>,
-    /// The bytes in `inward`. The link stops reading at [`limits::UNDELIVERED_BYTES_MAX`].
+    /// The number of bytes in `inward`. At [`limits::UNDELIVERED_BYTES_MAX`], the link stops
+    /// reading from the relay.
     pub(super) inward_bytes: AtomicUsize,
-    /// The number of batches that the engine may send. The engine subtracts, and the link adds.
+    /// The number of batches of cells that the engine may still send. The engine spends a credit,
+    /// and the link returns it.
     pub(super) credits: AtomicUsize,
-    /// Wakes the engine.
-    pub(super) engine: Waker,
+    pub(super) engine_waker: Waker,
 }
 
 /// The parties of a link, and the cells on their way to them.
@@ -40,15 +47,18 @@ pub(super) struct LinkParties {
     /// The ports that have new cells and have not been woken yet, or whose queue is full.
     ports_to_wake: Vec<u32>,
     /// The received bytes that are being routed.
-    piece: Bytes,
-    /// The current run, not yet queued: a port, and a range of consecutive cells in `piece` for it.
+    buffer: Bytes,
+    /// The current run, not yet queued: its port, and its range in `buffer`.
     run: Option<(u32, Range<usize>)>,
-    /// Cells that are not in arti's pipe yet.
+    /// Cells for arti that the link's task has not yet passed on.
     pub(super) for_arti: Vec<u8>,
-    /// Cells that are not in the guest's socket yet.
+    /// Cells for the guest that have not yet been written to its socket.
     pub(super) for_guest: Vec<u8>,
+    /// The recording of the link's handshake, for an upgrade.
     pub(super) transcript: Transcript,
-    pub(super) destroys: LateDestroys,
+    /// DESTROY cells for arti, which are delivered after a delay.
+    pub(super) late_destroys: LateDestroys,
+    /// Watches the cells in both directions, to learn whether the relay answers.
     pub(super) observer: FirstHopObserver,
 }
 
@@ -57,12 +67,12 @@ impl LinkParties {
         LinkParties { observer, transcript, ..LinkParties::default() }
     }
 
-    /// Runs `route`. Meanwhile, cells that lie in `piece` are queued by reference, without a copy.
-    pub(super) fn with_buffer(&mut self, piece: &Bytes, route: impl FnOnce(&mut LinkParties)) {
-        self.piece = piece.clone();
+    /// Runs `route`. Meanwhile, cells that lie in `buffer` are queued by reference, without a copy.
+    pub(super) fn with_buffer(&mut self, buffer: &Bytes, route: impl FnOnce(&mut LinkParties)) {
+        self.buffer = buffer.clone();
         route(self);
         self.end_run();
-        self.piece = Bytes::new();
+        self.buffer = Bytes::new();
     }
 
     /// Whether [`Self::wake_engines`] has something to do.
@@ -70,23 +80,23 @@ impl LinkParties {
         !self.ports_to_wake.is_empty()
     }
 
-    /// Wakes the engines that have cells. Returns whether all have room for more. An engine whose
-    /// queue is full wakes the link's task after it has emptied the queue.
+    /// Wakes the engines that have cells. Returns whether all their queues have room. An engine
+    /// whose queue is full wakes the link's task after it has emptied the queue.
     pub(super) fn wake_engines(&mut self) -> bool {
         self.ports_to_wake.retain(|port| {
             let Some(port) = self.ports.get(port) else { return false };
-            port.engine.wake_by_ref();
+            port.engine_waker.wake_by_ref();
             port.inward_bytes.load(Ordering::SeqCst) >= limits::UNDELIVERED_BYTES_MAX
         });
         self.ports_to_wake.is_empty()
     }
 
-    /// Let a port send one more batch.
+    /// Lets a port send one more batch, and wakes its engine if it had no credit left.
     pub(super) fn return_credit(&self, port: u32) {
         if let Some(port) = self.ports.get(&port)
             && port.credits.fetch_add(1, Ordering::SeqCst) == 0
         {
-            port.engine.wake_by_ref();
+            port.engine_waker.wake_by_ref();
         }
     }
 
@@ -95,7 +105,7 @@ impl LinkParties {
             LinkParty::Engine(GUEST_PORT) => self.for_guest.extend_from_slice(cell.bytes),
             LinkParty::Engine(port) => self.add_to_run(port, cell.bytes),
             LinkParty::Arti if cell.command == command::DESTROY => {
-                self.destroys.hold(cell.bytes, time::now())
+                self.late_destroys.hold(cell.bytes, time::now())
             }
             LinkParty::Arti => {
                 self.transcript.note(cell);
@@ -104,12 +114,13 @@ impl LinkParties {
         }
     }
 
+    /// Adds `cell` to the current run, or starts a new run. A cell outside `self.buffer` is copied.
     fn add_to_run(&mut self, port: u32, cell: &[u8]) {
-        if !self.piece.as_ptr_range().contains(&cell.as_ptr()) {
+        if !self.buffer.as_ptr_range().contains(&cell.as_ptr()) {
             self.end_run();
-            return self.push(port, Bytes::copy_from_slice(cell));
+            return self.queue_run(port, Bytes::copy_from_slice(cell));
         }
-        let start = cell.as_ptr().addr() - self.piece.as_ptr().addr();
+        let start = cell.as_ptr().addr() - self.buffer.as_ptr().addr();
         match &mut self.run {
             Some((owner, run)) if *owner == port && run.end == start => run.end += cell.len(),
             _ => {
@@ -121,11 +132,13 @@ impl LinkParties {
 
     fn end_run(&mut self) {
         if let Some((port, run)) = self.run.take() {
-            self.push(port, self.piece.slice(run));
+            self.queue_run(port, self.buffer.slice(run));
         }
     }
 
-    fn push(&mut self, number: u32, mut cells: Bytes) {
+    /// Queues a run for a port's engine. If the queue is long, the run is copied, so that it does
+    /// not keep a whole receive buffer allocated.
+    fn queue_run(&mut self, number: u32, mut cells: Bytes) {
         let Some(port) = self.ports.get(&number) else { return };
         if port.inward.len() >= limits::SHARED_RUNS_MAX && !cells.is_unique() {
             cells = Bytes::copy_from_slice(&cells);

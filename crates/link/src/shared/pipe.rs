@@ -1,4 +1,6 @@
-//! arti's end of a shared link: a byte stream of all cells that do not belong to an engine.
+//! arti's end of a link that it shares with RustBalance's circuit engines. arti uses a [`LinkPipe`]
+//! as if it were the TLS stream. The pipe carries all cells that do not belong to an engine, and
+//! the link's task moves them from and to the socket.
 
 use std::cell::Cell;
 use std::collections::VecDeque;
@@ -15,13 +17,15 @@ use super::SharedLink;
 use crate::limits;
 
 thread_local! {
-    /// The core of the link that arti last flushed on this thread.
+    /// The core that runs the task of the link that arti last flushed on this thread.
     static LAST_FLUSHED_CORE: Cell<Option<CoreId>> = const { Cell::new(None) };
 }
 
-/// Returns the core of the link whose reactor arti is spawning. That is the link last flushed on
-/// this thread, because arti spawns the reactor in the same poll in which it flushes its NETINFO.
-/// The reactor has to live as long as the link's task, so both run on the same core.
+/// Returns the core on which to run the link reactor that arti is spawning. The reactor has to live
+/// as long as its link's task, so it runs on the same core as that task.
+///
+/// The reactor's link is the one that arti last flushed on this thread: arti flushes its NETINFO
+/// cell and spawns the reactor in the same poll.
 pub(crate) fn take_last_flushed_core() -> Option<CoreId> {
     LAST_FLUSHED_CORE.take()
 }
@@ -39,7 +43,7 @@ pub(super) struct PipeState {
     pub(super) writer: Option<Waker>,
     /// Whether `inward` is full, so that the link's task waits for arti to read.
     pub(super) is_task_waiting: bool,
-    /// How the link has ended: `Ok` if the relay has closed it.
+    /// How the link has ended: `Ok` if the relay has closed it; `None` while it is open.
     pub(super) end: Option<Result<(), io::ErrorKind>>,
     /// Whether arti has closed or dropped its end.
     pub(super) is_dropped: bool,
@@ -61,7 +65,7 @@ impl LinkPipe {
 
     fn notify_task(&self) {
         self.0.pipe_changed.store(true, Ordering::SeqCst);
-        self.0.task.wake();
+        self.0.task_waker.wake();
     }
 
     fn close(&self) {
@@ -94,7 +98,7 @@ impl AsyncRead for LinkPipe {
         let is_task_waiting = std::mem::take(&mut state.is_task_waiting);
         drop(state);
         if is_task_waiting {
-            self.0.task.wake();
+            self.0.task_waker.wake();
         }
         Poll::Ready(length)
     }

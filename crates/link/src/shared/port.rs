@@ -1,4 +1,8 @@
-//! An engine's end of a shared link.
+//! A circuit engine's end of a link that it shares with arti and other engines. Through its
+//! [`LinkPort`], the engine receives the cells of its circuits, and sends cells in batches.
+//!
+//! *Credits* limit the batches. A port spends a credit when it queues a message about a batch for
+//! the link's task, and the task returns the credit when it has handled that message.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -20,32 +24,36 @@ pub struct LinkPort {
     link: Arc<SharedLink>,
     number: u32,
     state: Arc<PortState>,
-    /// Whether the engine runs on the link's core.
+    /// Whether the engine runs on the same core as the link's task, and so can send directly.
     is_local: bool,
 }
 
 impl LinkPort {
     /// Attaches an engine on the calling core. Returns `None` if the link has closed or has too
-    /// many ports. `engine` is woken when cells arrive, when the link has room, and when the link
-    /// closes. From now on the link sends its own padding, with timeouts in the range `padding`.
+    /// many ports. `engine_waker` is woken when cells arrive, when the link has room, and when the
+    /// link closes.
+    ///
+    /// From now on the link, rather than arti, times the PADDING cells. `padding_range` is the
+    /// shortest and the longest idle time before such a cell.
     pub fn attach(
         link: &Arc<SharedLink>,
-        padding: (Duration, Duration),
-        engine: Waker,
+        padding_range: (Duration, Duration),
+        engine_waker: Waker,
     ) -> Option<LinkPort> {
         let is_local = current_core() == Some(link.owner);
         let state = Arc::new(PortState {
             inward: SegQueue::new(),
             inward_bytes: AtomicUsize::new(0),
             credits: AtomicUsize::new(if is_local { 1 } else { limits::BATCHES_OUTWARD_MAX }),
-            engine,
+            engine_waker,
         });
-        let number = link.connection().as_mut()?.attach(&state, padding)?;
-        link.task.wake();
+        let number = link.connection().as_mut()?.attach(&state, padding_range)?;
+        link.task_waker.wake();
         Some(LinkPort { link: Arc::clone(link), number, state, is_local })
     }
 
-    /// Passes each received run of cells to `read`. Returns whether the link is still open.
+    /// Passes the received cells to `read`, one or more whole cells in each call. Returns whether
+    /// the link is still open.
     pub fn receive(&self, mut read: impl FnMut(Bytes)) -> bool {
         let is_open = !self.link.is_closed();
         let PortState { inward, inward_bytes, .. } = &*self.state;
@@ -55,7 +63,7 @@ impl LinkPort {
             read(cells);
         }
         if inward_bytes.fetch_sub(bytes, Ordering::SeqCst) >= limits::UNDELIVERED_BYTES_MAX {
-            self.link.task.wake();
+            self.link.task_waker.wake();
         }
         is_open
     }
@@ -80,26 +88,27 @@ impl LinkPort {
             let task_has_work = !self.link.messages.is_empty()
                 || self.link.pipe_changed.load(Ordering::SeqCst)
                 || connection.parties.has_ports_to_wake();
-            // Keep the credit, unless the socket is full or the task needs a turn first.
+            // A direct send costs no credit, unless the engine has to wait: for room in the socket,
+            // or for the link's task to do its pending work.
             if connection.stream.has_room() && !task_has_work {
                 return;
             }
-            PortMessage::Written
+            PortMessage::SentDirectly
         } else {
             PortMessage::Cells(batch)
         };
         self.state.credits.fetch_sub(1, Ordering::SeqCst);
-        self.notify(message);
+        self.notify_task(message);
     }
 
-    fn notify(&self, message: PortMessage) {
+    fn notify_task(&self, message: PortMessage) {
         self.link.messages.push((self.number, message));
-        self.link.task.wake();
+        self.link.task_waker.wake();
     }
 }
 
 impl Drop for LinkPort {
     fn drop(&mut self) {
-        self.notify(PortMessage::Detach);
+        self.notify_task(PortMessage::Detach);
     }
 }

@@ -1,5 +1,9 @@
-//! The task of a shared link: it polls the socket, the timers and the parties (arti, the engines'
-//! ports, and the guest of an upgrade).
+//! The task that drives a shared link. It polls the socket and the timers, and carries cells
+//! between the socket and the link's *parties*:
+//!
+//! * arti, which reads and writes a pair of buffers (the *pipe*);
+//! * the circuit engines, each attached through a *port*;
+//! * in an upgrade, the *guest*: the other process, which uses the link through this process.
 
 use std::io;
 use std::pin::Pin;
@@ -21,37 +25,39 @@ pub(super) struct LinkTask {
     link: Arc<SharedLink>,
     /// Whether arti's pipe was full at the last check.
     is_pipe_full: bool,
-    /// Whether arti was the last to send. If so, an engine's port has the next turn.
-    was_arti_last: bool,
+    /// Whether arti was the last to send. If so, a waiting port sends before arti does again.
+    arti_sent_last: bool,
     /// The timer for the next padding check.
-    padding: Option<Sleep>,
-    /// The timer for the next delayed DESTROY for arti.
-    destroys: Option<Sleep>,
+    padding_timer: Option<Sleep>,
+    /// DESTROY cells reach arti after a delay. This timer expires when the next one is due.
+    destroy_timer: Option<Sleep>,
     /// How the link ended. It is reported to arti when the task is dropped.
     end: Result<(), io::ErrorKind>,
-    /// The task sets this if the link closes while the old process of an upgrade has its socket.
-    lost: Weak<LostGuardLink>,
+    /// For a link to a guard that was inherited in an upgrade: set if the link closes while the old
+    /// process still has its socket.
+    lost_guard_link: Weak<LostGuardLink>,
 }
 
 impl LinkTask {
-    pub(super) fn new(link: Arc<SharedLink>, lost: Weak<LostGuardLink>) -> LinkTask {
+    pub(super) fn new(link: Arc<SharedLink>, lost_guard_link: Weak<LostGuardLink>) -> LinkTask {
         LinkTask {
             link,
             is_pipe_full: false,
-            was_arti_last: false,
-            padding: None,
-            destroys: None,
+            arti_sent_last: false,
+            padding_timer: None,
+            destroy_timer: None,
             end: Err(io::ErrorKind::ConnectionAborted),
-            lost,
+            lost_guard_link,
         }
     }
 
+    /// Sends, receives and runs the timers. Returns `Ready` when the link has ended.
     fn poll_link(
         &mut self,
         connection: &mut LinkConnection,
         cx: &mut Context<'_>,
     ) -> Poll<io::Result<()>> {
-        self.link.task.register(cx.waker());
+        self.link.task_waker.register(cx.waker());
         if self.poll_send(connection, cx)?.is_ready() {
             return Poll::Ready(Ok(()));
         }
@@ -61,16 +67,16 @@ impl LinkTask {
             return Poll::Ready(Ok(()));
         }
         let handover_ended = was_handing_over && !connection.is_handing_over();
-        poll_timer(&mut self.padding, cx, || connection.pad());
-        let LinkParties { destroys, for_arti, .. } = &mut connection.parties;
-        poll_timer(&mut self.destroys, cx, || {
-            destroys.release(for_arti, time::now());
-            destroys.due()
+        poll_timer(&mut self.padding_timer, cx, || connection.pad());
+        let LinkParties { late_destroys, for_arti, .. } = &mut connection.parties;
+        poll_timer(&mut self.destroy_timer, cx, || {
+            late_destroys.release(for_arti, time::now());
+            late_destroys.due()
         });
         if !for_arti.is_empty() || handover_ended {
             cx.waker().wake_by_ref();
         }
-        // If the socket is not on an I/O ring, only this poll writes a queued PADDING.
+        // Without io_uring, a PADDING that was just queued is written only by this `poll_room`.
         ready!(connection.stream.poll_room(cx))?;
         Poll::Pending
     }
@@ -82,12 +88,12 @@ impl LinkTask {
         connection: &mut LinkConnection,
         cx: &mut Context<'_>,
     ) -> Poll<io::Result<()>> {
-        for _ in 0..limits::TURNS_MAX {
+        for _ in 0..limits::IO_CALLS_PER_POLL_MAX {
             let has_room = connection.stream.poll_room(cx)?.is_ready();
             let has_guest_sent = has_room && connection.poll_guest(cx)?.is_ready();
             let has_room = has_room && !connection.is_handing_over();
             if self.link.pipe_changed.load(Ordering::SeqCst) {
-                let is_artis_turn = !self.was_arti_last || self.link.messages.is_empty();
+                let is_artis_turn = !self.arti_sent_last || self.link.messages.is_empty();
                 if has_room && is_artis_turn && self.send_for_arti(connection) {
                     continue;
                 }
@@ -103,11 +109,11 @@ impl LinkTask {
             };
             match message {
                 PortMessage::Cells(batch) => connection.send_for_engine(port, batch),
-                PortMessage::Written => {}
+                PortMessage::SentDirectly => {}
                 PortMessage::Detach => connection.detach(port),
             }
             connection.parties.return_credit(port);
-            self.was_arti_last = false;
+            self.arti_sent_last = false;
         }
         cx.waker().wake_by_ref();
         Poll::Pending
@@ -122,7 +128,7 @@ impl LinkTask {
         drop(pipe);
         writer.into_iter().for_each(Waker::wake);
         connection.send_for_arti(&bytes);
-        self.was_arti_last = true;
+        self.arti_sent_last = true;
         !bytes.is_empty()
     }
 
@@ -132,16 +138,16 @@ impl LinkTask {
         connection: &mut LinkConnection,
         cx: &mut Context<'_>,
     ) -> Poll<io::Result<()>> {
-        for _ in 0..limits::TURNS_MAX {
+        for _ in 0..limits::IO_CALLS_PER_POLL_MAX {
             let has_guest_room = connection.poll_guest_room(cx).is_ready();
             if !self.deliver(&mut connection.parties) || !has_guest_room {
                 return Poll::Pending;
             }
-            let piece = ready!(connection.stream.poll_take(cx))?;
-            if piece.is_empty() {
+            let received = ready!(connection.stream.poll_take(cx))?;
+            if received.is_empty() {
                 // End of file, unless receiving was stopped for a hand-over.
                 connection.send_state().ok_or(io::ErrorKind::UnexpectedEof)?;
-            } else if !connection.receive(piece)? {
+            } else if !connection.receive(received)? {
                 return Poll::Ready(Ok(()));
             }
         }
@@ -149,10 +155,10 @@ impl LinkTask {
         Poll::Pending
     }
 
-    /// Wake the parties that have cells. Returns whether the link may be read; if not, a party
-    /// wakes the task later.
+    /// Moves arti's cells into the pipe, and wakes the parties that have cells. Returns whether
+    /// they have room for more. If a party has none, it wakes the task once it has read its cells.
     fn deliver(&mut self, parties: &mut LinkParties) -> bool {
-        parties.destroys.release(&mut parties.for_arti, time::now());
+        parties.late_destroys.release(&mut parties.for_arti, time::now());
         if !parties.for_arti.is_empty() || self.is_pipe_full {
             let mut pipe = self.link.pipe();
             pipe.inward.extend(std::mem::take(&mut parties.for_arti));
@@ -170,7 +176,7 @@ impl LinkTask {
 }
 
 /// Calls `run` if the timer is unset or has expired, and sets the timer to the deadline that `run`
-/// returns. A deadline never moves earlier, so a running timer needs no update.
+/// returns. The deadlines here never move earlier, so a running timer needs no update.
 fn poll_timer(
     timer: &mut Option<Sleep>,
     cx: &mut Context<'_>,
@@ -203,12 +209,12 @@ impl Future for LinkTask {
 impl Drop for LinkTask {
     fn drop(&mut self) {
         let Some(mut connection) = self.link.connection().take() else { return };
-        if let Some(lost) = self.lost.upgrade().filter(|_| connection.is_guest()) {
+        if let Some(lost) = self.lost_guard_link.upgrade().filter(|_| connection.is_guest()) {
             lost.get_or_init(DialHold::new);
         }
         self.deliver(&mut connection.parties);
         self.link.is_closed.store(true, Ordering::SeqCst);
-        connection.parties.ports.values().for_each(|port| port.engine.wake_by_ref());
+        connection.parties.ports.values().for_each(|port| port.engine_waker.wake_by_ref());
         let mut pipe = self.link.pipe();
         pipe.end = Some(self.end);
         let waiting = [pipe.reader.take(), pipe.writer.take()];

@@ -1,9 +1,10 @@
 //! The TLS handshake with a relay. It uses rustls with arti's settings, so the ClientHello is the
 //! same as arti's.
 //!
-//! After the handshake, the record layer needs the sequence numbers and the traffic secrets; with
-//! the secrets, the new process of an upgrade can follow a KeyUpdate too. rustls's interface for
-//! kernel TLS provides only the numbers, so the secrets are taken from rustls's key log.
+//! After a TLS 1.3 handshake, our own [`RecordLayer`] replaces rustls. It needs the sequence
+//! numbers and the traffic secrets. The secrets also let the new process of an upgrade derive the
+//! next keys after a KeyUpdate. rustls's interface for kernel TLS provides the numbers but not the
+//! secrets, so these are taken from rustls's key log.
 
 use std::io;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -30,7 +31,7 @@ const SECRET_LABELS: [&str; 2] = ["CLIENT_TRAFFIC_SECRET_0", "SERVER_TRAFFIC_SEC
 #[derive(Debug)]
 struct AnyCertificate(WebPkiSupportedAlgorithms);
 
-/// The key log of one connection, in memory.
+/// An in-memory key log for one connection. It holds the secrets in the order of `SECRET_LABELS`.
 #[derive(Default)]
 struct TrafficSecrets(Mutex<[Option<Zeroizing<Vec<u8>>>; 2]>);
 
@@ -50,18 +51,18 @@ pub(crate) fn client_config() -> ClientConfig {
 pub(crate) async fn connect(
     mut config: ClientConfig,
     stream: &mut (impl AsyncRead + AsyncWrite + Unpin),
-    name: &str,
+    server_name: &str,
 ) -> io::Result<(TlsSession, Option<Vec<u8>>)> {
     let secrets = Arc::new(TrafficSecrets::default());
     config.key_log = secrets.clone();
-    let name = ServerName::try_from(name.to_owned()).map_err(invalid)?;
+    let name = ServerName::try_from(server_name.to_owned()).map_err(invalid)?;
     let mut connection = Box::new(ClientConnection::new(config.into(), name).map_err(invalid)?);
     let mut received = Ok(());
     loop {
-        // After a receive error, this flight contains the TLS alert.
+        // If the last receive failed, rustls's TLS alert is sent before the error is returned.
         let mut flight = SealedBytes::default();
         append_records(&mut connection, &mut flight);
-        received.and(stream.write_all(&flight.vector).await)?;
+        received.and(stream.write_all(&flight.buffer).await)?;
         if !connection.is_handshaking() {
             break;
         }
@@ -73,13 +74,14 @@ pub(crate) async fn connect(
         connection.negotiated_cipher_suite().and_then(|suite| TlsSuite::new(suite.suite().into()));
     let secrets = std::mem::take(&mut *secrets.0.lock().unwrap_or_else(PoisonError::into_inner));
     let (Some(suite), [Some(ours), Some(theirs)]) = (suite, secrets) else {
+        // TLS 1.2: rustls keeps handling the records.
         connection.set_buffer_limit(None);
         return Ok((TlsSession::Rustls(connection), certificate));
     };
     let extracted = connection.dangerous_extract_secrets().map_err(invalid)?;
-    let outward = TrafficKeys::new(suite, ours, extracted.tx.0);
-    let inward = TrafficKeys::new(suite, theirs, extracted.rx.0);
-    Ok((TlsSession::InPlace(Box::new(RecordLayer::new(outward, inward))), certificate))
+    let sending = TrafficKeys::new(suite, ours, extracted.tx.0);
+    let receiving = TrafficKeys::new(suite, theirs, extracted.rx.0);
+    Ok((TlsSession::InPlace(Box::new(RecordLayer::new(sending, receiving))), certificate))
 }
 
 /// Feeds rustls exactly one record. The header is fed first, so a peer without TLS fails at once.
@@ -114,8 +116,8 @@ impl KeyLog for TrafficSecrets {
     }
 
     fn log(&self, label: &str, _: &[u8], secret: &[u8]) {
-        if let Some(at) = SECRET_LABELS.iter().position(|wanted| *wanted == label) {
-            self.0.lock().unwrap_or_else(PoisonError::into_inner)[at] =
+        if let Some(index) = SECRET_LABELS.iter().position(|known| *known == label) {
+            self.0.lock().unwrap_or_else(PoisonError::into_inner)[index] =
                 Some(secret.to_vec().into());
         }
     }

@@ -15,12 +15,14 @@ use crate::limits;
 /// A cipher suite of TLS 1.3.
 #[derive(Clone, Copy)]
 pub(crate) struct TlsSuite {
+    /// The suite's IANA number.
     number: u16,
     aead: &'static aead::Algorithm,
     hkdf: hkdf::Algorithm,
 }
 
-/// The state of one direction. It has no `Clone`: two copies would use a nonce twice.
+/// The keys and the sequence number of one direction. The type must not be `Clone`: two copies
+/// would use the same nonces.
 pub(crate) struct TrafficKeys {
     suite: TlsSuite,
     secret: Zeroizing<Vec<u8>>,
@@ -80,39 +82,42 @@ impl TrafficKeys {
     }
 
     /// Whether the key has reached its limit of records, so that the next record has to be a
-    /// KeyUpdate. No link reaches the limit of ChaCha20.
+    /// KeyUpdate. ChaCha20's limit is so high that no connection reaches it.
     pub(super) fn needs_update(&self) -> bool {
         self.sequence >= limits::RECORDS_PER_KEY_MAX - 1
             && self.suite.aead != &aead::CHACHA20_POLY1305
     }
 
     /// Encrypt the range `content` of `sealed` in place, as one record of the content type `kind`.
+    /// The header and the tag are appended to the buffer, and `sealed.parts` gets the order in
+    /// which to send header, content and tag.
     pub(super) fn seal(&mut self, kind: u8, sealed: &mut SealedBytes, content: Range<usize>) {
         let [high, low] = ((content.len() + 1 + TAG_BYTES) as u16).to_be_bytes();
         let header = [APPLICATION_DATA, 3, 3, high, low];
         sealed.append(&header);
         // The cipher needs the content type directly after the content, so the byte at that
         // position is saved, overwritten and restored.
-        let next_byte = std::mem::replace(&mut sealed.vector[content.end], kind);
-        let inner = &mut sealed.vector[content.start..=content.end];
+        let next_byte = std::mem::replace(&mut sealed.buffer[content.end], kind);
+        let inner = &mut sealed.buffer[content.start..=content.end];
         let nonce = self.next_nonce();
         let tag = self.key.seal_in_place_separate_tag(nonce, Aad::from(header), inner);
-        let mut end = [0; 1 + TAG_BYTES];
-        end[0] = std::mem::replace(&mut sealed.vector[content.end], next_byte);
-        end[1..]
+        let mut trailer = [0; 1 + TAG_BYTES];
+        trailer[0] = std::mem::replace(&mut sealed.buffer[content.end], next_byte);
+        trailer[1..]
             .copy_from_slice(tag.expect("a record is shorter than the cipher's limit").as_ref());
         sealed.parts.push(content);
-        sealed.append(&end);
+        sealed.append(&trailer);
     }
 
     /// Append `message` to `sealed`, and encrypt it as one record.
     pub(crate) fn seal_message(&mut self, kind: u8, sealed: &mut SealedBytes, message: &[u8]) {
-        let start = sealed.vector.len();
-        sealed.vector.extend_from_slice(message);
+        let start = sealed.buffer.len();
+        sealed.buffer.extend_from_slice(message);
         self.seal(kind, sealed, start..start + message.len());
     }
 
-    /// Decrypt a whole record in place. Returns its type, and the content that follows its header.
+    /// Decrypt a whole record in place. Returns its content type and its content. The content
+    /// starts right after the header.
     pub(super) fn open<'a>(&mut self, record: &'a mut [u8]) -> Result<(u8, &'a [u8]), RecordError> {
         let (header, body) = record.split_at_mut(HEADER_BYTES);
         let nonce = self.next_nonce();

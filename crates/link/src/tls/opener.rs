@@ -1,6 +1,7 @@
 //! Reassembles and decrypts the TLS records from a relay: data, alerts, tickets and key updates
 //! (RFC 8446, sections 4.6, 5 and 6). A record may be split at any byte between two receives.
-//! Session tickets are skipped, since no link is resumed.
+//! Session tickets are skipped, since TLS sessions are never resumed. `RecordLayer` calls this
+//! module for the receiving direction.
 
 use tor_bytes::Reader;
 
@@ -19,14 +20,14 @@ const USER_CANCELED: u8 = 90;
 pub(super) struct RecordOpener {
     keys: TrafficKeys,
     /// The start of a record whose end has not arrived yet.
-    record: Vec<u8>,
-    /// The start of a handshake message: at most its type and length.
-    message: Vec<u8>,
+    partial_record: Vec<u8>,
+    /// The start of a handshake message that is being read: at most its type and length.
+    partial_message: Vec<u8>,
     /// The remaining bytes of the session ticket that is being skipped.
-    ticket_bytes: u32,
+    ticket_bytes_left: u32,
     /// The number of records since the last record with application data.
     idle_records: u8,
-    /// Whether the relay has asked for a KeyUpdate that was not sent yet.
+    /// Whether the relay has asked for a KeyUpdate that we have not sent yet.
     pub(super) owes_update: bool,
 }
 
@@ -34,38 +35,38 @@ impl RecordOpener {
     pub(super) fn new(keys: TrafficKeys) -> RecordOpener {
         RecordOpener {
             keys,
-            record: Vec::new(),
-            message: Vec::new(),
-            ticket_bytes: 0,
+            partial_record: Vec::new(),
+            partial_message: Vec::new(),
+            ticket_bytes_left: 0,
             idle_records: 0,
             owes_update: false,
         }
     }
 
-    /// Decrypt every record that ends in `piece`, the next received bytes. An incomplete last
-    /// record is buffered.
+    /// Decrypt every record that ends in `received`, the next bytes from the relay. An incomplete
+    /// last record is buffered.
     pub(super) fn open(
         &mut self,
-        piece: &mut [u8],
+        received: &mut [u8],
         plaintext: &mut Plaintext,
     ) -> Result<(), RecordError> {
-        let mut at = 0;
-        while at < piece.len() {
-            let rest = &mut piece[at..];
-            if self.record.is_empty() && record_bytes(rest)? <= rest.len() {
+        let mut offset = 0;
+        while offset < received.len() {
+            let rest = &mut received[offset..];
+            if self.partial_record.is_empty() && record_bytes(rest)? <= rest.len() {
                 let length = record_bytes(rest)?;
                 let data_bytes = self.open_record(&mut rest[..length])?;
-                plaintext.in_place.push(at + HEADER_BYTES..at + HEADER_BYTES + data_bytes);
-                at += length;
+                plaintext.in_place.push(offset + HEADER_BYTES..offset + HEADER_BYTES + data_bytes);
+                offset += length;
                 continue;
             }
-            let missing = record_bytes(&self.record)? - self.record.len();
+            let missing = record_bytes(&self.partial_record)? - self.partial_record.len();
             let more = &rest[..missing.min(rest.len())];
-            self.record.reserve_exact(missing);
-            self.record.extend_from_slice(more);
-            at += more.len();
-            if self.record.len() == record_bytes(&self.record)? {
-                let mut record = std::mem::take(&mut self.record);
+            self.partial_record.reserve_exact(missing);
+            self.partial_record.extend_from_slice(more);
+            offset += more.len();
+            if self.partial_record.len() == record_bytes(&self.partial_record)? {
+                let mut record = std::mem::take(&mut self.partial_record);
                 let data_bytes = self.open_record(&mut record)?;
                 record.truncate(HEADER_BYTES + data_bytes);
                 record.drain(..HEADER_BYTES);
@@ -76,35 +77,36 @@ impl RecordOpener {
     }
 
     /// Serialize the keys to `state`, followed by these fields (sizes in bytes):
-    /// `ticket_bytes: 4 | idle_records: 1 | owes_update: 1`, `length: 1 | message`,
-    /// `length: 2 | record`.
+    /// `ticket_bytes_left: 4 | idle_records: 1 | owes_update: 1`,
+    /// `length: 1 | partial_message`, `length: 2 | partial_record`.
     pub(super) fn export(self, state: &mut Vec<u8>) {
         self.keys.export(state);
-        state.extend(self.ticket_bytes.to_be_bytes());
-        state.extend([self.idle_records, self.owes_update.into(), self.message.len() as u8]);
-        state.extend(self.message);
-        state.extend((self.record.len() as u16).to_be_bytes());
-        state.extend(self.record);
+        state.extend(self.ticket_bytes_left.to_be_bytes());
+        let message_length = self.partial_message.len() as u8;
+        state.extend([self.idle_records, self.owes_update.into(), message_length]);
+        state.extend(self.partial_message);
+        state.extend((self.partial_record.len() as u16).to_be_bytes());
+        state.extend(self.partial_record);
     }
 
     /// Parse the output of [`Self::export`]; `None` if it is malformed.
     pub(super) fn import(state: &mut Reader<'_>) -> Option<RecordOpener> {
         let keys = TrafficKeys::import(state)?;
-        let ticket_bytes = state.take_u32().ok()?;
+        let ticket_bytes_left = state.take_u32().ok()?;
         let &[idle_records @ ..=limits::IDLE_RECORDS_MAX, owes @ ..=1, length @ ..=4] =
             state.take(3).ok()?
         else {
             return None;
         };
-        let message = state.take(length.into()).ok()?.to_vec();
+        let partial_message = state.take(length.into()).ok()?.to_vec();
         let length = state.take_u16().ok()?;
-        let record = state.take(length.into()).ok()?.to_vec();
+        let partial_record = state.take(length.into()).ok()?.to_vec();
         let owes_update = owes == 1;
-        (record.len() < record_bytes(&record).ok()?).then_some(RecordOpener {
+        (partial_record.len() < record_bytes(&partial_record).ok()?).then_some(RecordOpener {
             keys,
-            record,
-            message,
-            ticket_bytes,
+            partial_record,
+            partial_message,
+            ticket_bytes_left,
             idle_records,
             owes_update,
         })
@@ -112,7 +114,7 @@ impl RecordOpener {
 
     /// Decrypt a record in place. Returns the number of application data bytes after its header.
     fn open_record(&mut self, record: &mut [u8]) -> Result<usize, RecordError> {
-        let is_in_message = !self.message.is_empty() || self.ticket_bytes > 0;
+        let is_in_message = !self.partial_message.is_empty() || self.ticket_bytes_left > 0;
         match self.keys.open(record)? {
             (HANDSHAKE, content @ [_, ..]) => self.read_messages(content)?,
             _ if is_in_message => return Err(RecordError::UnexpectedMessage),
@@ -132,18 +134,18 @@ impl RecordOpener {
             .ok_or(RecordError::UnexpectedMessage)
     }
 
-    /// Read the content of a record with handshake messages, or with parts of them.
+    /// Handle the handshake messages in the `content` of one record. A message may span records.
     fn read_messages(&mut self, mut content: &[u8]) -> Result<(), RecordError> {
         loop {
-            let skipped = content.len().min(self.ticket_bytes as usize);
-            self.ticket_bytes -= skipped as u32;
+            let skipped = content.len().min(self.ticket_bytes_left as usize);
+            self.ticket_bytes_left -= skipped as u32;
             let Some((byte, rest)) = content[skipped..].split_first() else { return Ok(()) };
             content = rest;
-            self.message.push(*byte);
-            match self.message[..] {
+            self.partial_message.push(*byte);
+            match self.partial_message[..] {
                 [_] | [_, _] | [_, _, _] | [KEY_UPDATE, 0, 0, 1] => continue,
                 [NEW_SESSION_TICKET, a, b, c] => {
-                    self.ticket_bytes = u32::from_be_bytes([0, a, b, c])
+                    self.ticket_bytes_left = u32::from_be_bytes([0, a, b, c])
                 }
                 [KEY_UPDATE, _, _, _] => return Err(RecordError::Decode),
                 [KEY_UPDATE, .., 2..=u8::MAX] => return Err(RecordError::IllegalParameter),
@@ -154,7 +156,7 @@ impl RecordOpener {
                 }
                 _ => return Err(RecordError::UnexpectedMessage),
             }
-            self.message.clear();
+            self.partial_message.clear();
         }
     }
 }

@@ -2,8 +2,10 @@
 //! this layout, with sizes in bytes:
 //!
 //! ```text
-//!   23 | 3 3 | length: 2 | encrypted: [ content | type | zeros ] | tag: 16
+//!   outer type: 1 | version: 2 | length: 2 | encrypted: [ content | type: 1 | zeros ] | tag: 16
 //! ```
+//!
+//! The outer type is always 23 (application data), and the version is always 0x0303.
 
 use std::ops::Range;
 
@@ -19,21 +21,22 @@ pub(super) const APPLICATION_DATA: u8 = 23;
 pub(super) const NEW_SESSION_TICKET: u8 = 4;
 pub(super) const KEY_UPDATE: u8 = 24;
 
-/// Records that were encrypted in place. Their content is not moved, so cells stay contiguous
-/// across record boundaries; headers and tags are appended to `vector`.
+/// Records that were encrypted (sealed) in place. Each record's content stays where its plaintext
+/// was in `buffer`, and its header and tag are appended at the end of `buffer`. So the caller can
+/// write its cells back to back, without leaving gaps between records.
 #[derive(Default)]
 pub(crate) struct SealedBytes {
-    pub(crate) vector: Vec<u8>,
-    /// The ranges of `vector` to send, in the order of sending.
+    pub(crate) buffer: Vec<u8>,
+    /// The ranges of `buffer` to send, in the order of sending.
     pub(crate) parts: Vec<Range<usize>>,
 }
 
-/// The decrypted data of the records that end in one receive buffer (a piece).
+/// The decrypted data of the records that end in one receive buffer.
 #[derive(Default)]
 pub(crate) struct Plaintext {
-    /// The data of the first record, if that record began in an earlier piece.
+    /// The data of the first record, if that record began in an earlier buffer.
     pub(crate) copied: Vec<u8>,
-    /// The ranges of the piece that hold the data of the other records.
+    /// The ranges of the buffer that hold the data of the other records.
     pub(crate) in_place: Vec<Range<usize>>,
 }
 
@@ -57,30 +60,30 @@ pub(crate) enum RecordError {
 }
 
 impl SealedBytes {
-    /// Append `bytes` to `vector`, as the next part to send.
+    /// Append `bytes` to `buffer`, as the next part to send.
     pub(super) fn append(&mut self, bytes: &[u8]) {
-        self.parts.push(self.vector.len()..self.vector.len() + bytes.len());
-        self.vector.extend_from_slice(bytes);
+        self.parts.push(self.buffer.len()..self.buffer.len() + bytes.len());
+        self.buffer.extend_from_slice(bytes);
     }
 
     /// Returns the bytes as the relay gets them.
     #[cfg(any(test, fuzzing))]
     pub(crate) fn to_wire(&self) -> Vec<u8> {
-        self.parts.iter().map(|part| &self.vector[part.clone()]).collect::<Vec<_>>().concat()
+        self.parts.iter().map(|part| &self.buffer[part.clone()]).collect::<Vec<_>>().concat()
     }
 }
 
 #[cfg(any(test, fuzzing))]
 impl Plaintext {
-    /// Append all decrypted data to `data`. `piece` is the buffer that was decrypted in place.
-    pub(crate) fn append_to(self, data: &mut Vec<u8>, piece: &[u8]) {
+    /// Append all decrypted data to `data`. `received` is the buffer that was decrypted in place.
+    pub(crate) fn append_to(self, data: &mut Vec<u8>, received: &[u8]) {
         data.extend(self.copied);
-        self.in_place.into_iter().for_each(|range| data.extend_from_slice(&piece[range]));
+        self.in_place.into_iter().for_each(|range| data.extend_from_slice(&received[range]));
     }
 }
 
 impl RecordError {
-    /// Returns the description of the fatal alert that answers this error.
+    /// Returns the code (`AlertDescription`) of the fatal alert to send for this error, if any.
     pub(super) fn alert(self) -> Option<u8> {
         match self {
             RecordError::Closed | RecordError::Alert(_) => None,

@@ -1,4 +1,5 @@
-//! Both directions of a TLS 1.3 client after the handshake, without I/O.
+//! The record layer of a TLS 1.3 client: it encrypts and decrypts a link's records after the
+//! handshake, and does no I/O. Its state can be exported to the new process of an upgrade.
 
 use std::ops::Range;
 
@@ -32,9 +33,9 @@ impl RecordLayer {
         RecordLayer { sending, receiving: Ok(RecordOpener::new(receiving)) }
     }
 
-    /// Encrypt the range `data` of `sealed` as records of maximum size, and a last record with the
-    /// rest. A KeyUpdate is sent first if the relay has asked for it, or if the key has reached its
-    /// limit of records.
+    /// Encrypt the range `data` of `sealed.buffer`, split into as few records as possible.
+    /// A KeyUpdate is sent first if the relay has asked for it, or if the key has reached its limit
+    /// of records.
     pub(crate) fn seal(&mut self, sealed: &mut SealedBytes, data: Range<usize>) {
         for start in data.clone().step_by(RECORD_DATA_BYTES_MAX) {
             let is_requested =
@@ -53,18 +54,18 @@ impl RecordLayer {
         }
     }
 
-    /// Decrypt every record that ends in `piece`, the next received bytes. `plaintext` must be
-    /// empty, and receives the data of these records.
+    /// Decrypt every record that ends in `received`, the next bytes from the relay. `plaintext`
+    /// must be empty, and is filled with the data of these records.
     pub(crate) fn open(
         &mut self,
-        piece: &mut [u8],
+        received: &mut [u8],
         plaintext: &mut Plaintext,
     ) -> Result<(), RecordError> {
         let opener = self.receiving.as_mut().map_err(|error| *error)?;
-        opener.open(piece, plaintext).inspect_err(|error| self.receiving = Err(*error))
+        opener.open(received, plaintext).inspect_err(|error| self.receiving = Err(*error))
     }
 
-    /// Append the alert for an error of [`Self::open`], if the error calls for an alert.
+    /// Append to `sealed` the TLS alert for an error of [`Self::open`], if the error calls for one.
     pub(crate) fn seal_alert(&mut self, error: RecordError, sealed: &mut SealedBytes) {
         if let Some(description) = error.alert() {
             self.sending.seal_message(ALERT, sealed, &[FATAL, description]);

@@ -1,4 +1,5 @@
-//! One interface to the records of TLS 1.3 and of TLS 1.2.
+//! Encrypts (seals) and decrypts (opens) a link's TLS records, through one interface for TLS 1.3
+//! and TLS 1.2.
 
 use std::io::{self, Read as _, Write as _};
 use std::ops::Range;
@@ -17,34 +18,33 @@ pub(crate) enum TlsSession {
 }
 
 impl TlsSession {
-    /// Encrypt the range `data` of `sealed` as records of maximum size, and a last record with the
-    /// rest.
+    /// Encrypt the range `data` of `sealed.buffer`, split into as few records as possible.
     pub(crate) fn seal(&mut self, sealed: &mut SealedBytes, data: Range<usize>) {
         match self {
             TlsSession::InPlace(layer) => layer.seal(sealed, data),
             TlsSession::Rustls(connection) => {
                 // rustls's send buffer has no limit. If the connection has failed, `open` reports
                 // the error.
-                let _ = connection.writer().write_all(&sealed.vector[data]);
+                let _ = connection.writer().write_all(&sealed.buffer[data]);
                 append_records(connection, sealed);
             }
         }
     }
 
-    /// Decrypt every record that ends in `piece`, the next received bytes. Returns whether the
-    /// relay may send more.
+    /// Decrypt every record that ends in `received`, the next bytes from the relay. Returns `false`
+    /// if the relay has closed the session.
     ///
     /// # Errors
     /// `InvalidData` for an invalid record. `plaintext` then holds the data before that record, and
     /// `alert` the TLS alert to send.
     pub(crate) fn open(
         &mut self,
-        piece: &mut [u8],
+        received: &mut [u8],
         plaintext: &mut Plaintext,
         alert: &mut SealedBytes,
     ) -> io::Result<bool> {
         match self {
-            TlsSession::InPlace(layer) => match layer.open(piece, plaintext) {
+            TlsSession::InPlace(layer) => match layer.open(received, plaintext) {
                 Ok(()) => Ok(true),
                 Err(RecordError::Closed) => Ok(false),
                 Err(error) => {
@@ -53,22 +53,22 @@ impl TlsSession {
                 }
             },
             TlsSession::Rustls(connection) => {
-                read_records(connection, piece, &mut plaintext.copied)
+                read_records(connection, received, &mut plaintext.copied)
                     .inspect_err(|_| append_records(connection, alert))
             }
         }
     }
 }
 
-/// Append the records that rustls has to send.
+/// Append to `sealed` the records that rustls has queued for sending.
 pub(super) fn append_records(connection: &mut ClientConnection, sealed: &mut SealedBytes) {
-    let start = sealed.vector.len();
-    while let Ok(1..) = connection.write_tls(&mut sealed.vector) {}
-    sealed.parts.push(start..sealed.vector.len());
+    let start = sealed.buffer.len();
+    while let Ok(1..) = connection.write_tls(&mut sealed.buffer) {}
+    sealed.parts.push(start..sealed.buffer.len());
 }
 
-/// Pass received bytes to rustls, and append the plaintext to `data`. Returns whether the relay may
-/// send more.
+/// Pass received bytes to rustls, and append the plaintext to `data`. Returns `false` if the relay
+/// has closed the session.
 fn read_records(
     connection: &mut ClientConnection,
     mut bytes: &[u8],

@@ -82,7 +82,7 @@ fn client_of(server: &mut ServerConnection) -> io::Result<TlsSession> {
 }
 
 fn seal(client: &mut TlsSession, data: &[u8]) -> Vec<u8> {
-    let mut sealed = SealedBytes { vector: data.to_vec(), parts: Vec::new() };
+    let mut sealed = SealedBytes { buffer: data.to_vec(), parts: Vec::new() };
     client.seal(&mut sealed, 0..data.len());
     sealed.to_wire()
 }

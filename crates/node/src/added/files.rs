@@ -1,9 +1,10 @@
-//! The files of added services, in `added/ID/` below the state directory.
+//! Creates and removes the files of the services that are added at run time. Each such service has
+//! the directory `added/ID/` below the state directory.
 //!
 //! A service's directory holds the same data as the state directory holds for a configured service:
-//! revision counters, encrypted introduction points, nonces and clients. It holds neither the key
-//! nor the address. Each addition gets a new ID, so a service that is removed and added again
-//! shares no file with its draining predecessor.
+//! revision counters, encrypted introduction points, nonces and authorized clients. It holds
+//! neither the service's key nor its address. Each addition gets a new ID. So if a service is
+//! removed and added again, it shares no file with the removed copy, which may still be draining.
 
 use std::fs::DirBuilder;
 use std::io;
@@ -13,17 +14,17 @@ use std::path::{Path, PathBuf};
 use rustbalance_types::whole_file;
 use rustbalance_vault::client_keys::ClientKey;
 
-const ADDED: &str = "added";
-const CLIENTS: &str = "clients";
+const ADDED_DIR: &str = "added";
+const CLIENTS_DIR: &str = "clients";
 
 /// Returns a service's directory.
 pub(super) fn directory(state_dir: &Path, id: u64) -> PathBuf {
-    state_dir.join(ADDED).join(format!("{id:016x}"))
+    state_dir.join(ADDED_DIR).join(format!("{id:016x}"))
 }
 
 /// Returns the directory of the `*.auth` files that [`create`] writes.
 pub(super) fn clients_directory(directory: &Path) -> PathBuf {
-    directory.join(CLIENTS)
+    directory.join(CLIENTS_DIR)
 }
 
 /// Make a service's directory, with a file for each of its `clients`.
@@ -47,9 +48,9 @@ pub(crate) fn erase(directory: &Path) {
     }
 }
 
-/// Remove the directories of all services but the `kept` ones.
+/// Remove the directories of all added services, except the directories in `kept`.
 pub(super) fn erase_all_but(state_dir: &Path, kept: &[PathBuf]) {
-    let added_dir = state_dir.join(ADDED);
+    let added_dir = state_dir.join(ADDED_DIR);
     if kept.is_empty() || added_dir.is_symlink() {
         return erase(&added_dir);
     }

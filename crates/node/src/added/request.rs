@@ -27,9 +27,11 @@ pub struct NewService {
 pub struct AddedService {
     name: String,
     onion: String,
+    /// The key that was generated for the service, until [`Self::take_key`] takes it.
     pub(super) new_key: Option<MasterKey>,
     publisher: watch::Receiver<PublisherStatus>,
-    /// The current command to the service, and to the whole process. Either can end the service.
+    /// Whether to serve, drain or stop: one command for this service, and one for the whole
+    /// process. Either command can end the service.
     commands: [watch::Receiver<RunCommand>; 2],
 }
 
@@ -58,7 +60,8 @@ pub enum ServiceError {
          it; add it to the configuration of every node"
     )]
     InCluster,
-    /// The process has only C tor daemons or remote instances, or was started without `Launch`.
+    /// The process runs no instance itself (it only uses C tor daemons or remote instances), or it
+    /// was started without `Launch`.
     #[error("an added service needs an instance in this process; set [turbo] instances")]
     NoInstance,
     /// No added service has this name or address.
@@ -70,7 +73,7 @@ pub enum ServiceError {
     /// The process is ending.
     #[error("the process is ending")]
     Ending,
-    /// Another process is taking over from this one, or this one from another.
+    /// An upgrade is in progress, in which this process is either the old or the new one.
     #[error("an upgrade is under way; try again when it has ended")]
     Upgrading,
     /// The service's directory in the state directory cannot be written.
@@ -85,7 +88,8 @@ pub enum ServiceError {
 }
 
 impl NewService {
-    /// A service with a new key. `service` must not name a key file.
+    /// Describe a service that gets a newly generated key, unless [`NewService::key`] sets one.
+    /// `service` must not name a key file.
     pub fn new(service: ServiceBuilder) -> NewService {
         NewService::from_table(service.into_table())
     }
@@ -97,7 +101,7 @@ impl NewService {
         NewService { table, key: None, clients: Vec::new(), ends_with_process: false }
     }
 
-    /// Serve the address of this key.
+    /// Use this master key, and so its onion address, instead of generating a key.
     #[must_use]
     pub fn key(self, key: MasterKey) -> NewService {
         NewService { key: Some(key), ..self }
@@ -121,18 +125,18 @@ impl NewService {
 impl AddedService {
     pub(super) fn new(
         shared: &ServiceShared,
-        process: &watch::Receiver<RunCommand>,
+        process_command: &watch::Receiver<RunCommand>,
     ) -> AddedService {
         AddedService {
             name: shared.name().to_owned(),
             onion: shared.onion.clone(),
             new_key: None,
             publisher: shared.publisher.subscribe(),
-            commands: [shared.commands(), process.clone()],
+            commands: [shared.commands(), process_command.clone()],
         }
     }
 
-    /// The name in the log, in the status and in `HandlerStream::service`.
+    /// The service's name, as it appears in the log, in the status and in `HandlerStream::service`.
     pub fn name(&self) -> &str {
         &self.name
     }
@@ -170,7 +174,7 @@ impl AddedService {
 }
 
 /// Returns the error for an invalid `[[service]]`. Line numbers are left out, since they refer to
-/// generated text.
+/// TOML text that was generated from the table, and that the caller has never seen.
 pub(super) fn invalid(error: &ConfigError) -> ServiceError {
     let sentence = |Problem { key, reason, fix, .. }: &Problem| {
         format!("{}: {reason}; {fix}", key.trim_start_matches("service[0]."))

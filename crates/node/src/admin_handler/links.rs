@@ -1,6 +1,10 @@
-//! Decides whether an upgrade hands the links to relays over to the new process, and holds each
-//! process's state of that hand-over. [`handover`] transfers the links. If they cannot be
-//! transferred, [`super::ration`] keeps both processes below the guards' rate limit for circuits.
+//! Decides whether an upgrade hands the old process's links (its TLS connections to relays) over to
+//! the new process, and holds each process's state of that hand-over. [`super::upgrade`] calls this
+//! module, and [`handover`] does the transfer.
+//!
+//! At first both processes *share* the links, whose sockets stay with the old process. Once the new
+//! process is ready, it takes the sockets. If the links cannot be shared, each process opens its
+//! own, and [`super::ration`] keeps both below the guards' rate limit for new circuits.
 
 use std::io;
 use std::os::unix::net::UnixStream;
@@ -18,15 +22,15 @@ use tokio::time::{sleep, timeout};
 use crate::limits;
 use crate::options::Options;
 
-const POLL: Duration = Duration::from_millis(10);
+const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
-/// The state of the links' hand-over. Only the control core uses it.
+/// The state of the links' hand-over. Only the control thread uses it.
 pub(super) struct UpgradeLinks {
     /// The settings with which this process opens links; `None` if its links cannot be handed over.
     settings: Option<String>,
     /// In the old process: whether all of its links to guards are shared with the new process.
     are_shared: AtomicBool,
-    /// In the old process: keeps it from dialling guards. Set once the new process has taken over.
+    /// In the old process: blocks new connections to guards, once the new process has taken over.
     dial_hold: OnceLock<Option<DialHold>>,
     /// In the new process: the old process's links, until this process has taken their sockets.
     inherited: Mutex<Option<InheritedLinks>>,
@@ -60,7 +64,7 @@ impl UpgradeLinks {
         self.are_shared.load(Ordering::Relaxed)
     }
 
-    /// Send the links that were offered.
+    /// In the old process: send the offered links to the new process over `stream`.
     pub(super) fn send(&self, stream: UnixStream) -> BoxFuture<'static, io::Result<()>> {
         match self.are_shared() {
             true => handover::offer_all(stream).boxed(),
@@ -94,8 +98,9 @@ impl UpgradeLinks {
         Ok(())
     }
 
-    /// Wait until an inherited link to a guard has ended while the old process runs. That process
-    /// dials the guard again, so a link from this process would be a second link to that guard.
+    /// Return only if an inherited link to a guard has closed and the old process keeps running.
+    /// The caller must then abandon the upgrade: the old process dials the guard again, so a link
+    /// from this process would be a second link to that guard.
     pub(super) async fn wait_for_lost_guard(&self, old_process_runs: impl Fn() -> bool) {
         while self.inherited().is_some() {
             if self.has_lost_guard() {
@@ -105,7 +110,7 @@ impl UpgradeLinks {
                 }
                 self.inherited().take();
             }
-            sleep(POLL).await;
+            sleep(POLL_INTERVAL).await;
         }
         std::future::pending().await
     }
@@ -114,18 +119,18 @@ impl UpgradeLinks {
     /// decided whether the upgrade continues.
     pub(super) async fn wait_while_guard_lost(&self) {
         while self.has_lost_guard() {
-            sleep(POLL).await;
+            sleep(POLL_INTERVAL).await;
         }
     }
 
-    /// Take the sockets of the inherited links.
+    /// Take the sockets of the inherited links from the old process, waiting for a limited time.
     pub(super) async fn take_sockets(&self) {
         self.wait_while_guard_lost().await;
         let Some(links) = self.inherited().take() else { return };
-        links.take();
+        links.take_over();
         let taken = async {
-            while !links.are_taken() {
-                sleep(POLL).await;
+            while !links.are_taken_over() {
+                sleep(POLL_INTERVAL).await;
             }
         };
         let _ = timeout(Duration::from_millis(limits::HANDOVER_LINKS_MS_MAX), taken).await;

@@ -1,6 +1,9 @@
-//! A guard limits the rate of new circuits from an IP address that has several links to it. This
-//! module divides that allowance between the two processes of an upgrade, when each may have a link
-//! of its own.
+//! Rations new circuits in an upgrade in which the two processes cannot share their links.
+//!
+//! A guard limits the rate of new circuits from an IP address that has several links to it. The
+//! *allowance* is the number of circuits that the guard would still accept in a burst; it refills
+//! at a fixed rate. [`super::upgrade`] uses this module to divide the allowance between the two
+//! processes, and to limit each Tor stack (a set of arti's managers) to its process's *share*.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -12,18 +15,19 @@ use rustbalance_tor::{GuardShare, TorStack};
 
 use crate::limits;
 
-/// Divide the `left` circuits that a guard would still accept, less a reserve that neither process
-/// uses. Returns the old process's share, the new process's share, and the milliseconds until the
-/// reserve has refilled.
-pub(super) fn split_allowance(left: u64) -> (u64, u64, u64) {
-    // How much the allowance grows from one circuit of the old process to the next, in thousandths
-    // of a circuit.
+/// Divide a guard's `allowance` between the two processes, except for a reserve that neither uses.
+/// Returns the old process's share, the new process's share, and how many milliseconds the new
+/// process must wait for the reserve to refill.
+pub(super) fn split_allowance(allowance: u64) -> (u64, u64, u64) {
+    // The old process pauses between its circuits. This is the refill during one pause, minus the
+    // one circuit that follows it, in thousandths of a circuit.
     let net_refill = limits::GUARD_CREATES_PER_SECOND * limits::SHARE_PAUSE_MS_OLD - 1_000;
-    let reserve_missing = limits::GUARD_CREATES_RESERVE.saturating_sub(left);
-    let rest_ms = reserve_missing * 1_000 * limits::SHARE_PAUSE_MS_OLD / net_refill;
-    let free = left.saturating_sub(limits::GUARD_CREATES_RESERVE);
-    // The new process builds circuits for points and uploads; the old one only for clients.
-    (free / 3, free - free / 3, rest_ms)
+    let reserve_missing = limits::GUARD_CREATES_RESERVE.saturating_sub(allowance);
+    let wait_ms = reserve_missing * 1_000 * limits::SHARE_PAUSE_MS_OLD / net_refill;
+    let free = allowance.saturating_sub(limits::GUARD_CREATES_RESERVE);
+    // The new process gets two thirds, since it needs circuits for its introduction points and its
+    // descriptor uploads. The old process needs circuits only for clients.
+    (free / 3, free - free / 3, wait_ms)
 }
 
 pub(super) fn running_stacks(stacks: &Stacks) -> impl Iterator<Item = Arc<TorStack>> {
@@ -47,13 +51,13 @@ pub(super) async fn lift_limit_later(stacks: &Stacks, change_lock: &ChangeLock) 
     }
 }
 
-/// Returns a timeout of `seconds` plus the time to build the circuits of all introduction points
-/// and uploads at the limited rate, up to a maximum.
+/// Returns a timeout of `seconds`, extended by the time that the limited rate needs to build the
+/// circuits for all introduction points and descriptor uploads. The result is capped.
 pub(super) fn extended_timeout(registry: &ServiceRegistry, seconds: u64) -> Duration {
     let circuits = |shared: &Arc<ServiceShared>| {
         let points = shared.service.settings.intro_points_per_instance;
-        shared.service.point_holders().len() as u64 * u64::from(points)
-            + limits::HSDIRS_OF_A_SERVICE
+        let instances = shared.service.point_holders().len() as u64;
+        instances * u64::from(points) + limits::HSDIRS_OF_A_SERVICE
     };
     let circuits: u64 = registry.all().iter().map(circuits).sum();
     let seconds = seconds + circuits * limits::SHARE_PAUSE_MS_NEW / 1_000;
@@ -66,9 +70,9 @@ pub(super) fn is_throttled(stacks: &Stacks) -> bool {
 }
 
 /// Returns how many circuits the guards would still accept in a burst: the minimum over all stacks.
-pub(super) fn creates_left(stacks: &Stacks) -> u64 {
-    let left = running_stacks(stacks).map(|stack| stack.creates_left()).min();
-    left.unwrap_or(limits::GUARD_CREATES_BURST)
+pub(super) fn current_allowance(stacks: &Stacks) -> u64 {
+    let allowance = running_stacks(stacks).map(|stack| stack.creates_left()).min();
+    allowance.unwrap_or(limits::GUARD_CREATES_BURST)
 }
 
 #[cfg(test)]

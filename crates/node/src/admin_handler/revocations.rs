@@ -1,10 +1,11 @@
-//! Keeps the authorized clients of private services the same in both processes of an upgrade, until
-//! one process has ended.
+//! In an upgrade, makes the old process revoke each authorized client that the new process revokes,
+//! for as long as both run. This concerns private services, which require client authorization.
 //!
 //! * The new process sends each revocation to the old process, and awaits the acknowledgement.
-//!   A revocation may come from a command, a reload or another node, or be found at the start.
-//! * The old process also polls the stored client lists. This covers a new process of an earlier
-//!   release, which sends nothing.
+//!   A revocation may come from a command, a reload or another node of a cluster, or the new
+//!   process may find it when it starts.
+//! * The old process also polls the files in which the new process stores its client lists. That is
+//!   needed if the new process runs an earlier release, which sends no revocations.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -22,19 +23,21 @@ pub(super) async fn send_clients(
     registry: &ServiceRegistry,
     onion: &str,
 ) -> Result<(), Unreached> {
+    // During a reload, a service runs in two forms (old and new settings); use the newest.
     let update = registry.forms(onion).pop().and_then(|shared| shared.service.clients_update());
     let Some(update) = update else { return Ok(()) };
     old_process.send_clients(onion.to_owned(), update).await
 }
 
-/// Send the authorized clients of each onion address, and again after each revocation, for as long
-/// as the future is polled.
+/// Send the authorized clients of each onion address to the old process: once at first, and again
+/// after each revocation. Never returns.
 pub(super) async fn send_changes(old_process: &Arc<OldProcess>, registry: &ServiceRegistry) {
-    let mut sent = BTreeMap::new();
+    // For each address, its count of revocations when its clients were last sent.
+    let mut sent_counts = BTreeMap::new();
     loop {
         for shared in registry.served() {
-            let revocations = shared.service.revocations();
-            if sent.insert(shared.onion.clone(), revocations) != Some(revocations)
+            let count = shared.service.revocations();
+            if sent_counts.insert(shared.onion.clone(), count) != Some(count)
                 && let Err(error) =
                     send_clients(Arc::clone(old_process), registry, &shared.onion).await
             {
@@ -48,7 +51,8 @@ pub(super) async fn send_changes(old_process: &Arc<OldProcess>, registry: &Servi
     }
 }
 
-/// Poll the stored client lists for as long as the new process publishes in place of this process.
+/// In the old process: poll the new process's stored client lists, and apply their revocations.
+/// Returns once no service's publishing is handed over any more.
 pub(super) async fn poll_client_lists(registry: Arc<ServiceRegistry>) {
     let is_handed_over =
         |shared: &Arc<ServiceShared>| shared.service.publish_right.is_withheld(Reason::HandedOver);

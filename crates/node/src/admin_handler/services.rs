@@ -1,4 +1,5 @@
-//! The admin socket's requests about added services, and their hand-over in an upgrade.
+//! Answers the admin socket's requests to add, remove and list services at run time. In an upgrade,
+//! it also passes these *added* services from the old process to the new process.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -25,7 +26,8 @@ impl ServiceCommands for AdminHandler {
     ) -> BoxFuture<'static, Result<ListedService, ServiceRefused>> {
         let added = Arc::clone(&self.components.added);
         let work = on_own_thread(move || {
-            let mut service = added.add(new_service(request).map_err(refused)?).map_err(refused)?;
+            let mut service =
+                added.add(parse_request(request).map_err(refused)?).map_err(refused)?;
             let key = service.take_key().map(|key| control_port::print(&key));
             Ok(ListedService { key, ..listed(&service) })
         });
@@ -51,7 +53,7 @@ impl ServiceCommands for AdminHandler {
             let definition = serde_json::to_value(definition).ok()?;
             Some(InheritedService { definition, key: control_port::print(key) })
         };
-        let services = self.components.added.for_successor().into_iter().map(inherited);
+        let services = self.components.added.for_new_process().into_iter().map(inherited);
         let services = services
             .collect::<Option<_>>()
             .ok_or_else(|| refused("an added service cannot be sent"))?;
@@ -64,7 +66,7 @@ impl AdminHandler {
     /// Warn if the new process has not asked for the added services. A process of an earlier
     /// release does not ask.
     pub(super) fn warn_of_unsent_services(&self) {
-        let count = self.components.added.for_successor().len();
+        let count = self.components.added.for_new_process().len();
         if count > 0 && !self.has_sent_services.load(Ordering::Relaxed) {
             tracing::warn!(
                 "{count} added services end: the new process does not know such services"
@@ -73,8 +75,9 @@ impl AdminHandler {
     }
 
     /// Wait until the added services are published, at most until `deadline`. Returns `false` if
-    /// the process has only added services and none is published. A single late service does not
-    /// fail the upgrade, since its earlier descriptors and introduction points still work.
+    /// the process has only added services and none is published. A single service that misses
+    /// the deadline does not fail the upgrade, since the descriptors and introduction points from
+    /// the old process still work.
     pub(super) async fn wait_for_added_services(&self, deadline: Instant) -> bool {
         let services = self.components.added.list();
         let published = futures::future::join_all(services.iter().map(AddedService::reachable));
@@ -112,7 +115,8 @@ pub(crate) fn inherited_services(
     }
 }
 
-fn new_service(AddRequest { service, key, clients }: AddRequest) -> Result<NewService, String> {
+/// Parse a request from the admin socket. The error is a message for the operator.
+fn parse_request(AddRequest { service, key, clients }: AddRequest) -> Result<NewService, String> {
     let table = serde_json::from_value(service).map_err(|error| format!("service: {error}"))?;
     let mut service = NewService::from_table(table);
     if let Some(key) = key {
@@ -129,6 +133,7 @@ fn refused(reason: impl std::fmt::Display) -> ServiceRefused {
     ServiceRefused(reason.to_string())
 }
 
+/// Describe a service for the admin socket's answer, without its key.
 fn listed(service: &AddedService) -> ListedService {
     ListedService {
         name: service.name().to_owned(),

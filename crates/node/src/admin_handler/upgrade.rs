@@ -1,8 +1,12 @@
 //! Both sides of an upgrade: handing over to a new process, and taking over from an old one.
 //!
-//! The old process answers through the traits [`Succession`] and [`LinkSuccession`]. The control
-//! core of the new process calls `connect_to_old_process`, `begin_upgrade`, `take_over` and
-//! `finish_upgrade`, in this order.
+//! The old process (the *predecessor*) answers the new process's requests through the traits
+//! [`Succession`] and [`LinkSuccession`]. The new process (the *successor*) calls
+//! `connect_to_old_process`, `begin_upgrade`, `take_over` and `finish_upgrade`, in this order.
+//!
+//! If possible, both processes use the same links to their guards. Otherwise a guard sees two links
+//! from one address, and limits the rate of new circuits. Each process then keeps to its share of
+//! that rate, a [`GuardShare`].
 
 use std::io;
 use std::os::unix::net::UnixStream;
@@ -26,7 +30,7 @@ use rustbalance_vault::ServiceKeys;
 use tokio::sync::watch;
 
 use super::ration::{
-    creates_left, extended_timeout, is_throttled, lift_limit_later, running_stacks,
+    current_allowance, extended_timeout, is_throttled, lift_limit_later, running_stacks,
     set_guard_share, split_allowance,
 };
 use super::{AdminHandler, Predecessor, Successor, revocations};
@@ -41,35 +45,36 @@ impl LinkSuccession for AdminHandler {
         }
         // Wait for a change of services that is in progress.
         let _change = self.components.change_lock.lock();
-        if is_changing(&self.components.registry) {
+        if is_reloading(&self.components.registry) {
             return Err(SuccessionError::Changing);
         }
-        if self.is_beside_predecessor() {
+        if self.predecessor_runs() {
             return Err(SuccessionError::BesidePredecessor);
         }
         self.begin_hand_over()?;
         tracing::info!("a new process starts, to take over");
-        let (own_creates, creates, rest_ms) =
-            split_allowance(creates_left(&self.components.stacks));
+        let (old_burst, new_burst, rest_ms) =
+            split_allowance(current_allowance(&self.components.stacks));
         match self.links.offer(settings) {
             // Lift a circuit limit that may remain from an upgrade that has just failed.
             Ok(()) => set_guard_share(&self.components.stacks, None),
-            Err(reason) => self.limit_circuits(own_creates, reason),
+            Err(reason) => self.limit_circuits(old_burst, reason),
         }
-        // The new process reads its guards from the disk, where arti writes them once a minute.
+        // Store the guards now: the new process reads them from the disk, and arti on its own
+        // writes them only once a minute.
         running_stacks(&self.components.stacks).for_each(|stack| stack.store_state());
         self.has_sent_services.store(false, Ordering::Relaxed);
         let services = self.components.registry.configured();
         let services = services.iter().map(|shared| shared.name());
-        // The dashboard's service has its own key on each machine.
+        // Leave out the dashboard's onion service, which has its own key on each machine.
         let services = services.filter(|name| *name != DASHBOARD_SERVICE);
         let services = services.map(str::to_owned).collect();
         Ok(HandoverTerms {
             state_dir: self.state_dir.path().to_owned(),
-            creates,
+            creates: new_burst,
             rest_ms,
             services,
-            stands_by: stands_by(&self.components.registry),
+            stands_by: may_take_over_unpublished(&self.components.registry),
         })
     }
 
@@ -91,16 +96,18 @@ impl Succession for AdminHandler {
         Some(self)
     }
 
+    /// Release the state directory, and stop publishing.
     fn yield_state(&self) -> Result<(), SuccessionError> {
         self.state_dir.give_up()?;
         // End this process's membership, so that the new process can join the cluster.
         self.components.cluster.stop_membership();
-        self.components.control_port.is_yielded.send_replace(true);
+        self.components.control_port.is_released.send_replace(true);
         set_handed_over(&self.components.registry, true);
         runtime::spawn(revocations::poll_client_lists(Arc::clone(&self.components.registry)));
         Ok(())
     }
 
+    /// The new process has published: begin to shut down.
     fn leave(&self) {
         tracing::info!("the new process has published: this process ends soon");
         self.warn_of_unsent_services();
@@ -111,6 +118,7 @@ impl Succession for AdminHandler {
         self.command.send_modify(|command| *command = (*command).max(RunCommand::HandedOver));
     }
 
+    /// Returns a future that completes once this process accepts no new clients.
     fn drains(&self) -> BoxFuture<'static, ()> {
         let stacks = Arc::clone(&self.components.stacks);
         let mut command = self.command.subscribe();
@@ -122,8 +130,9 @@ impl Succession for AdminHandler {
         .boxed()
     }
 
+    /// The upgrade has failed: resume normal operation.
     fn go_on(&self) -> Result<(), SuccessionError> {
-        // This process still holds the lock, unless `yield_state` has released it.
+        // Lock the state directory again, in case `yield_state` has released it.
         self.state_dir.lock()?;
         self.links.withdraw();
         // The new process may have changed the authorized clients: read them before the next
@@ -131,13 +140,13 @@ impl Succession for AdminHandler {
         clients::read_all(&self.components.registry);
         set_handed_over(&self.components.registry, false);
         self.components.cluster.resume();
-        self.components.control_port.is_yielded.send_replace(false);
+        self.components.control_port.is_released.send_replace(false);
         let stacks = Arc::clone(&self.components.stacks);
         let change_lock = Arc::clone(&self.components.change_lock);
         change_lock.handing_over.store(false, Ordering::Relaxed);
-        // The new process's links may still be open.
+        // Keep the limit on new circuits for a while: the new process's links may still be open.
         runtime::spawn(async move { lift_limit_later(&stacks, &change_lock).await });
-        // The new process may have replaced or removed the socket files.
+        // Have the sockets bound again if the new process has replaced or removed their files.
         self.upgrade_failed.send_replace(());
         let listeners = &self.components.listeners;
         for error in listeners.take_over(&listeners.configs()) {
@@ -149,14 +158,14 @@ impl Succession for AdminHandler {
 }
 
 impl AdminHandler {
-    /// Mark the hand-over as begun. The new process may have the keys, so no key can be locked
-    /// until the hand-over ends.
+    /// Mark the hand-over as begun. Until it ends, `vault lock` is refused, because the new process
+    /// may have a copy of the keys.
     fn begin_hand_over(&self) -> Result<(), SuccessionError> {
         let Components { vault, registry, change_lock, .. } = &self.components;
         let locks = vault.lock_count();
-        // Refuse if the vault was locked after the new process got its keys. `take` clears the
-        // stored count, so only this attempt is refused: the next attempt gets the keys that are
-        // unlocked then.
+        // The vault counts how often it was locked. If the count has changed since the new process
+        // got its keys, refuse the upgrade. `take` clears the stored count, so only this attempt is
+        // refused: the next attempt gets the keys that are unlocked then.
         let locks_at_hand_over =
             vault.locks_at_hand_over.lock().unwrap_or_else(PoisonError::into_inner).take();
         if locks_at_hand_over.is_some_and(|locks_then| locks_then != *locks) {
@@ -168,23 +177,26 @@ impl AdminHandler {
             return Err(SuccessionError::Locked);
         }
         match change_lock.handing_over.swap(true, Ordering::Relaxed) {
+            // Another new process is already taking over.
             true => Err(SuccessionError::Succeeded),
             false => Ok(()),
         }
     }
 
-    /// Limit this (old) process to a burst of `creates` circuits, and to a slow rate afterwards.
-    fn limit_circuits(&self, creates: u64, reason: &str) {
+    /// Limit this (old) process to `burst` circuits at once, and to a slow rate afterwards.
+    /// `reason` says why the links cannot be shared.
+    fn limit_circuits(&self, burst: u64, reason: &str) {
         tracing::warn!("circuits are rationed, since the links cannot pass: {reason}");
-        set_guard_share(&self.components.stacks, Some(GuardShare::Old(creates)));
+        set_guard_share(&self.components.stacks, Some(GuardShare::Old(burst)));
     }
 
-    /// Connect to the old process, before this process accepts a command or a client. No key can be
-    /// locked until the old process has ended. Blocks.
+    /// Connect to the old process, before this process accepts a command or a client. Until the old
+    /// process has ended, `vault lock` is refused. Blocks.
     pub(crate) fn connect_to_old_process(&self, _: &Predecessor) {
         self.components.change_lock.predecessor_runs.store(true, Ordering::Relaxed);
         if let Some(path) = &self.admin_socket {
             let old_process = self.old_process.get_or_init(|| OldProcess::connect(path));
+            // Keep the circuit numbers of the two processes distinct.
             circuit_number::begin_apart_from(old_process.next_serial());
         }
     }
@@ -210,18 +222,20 @@ impl AdminHandler {
     /// Watch the inherited links. Returns only with an error, when a link to a guard has closed and
     /// this process has to abandon the upgrade.
     pub(crate) async fn watch_inherited_links(&self) -> String {
-        self.links.wait_for_lost_guard(|| self.old_process_runs()).await;
+        self.links.wait_for_lost_guard(|| self.is_old_process_connected()).await;
         "a link to a guard has closed during the upgrade: the old process goes on; try again".into()
     }
 
     /// Whether the connection to the old process is still open.
-    fn old_process_runs(&self) -> bool {
+    fn is_old_process_connected(&self) -> bool {
         self.old_process.get().is_some_and(|old_process| old_process.is_connected())
     }
 
-    /// Make the old process release the state directory, and lock it. First wait, with a timeout,
-    /// until the instances have an introduction point each (as many as fit into one descriptor) and
-    /// no circuit for a point is queued: each late point would cause another round of uploads.
+    /// Make the old process release the state directory, and lock the directory for this process.
+    ///
+    /// First wait, with a timeout, for the introduction points, because each late point would cause
+    /// another round of descriptor uploads. The wait ends when each instance has a point, as far as
+    /// the points fit into one descriptor, and no circuit for a point waits for the rate limit.
     ///
     /// # Errors
     /// When the old process still holds the directory.
@@ -281,7 +295,8 @@ impl AdminHandler {
         std::future::pending().await
     }
 
-    /// The part of [`Self::finish_upgrade`] until the old process has ended.
+    /// Wait until this process has published, take the links and introduction points over, and wait
+    /// until the old process has ended.
     async fn replace_old_process(
         &self,
         mut successor: Successor,
@@ -290,8 +305,9 @@ impl AdminHandler {
         let Components { registry, stacks, .. } = &self.components;
         let wait_max = extended_timeout(registry, limits::HANDOVER_PUBLISH_SECONDS_MAX);
         let mut updates = progress.subscribe();
-        let may_stand_by = successor.offer.stands_by;
-        let ready = updates.wait_for(|latest| latest.ready || may_stand_by && latest.stands_by);
+        let may_skip_publishing = successor.offer.stands_by;
+        let ready =
+            updates.wait_for(|latest| latest.ready || may_skip_publishing && latest.stands_by);
         let deadline = tokio::time::Instant::now() + wait_max;
         let is_ready = tokio::time::timeout_at(deadline, ready).await.is_ok();
         if !is_ready || !self.wait_for_added_services(deadline).await {
@@ -300,8 +316,8 @@ impl AdminHandler {
                 "nothing was published within {seconds} s: the old process goes on"
             ));
         }
-        // While uploads still wait for circuits, the old process serves the clients that hold its
-        // descriptor.
+        // Wait for the uploads that the rate limit on circuits delays. Meanwhile the old process
+        // serves the clients that have its descriptor.
         let uploads_caught_up = async {
             while is_throttled(stacks) {
                 tokio::time::sleep(Duration::from_millis(100)).await;
@@ -312,8 +328,8 @@ impl AdminHandler {
         #[cfg(feature = "fault-injection")]
         rustbalance_components::fault::while_unready().await;
         if *self.command.borrow() != RunCommand::Serve {
-            // This process drains and ends, and the old process continues with its links and
-            // points.
+            // This process was told to stop, so it does not take over. The old process keeps its
+            // links and introduction points.
             return std::future::pending().await;
         }
         self.links.take_sockets().await;
@@ -336,17 +352,17 @@ impl AdminHandler {
             }
             Err(error) => tracing::warn!("the old process does not answer: {error}"),
         }
-        // An old process that does not answer, or has closed the upgrade connection, still has
-        // clients and keys.
+        // Wait until the old process has really exited. Even if it does not answer, or has closed
+        // the upgrade connection, it may still have clients and keys.
         successor.ended().await;
-        while self.old_process_runs() {
+        while self.is_old_process_connected() {
             tokio::time::sleep(Duration::from_millis(20)).await;
         }
         Ok(())
     }
 }
 
-/// Withhold the publish permit of every service if `handed_over`; otherwise give it back.
+/// Forbid every service to publish descriptors if `handed_over`; otherwise lift that ban.
 fn set_handed_over(registry: &ServiceRegistry, handed_over: bool) {
     for shared in registry.all().iter().filter(|shared| shared.command() == RunCommand::Serve) {
         let permit = &shared.service.publish_right;
@@ -363,9 +379,9 @@ fn defer_points(registry: &ServiceRegistry, is_deferred: bool) {
     registry.all().iter().for_each(|shared| shared.service.set_points_deferred(is_deferred));
 }
 
-/// Whether a configured service waits for its cluster or has never been reachable, or none is
-/// configured. The new process then need not publish before this one exits.
-fn stands_by(registry: &ServiceRegistry) -> bool {
+/// Whether the new process may take over before it has published. It may if a configured service of
+/// this process waits for its cluster or has never been reachable, or if no service is configured.
+fn may_take_over_unpublished(registry: &ServiceRegistry) -> bool {
     let served = registry.configured();
     let waits = |shared: &Arc<ServiceShared>| {
         let status = shared.publisher.borrow();
@@ -375,7 +391,7 @@ fn stands_by(registry: &ServiceRegistry) -> bool {
 }
 
 /// Whether a reload is about to replace a service with a newer form (a copy with other settings).
-fn is_changing(registry: &ServiceRegistry) -> bool {
+fn is_reloading(registry: &ServiceRegistry) -> bool {
     let serving =
         registry.all().iter().filter(|shared| shared.command() == RunCommand::Serve).count();
     serving > registry.served().len()
@@ -387,7 +403,7 @@ mod tests {
     use rustbalance_components::registry::testing::{registry, service};
     use rustbalance_onion::publish::permit::Reason;
 
-    use super::is_changing;
+    use super::is_reloading;
 
     #[test]
     fn a_service_changes_until_its_older_form_is_told_to_go() {
@@ -396,11 +412,11 @@ mod tests {
         let [old, other, new] = [("a", "old"), ("b", "other"), ("a", "new")]
             .map(|(key, name)| service(&registry, key, name));
         registry.add(vec![std::sync::Arc::clone(&old), other]);
-        assert!(!is_changing(&registry));
+        assert!(!is_reloading(&registry));
         registry.add(vec![new]);
-        assert!(is_changing(&registry));
+        assert!(is_reloading(&registry));
         old.service.publish_right.withhold(Reason::Replaced);
         old.advance_to(RunCommand::HandedOver);
-        assert!(!is_changing(&registry));
+        assert!(!is_reloading(&registry));
     }
 }

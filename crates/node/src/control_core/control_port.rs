@@ -1,9 +1,11 @@
-//! Serves the control port while this process holds the state directory.
+//! Serves the control port while this process holds the lock on the state directory. The control
+//! core runs [`serve`] as a task.
 //!
-//! In an upgrade the new process opens the port when it gets the directory, and the old one stops
-//! accepting a moment later. The old process keeps its open connections until the new process has
-//! published, and with them the services that end when their connection closes. So a failed upgrade
-//! does not affect controllers.
+//! In an upgrade the new process opens the port when it gets the state directory, and the old
+//! process stops accepting a moment later. The old process keeps its open connections until the new
+//! process has published its descriptors. This matters because a service from `ADD_ONION` ends with
+//! its controller's connection, unless it is detached. So a failed upgrade does not affect
+//! controllers.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -22,33 +24,34 @@ use crate::limits;
 
 type Server = Arc<ControlServer<ControlledProcess>>;
 
-/// Serve the control port, if one is configured, once `owner` says that this process holds the
-/// state directory. Never returns.
+/// Serve the control port, if one is configured, once `holds_state_dir` is true. `is_upgrade` says
+/// that another process may still listen at the port. Never returns.
 pub(super) async fn serve(
     process: ControlledProcess,
     keys: ControlKeys,
-    mut owner: watch::Receiver<bool>,
+    mut holds_state_dir: watch::Receiver<bool>,
     mut is_upgrade: bool,
 ) {
-    let mut is_yielded = process.components.control_port.is_yielded.subscribe();
+    let mut is_released = process.components.control_port.is_released.subscribe();
     let mut command = process.components.command.clone();
     let Some(address) = &keys.listen else { return std::future::pending().await };
     let server = Arc::new(ControlServer::new(process));
-    // No channel closes: the control core holds the senders.
-    let _ = owner.wait_for(|owner| *owner).await;
+    // The waits in this function cannot fail: the control core holds the channels' senders.
+    let _ = holds_state_dir.wait_for(|holds| *holds).await;
     loop {
-        let yielded = async {
-            let _ = is_yielded.wait_for(|is_yielded| *is_yielded).await;
+        // Completes a moment after this process has released the port to a new process.
+        let overlap_ended = async {
+            let _ = is_released.wait_for(|is_released| *is_released).await;
             tokio::time::sleep(Duration::from_millis(limits::CONTROL_OVERLAP_MS)).await;
         };
         tokio::select! {
             () = accept(&server, address, &keys, is_upgrade) => {}
-            () = yielded => {}
+            () = overlap_ended => {}
         }
         // The new process has the port now. Open it again if the upgrade fails.
         tokio::select! {
             biased;
-            _ = is_yielded.wait_for(|is_yielded| !*is_yielded) => is_upgrade = true,
+            _ = is_released.wait_for(|is_released| !*is_released) => is_upgrade = true,
             _ = command.wait_for(|command| *command >= RunCommand::HandedOver) => break,
         }
     }
@@ -63,6 +66,7 @@ async fn accept(server: &Server, address: &ControlAddress, keys: &ControlKeys, i
     let secrets = Arc::new(secrets);
     let repeats = Repeats::new();
     loop {
+        // Wait until the limit of connections allows one more.
         let slot = server.slot().await;
         let stream = next_connection(|| listener.accept(), "the control port", &repeats).await;
         let server = Arc::clone(server);
@@ -71,8 +75,8 @@ async fn accept(server: &Server, address: &ControlAddress, keys: &ControlKeys, i
     }
 }
 
-/// Open the port, and retry until that succeeds. A failure after the checks at the start is logged,
-/// and does not stop the services.
+/// Open the port, and retry until that succeeds. The start has checked the address already, so a
+/// failure here is only logged, and does not stop the services.
 async fn open(
     address: &ControlAddress,
     keys: &ControlKeys,
@@ -83,6 +87,7 @@ async fn open(
         match ControlListener::open(address, keys, is_upgrade) {
             Ok(opened) => return opened,
             Err(error) => {
+                // `repeats` limits how often the same error is logged.
                 if let Some(suffix) = repeats.say() {
                     tracing::error!("there is no control port: {error}{suffix}");
                 }

@@ -1,4 +1,5 @@
-//! Carries out the commands of the control port.
+//! Carries out the control port's commands, such as `ADD_ONION`, in this process. The server in the
+//! crate `torcontrol` parses each command, and calls the trait [`Controlled`].
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -28,12 +29,14 @@ pub(super) enum ControlCommandError {
     Service(#[from] ServiceError),
     #[error(transparent)]
     Thread(#[from] io::Error),
+    /// In an upgrade, a request to the old process has failed.
     #[error("{0}")]
     OldProcess(String),
     #[error("the configuration was not applied; the log says why")]
     NotApplied,
 }
 
+/// The parts of this process on which the control port's commands act.
 pub(super) struct ControlledProcess {
     pub(super) components: Components,
     pub(super) admin_handler: Arc<AdminHandler>,
@@ -50,8 +53,9 @@ impl Controlled for ControlledProcess {
     async fn add(&self, request: OnionRequest) -> Result<AddedOnion, AddOnionError> {
         let refused = |error: &dyn std::error::Error| AddOnionError::Refused(error.to_string());
         let service = new_service(request);
-        let added = Arc::clone(&self.components.added);
-        match on_own_thread(move || added.add(service)).await.map_err(|error| refused(&error))? {
+        let added_services = Arc::clone(&self.components.added);
+        let result = on_own_thread(move || added_services.add(service)).await;
+        match result.map_err(|error| refused(&error))? {
             Ok(mut service) => {
                 let address = service.onion().parse().expect("a service has an onion address");
                 Ok(AddedOnion { address, new_key: service.take_key() })
@@ -64,6 +68,7 @@ impl Controlled for ControlledProcess {
         }
     }
 
+    /// Lists the services that were added at run time.
     fn added(&self) -> Vec<ListedOnion> {
         let listed = |(address, ends_with_process): (OnionAddress, bool)| ListedOnion {
             address,
@@ -73,12 +78,13 @@ impl Controlled for ControlledProcess {
     }
 
     async fn remove(&self, address: OnionAddress) -> Result<(), ControlCommandError> {
-        let added = Arc::clone(&self.components.added);
-        Ok(on_own_thread(move || added.remove(&address.to_string())).await??)
+        let added_services = Arc::clone(&self.components.added);
+        Ok(on_own_thread(move || added_services.remove(&address.to_string())).await??)
     }
 
     async fn close_circuit(&self, number: u32) -> Result<bool, ControlCommandError> {
         let circuit = circuit_number::id(number);
+        // During an upgrade the circuit may belong to the old process.
         let closed = self.admin_handler.close_in_either_process(&self.components, circuit).await;
         closed.map_err(ControlCommandError::OldProcess)
     }
@@ -120,7 +126,7 @@ fn new_service(request: OnionRequest) -> NewService {
         service = service.set("pow", pow_table(&request));
     }
     let mut table = service.into_table();
-    // The process chooses the name.
+    // Without a name in the table, the service gets a generated name when it is added.
     table.remove("name");
     let mut service = NewService::from_table(table);
     if let Some(key) = request.key {

@@ -1,12 +1,18 @@
-//! The orderly end of a process.
+//! Ends the process in order, on the control core: lets open streams finish, and closes the
+//! introduction points.
 //!
-//! | cause | first step: still accept new clients | last step: accept no new client |
+//! The shutdown has up to two steps. In the first step the process still accepts new clients. In
+//! the second step it accepts none, and waits for the remaining clients to leave. The table gives
+//! the longest time of each step, and the [`RunCommand`] that is in force. `drain_s` and
+//! `drain_serves_new` are configuration keys.
+//!
+//! | cause | first step | second step |
 //! |---|---|---|
-//! | SIGTERM | skipped | `Drain`, up to `drain_s` |
-//! | SIGTERM with `drain_serves_new` | `Stopping`, up to `drain_s` | up to 2 s |
-//! | an upgrade | `HandedOver`, up to `drain_s` | `Drain`, up to `drain_s` |
+//! | SIGTERM | skipped | `drain_s` (`Drain`) |
+//! | SIGTERM with `drain_serves_new` | `drain_s` (`Stopping`) | 2 s |
+//! | an upgrade | `drain_s` (`HandedOver`) | `drain_s` (`Drain`) |
 //!
-//! The names are values of [`RunCommand`]. Each step ends early once it has nothing to wait for.
+//! Each step ends early once it has nothing to wait for.
 
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
@@ -17,56 +23,62 @@ use tokio::time::{sleep, timeout};
 use super::ControlCore;
 use crate::limits;
 
-const POLL: Duration = Duration::from_millis(50);
-const QUIET: Duration = Duration::from_millis(limits::DRAIN_QUIET_MS);
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
+/// How long the links to relays must be almost idle before the last cells count as sent.
+const QUIET_TIME: Duration = Duration::from_millis(limits::DRAIN_QUIET_MS);
 
 impl ControlCore {
     /// Wait until the process is told to stop; then drain the clients, and stop this process's part
     /// in the cluster.
     pub(super) async fn drain_on_command(&self) {
         self.wait_for_command(RunCommand::Stopping).await;
-        let clients = async {
+        let drain_clients = async {
             tokio::select! {
                 () = self.drain_clients() => {}
                 () = self.wait_for_command(RunCommand::Stop) => {}
             }
         };
-        let cluster = async {
-            // As long as a node accepts new clients, it needs the cluster's revocations.
+        let stop_cluster = async {
+            // A node stays in the cluster as long as it accepts new clients, so that it still
+            // learns which authorized clients have been revoked.
             self.wait_for_command(RunCommand::HandedOver).await;
             self.components.cluster.end().await;
         };
-        futures::future::join(clients, cluster).await;
+        futures::future::join(drain_clients, stop_cluster).await;
     }
 
+    /// Run the steps in the module's table.
     async fn drain_clients(&self) {
         self.components.listeners.handoff.begin_drain();
-        self.serve_until(RunCommand::HandedOver, self.wait_for_early_streams()).await;
+        self.serve_until(RunCommand::HandedOver, self.wait_for_streams_before_drain()).await;
         self.components.listeners.end();
         let command = *self.command.borrow();
         if command == RunCommand::HandedOver {
             self.progress.send_modify(|progress| progress.handed_over = true);
-            self.serve_until(RunCommand::Drain, self.wait_for_points_taken()).await;
+            self.serve_until(RunCommand::Drain, self.wait_for_points_taken_over()).await;
         }
         if command == RunCommand::Stopping {
             self.refuse_new_clients();
             let wait_max = Duration::from_millis(limits::DRAIN_LAST_CLIENTS_MS);
-            let _ = timeout(wait_max.min(self.drain), self.wait_for_clients_gone()).await;
+            let _ = timeout(wait_max.min(self.drain_timeout), self.wait_for_clients_gone()).await;
             self.close_points();
         } else {
             self.close_points();
-            let _ = timeout(self.drain, self.wait_for_clients_gone()).await;
+            let _ = timeout(self.drain_timeout, self.wait_for_clients_gone()).await;
         }
         if self.has_daemons() {
-            // After the last stream, a daemon still has cells in its circuits' queues.
-            sleep(QUIET).await;
+            // After its last stream has ended, a C tor daemon still has cells in its circuits'
+            // queues.
+            sleep(QUIET_TIME).await;
         }
     }
 
-    /// Accept no new client. A cluster node closes its introduction points, so that clients use
-    /// other nodes. A process outside a cluster keeps them open and drops introductions: a C tor
-    /// client repeats an unanswered introduction and then reaches the restarted process, but avoids
-    /// a closed point for two minutes.
+    /// Stop accepting new clients.
+    ///
+    /// A cluster node closes its introduction points, so that clients use other nodes. A process
+    /// outside a cluster keeps its points open, and drops the introductions. The reason is that a C
+    /// tor client repeats an unanswered introduction, and so reaches the restarted process. It
+    /// would avoid a closed point for two minutes.
     fn refuse_new_clients(&self) {
         match self.components.cluster.status() {
             Some(_) => self.close_points(),
@@ -84,11 +96,12 @@ impl ControlCore {
         self.command.send_modify(|command| *command = (*command).max(RunCommand::Drain));
     }
 
-    /// Wait until a step is `done` or the `next` command has arrived, for at most `drain_s`.
-    async fn serve_until(&self, next: RunCommand, done: impl Future<Output = ()>) {
+    /// Keep serving until `step_done` completes or the command reaches `next_command`, for at most
+    /// `drain_s`.
+    async fn serve_until(&self, next_command: RunCommand, step_done: impl Future<Output = ()>) {
         tokio::select! {
-            () = self.wait_for_command(next) => {}
-            _ = timeout(self.drain, done) => {}
+            () = self.wait_for_command(next_command) => {}
+            _ = timeout(self.drain_timeout, step_done) => {}
         }
     }
 
@@ -100,36 +113,36 @@ impl ControlCore {
 
     /// Wait until the streams that were open when the drain began have ended, and their cells are
     /// acknowledged.
-    async fn wait_for_early_streams(&self) {
+    async fn wait_for_streams_before_drain(&self) {
         while self.components.listeners.handoff.has_early_streams()
             || self.is_old_process_draining()
         {
-            sleep(POLL).await;
+            sleep(POLL_INTERVAL).await;
         }
         // A circuit records the end of a stream with a short delay.
-        sleep(POLL).await;
+        sleep(POLL_INTERVAL).await;
         let ended = Instant::now();
         let registry = &self.components.registry;
         while registry.all().iter().any(|shared| shared.service.is_delivering(ended.elapsed())) {
-            sleep(POLL).await;
+            sleep(POLL_INTERVAL).await;
         }
     }
 
-    /// Wait until the new process has taken over every introduction point. Until then, clients with
-    /// an older descriptor use the points that remain here. Does not return while there are C tor
-    /// daemons, since clients use their points too.
-    async fn wait_for_points_taken(&self) {
+    /// Wait until the new process of an upgrade has taken over every introduction point. Until
+    /// then, clients with an older descriptor use the points that remain here. Does not return
+    /// while this process runs C tor daemons, since clients use the daemons' points too.
+    async fn wait_for_points_taken_over(&self) {
         let registry = &self.components.registry;
         while self.has_daemons()
             || registry.all().iter().any(|shared| shared.service.has_open_points())
         {
-            sleep(POLL).await;
+            sleep(POLL_INTERVAL).await;
         }
     }
 
-    /// Wait until no client is left and the links have been quiet for a moment. The quiet shows
-    /// that the last cells were sent: no SENDME follows a stream's last few cells, and arti's
-    /// circuits do not report their queued cells.
+    /// Wait until no client is left, and the links to relays have sent almost nothing for
+    /// [`QUIET_TIME`]. Only idle links show that the last cells were sent: no SENDME follows a
+    /// stream's last few cells, and arti's circuits do not report their queued cells.
     async fn wait_for_clients_gone(&self) {
         let group = &self.components.cores.group;
         let mut quiet_since = Instant::now();
@@ -139,25 +152,27 @@ impl ControlCore {
             if self.is_busy() || sent - sent_before > limits::DRAIN_QUIET_BYTES {
                 quiet_since = Instant::now();
                 sent_before = sent;
-            } else if quiet_since.elapsed() >= QUIET || group.links().is_empty() {
+            } else if quiet_since.elapsed() >= QUIET_TIME || group.links().is_empty() {
                 return;
             }
-            sleep(POLL).await;
+            sleep(POLL_INTERVAL).await;
         }
     }
 
+    /// Whether this process manages C tor daemons.
     fn has_daemons(&self) -> bool {
         !self.components.daemons.numbers().is_empty()
     }
 
+    /// Whether clients are still being served, here or by the old process of an upgrade.
     fn is_busy(&self) -> bool {
         self.components.listeners.handoff.is_busy()
             || self.is_old_process_draining()
             || self.components.registry.all().iter().any(|shared| shared.service.is_busy())
     }
 
-    /// Whether the old process of an upgrade drains. Its streams use this process's links, and
-    /// would be cut if this process ended.
+    /// Whether this process has replaced an old process that is still draining. The old process's
+    /// streams use this process's links, and would be cut if this process ended.
     fn is_old_process_draining(&self) -> bool {
         self.components.change_lock.predecessor_runs.load(Ordering::Relaxed)
             && !self.progress.borrow().takes_over

@@ -1,71 +1,79 @@
-//! Finds outages in the counts of links and circuits. An attacker who can cut off a machine or a
-//! guard can watch whether the service goes down with it.
+//! Detects two kinds of outage: no link to a relay is open, or all circuits to clients fail.
+//! `node::defence` polls the detector and reports what it finds. Outages matter because an attacker
+//! who can cut off a machine or a guard can watch whether the service goes down with it.
 
 use std::time::{Duration, Instant};
 
 use super::DefenceFinding;
 use crate::config::DefenceSettings;
 
-/// The counts at one moment.
+/// The state of the process's links and rendezvous circuits at one moment.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct ConnectivityCounts {
     /// Whether a link to a relay is open.
     pub has_link: bool,
     /// Circuits to clients that were built.
     pub built_total: u64,
-    /// Those that failed.
+    /// Circuits to clients that could not be built.
     pub failed_total: u64,
 }
 
 /// A condition that is reported once, when it has lasted long enough.
 #[derive(Debug, Default)]
 struct Outage {
+    /// When the condition began; `None` while it does not hold.
     since: Option<Instant>,
     is_reported: bool,
 }
 
 impl Outage {
-    /// The condition holds; returns whether to report it now. Never for a `bound` of zero.
-    fn lasts(&mut self, now: Instant, bound: Duration) -> bool {
-        let is_long = !bound.is_zero() && now >= *self.since.get_or_insert(now) + bound;
+    /// Records that the condition holds. Returns `true` once, when it has lasted for `threshold`. A
+    /// `threshold` of zero turns the report off.
+    fn should_report(&mut self, now: Instant, threshold: Duration) -> bool {
+        let is_long = !threshold.is_zero() && now >= *self.since.get_or_insert(now) + threshold;
         is_long && !std::mem::replace(&mut self.is_reported, true)
     }
 }
 
-/// What was seen so far.
+/// The outage detector, with the state that it keeps between two polls.
 #[derive(Debug, Default)]
 pub struct Outages {
     /// The counts at the last poll.
-    before: ConnectivityCounts,
-    /// Whether a link was ever open: a start is no outage.
+    previous: ConnectivityCounts,
+    /// Whether a link was ever open. The time before the first link does not count as an outage.
     had_link: bool,
     no_link: Outage,
-    failing: Outage,
-    failed_at: Option<Instant>,
+    circuits_failing: Outage,
+    /// When a circuit last failed, unless a circuit was built since.
+    last_failure_at: Option<Instant>,
 }
 
 impl Outages {
-    /// The outages that have just reached their bound. To be called about once a second.
-    pub fn look(
+    /// Returns the outages that have just lasted as long as their thresholds in `settings`. Call it
+    /// about once a second.
+    pub fn poll(
         &mut self,
         now: Instant,
         counts: ConnectivityCounts,
         settings: &DefenceSettings,
     ) -> Vec<DefenceFinding> {
-        let (before, mut found) = (std::mem::replace(&mut self.before, counts), Vec::new());
+        let previous = std::mem::replace(&mut self.previous, counts);
+        let mut found = Vec::new();
         if counts.has_link {
             (self.had_link, self.no_link) = (true, Outage::default());
-        } else if self.had_link && self.no_link.lasts(now, settings.no_link) {
+        } else if self.had_link && self.no_link.should_report(now, settings.no_link) {
             found.push(DefenceFinding::NoLink);
         }
-        // Two failures with a long pause between them are no outage of that length.
-        let has_paused = self.failed_at.is_some_and(|at| now > at + settings.circuits_failing / 2);
-        if counts.built_total != before.built_total || has_paused {
-            (self.failing, self.failed_at) = (Outage::default(), None);
+        // A long pause between two failures ends the outage: the second failure begins a new one.
+        let has_paused =
+            self.last_failure_at.is_some_and(|at| now > at + settings.circuits_failing / 2);
+        if counts.built_total != previous.built_total || has_paused {
+            (self.circuits_failing, self.last_failure_at) = (Outage::default(), None);
         }
-        if counts.built_total == before.built_total && counts.failed_total > before.failed_total {
-            self.failed_at = Some(now);
-            if self.failing.lasts(now, settings.circuits_failing) {
+        if counts.built_total == previous.built_total && counts.failed_total > previous.failed_total
+        {
+            self.last_failure_at = Some(now);
+            if self.circuits_failing.should_report(now, settings.circuits_failing) {
                 found.push(DefenceFinding::CircuitsFailing);
             }
         }
@@ -85,7 +93,7 @@ mod tests {
             let (has_link, built_total, failed_total) = counts(second);
             let counts = ConnectivityCounts { has_link, built_total, failed_total };
             let now = begun + Duration::from_secs(second);
-            let found = outages.look(now, counts, &DefenceSettings::default());
+            let found = outages.poll(now, counts, &DefenceSettings::default());
             found.into_iter().map(move |one| (second, one))
         };
         (0..200).flat_map(look).collect()

@@ -1,5 +1,6 @@
-//! Whether clients name a rendezvous point more often than its consensus weight explains. An
-//! attacker names its own relay again and again, to see which relays extend circuits to it.
+//! Detects a rendezvous point that clients choose more often than its consensus weight explains. An
+//! attacker asks for a rendezvous at its own relay again and again, to see which relays extend our
+//! circuits to that relay. `Defence` records each client's choice here.
 
 use std::collections::HashMap;
 use std::time::SystemTime;
@@ -10,46 +11,53 @@ use tor_netdir::{NetDir, Relay, RelayWeight, WeightRole};
 
 use crate::limits;
 
-/// Clients choose the point as a middle relay, or take a circuit to an exit that they had built.
+/// The roles by whose weights an honest client chooses a rendezvous point: it picks a middle relay,
+/// or reuses a circuit that it had built to an exit.
 const ROLES: [WeightRole; 2] = [WeightRole::Middle, WeightRole::Exit];
 
-/// How often each point was named.
+/// How often clients have chosen each rendezvous point.
 #[derive(Debug, Default)]
 pub(super) struct RendezvousUses {
-    /// By relay; `None` stands for all that the consensus does not list.
+    /// The uses of each relay. All relays that the consensus does not list share the key `None`.
     by_relay: HashMap<Option<RsaIdentity>, u32>,
-    /// Their sum.
-    all: u32,
-    /// The consensus of this time has these total weights for [`ROLES`].
+    /// The sum of the uses in `by_relay`.
+    total: u32,
+    /// A cache: the `valid-after` time of a consensus, and its total weight for each of [`ROLES`].
     weights: Option<(SystemTime, [RelayWeight; 2])>,
 }
 
 impl RendezvousUses {
-    /// Count a use; returns whether the point has more than `ratio` times its share of the uses.
+    /// Counts one use of `point`. Returns whether the point is overused: it was chosen more than
+    /// `ratio` times as often as its weight explains.
     pub(super) fn note(&mut self, netdir: &NetDir, point: &impl HasRelayIds, ratio: u32) -> bool {
-        if self.all >= limits::RENDEZVOUS_USES_HALVED_AT {
+        if self.total >= limits::RENDEZVOUS_USES_HALVED_AT {
             self.by_relay.values_mut().for_each(|uses| *uses /= 2);
             self.by_relay.retain(|_, uses| *uses > 0);
-            self.all = self.by_relay.values().sum();
+            self.total = self.by_relay.values().sum();
         }
         let relay = netdir.by_ids(point);
         let uses = self.by_relay.entry(relay.as_ref().map(|relay| *relay.rsa_id())).or_default();
         *uses += 1;
-        self.all += 1;
+        self.total += 1;
         let uses = *uses;
-        if self.all < limits::RENDEZVOUS_USES_MIN || uses < limits::RENDEZVOUS_POINT_USES_MIN {
+        if self.total < limits::RENDEZVOUS_USES_MIN || uses < limits::RENDEZVOUS_POINT_USES_MIN {
             return false;
         }
-        let share = relay.map_or(limits::RENDEZVOUS_UNLISTED_SHARE, |one| self.share(netdir, &one));
-        f64::from(uses) > f64::from(self.all) * share * f64::from(ratio)
+        let share = match relay {
+            Some(relay) => self.expected_share(netdir, &relay),
+            None => limits::RENDEZVOUS_UNLISTED_SHARE,
+        };
+        f64::from(uses) > f64::from(self.total) * share * f64::from(ratio)
     }
 
-    /// The probability that an honest client chooses this relay, at most.
-    fn share(&mut self, netdir: &NetDir, relay: &Relay<'_>) -> f64 {
-        let consensus = netdir.lifetime().valid_after();
-        let known = self.weights.filter(|(of, _)| *of == consensus).map(|(_, totals)| totals);
-        let totals = known.unwrap_or_else(|| ROLES.map(|role| netdir.total_weight(role, |_| true)));
-        self.weights = Some((consensus, totals));
+    /// Returns an upper bound on the probability that an honest client chooses this relay.
+    fn expected_share(&mut self, netdir: &NetDir, relay: &Relay<'_>) -> f64 {
+        let valid_after = netdir.lifetime().valid_after();
+        let cached =
+            self.weights.filter(|(time, _)| *time == valid_after).map(|(_, totals)| totals);
+        let totals =
+            cached.unwrap_or_else(|| ROLES.map(|role| netdir.total_weight(role, |_| true)));
+        self.weights = Some((valid_after, totals));
         let share = |(role, total)| netdir.relay_weight(relay, role).checked_div(total);
         ROLES.into_iter().zip(totals).filter_map(share).fold(0.0, f64::max)
     }
@@ -83,6 +91,6 @@ mod tests {
         assert!((2500..3000).contains(&found), "{found}");
         honest(&mut uses, 200_000);
         assert_eq!(honest(&mut uses, 20_000), 0);
-        assert!(!uses.note(&netdir, &own, 5) && uses.all <= 20_000);
+        assert!(!uses.note(&netdir, &own, 5) && uses.total <= 20_000);
     }
 }

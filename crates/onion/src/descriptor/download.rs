@@ -1,5 +1,5 @@
-//! One download of a descriptor from one HSDir (rend-spec-v3, section 2.2.6). The publisher uses it
-//! for its own descriptors, and `external::remote` for the descriptors of remote instances.
+//! Downloads a descriptor from one HSDir (rend-spec-v3, section 2.2.6). The publisher uses it for
+//! its own descriptors, and `external::remote` for the descriptors of remote instances.
 
 use rustbalance_tor::circuits::{DirCircuit, RequestError};
 use rustbalance_tor::stack::CircuitPool;
@@ -13,8 +13,9 @@ use tor_netdoc::doc::hsdesc::HsDesc;
 use crate::defence::{Defence, DefenceFinding};
 
 /// Fetch the descriptor that an HSDir holds under a blinded key, without a retry. Returns `None` if
-/// the HSDir has no descriptor. An answer above `bytes_max` that is not a signed descriptor is
-/// reported to `defence`.
+/// the HSDir has no descriptor. If the answer is longer than `bytes_max` and is not a signed
+/// descriptor, this is reported to `defence` as a possible attack. A `bytes_max` of 0 turns that
+/// report off.
 ///
 /// # Errors
 /// [`RequestError`].
@@ -25,7 +26,7 @@ pub(crate) async fn download(
     hsdir: OwnedCircTarget,
     blinded: HsBlindId,
 ) -> Result<Option<String>, RequestError> {
-    // Wait for the rate limit on new circuits, at the lowest priority.
+    // Wait until the rate limit allows a new circuit. `Purpose::Look` is the lowest priority.
     pool.turn(Purpose::Look).await?;
     let request = HsDescDownloadRequest::new(blinded);
     let answer = pool.ask_hsdir(hsdir, DirCircuit::Client, &request).await;

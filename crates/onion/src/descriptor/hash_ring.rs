@@ -1,14 +1,15 @@
-//! The ring of HSDirs of one time period (rend-spec-v3, sections 2.2.1 to 2.2.3).
+//! Computes the hash ring of a time period, and from it the HSDirs that store a descriptor
+//! (rend-spec-v3, sections 2.2.1 to 2.2.3).
 //!
 //! arti provides the current period, and neighbouring periods for which the consensus has a shared
 //! random value. A service always publishes for one neighbouring period too. If the authorities
 //! made no value for that period, C tor (client and service) uses the *disaster value* instead, and
-//! so do we (`live_rings`). Otherwise clients that see a period begin earlier than we do would find
-//! no descriptor.
+//! so do we (`live_rings`). Otherwise a client that enters a new period before we do would find no
+//! descriptor.
 //!
-//! arti's own rings are not used: it computes them once, from the microdescriptors that it has when
-//! a consensus becomes usable, and so leaves out HSDirs that clients ask. This module computes a
-//! ring again whenever the directory has changed, once for all services.
+//! arti's own rings are not used. arti computes them only once, from the microdescriptors that it
+//! has when a consensus becomes usable, and so it leaves out some HSDirs that clients ask. This
+//! module recomputes a ring whenever the directory has changed. All services share the result.
 
 use std::cell::RefCell;
 use std::sync::{Arc, Weak};
@@ -26,11 +27,12 @@ use tor_netdir::{HsDirParams, NetDir, Relay};
 /// long as a time period.
 const ROUNDS_PER_RUN: u32 = 24;
 
+/// The hash ring of one time period, by the source of its shared random value.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum HashRing {
-    /// arti has the period's parameters.
+    /// The consensus has a shared random value for this period, and arti provides the parameters.
     Directory(HsDirParams),
-    /// The consensus has no shared random value for this period.
+    /// The consensus has no shared random value for this period, so the disaster value is used.
     Disaster(TimePeriod),
 }
 
@@ -50,17 +52,19 @@ pub(crate) fn live_rings(netdir: &NetDir) -> Vec<HashRing> {
     rings
 }
 
-/// Returns the period to publish for in addition to `current`: the previous period until the next
-/// shared random value is published, then the next period. (A period begins in the middle of a
-/// shared random run; C tor, `hs_in_period_between_tp_and_srv`.)
+/// Returns the second period that a service publishes for, besides `current`. From the start of
+/// `current` until the next shared random value appears, that is the previous period. Afterwards it
+/// is the next period. (A period begins in the middle of a shared random run; see C tor's
+/// `hs_in_period_between_tp_and_srv`.)
 fn neighbour(
     current: TimePeriod,
     valid_after: SystemTime,
     voting_period: Duration,
 ) -> Option<TimePeriod> {
-    let run = u64::from(ROUNDS_PER_RUN) * voting_period.as_secs();
+    let run_seconds = u64::from(ROUNDS_PER_RUN) * voting_period.as_secs();
     let now = valid_after.duration_since(SystemTime::UNIX_EPOCH).ok()?.as_secs();
-    let run_began = SystemTime::UNIX_EPOCH + Duration::from_secs(now - now.checked_rem(run)?);
+    let run_began =
+        SystemTime::UNIX_EPOCH + Duration::from_secs(now - now.checked_rem(run_seconds)?);
     match current.range().ok()?.contains(&run_began) {
         true => current.next(),
         false => current.prev(),
@@ -102,7 +106,7 @@ impl HashRing {
             HashRing::Disaster(_) => disaster_value(period),
         };
         let spread = netdir.params().hsdir_spread_store.get();
-        Some(responsible(netdir, (period, shared_random), &blinded, spread))
+        Some(responsible_hsdirs(netdir, (period, shared_random), &blinded, spread))
     }
 }
 
@@ -113,12 +117,12 @@ pub(crate) fn asked_hsdirs(
 ) -> Option<Vec<OwnedCircTarget>> {
     let period = netdir.hs_time_period();
     let spread = netdir.params().hsdir_spread_fetch.get();
-    Some(responsible(netdir, (period, shared_random(netdir, period)?), &blinded, spread))
+    Some(responsible_hsdirs(netdir, (period, shared_random(netdir, period)?), &blinded, spread))
 }
 
 /// The shared random value that arti has chosen for a period.
 ///
-/// arti 0.47 shows it only in the `Debug` text of [`HsDirParams`], and does not expose the
+/// arti 0.47 reveals the value only in the `Debug` text of [`HsDirParams`], and does not expose the
 /// consensus. arti's version is pinned, and the tests that compare rings fail if the `Debug` text
 /// changes.
 fn shared_random(netdir: &NetDir, period: TimePeriod) -> Option<[u8; 32]> {
@@ -133,18 +137,18 @@ fn shared_random(netdir: &NetDir, period: TimePeriod) -> Option<[u8; 32]> {
 /// An index on the ring: `hsdir_index` or `hs_index`.
 type RingIndex = [u8; 32];
 
-/// The period and its shared random value, which fix the places of HSDirs on a ring.
+/// The period and its shared random value, which determine the positions of HSDirs on a ring.
 type RingKey = (TimePeriod, [u8; 32]);
 
-/// Every HSDir with its index on a ring, in order.
+/// Every HSDir with its index on a ring, sorted by that index.
 type SortedHsDirs = Arc<[(RingIndex, RsaIdentity)]>;
 
 /// A directory, and the rings that were computed from it.
 type RingCache = (Weak<NetDir>, Vec<(RingKey, SortedHsDirs)>);
 
 thread_local! {
-    /// The two or three rings of the directory that this thread used last. A directory that gains a
-    /// microdescriptor is a new `Arc`, which invalidates the cache.
+    /// The two or three rings of the directory that this thread used last. When a directory gains a
+    /// microdescriptor, it gets a new `Arc`, and so the cache no longer matches.
     static RING_CACHE: RefCell<RingCache> = RefCell::default();
 }
 
@@ -162,16 +166,16 @@ pub(crate) struct RingPosition {
 }
 
 impl RingPosition {
-    /// The position of the HSDir at this index of [`HashRing::hsdirs`].
+    /// Returns the position of the HSDir at `index` in the list that [`HashRing::hsdirs`] returns.
     pub(crate) fn of(index: usize, netdir: &NetDir) -> RingPosition {
         let at_least_one = |value: i32| usize::try_from(value).unwrap_or(1).max(1);
-        let store = at_least_one(netdir.params().hsdir_spread_store.get());
-        let fetch = at_least_one(netdir.params().hsdir_spread_fetch.get());
+        let spread_store = at_least_one(netdir.params().hsdir_spread_store.get());
+        let spread_fetch = at_least_one(netdir.params().hsdir_spread_fetch.get());
         let one_based = |value: usize| u8::try_from(value + 1).unwrap_or(u8::MAX);
         RingPosition {
-            replica: one_based(index / store),
-            position: one_based(index % store),
-            asked: index % store < fetch,
+            replica: one_based(index / spread_store),
+            position: one_based(index % spread_store),
+            asked: index % spread_store < spread_fetch,
         }
     }
 }
@@ -198,9 +202,9 @@ fn relays_by_index(netdir: &Arc<NetDir>, key: RingKey) -> SortedHsDirs {
     })
 }
 
-/// Returns, for each replica, the first `spread` HSDirs from its ring index on. An HSDir that an
-/// earlier replica has is skipped.
-fn responsible(
+/// Returns, for each replica, the first `spread` HSDirs at or after the replica's ring index. An
+/// HSDir that was already chosen for an earlier replica is skipped.
+fn responsible_hsdirs(
     netdir: &Arc<NetDir>,
     key: RingKey,
     blinded: &HsBlindId,
@@ -212,12 +216,12 @@ fn responsible(
     let spread = usize::try_from(spread).unwrap_or(0);
     let mut chosen: Vec<usize> = Vec::new();
     for replica in 1..=replicas {
-        let from = hs_index(period, blinded.as_ref(), replica);
-        let start = relays.partition_point(|(index, _)| *index < from);
+        let replica_index = hs_index(period, blinded.as_ref(), replica);
+        let start = relays.partition_point(|(index, _)| *index < replica_index);
         let ring_order = (start..relays.len()).chain(0..start);
-        let free: Vec<usize> =
+        let of_replica: Vec<usize> =
             ring_order.filter(|index| !chosen.contains(index)).take(spread).collect();
-        chosen.extend(free);
+        chosen.extend(of_replica);
     }
     let chosen = chosen.into_iter().filter_map(|index| netdir.by_id(&relays[index].1));
     chosen.map(|relay| OwnedCircTarget::from_circ_target(&relay)).collect()
@@ -233,6 +237,7 @@ fn disaster_value(period: TimePeriod) -> [u8; 32] {
         .into()
 }
 
+/// Returns the ring index of the HSDir with this Ed25519 identity.
 fn hsdir_index(period: TimePeriod, identity: &[u8], shared_random: &[u8; 32]) -> RingIndex {
     Sha3_256::new()
         .chain_update(b"node-idx")

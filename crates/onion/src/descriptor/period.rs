@@ -1,7 +1,9 @@
 //! One time period of a service: blinded keys, subcredential, and the responsible HSDirs.
 //!
 //! See rend-spec-v3, sections 2.2.1 (time periods) and A.2 (key blinding). The control core derives
-//! a period from the vault's keys; only the subcredential goes to the data cores.
+//! a period's keys from the service's keys in the vault. The data cores, which serve clients, get
+//! only the subcredential. A period's *credentials* are the keys that sign its descriptors without
+//! the master key.
 
 use std::sync::Arc;
 use std::time::SystemTime;
@@ -30,6 +32,7 @@ pub enum PeriodError {
     HsDirs,
 }
 
+/// One time period: its hash ring of HSDirs, and the service's keys for it.
 pub(crate) struct Period {
     pub(crate) ring: HashRing,
     pub(crate) keys: PeriodKeys,
@@ -50,11 +53,12 @@ pub struct PeriodKeys {
 pub struct ReadKeys {
     pub(crate) blinded: HsBlindId,
     pub(crate) subcredential: Subcredential,
-    /// The secret key with which the service reads its own private descriptors, as an authorized
-    /// client.
+    /// Under client authorization, the secret key with which the service decrypts its own
+    /// descriptors, as if it were an authorized client.
     pub(crate) reader: Option<[u8; 32]>,
 }
 
+/// Returns the x25519 key pair of the authorized client that has this secret key.
 pub(crate) fn client_keypair(secret: [u8; 32]) -> HsClientDescEncKeypair {
     let secret = curve25519::StaticSecret::from(secret);
     HsClientDescEncKeypair::new(curve25519::PublicKey::from(&secret).into(), secret.into())
@@ -80,7 +84,7 @@ impl PeriodKeys {
         Ok(PeriodKeys { public, credentials, puzzle: None })
     }
 
-    /// The keys to ask for the period's descriptor, and to read it.
+    /// Returns the keys that are needed to fetch and decrypt the period's descriptor.
     pub(crate) fn read_keys(&self) -> ReadKeys {
         let reader = self.credentials.as_ref().ok().map(PeriodCredentials::reader_key);
         ReadKeys {
@@ -92,7 +96,7 @@ impl PeriodKeys {
 }
 
 impl Period {
-    /// Derive the period of this ring, with its keys from `keys`.
+    /// Derives the service's keys for the time period that `ring` belongs to.
     pub(crate) fn derive(keys: &ServiceKeys, ring: HashRing) -> Result<Period, PeriodError> {
         let keys = PeriodKeys::derive(keys, ring.time_period())?;
         Ok(Period { ring, keys })
@@ -107,8 +111,8 @@ impl Period {
     }
 
     /// The revision counter that C tor would use at `now`, computed with the period's credentials.
-    /// `None` before the period's shared random run has begun: then our clock or the consensus is
-    /// wrong.
+    /// Returns `None` if `now` is before the run of the shared random protocol that belongs to the
+    /// period; then our clock or the consensus is wrong.
     pub(crate) fn counter_at(
         &self,
         now: SystemTime,

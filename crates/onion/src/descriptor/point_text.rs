@@ -1,5 +1,6 @@
-//! Encodes an introduction point as text, for another publisher of the same address. Sizes are in
-//! bytes:
+//! Encodes an introduction point as text and decodes it, so that one node of a cluster can send its
+//! points to the node that publishes the descriptor. The first key is the relay's, and the session
+//! key is the point's authentication key. Sizes are in bytes:
 //!
 //! ```text
 //!   base64( ntor key 32 | session key 32 | service's ntor key 32 | link specifiers as in EXTEND2 )
@@ -26,7 +27,8 @@ pub fn write(point: &IntroPointDesc) -> Option<String> {
     Some(STANDARD_NO_PAD.encode(bytes))
 }
 
-/// Write link specifiers as EXTEND2 has them; `None` if they are too many or too long for it.
+/// Appends link specifiers in the format of EXTEND2. Returns `None` if they are too many or too
+/// long for that format.
 pub(crate) fn write_specifiers(bytes: &mut Vec<u8>, specifiers: &[EncodedLinkSpec]) -> Option<()> {
     bytes.push(u8::try_from(specifiers.len()).ok()?);
     specifiers.iter().try_for_each(|specifier| bytes.write(specifier)).ok()
@@ -44,17 +46,17 @@ pub(crate) fn read_specifiers(mut reader: Reader<'_>) -> Option<Vec<EncodedLinkS
 pub fn read(text: &str) -> Option<IntroPointDesc> {
     let bytes = STANDARD_NO_PAD.decode(text).ok()?;
     let mut reader = Reader::from_slice(&bytes);
-    let ntor: [u8; 32] = reader.extract().ok()?;
+    let relay_ntor: [u8; 32] = reader.extract().ok()?;
     let session: [u8; 32] = reader.extract().ok()?;
-    let service = curve25519::PublicKey::from(reader.extract::<[u8; 32]>().ok()?);
-    // A descriptor certifies this key in its Ed25519 form. One point without that form would make
-    // the whole descriptor fail.
-    convert_curve25519_to_ed25519_public(&service, 0)?;
+    let service_ntor = curve25519::PublicKey::from(reader.extract::<[u8; 32]>().ok()?);
+    // A descriptor certifies this key in its Ed25519 form. If one point's key cannot be converted,
+    // the whole descriptor cannot be built, so such a point is refused here.
+    convert_curve25519_to_ed25519_public(&service_ntor, 0)?;
     IntroPointDesc::builder()
         .link_specifiers(read_specifiers(reader)?)
-        .ipt_kp_ntor(curve25519::PublicKey::from(ntor))
+        .ipt_kp_ntor(curve25519::PublicKey::from(relay_ntor))
         .kp_hs_ipt_sid(HsIntroPtSessionIdKey::from(ed25519::PublicKey::from_bytes(&session).ok()?))
-        .kp_hss_ntor(HsSvcNtorKey::from(service))
+        .kp_hss_ntor(HsSvcNtorKey::from(service_ntor))
         .build()
         .ok()
         .filter(has_usual_size)

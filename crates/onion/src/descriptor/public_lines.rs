@@ -1,10 +1,10 @@
-//! Pads a public descriptor to sixteen `auth-client` lines (rend-spec-v3, "First layer plaintext
-//! format").
+//! Pads a public descriptor (one without client authorization) to sixteen `auth-client` lines
+//! (rend-spec-v3, "First layer plaintext format").
 //!
 //! arti's builder writes a single line, which reveals to every client that arti built the
-//! descriptor. It writes more lines only with client authorization. So this module decrypts the
-//! first layer, replaces that line with sixteen fake lines, and encrypts and signs the descriptor
-//! again.
+//! descriptor. The builder writes more lines only with client authorization. So this module
+//! decrypts the first layer, replaces that line with sixteen fake lines, and encrypts and signs the
+//! descriptor again.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::{STANDARD, STANDARD_NO_PAD};
@@ -18,7 +18,7 @@ use tor_llcrypto::pk::ed25519;
 
 use crate::limits::AUTH_LINES_MULTIPLE;
 
-/// The text before the first layer, and after it.
+/// The lines that open and close the encrypted first layer in a descriptor.
 const LAYER_DELIMITERS: [&str; 2] =
     ["superencrypted\n-----BEGIN MESSAGE-----\n", "-----END MESSAGE-----\n"];
 
@@ -59,13 +59,13 @@ pub(crate) fn open<'a>(
     Some((head, String::from_utf8(layer).ok()?.trim_end_matches('\0').to_owned()))
 }
 
-/// Returns a public descriptor that arti has built, with sixteen `auth-client` lines and a new
-/// signature.
+/// Takes the `text` of a public descriptor that arti has built, and returns it with sixteen
+/// `auth-client` lines and a new signature. Returns `None` if its first layer is unreadable.
 pub(super) fn padded(
     text: &str,
     period: &PublicPeriod,
     revision: u64,
-    signing: &ed25519::Keypair,
+    signing_key: &ed25519::Keypair,
     rng: &mut dyn CryptoRng,
 ) -> Option<String> {
     let (head, layer) = open(text, period, revision)?;
@@ -78,13 +78,13 @@ pub(super) fn padded(
     let mac = Sha3_256::default().chain(32_u64.to_be_bytes()).chain(mac_key);
     let mac = mac.chain(16_u64.to_be_bytes()).chain(salt).chain(&layer).finalize_fixed();
     let mut text = [head, LAYER_DELIMITERS[0]].concat();
-    // Lines of 64 characters.
+    // 48 bytes make one line of 64 base64 characters.
     for line in [&salt[..], &layer, &mac].concat().chunks(48) {
         STANDARD.encode_string(line, &mut text);
         text.push('\n');
     }
     text.push_str(LAYER_DELIMITERS[1]);
     let signature =
-        signing.sign(["Tor onion service descriptor sig v3", &text].concat().as_bytes());
+        signing_key.sign(["Tor onion service descriptor sig v3", &text].concat().as_bytes());
     Some(format!("{text}signature {}\n", STANDARD_NO_PAD.encode(signature.to_bytes())))
 }

@@ -1,9 +1,10 @@
-//! Descriptors of other onion services: derives the keys of a period from an address, and reads a
-//! document once its signatures are verified.
+//! Reads the descriptor of another onion service (a *foreign* descriptor), such as that of a remote
+//! instance. Derives the service's public keys for a time period from its address, verifies and
+//! decrypts the document, and returns its introduction points.
 //!
 //! The author of the document may be hostile, for example an instance that an attacker took over.
-//! Its introduction points go into the descriptor that we sign, so they are bounded in number and
-//! size, and points that no client could use are left out.
+//! The document's introduction points go into the descriptor that we sign, so they are bounded in
+//! number and size, and points that no client could use are left out.
 
 use std::num::NonZeroU8;
 use std::time::SystemTime;
@@ -23,7 +24,7 @@ use crate::limits;
 /// Why a descriptor cannot be used.
 #[derive(Debug, thiserror::Error)]
 pub enum ForeignError {
-    /// The address is no public key.
+    /// The onion address does not encode a valid public key.
     #[error("the onion address is not a valid public key: {0}")]
     Address(String),
     /// The document is not a descriptor of this address, or its signatures are invalid.
@@ -32,7 +33,7 @@ pub enum ForeignError {
     /// The descriptor's certificates have expired, or are not yet valid.
     #[error("the instance's descriptor has expired, or a clock is wrong")]
     Expired,
-    /// Clients have to authenticate.
+    /// The descriptor requires clients to authenticate at its introduction points.
     #[error("the instance requires authenticated introductions, which are not supported")]
     WantsAuthentication,
     /// The descriptor has no usable introduction point.
@@ -40,7 +41,7 @@ pub enum ForeignError {
     NoPoint,
 }
 
-/// The public keys of an address in one period.
+/// The public keys of another onion service for one time period.
 #[derive(Clone, Copy)]
 pub struct ForeignKeys {
     /// The period.
@@ -58,7 +59,7 @@ pub struct Foreign {
     pub revision: u64,
     /// The usable introduction points, without duplicates.
     pub points: Vec<IntroPointDesc>,
-    /// `cc_sendme_inc` of the congestion control that the descriptor offers, if any.
+    /// The SENDME increment (`cc_sendme_inc`), if the descriptor offers congestion control.
     pub congestion_control: Option<NonZeroU8>,
 }
 
@@ -68,14 +69,14 @@ impl ForeignKeys {
     /// # Errors
     /// [`ForeignError::Address`].
     pub fn derive(address: OnionAddress, period: TimePeriod) -> Result<ForeignKeys, ForeignError> {
-        let failed = |error: &dyn std::fmt::Display| ForeignError::Address(error.to_string());
-        let key = HsIdKey::try_from(address.hs_id()).map_err(|error| failed(&error))?;
+        let bad_address = |error: &dyn std::fmt::Display| ForeignError::Address(error.to_string());
+        let key = HsIdKey::try_from(address.hs_id()).map_err(|error| bad_address(&error))?;
         let (blinded, subcredential) =
-            key.compute_blinded_key(period).map_err(|error| failed(&error))?;
+            key.compute_blinded_key(period).map_err(|error| bad_address(&error))?;
         Ok(ForeignKeys { period, blinded: blinded.id(), subcredential })
     }
 
-    /// Read a descriptor.
+    /// Verifies and decrypts the descriptor in `text`, and returns its contents.
     ///
     /// # Errors
     /// [`ForeignError`].
@@ -88,15 +89,16 @@ impl ForeignKeys {
         self.read_as(None, text, netdir, now)
     }
 
-    /// [`Self::read`], as the authorized client with this secret key.
+    /// Like [`Self::read`], for a descriptor that may need client authorization. `client_secret` is
+    /// the secret key of an authorized client.
     pub(crate) fn read_as(
         &self,
-        client: Option<[u8; 32]>,
+        client_secret: Option<[u8; 32]>,
         text: &str,
         netdir: &NetDir,
         now: SystemTime,
     ) -> Result<Foreign, ForeignError> {
-        let client = client.map(crate::descriptor::period::client_keypair);
+        let client = client_secret.map(crate::descriptor::period::client_keypair);
         let document = HsDesc::parse_decrypt_validate(
             text,
             &self.blinded,

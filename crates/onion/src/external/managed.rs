@@ -1,9 +1,11 @@
 //! Reads the introduction points of a managed C tor daemon from the text of its descriptor, so that
-//! the publisher can merge them into ours. The daemon does not publish that descriptor.
+//! the publisher can merge them into ours. *Managed* means that this process starts and controls
+//! the daemon. The daemon does not publish its own descriptor.
 //!
-//! The daemon's descriptor belongs to a live time period, or to a neighbouring period while the
-//! daemon's consensus differs from ours. So neighbouring periods are tried, too. The crate
-//! `components` calls this module.
+//! The keys that decrypt the descriptor depend on its time period. That is usually a *live* period,
+//! one that our consensus has parameters for. While the daemon's consensus differs from ours, it
+//! may be the period before or after, so those are tried too. The crate `components` calls this
+//! module.
 
 use std::num::NonZeroU8;
 use std::time::SystemTime;
@@ -37,13 +39,13 @@ pub enum ManagedError {
 /// The contents of a daemon's descriptor.
 #[derive(Clone, Debug, Default)]
 pub struct ManagedPoints {
-    /// The instance's points.
+    /// The daemon's introduction points.
     pub points: Vec<IntroPointDesc>,
-    /// `cc_sendme_inc` of the congestion control that the descriptor offers, if any.
+    /// The SENDME increment (`cc_sendme_inc`), if the descriptor offers congestion control.
     pub congestion_control: Option<NonZeroU8>,
 }
 
-/// The keys of an instance in one period.
+/// The public keys of a daemon's own onion address for one time period.
 #[derive(Clone)]
 struct InstanceKeys {
     address: OnionAddress,
@@ -51,16 +53,16 @@ struct InstanceKeys {
     subcredential: Subcredential,
 }
 
-/// Reads the descriptors of one instance.
+/// Reads the descriptors of one daemon.
 #[derive(Default)]
 pub struct ManagedReader {
     /// The keys that decrypted the last descriptor; they usually decrypt the next descriptor too.
-    last: Option<InstanceKeys>,
+    last_keys: Option<InstanceKeys>,
 }
 
 impl ManagedReader {
-    /// Returns the points in a descriptor of the instance at `address` (without `.onion`); empty
-    /// while the instance has no points.
+    /// Returns the points in `text`, a descriptor of the daemon whose own onion address is
+    /// `address` (without `.onion`). The list is empty while the daemon has no points.
     ///
     /// # Errors
     /// [`ManagedError`].
@@ -75,19 +77,20 @@ impl ManagedReader {
         let netdir = netdir.map_err(|_| ManagedError::NoDirectory)?;
         let address: OnionAddress =
             format!("{address}.onion").parse().map_err(|_| ManagedError::Address)?;
-        self.find(address, text, &periods(&netdir), SystemTime::now())
+        self.read_in_periods(address, text, &candidate_periods(&netdir), SystemTime::now())
     }
 
-    /// Try the keys of each of `periods` until they decrypt the descriptor.
-    pub(crate) fn find(
+    /// Reads a descriptor whose time period is unknown: tries the keys that worked last, then the
+    /// keys of each of `periods`.
+    pub(crate) fn read_in_periods(
         &mut self,
         address: OnionAddress,
         text: &str,
         periods: &[TimePeriod],
         now: SystemTime,
     ) -> Result<ManagedPoints, ManagedError> {
-        let last = self.last.as_ref().filter(|keys| keys.address == address);
-        if let Some(Ok(points)) = last.map(|keys| keys.read(text, now)) {
+        let last_keys = self.last_keys.as_ref().filter(|keys| keys.address == address);
+        if let Some(Ok(points)) = last_keys.map(|keys| keys.read(text, now)) {
             return Ok(points);
         }
         let mut error = ManagedError::Address;
@@ -95,7 +98,7 @@ impl ManagedReader {
             let keys = InstanceKeys::derive(address, *period)?;
             match keys.read(text, now) {
                 Ok(points) => {
-                    self.last = Some(keys);
+                    self.last_keys = Some(keys);
                     return Ok(points);
                 }
                 Err(reason) => error = reason,
@@ -127,7 +130,7 @@ impl InstanceKeys {
 }
 
 /// The live periods and their neighbours.
-fn periods(netdir: &NetDir) -> Vec<TimePeriod> {
+fn candidate_periods(netdir: &NetDir) -> Vec<TimePeriod> {
     let live = netdir.hs_all_time_periods();
     let mut periods: Vec<TimePeriod> = live.iter().map(|params| params.time_period()).collect();
     for period in periods.clone() {

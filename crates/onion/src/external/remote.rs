@@ -4,14 +4,14 @@
 //!
 //! | when | action |
 //! |---|---|
-//! | every `interval_min` | probe the instance's known introduction points |
+//! | every `interval_min` | *probe* the instance's points: ask their relays whether they exist |
 //! | every `interval_min` to `interval_max`, or when a point is lost | fetch its descriptor again |
 //! | after repeated failures to fetch | take the instance out of our descriptor |
 //!
-//! The descriptor of a dead instance stays on its HSDirs for three hours, so only its introduction
-//! points show whether the instance is alive: `probe` asks their relays. Lost points leave our
-//! descriptor at once, and the instance's own descriptor is fetched again, since it may name new
-//! ones.
+//! The descriptor of a dead instance stays on its HSDirs for three hours, so only a probe of its
+//! introduction points shows whether the instance is alive. A point is *lost* when its relay no
+//! longer knows it. A lost point leaves our descriptor at once. The instance's own descriptor is
+//! then fetched again, since it may list new points.
 //!
 //! Runs on the control core, one future for each remote instance, all in one task.
 
@@ -58,25 +58,28 @@ enum FetchError {
     Foreign(#[from] ForeignError),
     #[error(transparent)]
     ClientKey(#[from] Box<KeyError>),
-    /// An HSDir had an older copy than the known one, and none had a newer.
+    /// An HSDir returned a descriptor older than the one that we already have, and no HSDir
+    /// returned a current one.
     #[error("the HSDirs hold only older descriptors of the instance")]
     Stale,
 }
 
+/// One remote instance, with everything that is needed to fetch its descriptor and probe it.
 struct Remote {
     service: Arc<Service>,
+    /// The instance's entry in the service's instance table.
     external: Arc<ExternalInstance>,
     config: RemoteConfig,
-    /// Circuits of the control core.
+    /// Builds the circuits for fetches and probes, on the control core.
     pool: CircuitPool,
     /// Limits the number of concurrent fetches and probes.
-    slots: Arc<Semaphore>,
+    permits: Arc<Semaphore>,
 }
 
 /// Keep the points of a service's remote instances up to date, for as long as the future is polled.
-/// On the control core.
+/// Run it on the control core.
 pub async fn keep(service: &Arc<Service>, pool: &CircuitPool) {
-    let slots = Arc::new(Semaphore::new(limits::REMOTE_FETCHES_AT_ONCE_MAX));
+    let permits = Arc::new(Semaphore::new(limits::REMOTE_FETCHES_AT_ONCE_MAX));
     let externals = service.external_instances();
     let externals = externals.iter().filter(|external| external.config.engine == Engine::Remote);
     let remotes = externals.zip(&service.settings.remotes).map(|(external, config)| Remote {
@@ -84,41 +87,41 @@ pub async fn keep(service: &Arc<Service>, pool: &CircuitPool) {
         external: Arc::clone(external),
         config: config.clone(),
         pool: pool.clone(),
-        slots: Arc::clone(&slots),
+        permits: Arc::clone(&permits),
     });
-    join_all(remotes.map(Remote::keep)).await;
+    join_all(remotes.map(Remote::keep_points_current)).await;
 }
 
 impl Remote {
     /// Keep the instance's points up to date, for as long as the future is polled.
-    async fn keep(self) {
-        let bounds = self.service.settings.remote_interval;
-        let mut timing = Timing::new(bounds.min, bounds.max);
+    async fn keep_points_current(self) {
+        let interval = self.service.settings.remote_interval;
+        let mut timing = Timing::new(interval.min, interval.max);
         let mut view = RemoteView::default();
         let mut fetch_at = Instant::now();
         loop {
-            let lost = self.config.probe && self.probe(&mut view).await;
-            if lost {
+            let has_lost_point = self.config.probe && self.probe(&mut view).await;
+            if has_lost_point {
                 self.report(&view, timing.failures());
             }
-            if lost || fetch_at <= Instant::now() {
+            if has_lost_point || fetch_at <= Instant::now() {
                 let wait = match self.fetch(&view).await {
                     Ok((period, found)) => {
                         let has_changed = view.note_descriptor(period, found, Instant::now());
-                        timing.fetched(has_changed || lost)
+                        timing.note_success(has_changed || has_lost_point)
                     }
-                    Err(FetchError::Stale) => timing.fetched(lost),
+                    Err(FetchError::Stale) => timing.note_success(has_lost_point),
                     Err(error) => {
                         tracing::debug!(instance = self.config.name, "fetch: {error}");
                         view.note_failure(error.to_string());
-                        timing.failed()
+                        timing.note_failure()
                     }
                 };
                 fetch_at = Instant::now() + jittered(wait);
             }
             self.report(&view, timing.failures());
             let until_fetch = fetch_at.saturating_duration_since(Instant::now());
-            let pause = match view.is_known() && self.config.probe {
+            let pause = match view.has_descriptor() && self.config.probe {
                 true => until_fetch.min(jittered(timing.probe_interval())),
                 false => until_fetch,
             };
@@ -128,66 +131,68 @@ impl Remote {
 
     /// Probe some of the instance's points; returns whether a point was lost.
     async fn probe(&self, view: &mut RemoteView) -> bool {
-        let points = view.take_probes();
+        let points = view.next_points_to_probe();
         let answers = join_all(points.iter().map(|point| async {
             // The semaphore is never closed.
-            let _slot = self.slots.acquire().await;
-            // A refusal may be due to the relay's rate limit, which we do not know. So the probe is
-            // repeated, unless the point was already gone.
-            probe::probe(&self.pool, point, view.is_there(point)).await
+            let _permit = self.permits.acquire().await;
+            // The relay may refuse a probe because of a rate limit that we do not know. So a
+            // refused probe is repeated, unless the point already counts as lost.
+            probe::probe(&self.pool, point, view.is_present(point)).await
         }));
         let answers = answers.await;
-        let mut lost = false;
+        let mut has_lost_point = false;
         for (point, presence) in points.iter().zip(answers) {
-            lost |= view.note_presence(point, presence);
+            has_lost_point |= view.note_presence(point, presence);
         }
-        lost
+        has_lost_point
     }
 
-    /// Fetch the descriptor of the current period, from one HSDir after the other until one has a
-    /// copy that is not older than the known one.
+    /// Fetches the instance's descriptor for the current time period. Asks one HSDir after the
+    /// other, until one returns a descriptor that is not older than the one in `view`. Returns the
+    /// period's number and the descriptor's contents.
     async fn fetch(&self, view: &RemoteView) -> Result<(u64, Foreign), FetchError> {
-        let _slot = self.slots.acquire().await;
+        let _permit = self.permits.acquire().await;
         let directory = self.pool.directory();
         let netdir = directory.netdir(Timeliness::Timely).map_err(|_| FetchError::NoDirectory)?;
         let keys = ForeignKeys::derive(self.config.address, netdir.hs_time_period())?;
         let hsdirs = hsdirs(&netdir, &keys)?;
-        let known = view.revision_in(keys.period.interval_num());
-        let client =
+        let known_revision = view.revision_in(keys.period.interval_num());
+        let client_key =
             self.config.client_key.as_deref().map(read_private).transpose().map_err(Box::new)?;
         let defence = &self.service.defence;
         let bytes_max = self.service.settings.defence.hsdir_bytes_max;
-        let mut failed = FetchError::NoHsDirs;
+        let mut failure = FetchError::NoHsDirs;
         for hsdir in hsdirs.into_iter().take(limits::REMOTE_HSDIRS_TRIED_MAX) {
             let text = match download(&self.pool, defence, bytes_max, hsdir, keys.blinded).await {
                 Ok(Some(text)) => text,
                 Ok(None) => {
-                    failed = error_to_report(failed, FetchError::NotFound);
+                    failure = error_to_report(failure, FetchError::NotFound);
                     continue;
                 }
                 Err(error) => {
-                    failed = error_to_report(failed, FetchError::Hsdir(Box::new(error)));
+                    failure = error_to_report(failure, FetchError::Hsdir(Box::new(error)));
                     continue;
                 }
             };
-            match keys.read_as(client.as_deref().copied(), &text, &netdir, SystemTime::now()) {
-                Ok(found) if known.is_some_and(|known| known > found.revision) => {
-                    failed = FetchError::Stale;
+            match keys.read_as(client_key.as_deref().copied(), &text, &netdir, SystemTime::now()) {
+                Ok(found) if known_revision.is_some_and(|known| known > found.revision) => {
+                    failure = FetchError::Stale;
                 }
                 Ok(found) => return Ok((keys.period.interval_num(), found)),
-                Err(error) => failed = error_to_report(failed, error.into()),
+                Err(error) => failure = error_to_report(failure, error.into()),
             }
         }
-        Err(failed)
+        Err(failure)
     }
 
     /// Report the instance's publishable points to the service, or the reason why it has none.
+    /// `failures` is the number of fetches that have failed in a row.
     fn report(&self, view: &RemoteView, failures: u32) {
-        let before = self.external.now().state;
+        let previous_state = self.external.now().state;
         let name = &self.config.name;
-        match view.verdict(failures, Instant::now()) {
+        match view.publishable_points(failures, Instant::now()) {
             Ok((points, congestion_control)) => {
-                if before != ExternalState::Serving {
+                if previous_state != ExternalState::Serving {
                     tracing::info!(
                         instance = name,
                         points = points.len(),
@@ -197,13 +202,13 @@ impl Remote {
                 self.service.set_external_points(&self.external, points, congestion_control);
             }
             Err(reason) => {
-                if before == ExternalState::Serving {
+                if previous_state == ExternalState::Serving {
                     tracing::warn!(
                         instance = name,
                         "the remote instance leaves the descriptor: {reason}"
                     );
                 }
-                let state = match view.is_known() || failures >= limits::REMOTE_FAILURES_MAX {
+                let state = match view.has_descriptor() || failures >= limits::REMOTE_FAILURES_MAX {
                     true => ExternalState::Failed,
                     false => ExternalState::Starting,
                 };
@@ -220,8 +225,9 @@ fn hsdirs(netdir: &Arc<NetDir>, keys: &ForeignKeys) -> Result<Vec<OwnedCircTarge
     Ok(hsdirs)
 }
 
-/// Returns `later`, unless `earlier` is [`FetchError::Stale`]. That error is kept because the
-/// caller does not count it as a failed fetch.
+/// Chooses between the errors of two HSDirs: returns `later`, unless `earlier` is
+/// [`FetchError::Stale`]. `Stale` wins because it shows that a descriptor exists, and so does not
+/// count as a failed fetch.
 fn error_to_report(earlier: FetchError, later: FetchError) -> FetchError {
     match earlier {
         FetchError::Stale => earlier,

@@ -1,6 +1,6 @@
-//! A hostile author of descriptors: the fuzzer writes the text of every layer, and this module adds
-//! the certificates, encryption and signature, which need the author's keys (rend-spec-v3, sections
-//! 2.4 and 2.5).
+//! Simulates a hostile service that signs its own descriptor. The fuzzer writes the text of every
+//! layer, and this module adds the certificates, encryption and signature, which need the service's
+//! keys (rend-spec-v3, sections 2.4 and 2.5).
 //!
 //! The byte 0xff separates the parts of the fuzzer's input. Parts in brackets are optional:
 //!
@@ -8,14 +8,15 @@
 //!   second layer [ 0xff first layer [ 0xff outer layer [ 0xff text after the signature ] ] ]
 //! ```
 //!
-//! A missing layer is replaced by a valid default. The module appends a PEM object to these lines:
+//! A missing layer is replaced by a valid default. After each of these lines the module inserts a
+//! PEM object:
 //!
 //! | line | object |
 //! |---|---|
 //! | `auth-key KEY` | a certificate of KEY, which is 32 bytes in base64 |
-//! | `enc-key-cert` | a certificate of the last `enc-key ntor` |
-//! | `encrypted`, `superencrypted` | the layer below, encrypted |
-//! | `descriptor-signing-key-cert` | the period's certificate |
+//! | `enc-key-cert` | a certificate of the key in the last `enc-key ntor` line |
+//! | `encrypted`, `superencrypted` | the next inner layer, encrypted |
+//! | `descriptor-signing-key-cert` | the certificate of the time period's signing key |
 
 use std::time::{Duration, SystemTime};
 
@@ -44,9 +45,10 @@ const FIRST_LAYER: &str = "desc-auth-type x25519\n\
     desc-auth-ephemeral-key CQAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAA=\n\
     auth-client AAAAAAAAAAA AAAAAAAAAAAAAAAAAAAAAA AAAAAAAAAAAAAAAAAAAAAA\nencrypted\n";
 
-/// A document that the period's keys have signed.
+/// A descriptor that was built from the fuzzer's input, and signed with a time period's keys.
 pub(super) struct AuthoredDescriptor {
     pub(super) text: String,
+    /// The plaintext of the first layer.
     pub(super) first_layer: String,
     /// Whether the input has no outer layer, so that [`OUTER_LAYER`] was used.
     pub(super) has_default_outer_layer: bool,
@@ -65,12 +67,12 @@ impl AuthoredDescriptor {
         let revision = revision.and_then(|number| number.parse().ok()).unwrap_or_default();
         let with_layer = |text: &str, keyword: &str, layer: &str| {
             let sealed = encrypt(layer, &keys.public, revision, keyword);
-            with_object(text, keyword, &object("MESSAGE", &sealed))
+            with_object(text, keyword, &pem_object("MESSAGE", &sealed))
         };
-        let second_layer = certified(part(0, ""), signing, now);
+        let second_layer = with_certificates(part(0, ""), signing, now);
         let first_layer = with_layer(part(1, FIRST_LAYER), "encrypted", &second_layer);
         let certificate = credentials.certificate(now).expect("the time is in the period");
-        let certificate = object("ED25519 CERT", &certificate);
+        let certificate = pem_object("ED25519 CERT", &certificate);
         let text = with_object(outer, "descriptor-signing-key-cert", &certificate);
         let text = with_layer(&text, "superencrypted", &first_layer);
         let signature =
@@ -81,8 +83,8 @@ impl AuthoredDescriptor {
     }
 }
 
-/// The second layer, with the certificates of its points.
-fn certified(layer: &str, signing: &ed25519::Keypair, now: SystemTime) -> String {
+/// Returns the second `layer` with the certificates of its introduction points inserted.
+fn with_certificates(layer: &str, signing: &ed25519::Keypair, now: SystemTime) -> String {
     let certificate = |kind, subject: ed25519::Ed25519Identity| {
         let signed = Ed25519Cert::builder()
             .cert_type(kind)
@@ -90,7 +92,7 @@ fn certified(layer: &str, signing: &ed25519::Keypair, now: SystemTime) -> String
             .signing_key(signing.verifying_key().into())
             .cert_key(CertifiedKey::Ed25519(subject))
             .encode_and_sign(signing);
-        object("ED25519 CERT", &signed.expect("every field is set"))
+        pem_object("ED25519 CERT", &signed.expect("every field is set"))
     };
     let key_after = |keyword: &str, line: &str| -> Option<[u8; 32]> {
         STANDARD.decode(line.strip_prefix(keyword)?.trim_end()).ok()?.try_into().ok()
@@ -118,12 +120,13 @@ fn with_object(text: &str, keyword: &str, object: &str) -> String {
     text.replacen(&format!("\n{keyword}\n"), &format!("\n{keyword}\n{object}"), 1)
 }
 
-fn object(label: &str, bytes: &[u8]) -> String {
+fn pem_object(label: &str, bytes: &[u8]) -> String {
     let lines: String = bytes.chunks(48).map(|line| STANDARD.encode(line) + "\n").collect();
     format!("-----BEGIN {label}-----\n{lines}-----END {label}-----\n")
 }
 
-/// Salt, ciphertext and MAC of the layer that follows this keyword.
+/// Encrypts `layer`, and returns salt, ciphertext and MAC. `keyword` is the line that precedes the
+/// layer: `encrypted` or `superencrypted`.
 fn encrypt(layer: &str, period: &PublicPeriod, revision: u64, keyword: &str) -> Vec<u8> {
     let salt = [0; 16];
     let mut keys = [0; 32 + 16 + 32];

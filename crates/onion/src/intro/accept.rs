@@ -2,19 +2,19 @@
 //! and the rendezvous point, and hands the request to a core.
 //!
 //! A message enters the replay cache, and counts towards its point's limit of introductions, only
-//! when its rendezvous begins. So the point's relay can resend a refused message, but the service
-//! serves each message at most once.
+//! when its rendezvous begins. So a message that was refused is checked again if the point's relay
+//! resends it, but the service serves each message at most once.
 //!
 //! Runs on the core whose point received the message. Verifying costs about a twentieth of serving
 //! the rendezvous (proposal 327: 0.26 ms against 5.3 ms in C tor), so only the rendezvous is
 //! balanced over cores. If this node cannot serve the rendezvous, the request goes to another node
 //! of the cluster ([`crate::rendezvous::referral`]). With proof of work the cores share the
-//! decryption too, and requests wait by effort (`intro::pow`).
+//! decryption too, and requests wait in a queue that is ordered by their effort (`intro::pow`).
 //!
 //! This module decrypts and parses untrusted input from clients, one message at a time; a panic on
 //! one message loses that message alone. The exception is the unencrypted header, which the point's
-//! relay has parsed before. tor-proto 0.47 parses it in the circuit's reactor, since it passes only
-//! decoded messages to a handler. A panic there would close the introduction point, which is then
+//! relay has already parsed. tor-proto 0.47 parses that header in the circuit's reactor, before
+//! this module gets the message. A panic there would close the introduction point, which is then
 //! established again.
 
 use std::sync::Arc;
@@ -38,7 +38,8 @@ use crate::rendezvous_request::handshake::ClientHandshake;
 use crate::rendezvous_request::point::RendezvousPoint;
 use crate::table::LocalInstance;
 
-/// The components of a service that verify an introduction and pass it on.
+/// The parts of a service that are needed to verify an introduction and to hand its request to a
+/// core.
 #[derive(Clone, Copy)]
 pub(crate) struct IntroAcceptor<'a> {
     pub(crate) subcredentials: &'a Subcredentials,
@@ -46,31 +47,31 @@ pub(crate) struct IntroAcceptor<'a> {
     pub(crate) dispatcher: &'a Dispatcher,
 }
 
-/// Decrypt the introductions that arrive through one core's points, for as long as the future is
-/// polled.
+/// Verifies the introductions that arrive through the points of the instance `local`, for as long
+/// as the future is polled. The points queue them in `introductions`.
 pub(crate) async fn run(
     acceptor: IntroAcceptor<'_>,
     local: &LocalInstance,
     pool: &CircuitPool,
     introductions: &Arc<Backlog>,
 ) {
-    let check = |point: &RendezvousPoint| {
+    let point_check = |point: &RendezvousPoint| {
         check_point(point, pool.directory().as_ref(), pool.allows_local_addrs())
     };
-    // `from` is the instance whose point received the message.
+    // `from` is the number of the instance whose point received the message.
     let accept = |from: usize, introduction: &Introduction| {
         if local.drops_introductions.load(Ordering::Relaxed) {
             return Ok(());
         }
-        accept(acceptor, from, &check, introduction, Instant::now())
+        accept(acceptor, from, &point_check, introduction, Instant::now())
     };
     let instance = local.number();
     let Some(pow) = acceptor.pow else {
         let accept = |introduction: &Introduction| accept(instance, introduction);
-        return take_all(introductions, &local.counters, accept).await;
+        return accept_all(introductions, &local.counters, accept).await;
     };
     let decrypting =
-        pow.backlogs.take_all(instance, introductions, |from, counters, introduction| {
+        pow.backlogs.accept_all(instance, introductions, |from, counters, introduction| {
             count_failure(counters, || accept(from, introduction));
         });
     // How many more clients could soon get a circuit under the guards' rate limit.
@@ -78,10 +79,11 @@ pub(crate) async fn run(
         true => usize::MAX,
         false => pool.client_turns_free(),
     };
-    tokio::join!(decrypting, pow.serve(acceptor.dispatcher, &check, circuits_allowed));
+    tokio::join!(decrypting, pow.serve(acceptor.dispatcher, &point_check, circuits_allowed));
 }
 
-async fn take_all(
+/// Calls `accept` for each message in `introductions`, and counts the failures. Never returns.
+async fn accept_all(
     introductions: &Backlog,
     counters: &InstanceCounters,
     accept: impl Fn(&Introduction) -> Result<(), IntroductionError>,
@@ -95,18 +97,18 @@ async fn take_all(
     }
 }
 
-/// Verify one INTRODUCE2, and hand its request to a core or, with proof of work, queue it by
-/// effort. Never blocks.
+/// Verifies one INTRODUCE2 that arrived through a point of `instance`, and hands its request to a
+/// core. With proof of work, puts the request into the effort queue instead. Never blocks.
 pub(crate) fn accept(
     IntroAcceptor { subcredentials, pow, dispatcher }: IntroAcceptor<'_>,
     instance: usize,
-    check: PointCheck<'_>,
+    point_check: PointCheck<'_>,
     introduction: &Introduction,
     now: Instant,
 ) -> Result<(), IntroductionError> {
     use IntroductionError as E;
     let Introduction { keys, message, arrived } = introduction;
-    // When memory is short, refuse at once, unless another node could take the client.
+    // When memory is short, refuse at once, unless the client can be referred to another node.
     if !dispatcher.referrals.is_open() && dispatcher.overload.refuses() {
         return Err(E::NoMemory);
     }
@@ -114,25 +116,25 @@ pub(crate) fn accept(
         return Err(E::Overloaded);
     }
     let mac = *message.encrypted_body().last_chunk().ok_or(E::Invalid)?;
-    if keys.seen.contains(&mac) {
+    if keys.replay_cache.contains(&mac) {
         return Err(E::Replay);
     }
     let (handshake, plaintext) =
         ClientHandshake::receive(keys, &subcredentials.get(), message).ok_or(E::Invalid)?;
     let payload = parse(&plaintext)?;
-    let client = || {
+    let decrypted_client = || {
         let request = read_request(&payload, handshake, *arrived)?;
         Ok(DecryptedClient { instance, request, keys: Arc::clone(keys), mac })
     };
     match pow {
         Some(pow) => {
             if let Some(place) = pow.admit(&payload)? {
-                pow.enqueue(client()?, place);
+                pow.enqueue(decrypted_client()?, place);
             }
             Ok(())
         }
-        None if client()?.begin(dispatcher, check, now)? => Ok(()),
-        // `refuses` counts the refusal.
+        None if decrypted_client()?.begin_rendezvous(dispatcher, point_check, now)? => Ok(()),
+        // No core or node took the request. If memory is short, `refuses` counts the refusal.
         None if dispatcher.overload.refuses() => Err(E::NoMemory),
         None => Err(E::Overloaded),
     }
@@ -143,7 +145,7 @@ pub(crate) fn parse(plaintext: &[u8]) -> Result<IntroduceHandshakePayload, Intro
     Reader::from_slice(plaintext).extract().map_err(|_| IntroductionError::Invalid)
 }
 
-/// Returns the rendezvous that a payload asks for.
+/// Builds the rendezvous request from a decrypted INTRODUCE2 payload.
 pub(crate) fn read_request(
     payload: &IntroduceHandshakePayload,
     client: ClientHandshake,
@@ -169,7 +171,8 @@ pub(crate) fn check_point(
     point.is_usable(&netdir, allows_local_addrs).then_some(()).ok_or(IntroductionError::BadTarget)
 }
 
-/// Whether the client asks for congestion control; any other request is refused.
+/// Whether the client asks for congestion control. Fails if the payload has a subprotocol request,
+/// which we do not support.
 fn asks_congestion_control(payload: &IntroduceHandshakePayload) -> Result<bool, IntroductionError> {
     match payload.subprotocol_request_extension() {
         Some(_) => Err(IntroductionError::Unsupported),

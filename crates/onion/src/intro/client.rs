@@ -1,6 +1,6 @@
-//! A client between the decryption of its introduction and its rendezvous, and the reasons to
-//! refuse a client. `accept` begins the rendezvous at once; with proof of work, `pow` begins it
-//! after the client's wait in the queue.
+//! Defines a client whose introduction is decrypted but whose rendezvous has not begun, and the
+//! reasons to refuse a client. Without proof of work, the module `accept` begins the rendezvous at
+//! once. With it, the module `pow` begins the rendezvous after the client has waited in its queue.
 
 use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
@@ -14,7 +14,8 @@ use crate::rendezvous::dispatch::Dispatcher;
 use crate::rendezvous_request::RendezvousRequest;
 use crate::rendezvous_request::point::RendezvousPoint;
 
-/// Refused introductions are logged under the `accept` module, even after a wait in the queue.
+/// Refused introductions are logged under the `accept` module, even if they are refused when they
+/// leave the proof-of-work queue.
 const LOG_TARGET: &str = "rustbalance_onion::intro::accept";
 
 /// Why an INTRODUCE2 was not served. All of these are counted. Only a panic is logged above debug
@@ -25,7 +26,7 @@ pub(crate) enum IntroductionError {
     Replay,
     #[error("rendezvous cookie seen before")]
     CookieSeen,
-    /// The message does not decrypt under any live subcredential, or its contents make no sense.
+    /// The message does not decrypt under any current subcredential, or its contents are malformed.
     #[error("INTRODUCE2 does not decrypt")]
     Invalid,
     #[error("INTRODUCE2 with a wrong proof of work")]
@@ -54,7 +55,10 @@ pub(crate) struct DecryptedClient {
     /// The number of the instance through whose point the message came.
     pub(crate) instance: usize,
     pub(crate) request: RendezvousRequest,
+    /// The keys and the replay cache (`seen`) of the introduction point that the message came
+    /// through.
     pub(super) keys: Arc<PointKeys>,
+    /// The message's MAC, which identifies it in the replay cache.
     pub(super) mac: MessageMac,
 }
 
@@ -63,20 +67,21 @@ pub(crate) fn count_failure(
     counters: &InstanceCounters,
     accept: impl FnOnce() -> Result<(), IntroductionError>,
 ) {
-    // A panic leaves no shared state half changed: that state is behind locks that outlive the
-    // call.
+    // Catching a panic is safe: it leaves no shared state half changed, since that state is behind
+    // locks that outlive the call.
     let accepted = std::panic::catch_unwind(AssertUnwindSafe(accept));
     if let Err(error) = accepted.unwrap_or(Err(IntroductionError::Panicked)) {
-        count(&error, counters);
+        count_error(&error, counters);
     }
 }
 
-pub(super) fn count(error: &IntroductionError, counters: &InstanceCounters) {
+/// Logs `error`, and increments its counter.
+pub(super) fn count_error(error: &IntroductionError, counters: &InstanceCounters) {
     use IntroductionError as E;
     tracing::debug!(target: LOG_TARGET, "introduction: {error}");
     match error {
         E::Replay | E::CookieSeen => counters.note_replay_refused(),
-        // `Overload::refuses` has counted it.
+        // `Overload::refuses` has already counted this refusal.
         E::NoMemory => {}
         E::Overloaded => counters.note_queue_full(),
         E::NoDirectory => counters.note_introduction_no_directory(),
@@ -94,32 +99,33 @@ pub(super) fn count(error: &IntroductionError, counters: &InstanceCounters) {
 }
 
 impl DecryptedClient {
-    /// Remember the message and its cookie, and hand the request to a core or another node. Returns
-    /// whether a core or a node has taken the request.
+    /// Records the message and its rendezvous cookie against replays, and hands the request to a
+    /// core or another node. Returns whether a core or a node has taken the request.
     ///
     /// # Errors
     /// The message or the cookie was seen before, or the rendezvous point is unusable.
-    pub(crate) fn begin(
+    pub(crate) fn begin_rendezvous(
         self,
         dispatcher: &Dispatcher,
-        check: PointCheck<'_>,
+        point_check: PointCheck<'_>,
         now: Instant,
     ) -> Result<bool, IntroductionError> {
         let DecryptedClient { instance, request, keys, mac } = self;
-        check(&request.point)?;
+        point_check(&request.point)?;
         let cookie = request.cookie.into();
         if !dispatcher.cookies.insert(cookie, now) {
             return Err(IntroductionError::CookieSeen);
         }
-        if !keys.seen.insert(&mac) {
+        if !keys.replay_cache.insert(&mac) {
             dispatcher.cookies.forget(&cookie);
             return Err(IntroductionError::Replay);
         }
         keys.count_introduction();
-        let is_placed = dispatcher.place(instance, request, !dispatcher.overload.is_short());
-        if !is_placed {
+        let has_memory = !dispatcher.overload.is_short();
+        let is_taken = dispatcher.place(instance, request, has_memory);
+        if !is_taken {
             dispatcher.cookies.forget(&cookie);
         }
-        Ok(is_placed)
+        Ok(is_taken)
     }
 }

@@ -1,5 +1,5 @@
-//! The introduction points of one instance. The instance has a fixed number of slots, and each slot
-//! keeps one point established.
+//! Keeps the introduction points of one instance established; [`crate::instance`] runs this code.
+//! The instance has a fixed number of *slots*. Each slot is a loop that maintains one point.
 //!
 //! A slot chooses a relay, generates keys, and establishes the point there. Then:
 //!
@@ -9,31 +9,35 @@
 //! | the circuit is lost | keeps the relay and the keys, so that cached descriptors stay valid |
 //! | the point has used up its lifetime or its INTRODUCE2 messages | replaces the point |
 //! | the relay has left the consensus | replaces the point, as C tor does |
-//! | an external instance has a point at the same relay | may have to replace the point |
+//! | an instance outside this process uses the same relay | may have to replace the point |
 //!
-//! A replaced point *lingers*: it stays open for clients that have an older descriptor.
+//! A point that is due for replacement is *spent*. A replaced point *lingers*: it stays open for
+//! clients that have an older descriptor.
 //!
 //! A point that is lost soon after it came up counts as a failed attempt, so the slot gives up a
 //! relay that closes its points again and again. A point's lifetime begins with the choice of its
 //! relay.
 //!
-//! Roulette may retire the published points, which then linger only for its grace period. After a
-//! flood the points may be superseded: each slot then keeps its relay and its lifetime, and
-//! generates new keys.
+//! Other components can have the published points replaced in two ways. Roulette (the rotation of a
+//! cluster's published nodes) or the revocation of a client *retires* them: they then linger only
+//! for a grace period. The reaction to a flood *supersedes* them: each slot then generates new
+//! keys, but keeps its relay and its lifetime.
 //!
-//! A slot begins with its stored point, if the `store` has one. That point may come from an earlier
-//! process, or from an older *form* of the service: its copy from before a reload.
+//! A slot begins with its stored point, if the point store has one. That point may come from an
+//! earlier process, or from an older *form* of the service. A form is the service under one
+//! configuration; a reload can create a new form. A form *yields* its points when a newer form or
+//! process takes them over. A *claim* marks a stored point as used by a form.
 //!
-//! A slot notifies the instance table when its point comes up, and when the first attempt to bring
-//! a lost point back has failed. No slot waits for another, so readiness never depends on all of
-//! them.
+//! A slot reports to the service's instance table, from which descriptors are built. It reports
+//! when its point comes up, and when the first attempt to re-establish a lost point has failed. No
+//! slot waits for another, so the service can become ready while some slots still fail.
 
 mod establishment;
 mod inherited_points;
 mod lingering_points;
 mod relays;
+mod reported_points;
 mod retry;
-mod shown_points;
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -48,8 +52,8 @@ use tor_netdoc::doc::hsdesc::IntroPointDesc;
 
 use self::lingering_points::LingeringPoints;
 use self::relays::{Relays, ReservedRelay};
+use self::reported_points::ReportedPoints;
 use self::retry::{PointEvent, RetryState};
-use self::shown_points::ShownPoints;
 use super::reservations::RelayReservations;
 use crate::config::{IntroDos, ServiceSettings};
 use crate::descriptor::short_point_id;
@@ -61,36 +65,42 @@ use crate::table::{InstanceTable, LocalInstance};
 
 /// The state that the slots of one instance share. All slots run on one core.
 pub(crate) struct Points {
+    /// The rate limit on introductions that each point's relay is asked to apply.
     dos: Option<IntroDos>,
     /// Whether circuits go straight to the relay, in single onion mode.
     is_direct: bool,
     table: Arc<InstanceTable>,
+    /// This instance's entry in `table`.
     local: Arc<LocalInstance>,
-    /// Circuits of this core.
+    /// Builds circuits on this core.
     pool: CircuitPool,
     /// The queue of INTRODUCE2 messages that wait for decryption.
     introductions: Arc<Backlog>,
     /// The points that the slots have reported for publishing.
-    shown: ShownPoints,
+    reported: ReportedPoints,
     /// The paths of the circuits to the points.
     paths: PointPaths,
     relays: Arc<Relays>,
     lingering: LingeringPoints<LingeringCircuit>,
-    /// The stored points, from which this form of the service claims its own.
+    /// This form's handle on the point store, which keeps points across reloads and restarts.
     store: FormPoints,
 }
 
 /// The point of a slot, with its relay.
 pub(crate) struct SlotPoint {
     claim: PointClaim,
-    _reserved: ReservedRelay,
-    /// The relay as the directory last had it.
+    /// Keeps the service's other points from choosing this relay.
+    _reservation: ReservedRelay,
+    /// The relay's last known entry in the directory.
     relay: Option<OwnedCircTarget>,
 }
 
+/// The open circuit of a lingering point.
 struct LingeringCircuit {
     claim: PointClaim,
     point: Arc<EstablishedPoint>,
+    /// The queue to which the circuit delivers INTRODUCE2 messages until a newer form takes it
+    /// over.
     introductions: Arc<Backlog>,
 }
 
@@ -118,7 +128,7 @@ impl Points {
             local: Arc::clone(local),
             pool: pool.clone(),
             introductions: Arc::clone(introductions),
-            shown: ShownPoints::new(table, local, slots),
+            reported: ReportedPoints::new(table, local, slots),
             paths: PointPaths::default(),
             relays: Relays::new(table, reservations),
             lingering: LingeringPoints::new(LingeringCircuit::is_gone, |gone| gone.claim.end()),
@@ -133,7 +143,7 @@ impl Points {
         let claim =
             self.store.claim(|place| place.instance == instance && place.slot == Some(slot))?;
         let reserved = self.relays.reserve_relay(claim.relay.clone(), true)?;
-        Some(SlotPoint { claim, _reserved: reserved, relay: None })
+        Some(SlotPoint { claim, _reservation: reserved, relay: None })
     }
 
     /// Keep one slot's point established, for as long as the future is polled. `current` is the
@@ -142,9 +152,10 @@ impl Points {
         let mut retry = RetryState::new();
         loop {
             self.store.until(|| self.store.phase() != FormPhase::Yielded).await;
-            if retry.gives_up() {
+            if retry.gives_up_relay() {
                 current.iter().for_each(|given_up| given_up.claim.end());
-                // Chosen while the old relay is still reserved, so that it is not drawn again.
+                // Choose the new relay while the old one is still reserved, so that the old one is
+                // not chosen again.
                 current = self.new_point(slot);
                 self.withdraw(slot);
             }
@@ -153,13 +164,15 @@ impl Points {
                 None => (PointEvent::NoRelay, None),
                 Some(chosen) => self.attempt(slot, chosen).await,
             };
-            if retry.apply(event) {
-                let ended = Instant::now();
+            let must_wait = retry.apply(event);
+            if must_wait {
+                let attempt_ended = Instant::now();
                 self.back_off(&mut retry).await;
-                // Checked after the wait: a circuit may close before the loss of its link is
-                // recorded.
+                // A failure does not count against the relay if the link to our guard was lost.
+                // Check that after the wait, since a circuit may close before the loss of its link
+                // is recorded.
                 let has_failed = matches!(event, PointEvent::Lost(_) | PointEvent::Refused);
-                if has_failed && self.pool.has_lost_link_around(ended) {
+                if has_failed && self.pool.has_lost_link_around(attempt_ended) {
                     retry.apply(PointEvent::LinkWasLost);
                 }
             }
@@ -172,7 +185,8 @@ impl Points {
     async fn attempt(&self, slot: u8, mut chosen: SlotPoint) -> (PointEvent, Option<SlotPoint>) {
         let SlotPoint { claim, relay: last_known, .. } = &mut chosen;
         let established = async {
-            let relay = self.relay_of(claim).or_else(|event| last_known.clone().ok_or(event))?;
+            let relay =
+                self.current_relay(claim).or_else(|event| last_known.clone().ok_or(event))?;
             *last_known = Some(relay.clone());
             Ok((self.establish(Some(slot), claim, &relay).await?, relay))
         };
@@ -190,7 +204,7 @@ impl Points {
         let up_since = Instant::now();
         // Record the point as unpublished before the publisher learns of it.
         self.table.note_unpublished_point(&claim.keys);
-        self.shown.announce(slot.into(), Some(point.description.clone()));
+        self.reported.set_point(slot.into(), Some(point.description.clone()));
         let is_spent = tokio::select! {
             () = point.circuit.wait_for_close() => false,
             () = self.store.until(|| !point.delivers_to(&self.introductions)) => false,
@@ -201,7 +215,7 @@ impl Points {
             if claim.keys.is_retired() {
                 // Withdraw the retired point now: Roulette may select this node again before the
                 // slot has a new point.
-                self.shown.announce(slot.into(), None);
+                self.reported.set_point(slot.into(), None);
             }
             let linger = |claim| self.linger(claim, point);
             return (PointEvent::Spent, self.release_spent(slot, chosen, linger));
@@ -214,7 +228,7 @@ impl Points {
     }
 
     /// Wait until a point is due for replacement. Does not return while a newer form or process is
-    /// taking this form's points over.
+    /// taking over this form's points.
     async fn wait_until_spent(
         &self,
         claim: &PointClaim,
@@ -222,10 +236,11 @@ impl Points {
         point: &IntroPointDesc,
     ) {
         tokio::select! {
-            () = self.table.wear.due(&claim.keys) => {}
+            // The point has reached its limit of introductions, or will soon.
+            () = self.table.wear.wait_until_due(&claim.keys) => {}
             () = runtime::sleep_until(claim.place().ends) => {}
             () = self.store.until(|| claim.place().slot.is_none() || claim.is_superseded()) => {}
-            () = relays::unlisted(self.pool.directory().as_ref(), relay) => {
+            () = relays::wait_until_unlisted(self.pool.directory().as_ref(), relay) => {
                 tracing::debug!("the relay of an introduction point has left the consensus");
             }
             () = self.wait_until_displaced(point) => {
@@ -235,36 +250,36 @@ impl Points {
         self.store.until(|| self.store.phase() != FormPhase::Yielded).await;
     }
 
-    /// Pass the `spent` point to `release`. If it was superseded, returns a point with new keys at
-    /// the same relay.
+    /// Passes the claim on the `spent` point to `release`, which drops it or lets the point linger.
+    /// If the point was superseded, returns a point with new keys at the same relay.
     fn release_spent(
         &self,
         slot: u8,
         spent: SlotPoint,
         release: impl FnOnce(PointClaim),
     ) -> Option<SlotPoint> {
-        let SlotPoint { claim, _reserved, relay } = spent;
+        let SlotPoint { claim, _reservation, relay } = spent;
         let place = claim.place();
         let keeps_relay = claim.is_superseded() && place.slot == Some(slot);
         let successor = keeps_relay.then(|| {
             self.store.add(KnownPoint::new(PointKeys::generate(), claim.relay.clone(), place))
         });
         release(claim);
-        Some(SlotPoint { claim: successor?, _reserved, relay })
+        Some(SlotPoint { claim: successor?, _reservation, relay })
     }
 
     /// Keep a point open for clients that have an older descriptor.
     fn linger(&self, claim: PointClaim, point: Arc<EstablishedPoint>) {
         claim.linger_at(self.local.entry.number);
         let keys = Arc::clone(&claim.keys);
-        let until = claim.place().ends;
+        let linger_until = claim.place().ends;
         let introductions = Arc::clone(&self.introductions);
         let circuit = LingeringCircuit { claim, point, introductions };
-        self.lingering.push(circuit, keys, until, Instant::now());
+        self.lingering.push(circuit, keys, linger_until, Instant::now());
     }
 
-    /// Wait until this point has to give up its relay to an external instance, and another relay is
-    /// free.
+    /// Waits until this point must move because an external instance (one outside this process) has
+    /// a point at the same relay, and until another relay is free to move to.
     async fn wait_until_displaced(&self, point: &IntroPointDesc) {
         loop {
             self.table.wait_for_relay_conflict(point).await;
@@ -294,28 +309,29 @@ impl Points {
         }
     }
 
-    /// Close replaced points that no client can use any more, for as long as the future is polled.
-    /// They close one at a time, for the reason given in [`crate::instance`].
+    /// Closes lingering points that no client can use any more, for as long as the future is
+    /// polled. They close one at a time, because a C tor relay may delay the second of two DESTROYs
+    /// that arrive together.
     pub(crate) async fn expire_lingering(&self) {
         let mut changes = self.store.changes();
         loop {
             let poll = Duration::from_millis(limits::POINTS_LINGERING_POLL_MS);
             let _ = runtime::timeout(poll, changes.changed()).await;
-            let mut useless_max = 0;
-            while let useless @ 1.. = self.lingering.useless_count(Instant::now()) {
-                useless_max = useless_max.max(useless as u64);
-                let gap_ms = (limits::POINTS_USELESS_CLOSE_MS_MAX / useless_max)
+            let mut unusable_max = 0;
+            while let unusable @ 1.. = self.lingering.unusable_count(Instant::now()) {
+                unusable_max = unusable_max.max(unusable as u64);
+                let gap_ms = (limits::POINTS_USELESS_CLOSE_MS_MAX / unusable_max)
                     .clamp(2 * limits::POINT_CLOSE_GAP_MS, limits::POINT_LEAVE_GAP_MS_MAX);
                 // Add jitter, since other instances close their points at the same time.
                 let gap = Duration::from_millis(rand::rng().random_range(gap_ms / 2..=gap_ms));
                 runtime::sleep(gap).await;
-                self.lingering.close_one_useless(Instant::now());
+                self.lingering.close_one_unusable(Instant::now());
             }
         }
     }
 
     /// Close the point that was replaced longest ago; returns whether there was one.
-    pub(crate) fn close_lingering(&self) -> bool {
+    pub(crate) fn close_oldest_lingering(&self) -> bool {
         self.lingering.close_oldest()
     }
 
@@ -326,15 +342,15 @@ impl Points {
         let ends = Instant::now() + lifetime();
         let place = PointPlace { instance: self.local.entry.number, slot: Some(slot), ends };
         let point = KnownPoint::new(PointKeys::generate(), reserved.ids.clone(), place);
-        Some(SlotPoint { claim: self.store.add(point), _reserved: reserved, relay: None })
+        Some(SlotPoint { claim: self.store.add(point), _reservation: reserved, relay: None })
     }
 
-    /// Take a slot's point out of the descriptor, unless it lingers and clients can still use it. A
-    /// superseded point is always taken out: while it is listed, the other superseded points cannot
-    /// close.
+    /// Takes a slot's point out of the descriptor, unless it lingers and clients can still use it.
+    /// A superseded point is always taken out, because the superseded points close only when
+    /// descriptors list none of them.
     fn withdraw(&self, slot: u8) {
         let now = Instant::now();
-        self.shown.withdraw(slot.into(), |key| {
+        self.reported.withdraw(slot.into(), |key| {
             self.lingering.has_usable(key, now)
                 && !self.store.superseded().contains(&short_point_id(key))
         });

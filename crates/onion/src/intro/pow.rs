@@ -1,21 +1,24 @@
 //! Proof of work (hspow-spec): under a flood, clients that have solved a puzzle are served first.
 //!
-//! 1. A data core decrypts an introduction, verifies its solution, records the solution's nonce
-//!    against replays, and queues the client by effort.
-//! 2. Clients leave the queue at a limited rate, the highest effort first, and go to a core.
-//! 3. The control core derives the seeds from each time period's credentials, and keeps the nonces
-//!    in files. From the queue's load it computes the effort for descriptors and other nodes.
+//! 1. A data core (a thread that carries clients) decrypts an introduction, verifies its solution,
+//!    records the solution's nonce against replays, and queues the client by effort.
+//! 2. Clients leave the queue at a limited rate, the highest effort first, and go to a core that
+//!    serves their rendezvous.
+//! 3. The control core derives the puzzle seeds from each time period's keys, and stores the used
+//!    nonces in files. From the queue's load it computes the effort that this process needs.
+//!    Descriptors suggest the highest effort that any node of the cluster needs.
 //!
-//! | shared | written by | read by |
+//! | shared state | written by | read by |
 //! |---|---|---|
 //! | seeds | control core, before it uploads a descriptor that lists them | every core |
 //! | nonces, queue | every core | every core, control core |
 //! | efforts | control core | every core |
 //!
-//! A solution below the suggested effort is verified only when its client leaves the queue, so a
-//! forged solution costs the service no more than a missing one. A solution for a seed that this
-//! process does not know counts as effort 0, so a node without credentials, or with a wrong clock,
-//! still serves.
+//! A client is *paid* if it claims at least the suggested effort; its solution is verified on
+//! arrival. A solution below the suggested effort is verified only when its client leaves the
+//! queue, so forging one costs the service no more than sending none. A solution for a seed that
+//! this process does not know counts as effort 0. So a node that lacks the period's keys, or has a
+//! wrong clock, still serves clients.
 
 mod backlogs;
 mod control;
@@ -77,29 +80,34 @@ struct QueuedClient {
 
 /// The proof-of-work state that the cores of a service share.
 pub struct PowDefence {
+    /// The seeds for which solutions are accepted.
     seeds: RwLock<Vec<Arc<LiveSeed>>>,
     queue: SharedEffortQueue<QueuedClient>,
     /// Whether the queue's rate adapts to the rate of completed rendezvous. Written and read by the
     /// control core.
     is_rate_auto: AtomicBool,
     /// Wakes a task that hands queued clients to the cores.
-    queued: Notify,
-    /// The introductions that wait for their decryption, on every core.
+    client_queued: Notify,
+    /// Each instance's queue of introductions that are not yet decrypted.
     pub(crate) backlogs: SharedBacklogs,
-    /// The effort that the load of this process asks for.
+    /// The effort that this process needs, computed from the load of its queue.
     own_effort: AtomicU32,
-    /// The highest effort that another node asks for.
+    /// The highest effort that any other node of the cluster needs.
     others_effort: AtomicU32,
     /// The earliest expiry of a published seed, in seconds since the epoch; 0 for none.
-    seed_until: AtomicU64,
-    verified: AtomicU64,
+    seed_expiry_seconds: AtomicU64,
+    /// Solutions that were correct and new.
+    verified_total: AtomicU64,
     /// Solutions that were wrong, or for an unknown seed.
-    invalid: AtomicU64,
-    replayed: AtomicU64,
+    invalid_total: AtomicU64,
+    /// Correct solutions whose nonce had been used before.
+    replayed_total: AtomicU64,
     /// Clients that left the queue, and that no core or node took.
-    dropped: AtomicU64,
-    /// When points that were replaced because of a flood (`renewal`) were last seen open.
-    renewing_at: Mutex<Option<Instant>>,
+    dropped_total: AtomicU64,
+    /// When a *renewal* was last seen in progress. In a renewal, the service replaces its
+    /// introduction points because of a flood, so that clients fetch a descriptor with the new
+    /// effort. It is in progress while the old points are open.
+    renewal_seen_at: Mutex<Option<Instant>>,
 }
 
 impl fmt::Debug for PowDefence {
@@ -116,20 +124,21 @@ impl PowDefence {
             seeds: RwLock::default(),
             queue: SharedEffortQueue::new(queue_rate, queue_burst, Instant::now()),
             is_rate_auto: AtomicBool::new(false),
-            queued: Notify::new(),
+            client_queued: Notify::new(),
             backlogs: SharedBacklogs::default(),
             own_effort: AtomicU32::new(0),
             others_effort: AtomicU32::new(0),
-            seed_until: AtomicU64::new(0),
-            verified: AtomicU64::new(0),
-            invalid: AtomicU64::new(0),
-            replayed: AtomicU64::new(0),
-            dropped: AtomicU64::new(0),
-            renewing_at: Mutex::default(),
+            seed_expiry_seconds: AtomicU64::new(0),
+            verified_total: AtomicU64::new(0),
+            invalid_total: AtomicU64::new(0),
+            replayed_total: AtomicU64::new(0),
+            dropped_total: AtomicU64::new(0),
+            renewal_seen_at: Mutex::default(),
         })
     }
 
-    /// Creates a defence with one seed, whose first four bytes are taken to be `head`.
+    /// Creates a defence with one seed, for tests. Solutions identify that seed by `head`, in place
+    /// of its real first four bytes.
     #[cfg(any(test, fuzzing))]
     pub(crate) fn with_seed(
         keys: &crate::descriptor::period::PeriodKeys,
@@ -169,36 +178,38 @@ impl PowDefence {
         let QueuePlace { priority, unverified } = place;
         let arrived = client.request.received;
         self.queue.with(|queue| queue.push(QueuedClient { client, unverified }, priority, arrived));
-        self.queued.notify_one();
+        self.client_queued.notify_one();
     }
 
     /// Hands queued clients to the cores, for as long as the future is polled. Every instance runs
-    /// this. `guard_turns` returns how many circuits the guards' rate limit allows now.
+    /// this. `circuits_allowed` returns how many new circuits the rate limit at the guards allows
+    /// now.
     pub(crate) async fn serve(
         &self,
         dispatcher: &Dispatcher,
-        check: PointCheck<'_>,
-        guard_turns: impl Fn() -> usize,
+        point_check: PointCheck<'_>,
+        circuits_allowed: impl Fn() -> usize,
     ) {
         loop {
-            match self.hand_out(dispatcher, check, guard_turns(), Instant::now()) {
-                // A new client with a solution may be due before `next`.
-                Some(next) => tokio::select! {
-                    () = runtime::sleep_until(next) => {}
-                    () = self.queued.notified() => {}
+            let clients_max = circuits_allowed();
+            match self.dispatch_queued(dispatcher, point_check, clients_max, Instant::now()) {
+                // Wake for new clients too: one with a solution may leave before `next_call`.
+                Some(next_call) => tokio::select! {
+                    () = runtime::sleep_until(next_call) => {}
+                    () = self.client_queued.notified() => {}
                 },
-                None => self.queued.notified().await,
+                None => self.client_queued.notified().await,
             }
         }
     }
 
-    /// Hands out as many clients as the rate and the cores allow, at most `clients_max`. The rest
-    /// stay in this queue, which orders them by effort. Returns when to call again, or `None` if no
-    /// client waits.
-    pub(crate) fn hand_out(
+    /// Hands queued clients to the cores: as many as the queue's rate and the cores' capacity
+    /// allow, and at most `clients_max`. The rest stay in the queue, where they remain ordered by
+    /// effort. Returns when to call again, or `None` if no client waits.
+    pub(crate) fn dispatch_queued(
         &self,
         dispatcher: &Dispatcher,
-        check: PointCheck<'_>,
+        point_check: PointCheck<'_>,
         clients_max: usize,
         now: Instant,
     ) -> Option<Instant> {
@@ -207,16 +218,19 @@ impl PowDefence {
             let Some((queued, priority)) = self.queue.with(|queue| queue.pop(now)) else { break };
             let local = dispatcher.table.local_instance(queued.client.instance);
             let counters = local.map(|local| Arc::clone(&local.counters)).unwrap_or_default();
-            count_failure(&counters, || self.begin(dispatcher, check, queued, priority, now));
+            count_failure(&counters, || {
+                self.begin_rendezvous(dispatcher, point_check, queued, priority, now)
+            });
         }
         let soonest = now + Duration::from_millis(POW_RETRY_MS);
         self.queue.with(|queue| queue.next_turn(now)).map(|turn| turn.max(soonest))
     }
 
-    /// Whether the points are being renewed because of a flood, and the old ones may be open.
+    /// Whether the introduction points are being replaced because of a flood, so that the old
+    /// points may still be open.
     pub fn is_renewing_points(&self, now: Instant) -> bool {
         let closing = Duration::from_secs(POW_RENEWAL_CLOSING_SECONDS);
-        self.renewing_at().is_some_and(|at| now < at + closing)
+        self.renewal_seen_at().is_some_and(|at| now < at + closing)
     }
 
     /// Switches between the configured queue rate and a rate that adapts to completed rendezvous.
@@ -231,21 +245,22 @@ impl PowDefence {
         self.queue.with(|queue| queue.rate())
     }
 
-    /// The effort that descriptors suggest: the highest that a node asks for.
+    /// The effort that descriptors suggest: the highest that this process or another node needs.
     pub fn suggested_effort(&self) -> u32 {
         self.own_effort().max(self.others_effort.load(Relaxed))
     }
 
-    /// The effort that the load of this process asks for.
+    /// The effort that this process needs, computed from the load of its queue.
     pub fn own_effort(&self) -> u32 {
         self.own_effort.load(Relaxed)
     }
 
-    /// Set the highest effort that another node asks for.
+    /// Sets the highest effort that any other node of the cluster needs.
     pub fn set_others_effort(&self, effort: u32) {
         self.others_effort.store(effort.min(POW_EFFORT_MAX), Relaxed);
     }
 
+    /// Returns the number of clients in the queue.
     pub(crate) fn waiting(&self) -> usize {
         self.queue.with(|queue| queue.waiting())
     }
@@ -253,17 +268,18 @@ impl PowDefence {
     /// Returns the effort and the counters for the status report.
     pub fn status(&self) -> PowStatus {
         let time = |seconds| rfc3339(SystemTime::UNIX_EPOCH + Duration::from_secs(seconds));
-        let seed_until = Some(self.seed_until.load(Relaxed)).filter(|at| *at > 0).map(time);
+        let seed_until =
+            Some(self.seed_expiry_seconds.load(Relaxed)).filter(|at| *at > 0).map(time);
         self.queue.with(|queue| PowStatus {
             enabled: true,
             suggested_effort: self.suggested_effort(),
             queue: queue.waiting() as u64,
-            verified_total: self.verified.load(Relaxed),
-            invalid_total: self.invalid.load(Relaxed),
-            replayed_total: self.replayed.load(Relaxed),
+            verified_total: self.verified_total.load(Relaxed),
+            invalid_total: self.invalid_total.load(Relaxed),
+            replayed_total: self.replayed_total.load(Relaxed),
             trimmed_total: queue.trimmed_total(),
             expired_total: queue.expired_total,
-            dropped_total: self.dropped.load(Relaxed),
+            dropped_total: self.dropped_total.load(Relaxed),
             seed_until,
         })
     }
@@ -271,36 +287,37 @@ impl PowDefence {
     /// Pairs a solution with its seed. Returns `None` if this process does not know the seed.
     fn with_its_seed(&self, proof: ClaimedProof) -> Option<SolutionClaim> {
         let seeds = self.seeds.read().unwrap_or_else(PoisonError::into_inner);
-        let Some(seed) = seeds.iter().find(|seed| seed.head == proof.head()) else {
-            self.invalid.fetch_add(1, Relaxed);
+        let Some(seed) = seeds.iter().find(|seed| seed.head == proof.seed_head()) else {
+            self.invalid_total.fetch_add(1, Relaxed);
             return None;
         };
         Some(SolutionClaim { seed: Arc::clone(seed), proof })
     }
 
-    /// Returns the effort that a client has proved. Its nonce is noted only after the verification,
-    /// so wrong solutions fill no memory and take no lock.
+    /// Verifies a solution, and returns the effort that it proves. The nonce is recorded only after
+    /// the verification, so wrong solutions fill no memory and take no lock.
     fn verify(&self, claim: &SolutionClaim) -> Result<u32, IntroductionError> {
         let SolutionClaim { seed, proof } = claim;
         if !seed.verifier.accepts(proof) {
-            self.invalid.fetch_add(1, Relaxed);
+            self.invalid_total.fetch_add(1, Relaxed);
             return Err(IntroductionError::WrongSolution);
         }
         let effort = proof.effort().min(POW_EFFORT_MAX);
         if !seed.nonces().spend(NonceKey::new(proof.nonce(), effort)) {
-            self.replayed.fetch_add(1, Relaxed);
+            self.replayed_total.fetch_add(1, Relaxed);
             return Err(IntroductionError::Replay);
         }
-        self.verified.fetch_add(1, Relaxed);
+        self.verified_total.fetch_add(1, Relaxed);
         Ok(effort)
     }
 
     /// Begins the rendezvous of a client that has left the queue. A client with a wrong solution
-    /// has used up its turn too, so the rate bounds how many forged solutions are verified here.
-    fn begin(
+    /// counts against the queue's rate too, so that rate bounds how many forged solutions are
+    /// verified here.
+    fn begin_rendezvous(
         &self,
         dispatcher: &Dispatcher,
-        check: PointCheck<'_>,
+        point_check: PointCheck<'_>,
         QueuedClient { client, unverified }: QueuedClient,
         priority: Priority,
         now: Instant,
@@ -310,19 +327,21 @@ impl PowDefence {
             self.queue.with(|queue| queue.note_unpaid(*proved.as_ref().unwrap_or(&0)));
             proved?;
         }
+        // Drop the client if its authorization may have been revoked while it waited.
         let may_be_revoked = dispatcher.may_be_revoked(client.request.received, now);
-        if may_be_revoked || !client.begin(dispatcher, check, now)? {
-            self.dropped.fetch_add(1, Relaxed);
+        if may_be_revoked || !client.begin_rendezvous(dispatcher, point_check, now)? {
+            self.dropped_total.fetch_add(1, Relaxed);
         }
         Ok(())
     }
 
-    fn renewing_at(&self) -> MutexGuard<'_, Option<Instant>> {
-        self.renewing_at.lock().unwrap_or_else(PoisonError::into_inner)
+    fn renewal_seen_at(&self) -> MutexGuard<'_, Option<Instant>> {
+        self.renewal_seen_at.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-/// Whether a core or another node would begin a further rendezvous soon.
+/// Whether a core could soon begin one more rendezvous, or the client could be referred to another
+/// node of the cluster.
 fn has_capacity(dispatcher: &Dispatcher) -> bool {
     let is_free = |local: &Arc<LocalInstance>| {
         local.has_room() && local.rendezvous_waiting() < POW_CORE_QUEUE_MAX

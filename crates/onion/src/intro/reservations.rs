@@ -1,4 +1,5 @@
-//! The relays that carry introduction points of a service's local instances, or will soon.
+//! Records which relays have an introduction point of this process for a service, or are about to
+//! get one, so that two instances do not choose the same relay by accident.
 //!
 //! Every core that chooses a relay for a point reads and writes the reservations.
 
@@ -12,16 +13,17 @@ use tor_linkspec::RelayIds;
 pub(crate) struct RelayReservations(Mutex<HashMap<RelayIds, usize>>);
 
 impl RelayReservations {
-    /// Reserve a relay for a point. `false` when the relay carries one already, unless it may be
-    /// `shared` with another instance's point.
-    pub(crate) fn reserve(&self, relay: &RelayIds, shared: bool) -> bool {
+    /// Reserves `relay` for a point. Returns `false`, and reserves nothing, if the relay already
+    /// has a point and `may_share` is false.
+    pub(crate) fn reserve(&self, relay: &RelayIds, may_share: bool) -> bool {
         let mut relays = self.lock();
         let points = relays.entry(relay.clone()).or_default();
-        let reserved = shared || *points == 0;
+        let reserved = may_share || *points == 0;
         *points += usize::from(reserved);
         reserved
     }
 
+    /// Releases the reservation of one point at `relay`.
     pub(crate) fn release(&self, relay: &RelayIds) {
         let mut relays = self.lock();
         match relays.get_mut(relay) {

@@ -10,9 +10,9 @@ use tor_hscrypto::Subcredential;
 pub(crate) struct Subcredentials(RwLock<Arc<Vec<Subcredential>>>);
 
 impl Subcredentials {
-    /// Every core uses the new ones from its next INTRODUCE2 on.
-    pub(crate) fn set(&self, all: Vec<Subcredential>) {
-        *self.0.write().unwrap_or_else(PoisonError::into_inner) = Arc::new(all);
+    /// Replaces the subcredentials. Every core uses the new ones from its next INTRODUCE2 on.
+    pub(crate) fn set(&self, subcredentials: Vec<Subcredential>) {
+        *self.0.write().unwrap_or_else(PoisonError::into_inner) = Arc::new(subcredentials);
     }
 
     pub(crate) fn get(&self) -> Arc<Vec<Subcredential>> {

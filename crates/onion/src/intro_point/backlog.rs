@@ -4,10 +4,11 @@
 //! [`limits::INTRODUCTIONS_IN_ORDER_MS`]: then it returns the newest first. An introduction that
 //! has waited for longer than [`limits::RENDEZVOUS_WAIT_MS_MAX`] is dropped.
 //!
-//! A full backlog drops the oldest as well. Each drop is counted in `queue_full_total`.
+//! A full backlog drops the oldest introduction. Both kinds of drop are counted in
+//! `queue_full_total`.
 //!
-//! With strict FIFO, an overloaded core would build circuits only to clients that have given up.
-//! This is adaptive LIFO (Maurer, "Fail at Scale", ACM Queue 13(8), 2015).
+//! This order is adaptive LIFO (Maurer, "Fail at Scale", ACM Queue 13(8), 2015). With strict FIFO,
+//! an overloaded core would build circuits only to clients that have given up.
 
 use std::collections::VecDeque;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -68,11 +69,13 @@ impl Backlog {
         }
     }
 
-    /// Wait for an addition. `notify_one` leaves a permit when no task waits, so none is missed.
+    /// Waits until an introduction is added. One that was added while no task waited is not missed,
+    /// because `notify_one` stores a permit.
     pub(crate) async fn addition(&self) {
         self.added.notified().await;
     }
 
+    /// Returns the number of queued introductions.
     pub(crate) fn waiting(&self) -> usize {
         self.lock().len()
     }
@@ -116,7 +119,7 @@ mod tests {
     use crate::limits::{
         INTRODUCTIONS_IN_ORDER_MS, INTRODUCTIONS_WAITING_MAX, RENDEZVOUS_WAIT_MS_MAX,
     };
-    use crate::rendezvous::session::{introduce2, parsed};
+    use crate::rendezvous::session::{introduce2, parse_introduce2};
 
     /// A backlog whose introductions are identified by their arrival, in milliseconds from its
     /// start.
@@ -129,7 +132,8 @@ mod tests {
     impl Timed {
         fn new() -> Timed {
             let keys = PointKeys::with_limit(1);
-            let message = parsed(&introduce2(&keys, [1; 32].into(), b"")).expect("it is whole");
+            let message =
+                parse_introduce2(&introduce2(&keys, [1; 32].into(), b"")).expect("it is whole");
             let first = Introduction { keys, message, arrived: Instant::now() };
             Timed { backlog: Backlog::new(&Arc::default()), first }
         }

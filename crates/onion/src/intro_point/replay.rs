@@ -1,12 +1,12 @@
 //! Replay protection: for INTRODUCE2 per introduction point, and for rendezvous cookies per
 //! service.
 //!
-//! * [`SeenMessages`] belongs to one introduction point and lives as long as its keys: a message
-//!   that is replayed to other keys does not decrypt, so nothing is kept longer than the point. A
-//!   point that is stored on disk also has a `log` of its messages in its file.
-//! * [`SeenCookies`] is shared by all cores: C tor sends a cookie again through another point when
-//!   the first does not answer, and a second circuit to the same rendezvous point with the same
-//!   cookie is useless.
+//! * [`SeenMessages`] belongs to one introduction point. It is dropped with the point's keys,
+//!   because a message that is replayed to a point with other keys does not decrypt. If the point
+//!   is stored on disk, its messages are also written to a replay log in the point's file (`log`).
+//! * [`SeenCookies`] is shared by all cores. When C tor's client gets no answer, it sends the same
+//!   cookie again through another introduction point. A second circuit to the same rendezvous point
+//!   with the same cookie would be useless.
 //!
 //! Both hash with std's random key, so an attacker cannot choose values that share a bucket.
 
@@ -30,13 +30,15 @@ const MAC_BYTES: usize = 32;
 
 pub(crate) type MessageMac = [u8; MAC_BYTES];
 
-/// The MACs of the INTRODUCE2 that one introduction point has served.
+/// The replay cache of one introduction point: a *tag* (salted digest of the MAC) for each
+/// INTRODUCE2 that the point has served.
 ///
-/// The MAC covers the whole message under a key that only the client and we know: two messages
-/// that decrypt have the same MAC only when they are the same message.
+/// The MAC covers the whole message, under a key that only the client and the service know. So two
+/// valid messages have the same MAC only if they are the same message.
 #[derive(Default)]
 pub(crate) struct SeenMessages {
-    /// Salts the tags, so that a file does not reveal which messages a relay has forwarded.
+    /// Salts the tags, so that the log on disk does not reveal which messages a relay has
+    /// forwarded.
     salt: [u8; 32],
     seen: Mutex<SeenTags>,
     /// Whether no further message is accepted.
@@ -61,19 +63,20 @@ impl SeenMessages {
         self.tag(encrypted_body).is_some_and(|tag| self.lock().tags.contains(&tag))
     }
 
-    /// Records a message whose rendezvous begins. Returns `false` if the message is a replay or
-    /// cannot be recorded.
+    /// Records a message when the service begins its rendezvous. Returns `false` if the message is
+    /// a replay or cannot be recorded.
     ///
-    /// If the log cannot be written, the file is emptied and the point goes on without it. If the
-    /// file cannot be emptied either, the point accepts nothing more.
+    /// If the log cannot be written, the point's file is emptied, so that no other process takes
+    /// the point over, and the cache continues in memory only. If the file cannot be emptied
+    /// either, the point accepts no further message.
     pub(crate) fn insert(&self, encrypted_body: &[u8]) -> bool {
         let Some(tag) = self.tag(encrypted_body) else { return false };
         let SeenTags { tags, log } = &mut *self.lock();
         if self.is_full() || tags.contains(&tag) {
             return false;
         }
-        let failed = log.take_if(|log| log.append(&[tag], tags).is_err());
-        let may_continue = failed.is_none_or(|log| log.invalidate(tags));
+        let failed_log = log.take_if(|log| log.append(&[tag], tags).is_err());
+        let may_continue = failed_log.is_none_or(|log| log.invalidate(tags));
         let is_accepted = may_continue && tags.insert(tag);
         if !may_continue || tags.len() >= limits::INTRODUCTIONS_SEEN_MAX {
             self.is_full.send_replace(true);
@@ -118,8 +121,9 @@ impl SeenMessages {
         self.lock().log.is_some()
     }
 
-    /// Runs `write`, unless the log has failed. A failed log's file was emptied, and writing the
-    /// point's record would make that file valid again.
+    /// Runs `write`, which writes the point's keys to the point's file. Returns an error instead if
+    /// the log has failed: the file was emptied then, and `write` would make it valid again without
+    /// its tags.
     pub(crate) fn with_intact_log(&self, write: impl FnOnce() -> io::Result<()>) -> io::Result<()> {
         let SeenTags { tags, log } = &mut *self.lock();
         log.as_mut().ok_or_else(|| io::Error::other("a replay log has failed"))?.read(tags)?;
@@ -146,7 +150,8 @@ impl SeenMessages {
 
 pub(crate) type Cookie = [u8; 20];
 
-/// The rendezvous cookies of the last five minutes at least, for all cores of a service.
+/// The rendezvous cookies that any core of a service has seen. Each is remembered for at least five
+/// minutes.
 #[derive(Debug)]
 pub(crate) struct SeenCookies {
     /// Every [`limits::COOKIE_MEMORY_SECONDS`] the young generation becomes the old one, so a
@@ -171,27 +176,27 @@ impl SeenCookies {
         SeenCookies { generations: Mutex::new(Generations { young, old, rotated_at: now }) }
     }
 
-    /// Records a cookie. Returns `false` if its rendezvous was already begun.
+    /// Records a cookie. Returns `false` if a rendezvous with this cookie was already begun.
     ///
-    /// Under a flood a full generation is rotated early: memory stays bounded, and all that an
-    /// attacker gains is that one of their own cookies may be used twice.
+    /// In a flood, the generations are rotated as soon as the young one is full. That bounds the
+    /// memory. An attacker gains only that one of their own cookies may be used twice.
     pub(crate) fn insert(&self, cookie: Cookie, now: Instant) -> bool {
         let mut generations = self.generations.lock().unwrap_or_else(PoisonError::into_inner);
         let age = now.saturating_duration_since(generations.rotated_at);
-        let memory = Duration::from_secs(limits::COOKIE_MEMORY_SECONDS);
-        if age >= memory * 2 {
+        let interval = Duration::from_secs(limits::COOKIE_MEMORY_SECONDS);
+        if age >= interval * 2 {
             generations.old.clear();
             generations.young.clear();
             generations.rotated_at = now;
-        } else if age >= memory || generations.young.len() >= limits::COOKIES_PER_GENERATION_MAX {
+        } else if age >= interval || generations.young.len() >= limits::COOKIES_PER_GENERATION_MAX {
             generations.old = std::mem::take(&mut generations.young);
             generations.rotated_at = now;
         }
         !generations.old.contains(&cookie) && generations.young.insert(cookie)
     }
 
-    /// Forget a cookie whose rendezvous failed: the client tries again with the same cookie through
-    /// another point.
+    /// Forgets a cookie whose rendezvous failed, because the client tries again with the same
+    /// cookie through another point.
     pub(crate) fn forget(&self, cookie: &Cookie) {
         let mut generations = self.generations.lock().unwrap_or_else(PoisonError::into_inner);
         generations.young.remove(cookie);

@@ -1,17 +1,20 @@
-//! The introduction points of one address, which outlive a core, a form of the service and the
-//! process. A *form* is the service under one configuration; a reload can create a new form. Points
-//! can be taken over because a relay moves a point to the newest circuit that proves the point's
-//! key.
+//! The store of one onion address's introduction points. It lets a point survive the restart of a
+//! core, a reload and the end of the process. A point can be taken over with its keys alone,
+//! because a relay moves the point to the newest circuit that proves the point's key.
 //!
-//! The point slots of every form add, claim and end points in the store. Hydra, Turbo, floods and
-//! the removal of a client end points too. The publisher runs the `writer`, which keeps the points
-//! in `files`.
+//! * A *form* is the service under one configuration. During a reload, an old and a new form share
+//!   the store. Only one form of one process is *active* and sends ESTABLISH_INTRO for published
+//!   points, so two forms never compete for a point.
+//! * A *slot* is the place for one of an instance's points. Each slot has a task, which adds its
+//!   point to the store or *claims* a stored one ([`PointClaim`]). A point *lingers* when it has
+//!   left its slot but still answers clients with older descriptors.
+//! * A point *ends* when it must never be established again. The slots' tasks end points; so do the
+//!   flood defences, the removal of an instance, and the removal of an authorized client.
+//! * A point is *inheritable* from its first descriptor until it ends: a later form or process may
+//!   take it over. Only an inheritable point has a file, and stays in the store while no form
+//!   claims it.
 //!
-//! A point is *inheritable*, so that a later form or process may take it over, from its first
-//! descriptor until it ends. Only an inheritable point has a file, and stays in the store without a
-//! [`PointClaim`]. Only one form of one process is *active* and sends ESTABLISH_INTRO for published
-//! points, so two forms never compete for a point. A point *lingers* when it has left its slot but
-//! still answers clients with older descriptors.
+//! The publisher runs the `writer`, which saves the points to disk (`files`).
 //!
 //! Data cores take the store's lock, which is never held during I/O.
 
@@ -62,13 +65,14 @@ struct PointStore {
     active_form: AtomicU64,
     /// Whether this process holds the state directory, and has read the files since it took over.
     is_owner: Arc<AtomicBool>,
-    /// Whether the old process of an upgrade keeps the points until this process has published.
+    /// Whether taking the points over is deferred: in an upgrade, the old process keeps serving
+    /// them until this process has published a descriptor.
     is_deferred: AtomicBool,
     /// Wakes the tasks of the point slots.
     changed: watch::Sender<()>,
-    /// Wakes the writer.
-    unwritten: Notify,
-    /// No data core takes this lock. `None` for a service without a state directory.
+    writer_wakeup: Notify,
+    /// The files of the points; `None` for a service without a state directory. No data core takes
+    /// this lock.
     files: Mutex<Option<PointFiles>>,
 }
 
@@ -78,8 +82,7 @@ pub(crate) struct FormPoints {
     store: Arc<PointStore>,
     /// The form's number. A later form has a higher one.
     form: u64,
-    /// The number of points of each instance.
-    slots: u8,
+    slots_per_instance: u8,
 }
 
 impl std::fmt::Debug for FormPoints {
@@ -90,12 +93,16 @@ impl std::fmt::Debug for FormPoints {
 
 impl FormPoints {
     /// Creates a form with a new, empty store.
-    pub(crate) fn new(slots: u8) -> FormPoints {
+    pub(crate) fn new(slots_per_instance: u8) -> FormPoints {
         static NEXT_FORM: AtomicU64 = AtomicU64::new(1);
-        FormPoints { store: Arc::default(), form: NEXT_FORM.fetch_add(1, Ordering::Relaxed), slots }
+        FormPoints {
+            store: Arc::default(),
+            form: NEXT_FORM.fetch_add(1, Ordering::Relaxed),
+            slots_per_instance,
+        }
     }
 
-    /// Shares the store of an `older` form.
+    /// Makes this form use the store of an `older` form, in place of its own.
     pub(crate) fn join(&mut self, older: &FormPoints) {
         self.store = Arc::clone(&older.store);
     }
@@ -118,11 +125,11 @@ impl FormPoints {
         self.store.is_owner.store(true, Ordering::Relaxed);
     }
 
-    /// If `is_deferred`, leaves the points to the old process of an upgrade, provided that it has
-    /// any. Otherwise takes the points over.
+    /// If `is_deferred`, lets the old process of an upgrade keep serving the points, provided that
+    /// it serves any. Otherwise this process takes the points over.
     pub(crate) fn set_deferred(&self, is_deferred: bool) {
-        let has_any = self.all().iter().any(|point| point.state().is_of_old_process);
-        self.store.is_deferred.store(is_deferred && has_any, Ordering::Relaxed);
+        let old_has_points = self.all().iter().any(|point| point.state().is_of_old_process);
+        self.store.is_deferred.store(is_deferred && old_has_points, Ordering::Relaxed);
         self.note_change();
     }
 
@@ -149,7 +156,8 @@ impl FormPoints {
         claim
     }
 
-    /// Claim an inheritable point that this form does not have yet, and whose place `fits`.
+    /// Claims an inheritable point that this form has not claimed yet. `fits` selects the point by
+    /// its instance and slot.
     pub(crate) fn claim(&self, fits: impl Fn(&PointPlace) -> bool) -> Option<PointClaim> {
         let points = lock(&self.store.points);
         let is_free = |point: &&Arc<KnownPoint>| {
@@ -168,18 +176,18 @@ impl FormPoints {
         points.iter().map(|point| point.relay.clone()).collect()
     }
 
-    /// Returns the instances that have an inheritable point.
+    /// Returns the instance number of each inheritable point.
     pub(crate) fn published_instances(&self) -> Vec<u16> {
         let points = self.all().into_iter().filter(|point| point.is_inheritable());
         points.map(|point| point.place().instance).collect()
     }
 
     /// Whether a published point has its circuit in this process.
-    pub(crate) fn has_open(&self) -> bool {
+    pub(crate) fn has_open_point(&self) -> bool {
         self.all().iter().any(|point| point.keys.is_published() && point.is_open())
     }
 
-    /// End all published points. Their circuits answer until `grace_ends`.
+    /// Ends all published points. Their circuits still answer clients until `grace_ends`.
     pub(crate) fn retire(&self, grace_ends: Instant) {
         for point in self.all().iter().filter(|point| point.keys.is_published()) {
             point.state().has_ended = true;
@@ -188,8 +196,8 @@ impl FormPoints {
         self.note_change();
     }
 
-    /// Marks all published points for replacement by new points at the same relays. The old points
-    /// answer until [`Self::end_superseded`].
+    /// Marks all published points as *superseded*: each is to be replaced by a new point at the
+    /// same relay. The old points answer until [`Self::end_superseded`].
     pub(crate) fn supersede(&self) {
         for point in self.all().iter().filter(|point| point.is_inheritable()) {
             point.state().is_superseded = true;
@@ -212,10 +220,12 @@ impl FormPoints {
         self.note_change();
     }
 
-    /// Applies an instance's new role to its points. The points of an instance that Hydra has
-    /// replaced do not end, because the instance may be published again.
+    /// Applies an instance's new role to its points: they end if the instance is closed. If the
+    /// flood defence Hydra has replaced the instance with a standby, the points are only marked,
+    /// because the instance may be published again.
     pub(crate) fn follow_role(&self, instance: u16, role: Role) {
-        // Unlike `owns_files`, this passes after a hand-over too: the upgrade may fail.
+        // Not `owns_files`: a process that has handed its files to a new process must still track
+        // the roles, because the upgrade may fail.
         if self.store.active_form.load(Ordering::Acquire) != self.form {
             return;
         }
@@ -227,17 +237,20 @@ impl FormPoints {
         self.note_change();
     }
 
-    /// Handles an outage of an instance's points, as in a restart. C tor's client avoids a
-    /// failed point for two minutes, so it cannot use a descriptor that has only such points.
-    /// Therefore one point of the instance lingers, and its slot gets a new point. The slot depends
-    /// on the instance, so that each descriptor gets some new points.
+    /// Replaces one point of an instance whose points were all down, as in a restart. The old point
+    /// lingers, and its slot gets a new point.
+    ///
+    /// C tor's client avoids a failed point for two minutes, so it cannot use a descriptor in which
+    /// all points have failed. Different instances replace different slots, so that each descriptor
+    /// gets some new points.
     pub(crate) fn note_outage(&self, instance: u16) {
-        let renewed = u8::try_from(instance % u16::from(self.slots.max(1))).ok();
+        let renewed_slot = u8::try_from(instance % u16::from(self.slots_per_instance.max(1))).ok();
         let mut points = self.all();
         points.retain(|point| point.place().instance == instance && !point.is_open());
-        for point in points.iter().filter(|point| point.place().slot == renewed) {
+        for point in points.iter().filter(|point| point.place().slot == renewed_slot) {
             point.linger(instance);
         }
+        // Keep only the newest lingering points.
         points.retain(|point| point.place().slot.is_none());
         points.sort_by_key(|point| std::cmp::Reverse(point.place().ends));
         for point in points.iter().skip(limits::POINTS_LINGERING_AFTER_OUTAGE_MAX) {
@@ -249,9 +262,10 @@ impl FormPoints {
     /// Wakes the writer, which brings the files up to date with the points and the authorized
     /// clients.
     pub(crate) fn wake_writer(&self) {
-        self.store.unwritten.notify_one();
+        self.store.writer_wakeup.notify_one();
     }
 
+    /// Wakes the tasks of the slots, and the writer.
     pub(crate) fn note_change(&self) {
         self.store.changed.send_replace(());
         self.wake_writer();

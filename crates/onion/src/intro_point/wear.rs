@@ -1,9 +1,11 @@
-//! Decides when to replace a point that wears out, that is, nears its limit of introductions.
+//! Decides when to replace an introduction point that *wears out*: one that nears the number of
+//! introductions that a point may serve.
 //!
 //! A flood wears out all points of a descriptor within minutes, and publishing a new descriptor
-//! takes up to a minute. So a point that will soon reach its limit is replaced early, and a
-//! service's early replacements are spaced out: each takes a *turn*. A point that gets no turn, or
-//! wears slowly, is replaced at its limit, as in C tor.
+//! takes up to a minute. So a point that will soon reach its limit is replaced early. The early
+//! replacements of one service are scheduled some seconds apart. If a point wears slowly, or the
+//! schedule has no free time before the point reaches its limit, the point is replaced at its
+//! limit, as in C tor.
 
 use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
@@ -15,40 +17,43 @@ use crate::limits::{WEAR_AHEAD_SECONDS, WEAR_GAP_SECONDS, WEAR_POLL_SECONDS};
 
 /// The earliest time for the next early replacement among a service's points.
 #[derive(Debug, Default)]
-pub(crate) struct WearTurns(Mutex<Option<Instant>>);
+pub(crate) struct ReplacementSchedule(Mutex<Option<Instant>>);
 
-impl WearTurns {
+impl ReplacementSchedule {
     /// Wait until the point with these keys is to be replaced.
-    pub(crate) async fn due(&self, keys: &PointKeys) {
+    pub(crate) async fn wait_until_due(&self, keys: &PointKeys) {
         if keys.introductions_left() == 0 {
             return;
         }
-        let early = async {
+        let early_replacement = async {
             keys.nearly_worn_out().await;
             loop {
-                let before = keys.introductions_left();
+                let left_before = keys.introductions_left();
                 runtime::sleep(Duration::from_secs(WEAR_POLL_SECONDS)).await;
-                if let Some(at) = self.take(before, keys.introductions_left(), Instant::now()) {
+                let left = keys.introductions_left();
+                if let Some(at) = self.reserve(left_before, left, Instant::now()) {
                     return runtime::sleep_until(at).await;
                 }
             }
         };
         tokio::select! {
             () = keys.worn_out.notified() => {}
-            () = keys.seen.full() => {}
-            () = early => {}
+            () = keys.replay_cache.full() => {}
+            () = early_replacement => {}
         }
     }
 
-    /// Reserves a turn for a point that has `left` introductions left, and had `before` left at the
-    /// previous poll. Returns the time of the turn, or `None` if the point's limit is far off or is
-    /// reached before the next free turn.
-    fn take(&self, before: u32, left: u32, now: Instant) -> Option<Instant> {
-        let lasts = (Duration::from_secs(WEAR_POLL_SECONDS) * left).checked_div(before - left)?;
-        let mut next_turn = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        let at = next_turn.map_or(now, |turn| turn.max(now));
-        (lasts <= Duration::from_secs(WEAR_AHEAD_SECONDS) && at < now + lasts).then(|| {
-            *next_turn = Some(at + Duration::from_secs(WEAR_GAP_SECONDS));
+    /// Reserves and returns a time at which to replace a point early. The point can serve `left`
+    /// more introductions now, and could serve `left_before` at the previous poll. Returns `None`
+    /// if, at that pace, the point is far from its limit, or reaches it before the next free time.
+    fn reserve(&self, left_before: u32, left: u32, now: Instant) -> Option<Instant> {
+        let time_to_limit =
+            (Duration::from_secs(WEAR_POLL_SECONDS) * left).checked_div(left_before - left)?;
+        let mut next_free = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let at = next_free.map_or(now, |free| free.max(now));
+        let is_near_limit = time_to_limit <= Duration::from_secs(WEAR_AHEAD_SECONDS);
+        (is_near_limit && at < now + time_to_limit).then(|| {
+            *next_free = Some(at + Duration::from_secs(WEAR_GAP_SECONDS));
             at
         })
     }
@@ -59,7 +64,7 @@ mod tests {
     use rand::rngs::StdRng;
     use rand::{RngExt as _, SeedableRng as _};
 
-    use super::{Duration, Instant, WEAR_POLL_SECONDS, WearTurns};
+    use super::{Duration, Instant, ReplacementSchedule, WEAR_POLL_SECONDS};
     use crate::limits::{
         INTRODUCTIONS_PER_POINT_MAX, INTRODUCTIONS_PER_POINT_MIN, WEAR_WATCHED_PERCENT,
     };
@@ -67,7 +72,7 @@ mod tests {
     /// Simulates 16 points that each get `rate` introductions a second, for `seconds`. Returns each
     /// replacement: its second, and the seconds that the point had left.
     fn replacements(rate: u32, seconds: u64, seed: u64) -> Vec<(u64, u32)> {
-        let turns = WearTurns::default();
+        let turns = ReplacementSchedule::default();
         let start = Instant::now();
         let mut replaced = Vec::new();
         let mut rng = StdRng::seed_from_u64(seed);
@@ -83,7 +88,7 @@ mod tests {
                 *left = left.saturating_sub(rate);
                 let is_watched = *most - *left > *most * WEAR_WATCHED_PERCENT / 100;
                 if is_watched && turn.is_none() && second % WEAR_POLL_SECONDS == 0 {
-                    *turn = turns.take(*left + rate * WEAR_POLL_SECONDS as u32, *left, now);
+                    *turn = turns.reserve(*left + rate * WEAR_POLL_SECONDS as u32, *left, now);
                 }
                 if *left == 0 || turn.is_some_and(|at| at <= now) {
                     replaced.push((second, *left / rate));
@@ -109,14 +114,15 @@ mod tests {
     fn a_point_that_wears_slowly_serves_until_shortly_before_its_limit() {
         let all = replacements(1, 40_000, 1);
         assert!(all.len() >= 16 && all.iter().all(|(_, left)| (1..=120).contains(left)), "{all:?}");
-        assert_eq!(WearTurns::default().take(1, 1, Instant::now()), None, "nobody comes");
+        let schedule = ReplacementSchedule::default();
+        assert_eq!(schedule.reserve(1, 1, Instant::now()), None, "nobody comes");
     }
 
     #[test]
     fn points_without_a_turn_leave_no_queue_behind() {
-        let turns = WearTurns::default();
+        let turns = ReplacementSchedule::default();
         let now = Instant::now();
-        let taken: Vec<_> = (0..1000).filter_map(|_| turns.take(2700, 2500, now)).collect();
+        let taken: Vec<_> = (0..1000).filter_map(|_| turns.reserve(2700, 2500, now)).collect();
         assert_eq!(taken, [0, 10, 20].map(|second| now + Duration::from_secs(second)));
     }
 }

@@ -1,66 +1,83 @@
-//! Bounds of what the members of a cluster agree on.
+//! Limits for a service that runs on several nodes of a cluster.
+//!
+//! The `ISLAND_*` constants belong to the *partition probe*. A node that has lost contact with most
+//! of the cluster runs this probe to learn whether the other nodes still serve clients. It
+//! downloads their descriptor from HSDirs, and asks the relays in it whether the introduction
+//! points still exist. If the descriptor or the points are gone, the node publishes a descriptor
+//! itself.
 
 use super::{
     DESCRIPTOR_LIFETIME_MINUTES, INTRO_POINTS_MAX, POINTS_LINGERING_MAX, REPUBLISH_SECONDS_MAX,
 };
 
-/// The shortest turn of a cluster's publisher: each change uploads all descriptors.
+/// The shortest configurable time after which another node becomes the publisher. Each such change
+/// uploads all descriptors again.
 pub const CLUSTER_ROTATION_SECONDS_MIN: u64 = 60;
 
-/// Until a publisher announces a round again, after it could not.
+/// A publisher announces new descriptors to the other nodes before it uploads them. If the
+/// announcement fails, it is retried after this long.
 pub const ANNOUNCE_RETRY_MS: u64 = 200;
 
-/// Refused for so long, a publisher tells why it uploads nothing: there is a new leader sooner.
+/// When the cluster has refused an announcement for this long, the publisher reports that as the
+/// reason why it uploads nothing. Electing a new leader takes less time.
 pub const ANNOUNCE_REFUSED_SECONDS: u64 = 5;
 
-/// Of several nodes that have lost the others, each waits so much longer than the one before it
-/// until it asks HSDirs whether clients find a descriptor. Where the first one has not
-/// published by then, both do, and HSDirs keep one descriptor with points that are up. A longer
-/// wait would save that round, and delay a survivor by as much for each dead node before it.
+/// Nodes begin their partition probes in the order of their ranks, this far apart. If the first
+/// node has not published when the second probes, both publish, and HSDirs keep one of the two
+/// working descriptors. A longer wait would avoid the second upload. But a surviving node waits
+/// this long for each dead node of a lower rank.
 pub const ISLAND_RANK_SECONDS: u64 = 4;
 
-/// A node publishes at most so often because the points of the others are gone.
+/// A node that has published because the other nodes' points were gone does not do so again for
+/// this long, provided that the descriptor on the HSDirs lists one of its own points.
 pub const ISLAND_LEFT_OUT_SECONDS: u64 = 3600;
 
-/// Relays of such points are asked again so long after the first time, twice as long after the
-/// second, and so on, until the next probe. A relay may take a minute until it knows that a point
-/// is gone (`onion::instance`). Other HSDirs are asked after this time where none could be.
+/// The pause before the relays of the other nodes' points are asked again. The pause grows by this
+/// much each time, until the next partition probe. Asking again is needed because a relay may take
+/// a minute to notice that a point is gone.
+///
+/// Also the first pause before other HSDirs are tried, if none has answered.
 pub const ISLAND_PROBE_SECONDS: u64 = 5;
 
-/// Relays of such points that are asked at the same time.
+/// The most relays that are asked about the other nodes' points at the same time.
 pub const ISLAND_PROBES_MAX: usize = 4;
 
-/// Between two partition probes, at least; half as long again at most.
+/// The time between two partition probes is random, from this to 1.5 times this.
 pub const ISLAND_POLL_SECONDS: u64 = 600;
 
-/// HSDirs of each period that a partition probe asks.
+/// The number of HSDirs that a partition probe asks for each time period.
 pub const ISLAND_HSDIRS_ASKED: usize = 2;
 
-/// A descriptor of others that is older is replaced: HSDirs drop it after
-/// `DESCRIPTOR_LIFETIME_MINUTES`, and a publisher replaces its own after two hours.
+/// If a partition probe finds only a descriptor that is older than this, the node publishes its
+/// own. A working publisher would have replaced that descriptor after two hours, and HSDirs drop it
+/// after `DESCRIPTOR_LIFETIME_MINUTES`.
 pub const ISLAND_DESCRIPTOR_AGE_SECONDS: u64 = 130 * 60;
 
-/// How long a node that is alone publishes at most before it probes again.
+/// How long a node keeps trying to upload its descriptors after a partition probe. Then it probes
+/// again.
 pub const ISLAND_ROUND_SECONDS_MAX: u64 = 120;
 
-/// Clients of one service that wait for another node to serve them; one more is served here, or
-/// dropped.
+/// The most clients of one service that wait to be *referred*: passed to another node, which serves
+/// them. A further client is served by this node, or dropped.
 pub const REFERRALS_WAITING_MAX: usize = 256;
 
-/// A client that has waited for longer is not given to another node.
+/// A client that has waited for longer than this is not passed to another node.
 pub const REFERRAL_AGE_MS_MAX: u64 = 10_000;
 
-/// A node counts as having its introduction points with this part of them: all of three, and not
-/// every one of a hundred, some of which are always being replaced.
+/// Roulette, which rotates the published nodes, considers a node's introduction points ready when
+/// this percentage of them is up. Of three points, that is all. Of a hundred, some are always being
+/// replaced.
 pub const ROULETTE_POINTS_PERCENT_MIN: usize = 80;
 
-/// Relays that are counted as those which have seen a service on one day: more than the network
-/// has, unless a node of the cluster makes them up.
+/// Bounds the set that counts the relays at which a service has had introduction points on one day.
+/// The network has fewer relays, so the bound is reached only if a node of the cluster reports
+/// invented ones.
 pub const INTRODUCTION_RELAYS_MAX: usize = 16_384;
 
-// A grace lasts an epoch at most, and a swap can name a node again in the epoch after its turn: an
-// instance has the old points of two turns then. A node or an instance that a swap replaces closes
-// its points, those that linger too.
+// A point *lingers* while it is open but no longer published. Roulette changes the published nodes
+// in each epoch, and their old points linger for at most one epoch. The flood defence can publish a
+// node again in the very next epoch, so an instance may have two sets of lingering points. A node
+// or instance that the flood defence replaces adds none: it closes all its points.
 const _: () = assert!(2 * INTRO_POINTS_MAX as usize <= POINTS_LINGERING_MAX);
 const _: () = assert!(
     ISLAND_DESCRIPTOR_AGE_SECONDS + 2 * ISLAND_POLL_SECONDS + ISLAND_ROUND_SECONDS_MAX

@@ -1,25 +1,30 @@
-//! Limits for eviction: closing client circuits when memory or a core's room for circuits is short,
-//! and dropping introductions and rendezvous when too many wait or are being built.
+//! Limits for eviction: closing client circuits when memory is short or a core nears its limit of
+//! circuits, and dropping introductions and rendezvous when too many wait or are being built.
+//!
+//! A *native* circuit runs on RustBalance's own circuit engine, and not on arti's.
 
 use super::{
     RELAY_BUFFER_BYTES, RENDEZVOUS_ATTEMPT_MS_MAX, RENDEZVOUS_FIRST_STREAM_SECONDS,
     RENDEZVOUS_IDLE_SECONDS, RENDEZVOUS_WAIT_MS_MAX, SHORT_PERCENT, SOCKET_RECEIVED_BYTES_MAX,
 };
 
-/// Circuits without a stream are closed until usage is down to this percentage of the limit.
+/// When memory or room for circuits is short, circuits without a stream are closed until usage is
+/// down to this percentage of the limit.
 pub const SHORT_GOAL_PERCENT: u64 = 72;
 
 /// Memory of a rendezvous circuit on arti without a stream: 100 such circuits were measured at 107
 /// kB each, with full vanguards.
 pub const CIRCUIT_BYTES: u64 = 107_000;
 
-/// Memory of a native circuit without a stream: the bound of the benchmark `clients.memory`.
+/// Memory of a native circuit without a stream. The benchmark `clients.memory` checks this bound.
 pub(crate) const NATIVE_CIRCUIT_BYTES: u64 = 4_000;
 
-/// Memory that is planned for a native circuit with a stream, when the budget is divided.
+/// Memory that is assumed for a native circuit with a stream, to compute how many circuits fit into
+/// a core's share of the memory budget.
 pub(crate) const USED_CIRCUIT_BYTES: u64 = 12_000;
 
-/// The most native circuits on one core, regardless of memory: eviction checks each once a second.
+/// The most native circuits on one core, regardless of memory, because eviction examines every
+/// circuit once a second.
 pub(crate) const NATIVE_CIRCUITS_MAX: u64 = 250_000;
 
 /// A circuit that never had a stream may be closed after this long.
@@ -29,9 +34,10 @@ pub const CIRCUIT_UNUSED_MS: u64 = 10_000;
 /// otherwise be refused.
 pub const CIRCUIT_UNUSED_MS_MIN: u64 = RENDEZVOUS_FIRST_STREAM_SECONDS * 1000;
 
-/// The last bytes of a circuit's last stream may be on their way to the client for this long: 64 kB
-/// wait in tor-proto's queue, for a client that takes 13 kB/s. Eviction closes the circuit earlier
-/// only if memory is full, or its core is at the limit of circuits.
+/// How long a circuit is spared after its last stream has ended, because that stream's last bytes
+/// may still be on their way: a client that reads 13 kB/s needs this long for the 64 kB in
+/// tor-proto's queue. Eviction closes the circuit earlier only if memory is full, or the core is at
+/// its limit of circuits.
 pub const CIRCUIT_ENDED_MS: u64 = 5_000;
 
 /// How often a circuit on which a stream has ended checks for the client's acknowledgements.
@@ -52,7 +58,7 @@ pub const EVICT_ONE_OF: usize = 8;
 /// One eviction pass may always close this many circuits, regardless of [`EVICT_ONE_OF`].
 pub const EVICT_AT_ONCE_MIN: usize = 32;
 
-/// A stream that could move bytes and has moved none for this long is stuck.
+/// A stream counts as stuck if it has queued bytes, and has transferred none for this long.
 pub const STREAM_STUCK_MS: u64 = 10_000;
 
 /// Bytes that a stream holds if its client reads nothing: 128 cells in tor-proto's queue, one relay
@@ -61,16 +67,18 @@ pub const STREAM_STUCK_MS: u64 = 10_000;
 pub const STREAM_STUCK_BYTES: u64 =
     128 * 498 + (RELAY_BUFFER_BYTES + SOCKET_RECEIVED_BYTES_MAX) as u64;
 
-/// INTRODUCE2 that wait for decryption on one instance: five seconds of work at 5.3 ms for each
-/// rendezvous (proposal 327), and more on a core that carries bytes. A full queue drops the oldest.
+/// The most INTRODUCE2 messages that wait for decryption on one instance. At 5.3 ms for each
+/// rendezvous (proposal 327) they are five seconds of work, or more on a core that also carries
+/// streams. A full queue drops the oldest.
 pub const INTRODUCTIONS_WAITING_MAX: usize = 1024;
 
 /// Once the oldest INTRODUCE2 has waited for longer than this, the newest is decrypted first.
 pub const INTRODUCTIONS_IN_ORDER_MS: u64 = 2_000;
 
-/// When all build slots of a core are taken and a newer rendezvous waits, a build that has run for
-/// this long is abandoned; earlier if its first attempt has failed. Most builds only add the last
-/// hop, which takes a second on the public network.
+/// A core builds a limited number of rendezvous circuits at a time. When it is at that limit and a
+/// newer rendezvous waits, it abandons a build that has run for this long, or a younger one whose
+/// first attempt has failed. Most builds only add the last hop to a prebuilt circuit, which takes a
+/// second on the public network.
 pub const RENDEZVOUS_SLOT_MS: u64 = 5_000;
 
 const _: () = assert!(INTRODUCTIONS_IN_ORDER_MS < RENDEZVOUS_WAIT_MS_MAX);

@@ -1,5 +1,10 @@
-//! Bounds of proof of work (hspow-spec). A client *pays* if its solution has at least the suggested
-//! effort.
+//! Limits of the proof-of-work defence (hspow-spec).
+//!
+//! An introduction first waits for decryption in its instance's *backlog*, and then in the
+//! service's *queue*, which is ordered by effort. A client *pays* if its solution has at least the
+//! effort that descriptors suggest. The *hold time* is the time from a rise of that effort to its
+//! first fall. To make clients fetch a descriptor with a higher effort, the service *renews* its
+//! introduction points: it replaces them all.
 
 use super::RENDEZVOUS_WAIT_MS_MAX;
 
@@ -9,9 +14,9 @@ pub const POW_QUEUE_RATE_DEFAULT: u32 = 250;
 /// The burst by default, in seconds of the rate: 2,500 at the default rate, as in C tor.
 pub const POW_QUEUE_BURST_SECONDS: u32 = 10;
 
-/// The bounds of `queue_rate = "auto"`. A flood with dead rendezvous points can push the rate to
-/// the lower bound. At the upper bound each of two guards makes 500 circuits a second for the
-/// service.
+/// The bounds of the rate with `queue_rate = "auto"`. A flood that names unreachable rendezvous
+/// points can push the rate down to the lower bound. At the upper bound, each of two guards carries
+/// 500 new circuits a second for the service.
 pub(crate) const POW_AUTO_RATE_MIN: u32 = POW_QUEUE_RATE_DEFAULT;
 pub(crate) const POW_AUTO_RATE_MAX: u32 = 1_000;
 
@@ -19,7 +24,7 @@ pub(crate) const POW_AUTO_RATE_MAX: u32 = 1_000;
 /// about 4 s.
 pub(crate) const POW_AUTO_BUILD_SECONDS_MAX: u64 = 3;
 
-/// In a flood, clients below the suggested effort get the rate divided by this number.
+/// In a flood, clients that do not pay are limited to the queue's rate divided by this number.
 pub(crate) const POW_UNPAID_RATE_DIVISOR: u32 = 5;
 
 /// The queue's capacity is its rate times [`POW_WAIT_MS_MAX`], within these bounds. A full queue
@@ -27,7 +32,7 @@ pub(crate) const POW_UNPAID_RATE_DIVISOR: u32 = 5;
 pub(crate) const POW_QUEUE_MIN: usize = 1_024;
 pub(crate) const POW_QUEUE_MAX: usize = 16_384;
 
-/// Clients that a core takes from the queue before its other tasks run.
+/// The most clients that a core takes from the queue before it lets its other tasks run.
 pub(crate) const POW_QUEUE_TURNS_MAX: usize = 256;
 
 /// An introduction that has waited for this long is dropped (C tor: half of `MAX_REND_TIMEOUT`).
@@ -36,48 +41,50 @@ pub(crate) const POW_WAIT_MS_MAX: u64 = 15_000;
 /// The queue is congested when an introduction has waited for this long.
 pub(crate) const POW_CONGESTED_MS: u64 = 1_000;
 
-/// A core gets no introduction from the effort queue while this many wait in its own queue, which
-/// is not ordered by effort.
+/// A core gets no further client from the service's queue while this many wait in the core's own
+/// rendezvous queue, which is not ordered by effort.
 pub(crate) const POW_CORE_QUEUE_MAX: usize = 16;
 
 /// How soon the queue is polled again when every core is at [`POW_CORE_QUEUE_MAX`].
 pub(crate) const POW_RETRY_MS: u64 = 5;
 
-/// Introductions that a core decrypts before it yields. Other cores help a core with a longer
-/// backlog. With a batch of 16, a download on a flooded core fell just below half of its rate.
+/// Introductions that a core decrypts before it yields to other tasks. If a backlog is longer than
+/// this, other cores help to decrypt it. With a batch of 16, a download on a flooded core fell to
+/// just below half of its speed.
 pub(crate) const POW_BATCH: usize = 8;
 
-/// Introductions that wait for their decryption on one instance: half a second of work, and 5 MB. A
-/// full backlog drops the oldest, regardless of its effort.
+/// The most introductions in one instance's backlog: half a second of decryption, and 5 MB. A full
+/// backlog drops the oldest, regardless of its effort.
 pub(crate) const POW_BACKLOG_MAX: usize = 8_192;
 
-/// The highest effort that is suggested or credited: clients solve no puzzle above it.
+/// The highest effort that is suggested; a solution with a higher effort counts as this. Clients
+/// solve no harder puzzle.
 pub(crate) const POW_EFFORT_MAX: u32 = 10_000;
 
-/// The lowest effort above 0 that is suggested: clients retry with no less.
+/// The lowest effort above 0 that is suggested. Clients use at least this effort when they retry.
 pub(crate) const POW_EFFORT_MIN: u32 = 8;
 
 /// How often the effort is computed.
 pub(crate) const POW_UPDATE_SECONDS: u64 = 2;
 
-/// The effort falls no sooner than this after it was last raised, needed or lowered. Each change is
-/// an upload to every HSDir.
+/// The suggested effort falls no sooner than this after it last changed, or was last needed against
+/// congestion. Each change costs an upload to every HSDir.
 pub(crate) const POW_FALL_SECONDS: u64 = 60;
 
 /// Replaces [`POW_FALL_SECONDS`] while paying clients use most of the rate, so that a fall would
 /// congest the queue.
 pub(crate) const POW_FALL_BUSY_SECONDS: u64 = 3600;
 
-/// A flood that returns within this time after a fall doubles the hold time: the time from a rise
-/// of the effort to its first fall.
+/// If a flood returns within this time after the effort fell, the hold time doubles.
 pub(crate) const POW_FLOOD_MEMORY_SECONDS: u64 = 2 * 3600;
 
-/// After a flood that solved puzzles, the hold time is multiplied by this factor: renewing the
-/// points costs each returning client a solution for every old point.
+/// After a flood that paid, the hold time is multiplied by this factor. If that flood returned, the
+/// points would have to be renewed, which costs each returning client a solution for every old
+/// point.
 pub(crate) const POW_HOLD_PAID_FACTOR: u32 = 4;
 
 /// An effort up to `POW_EFFORT_CHEAP_MAX` costs a client about a second. After a paying flood has
-/// returned, such an effort is held for `POW_HOLD_CHEAP_SECONDS`.
+/// returned, such an effort does not fall for `POW_HOLD_CHEAP_SECONDS`.
 pub(crate) const POW_EFFORT_CHEAP_MAX: u32 = 200;
 pub(crate) const POW_HOLD_CHEAP_SECONDS: u64 = 3600;
 
@@ -85,7 +92,7 @@ pub(crate) const POW_HOLD_CHEAP_SECONDS: u64 = 3600;
 /// paying clients would then use this percentage of the rate.
 pub(crate) const POW_PAYING_PERCENT_MAX: u64 = 80;
 
-/// The longest time from a rise of the effort to its first fall.
+/// The longest hold time, unless [`POW_HOLD_CHEAP_SECONDS`] applies.
 pub(crate) const POW_HOLD_SECONDS_MAX: u64 = 16 * 60;
 
 /// A new process ignores a stored effort that is older than this.
@@ -104,23 +111,26 @@ pub(crate) const POW_NONCES_EXACT_MAX: usize = 1 << 16;
 /// The size of the nonce filter in 64-bit words: 16 MiB.
 pub(crate) const POW_NONCE_FILTER_WORDS: usize = 1 << 21;
 
-/// How often nonces are written to their files, and those of other processes read.
+/// How often the nonces of accepted solutions are written to disk, and the nonces that other
+/// processes have written are read.
 pub(crate) const POW_SYNC_MS: u64 = 1_000;
 
-/// Burst of upload rounds for changes of the effort or of the authorized clients.
+/// How many times in quick succession descriptors may be uploaded because the effort or the
+/// authorized clients have changed.
 pub(crate) const ACCESS_ROUNDS_BURST: u32 = 4;
 
-/// The interval between such rounds once [`ACCESS_ROUNDS_BURST`] is used up.
+/// The interval between such uploads once [`ACCESS_ROUNDS_BURST`] is used up.
 pub(crate) const ACCESS_ROUND_INTERVAL_SECONDS: u64 = 15;
 
-/// The shortest time between two renewals of the points in a flood. It lets clients come back with
-/// the descriptor of the previous renewal.
+/// The shortest time between two renewals of the points. Clients need this time to fetch the
+/// descriptor of the first renewal, and to use it.
 pub(crate) const POW_RENEWAL_SECONDS_MIN: u64 = 30;
 
 /// For this long after a renewal the old points may still be open, and receive the flood.
 pub(crate) const POW_RENEWAL_CLOSING_SECONDS: u64 = 20;
 
-/// The time after a Hydra swap in which the flooded points close and the queue empties.
+/// No renewal begins for this long after the flood defence Hydra has replaced an instance with a
+/// standby. In this time the flooded points close and the queue empties.
 pub(crate) const POW_AFTER_SWAP_SECONDS: u64 = 45;
 
 const _: () = assert!(POW_CONGESTED_MS < POW_WAIT_MS_MAX);

@@ -1,52 +1,60 @@
-//! Bounds of remote instances, and of how the points are divided among instances.
+//! Limits for *remote instances*: onion services on other machines, whose introduction points this
+//! service publishes as its own.
+//!
+//! The service *fetches* a remote instance's descriptor from HSDirs to learn the points. It
+//! *probes* a point by sending an INTRODUCE1 to the point's relay; the relay refuses it if the
+//! point is gone.
 
-/// Remote instances of one service: with the in-process instances they fill every descriptor many
-/// times over.
+/// The most remote instances of one service. Together with the in-process instances, they have many
+/// times more points than a descriptor can list.
 pub const REMOTES_MAX: usize = 64;
 
-/// Time between two probes of a remote instance's points, and between two fetches of its descriptor
-/// after a change, unless configured.
+/// The default time between two probes of a remote instance's points. Also the time between two
+/// fetches of its descriptor after that has changed.
 pub const REMOTE_INTERVAL_SECONDS_MIN_DEFAULT: u64 = 60;
 
 /// Time between two fetches while nothing changes, unless configured (OnionBalance: 600 s).
 pub const REMOTE_INTERVAL_SECONDS_MAX_DEFAULT: u64 = 600;
 
-/// Instances of a service that are not in this process: remote ones and C tor daemons.
+/// The most instances of a service outside this process: remote instances and C tor daemons.
 pub const EXTERNAL_INSTANCES_MAX: usize = REMOTES_MAX + 256;
 
 /// Link specifiers of a remote instance's introduction point: IPv4, IPv6 and two identities.
 pub const LINK_SPECIFIERS_MAX: usize = 4;
 
-/// Their bytes: what these four have.
+/// The total encoded size of those four link specifiers.
 pub const LINK_SPECIFIERS_BYTES_MAX: usize = 8 + 20 + 22 + 34;
 
-/// Fetches and probes of remote instances of one service that run at the same time.
+/// The most fetches and probes that one service runs at the same time.
 pub const REMOTE_FETCHES_AT_ONCE_MAX: usize = 16;
 
-/// HSDirs that are asked for one descriptor, of six.
+/// One fetch tries at most this many of a descriptor's six HSDirs.
 pub const REMOTE_HSDIRS_TRIED_MAX: usize = 4;
 
-/// Fetches in a row that may fail before a remote instance leaves the descriptor, unless a relay
-/// says that it has a point of the instance.
+/// After this many failed fetches in a row, a remote instance's points are no longer published,
+/// unless a probe has shown that one of them still exists.
 pub const REMOTE_FAILURES_MAX: u32 = 5;
 
-/// First wait after a fetch that has failed; it doubles up to the time between two probes.
+/// The wait after the first failed fetch. It doubles with each further failure, up to the time
+/// between two probes.
 pub const REMOTE_RETRY_SECONDS_MIN: u64 = 5;
 
 /// Points of one remote instance that are probed at a time: a C tor service has three.
 pub const PROBES_AT_ONCE_MAX: usize = 4;
 
-/// Time to ask a relay for a point, from the decision until the relay's answer.
+/// The timeout of one probe, up to the relay's answer.
 pub const PROBE_MS_MAX: u64 = 30_000;
 
-/// Refusals in a row after which a point is gone, where its relay may limit its rate.
+/// A relay also refuses a probe that exceeds the point's rate limit. So a point that may have a
+/// rate limit counts as gone only after this many refusals in a row.
 pub(crate) const PROBE_REFUSALS: u32 = 5;
 
-/// The least time between two of them: a relay fills a point's token bucket once a second.
+/// The shortest pause before a refused probe is repeated: a relay refills a point's token bucket
+/// once a second.
 pub(crate) const PROBE_PAUSE_MS: u64 = 1_000;
 
-/// The body of the INTRODUCE1 that asks: a client's key, 246 bytes of payload as C tor pads them,
-/// and a MAC.
+/// The size of the encrypted part of a probe's INTRODUCE1: a client's key, a payload that is padded
+/// to 246 bytes as in C tor, and a MAC.
 pub const PROBE_BODY_BYTES: usize = 32 + 246 + 32;
 
 const _: () = assert!(REMOTE_INTERVAL_SECONDS_MIN_DEFAULT <= REMOTE_INTERVAL_SECONDS_MAX_DEFAULT);

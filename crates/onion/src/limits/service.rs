@@ -1,4 +1,7 @@
-//! Bounds of introduction points, rendezvous and descriptors, and of the log and the memory.
+//! Limits of a service's introduction points, rendezvous, descriptors and authorized clients.
+//!
+//! An introduction point *lingers* when it is no longer published, but stays open for clients with
+//! older descriptors. A *round* builds a time period's descriptors and uploads them to the HSDirs.
 
 use super::{
     CLOCK_SKEW_PUBLISH_MS_MAX, DESCRIPTOR_LIFETIME_MINUTES, INTRO_POINTS_MAX, PERIODS_LIVE_MAX,
@@ -19,29 +22,31 @@ pub const INTRODUCTIONS_PER_POINT_MIN: u32 = 16_384;
 /// The upper end of the range that begins at [`INTRODUCTIONS_PER_POINT_MIN`].
 pub const INTRODUCTIONS_PER_POINT_MAX: u32 = 32_768;
 
-/// From this percentage of a point's introduction limit on, its introduction rate is measured.
+/// Once a point has served this percentage of its limit of introductions, its introduction rate is
+/// measured, to predict when it will reach the limit.
 pub(crate) const WEAR_WATCHED_PERCENT: u32 = 70;
 
 /// The interval over which a point's introduction rate is measured.
 pub(crate) const WEAR_POLL_SECONDS: u64 = 2;
 
-/// A point that would reach its limit within this time is replaced early: two rounds of uploads.
+/// A point that would reach its limit within this time is replaced early, which leaves time for two
+/// rounds.
 pub(crate) const WEAR_AHEAD_SECONDS: u64 = 2 * PUBLISH_ROUND_INTERVAL_SECONDS;
 
-/// The shortest time between two early replacements in a service: six per round of uploads.
+/// The shortest time between two early replacements in a service. This allows six for each round.
 pub(crate) const WEAR_GAP_SECONDS: u64 = 10;
 
 /// From this percentage of the memory budget on, new clients are refused if no circuit without a
 /// stream is left to close.
 pub const MEMORY_REFUSE_PERCENT: u64 = 90;
 
-/// INTRODUCE2 in one introduction point's replay cache: twice the point's limit, because a replaced
-/// point lingers and keeps serving. The point closes when the cache is full, since it could not
-/// detect a replay then. 2 MB with the hash table.
+/// The most INTRODUCE2 messages in one point's replay cache: 2 MB with the hash table. This is
+/// twice the point's limit of introductions, because a replaced point keeps serving while it
+/// lingers. The point closes when the cache is full, since it could not detect a replay then.
 pub const INTRODUCTIONS_SEEN_MAX: usize = 2 * INTRODUCTIONS_PER_POINT_MAX as usize;
 
-/// The most points of one core that *linger*: no longer published, but open for clients with older
-/// descriptors. More mean a flood, and the oldest closes.
+/// The most lingering points of one instance. Only a flood causes more, and then the oldest point
+/// closes.
 pub const POINTS_LINGERING_MAX: usize = 40;
 
 /// Lingering points of one instance that are re-established after a restart or a panic; older
@@ -49,80 +54,89 @@ pub const POINTS_LINGERING_MAX: usize = 40;
 /// crashes repeatedly.
 pub(crate) const POINTS_LINGERING_AFTER_OUTAGE_MAX: usize = 6;
 
-/// How often the files of points are compared with the points, so that a failed write is retried.
+/// How often the files in which points are stored are brought up to date, so that a failed write is
+/// retried.
 pub(crate) const POINT_FILES_POLL_SECONDS: u64 = 30;
 
 /// How often lingering points are checked, and closed if they are no longer useful.
 pub const POINTS_LINGERING_POLL_MS: u64 = 5_000;
 
-/// A point that was up for this long and is lost is established again at once, as after a guard's
-/// restart; an earlier loss counts as a failed attempt at its relay, unless a guard's link closed.
+/// A point that is lost after being up for this long is established again at once. An earlier loss
+/// counts as a failed attempt at the point's relay, unless the cause was that the connection to the
+/// guard closed.
 pub const POINT_STEADY_SECONDS: u64 = 300;
 
 /// Attempts with the same keys at the same relay before another relay is chosen. C tor's
 /// `MAX_INTRO_POINT_CIRCUIT_RETRIES`.
 pub const POINT_RETRIES_SAME_RELAY: u32 = 3;
 
-/// First and longest wait between attempts to establish an introduction point.
+/// The first wait between attempts to establish an introduction point.
 pub const POINT_BACKOFF_MS_MIN: u64 = 500;
-/// The upper end of the range that begins at [`POINT_BACKOFF_MS_MIN`].
+/// The longest wait between attempts to establish an introduction point.
 pub const POINT_BACKOFF_MS_MAX: u64 = 60_000;
 
 /// When the service shuts down, its points close this far apart: longer than a relay needs to write
 /// one cell.
 pub const POINT_CLOSE_GAP_MS: u64 = 30;
 
-/// An instance's lingering points that are no longer useful close within about this time: a client
-/// fetches a new descriptor only when all points of its cached descriptor have closed.
+/// An instance's lingering points that are no longer useful close within about this time. They must
+/// close soon, because a client fetches a new descriptor only when all points of its cached
+/// descriptor have closed.
 pub(crate) const POINTS_USELESS_CLOSE_MS_MAX: u64 = 3_000;
 
-/// After new points are published, a flood defence waits this long until the descriptor is on all
-/// HSDirs that clients fetch from. After that, half of them are enough.
+/// A flood defence that has published new points waits until all HSDirs that clients use have
+/// accepted the descriptor. After this long, half of those HSDirs are enough.
 pub(crate) const ACCEPTED_BY_ALL_SECONDS_MAX: u64 = 5;
 
-/// Rendezvous that wait for a core; one more is refused.
+/// The most rendezvous requests that wait for one core; a further request is refused.
 pub const RENDEZVOUS_WAITING_MAX: usize = 512;
 
-/// Rendezvous circuits that one core builds at the same time: 42 kB each, so 22 MB. A client that
-/// names a rendezvous point that never answers holds one of these slots, with two circuits, for up
-/// to `RENDEZVOUS_BUILD_MS_MAX`, or for `RENDEZVOUS_SLOT_MS` while newer ones wait.
+/// The most rendezvous circuits that one core builds at the same time: 42 kB each, so 22 MB. If a
+/// client's rendezvous point never answers, that client counts against this limit, and uses two
+/// circuits, for up to `RENDEZVOUS_BUILD_MS_MAX`. While newer clients wait, it is dropped after
+/// `RENDEZVOUS_SLOT_MS`.
 pub const RENDEZVOUS_BUILDING_MAX: usize = 512;
 
-/// A client is served on the core of its link (its *home*) while that core uses less than one part
-/// in this many of its build slots, and of its limit of open circuits.
+/// A client's *home* is the core that owns the connection to the guard of the client's circuit. The
+/// client is served there while that core is below its limits divided by this number: both the
+/// limit of circuits being built, and the limit of open circuits.
 pub(crate) const HOME_SHARE_DIVISOR: usize = 8;
 
-/// Rendezvous circuits open on one core with arti's engine: 42 kB each, so about 340 MB. The native
-/// engine may have more, if they fit into the core's share of the memory.
+/// The most open rendezvous circuits on one core with arti's circuit engine: 42 kB each, so about
+/// 340 MB. RustBalance's own engine may have more, if they fit into the core's share of the memory.
 pub const RENDEZVOUS_OPEN_MAX: u64 = 8192;
 
 /// A request older than this is not served any more: the client has given up.
 pub const RENDEZVOUS_WAIT_MS_MAX: u64 = 30_000;
 
-/// One attempt to reach a rendezvous point: longer than circuits take on the public network.
+/// The timeout of one attempt to reach a rendezvous point: longer than a circuit takes to build on
+/// the public network.
 pub const RENDEZVOUS_ATTEMPT_MS_MAX: u64 = 15_000;
 
-/// The time for all attempts at one rendezvous: the client has been waiting since before the first.
+/// The timeout of all attempts at one rendezvous together. The client has been waiting even longer
+/// by then.
 pub const RENDEZVOUS_BUILD_MS_MAX: u64 = 30_000;
 
-/// Bytes that a client sent before its circuit closed are delivered to backends for this long.
+/// After a client's circuit has closed, the bytes that it sent before are still delivered to
+/// backends for this long.
 pub const RENDEZVOUS_LINGER_SECONDS: u64 = 60;
 
-/// A drain waits this long for the first stream of a client whose rendezvous was just built: two
-/// round trips through twelve relays, and a margin.
+/// A graceful shutdown (drain) waits this long for the first stream of a client whose rendezvous
+/// was just built: two round trips through twelve relays, and a margin.
 pub const RENDEZVOUS_FIRST_STREAM_SECONDS: u64 = 5;
 
-/// A rendezvous circuit without a stream is closed after this long: an hour, as a C tor client
-/// keeps using a circuit for at most 10 minutes after its last stream began.
+/// A rendezvous circuit without a stream is closed after this long. That is ample: a C tor client
+/// reuses a circuit for at most 10 minutes after its last stream began.
 pub const RENDEZVOUS_IDLE_SECONDS: u64 = 3600;
 
 /// Streams that one client circuit may have open, unless configured.
 pub const STREAMS_PER_CIRCUIT_DEFAULT: u32 = 1024;
 
-/// A rendezvous cookie is refused for at least this long.
+/// A rendezvous cookie that was used once is refused for at least this long.
 pub const COOKIE_MEMORY_SECONDS: u64 = 300;
 
-/// Cookies in each of the two generations: 20 bytes each, about 3 MB with the table.
+/// Used cookies are kept in two sets, a young and an old generation. This bounds each set: 20 bytes
+/// for each cookie, about 3 MB with the hash table.
 pub const COOKIES_PER_GENERATION_MAX: usize = 65_536;
 
 /// A descriptor is published again after a random time of at least this, as in C tor. Each period
@@ -141,47 +155,51 @@ pub const FIRST_PUBLISH_WAIT_MS: u64 = 5_000;
 /// Changes are collected for this long before a round of uploads begins.
 pub const PUBLISH_DEBOUNCE_MS: u64 = 1_000;
 
-/// Rounds of uploads that may follow each other at the debounce interval.
+/// Rounds that may follow each other with no other pause than [`PUBLISH_DEBOUNCE_MS`].
 pub const PUBLISH_ROUNDS_BURST: u32 = 4;
 
-/// Burst of upload rounds for lost instances and nodes. It is separate from the burst for other
-/// changes, so that new clients are not sent to dead points after a series of changes.
+/// Rounds that may follow each other quickly because an instance or a node was lost. They are
+/// counted separately from [`PUBLISH_ROUNDS_BURST`], so that dead points leave the descriptor soon
+/// even after a series of other changes.
 pub const LOSS_ROUNDS_BURST: u32 = 3;
 
 /// The interval between such rounds once [`LOSS_ROUNDS_BURST`] is used up.
 pub const LOSS_ROUND_INTERVAL_SECONDS: u64 = 30;
 
-/// Results of uploads that wait for the publisher, which handles each within milliseconds. The
-/// queue has room for all rounds that may begin within a minute, and a margin: an upload whose
-/// result was dropped would count as running for ever.
+/// The capacity of the queue that brings the results of uploads to the publisher, which handles
+/// each within milliseconds. The queue has room for all rounds that may begin within a minute, and
+/// a margin, because an upload whose result was dropped would count as running for ever.
 pub const UPLOADS_ENDED_MAX: usize = 1024;
 
-/// How often the publisher checks the clock and the links, which send no event.
+/// How often the publisher checks the clock skew and the connections to relays, whose changes cause
+/// no event.
 pub const PUBLISHER_POLL_SECONDS: u64 = 5;
 
-/// First and longest wait between attempts to upload to one HSDir.
+/// The first wait between attempts to upload to one HSDir.
 pub const UPLOAD_BACKOFF_MS_MIN: u64 = 1_000;
-/// The upper end of the range that begins at [`UPLOAD_BACKOFF_MS_MIN`].
+/// The longest wait between attempts to upload to one HSDir.
 pub const UPLOAD_BACKOFF_MS_MAX: u64 = 300_000;
 
-/// First and longest wait for another round after an HSDir has refused a descriptor. The HSDir may
-/// hold a higher revision counter, which the new round's counter then exceeds.
+/// The first wait before a new round after an HSDir has refused a descriptor. If the HSDir holds a
+/// higher revision counter, the new round uses a counter above that.
 pub const REFUSED_WAIT_SECONDS_MIN: u64 = 5;
-/// The upper end of the range that begins at [`REFUSED_WAIT_SECONDS_MIN`].
+/// The longest wait before a new round after an HSDir has refused a descriptor.
 pub const REFUSED_WAIT_SECONDS_MAX: u64 = 3600;
 
 /// A warning is logged when our clock's skew is at least this large.
 pub const CLOCK_SKEW_WARN_MS: u64 = 60_000;
 
-/// Client names that a service remembers, including removed clients. Beyond this the oldest removal
-/// is forgotten, and a node that has missed it could bring that client back.
+/// The most names of authorized clients that a service remembers, including removed clients. Beyond
+/// this the oldest removal is forgotten, and a node that has missed that removal could bring the
+/// client back.
 pub(crate) const CLIENT_ENTRIES_MAX: usize = 1024;
 
-/// How long the introduction points that a removed client knows still answer the other clients.
+/// After an authorized client is removed, the introduction points that it knows stay open for this
+/// long, for the other clients.
 pub(crate) const CLIENT_GRACE_SECONDS: u64 = 12;
 
-/// How long a node without `[service.clients]` encrypts descriptors for the authorized clients of
-/// other nodes, after it last received a client list.
+/// A node that has no `[service.clients]` section still encrypts descriptors for the authorized
+/// clients of other nodes. It does so for this long after it last received their list.
 pub(crate) const OTHERS_CLIENTS_SECONDS: u64 = 3600;
 
 const _: () = assert!(POINTS_LINGERING_AFTER_OUTAGE_MAX <= POINTS_LINGERING_MAX);
@@ -190,7 +208,8 @@ const _: () = assert!(INTRODUCTIONS_PER_POINT_MIN < INTRODUCTIONS_PER_POINT_MAX)
 const _: () = assert!(REPUBLISH_SECONDS_MAX < DESCRIPTOR_LIFETIME_MINUTES as u64 * 60);
 const _: () = assert!(REFUSED_WAIT_MS_MAX < RENDEZVOUS_BUILD_MS_MAX);
 const _: () = assert!(REPUBLISH_SECONDS_MIN < REPUBLISH_SECONDS_MAX);
-// Most random republish times are far enough from those of all other periods.
+// The range of republish times is so wide that most random times in it are far enough from the
+// times of all other periods.
 const _: () = assert!(
     REPUBLISH_APART_SECONDS * 2 * PERIODS_LIVE_MAX as u64 * 2
         < REPUBLISH_SECONDS_MAX - REPUBLISH_SECONDS_MIN
@@ -201,5 +220,5 @@ const _: () = assert!(CLOCK_SKEW_WARN_MS < CLOCK_SKEW_PUBLISH_MS_MAX);
 const _: () = assert!(RENDEZVOUS_BUILDING_MAX as u64 <= RENDEZVOUS_OPEN_MAX);
 const _: () = assert!(RENDEZVOUS_ATTEMPT_MS_MAX < RENDEZVOUS_BUILD_MS_MAX);
 const _: () = assert!(INTRODUCTIONS_SEEN_MAX > INTRODUCTIONS_PER_POINT_MAX as usize);
-// Two uploads to one HSDir must be a second apart: the resolution of the revision counter.
+// Two uploads to one HSDir must be a second apart, because the revision counter counts seconds.
 const _: () = assert!(PUBLISH_DEBOUNCE_MS >= 1_000 && UPLOAD_BACKOFF_MS_MIN >= 1_000);

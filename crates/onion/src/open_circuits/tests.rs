@@ -188,7 +188,7 @@ async fn a_circuit_is_not_idle_before_its_last_cells_are_acknowledged() {
     let places = [enter(&list, 1, now_ms(), 0)];
     let cells = Cell::new(62);
     let progress = || Delivery { acknowledged_cells: 0, unacknowledged_cells: cells.get() };
-    let mut delivery = Box::pin(places[0].circuit.deliver(progress));
+    let mut delivery = Box::pin(places[0].circuit.wait_for_delivery(progress));
     let mut later_ms = now_ms();
     for (left, expected) in [
         (62, vec![]),
@@ -210,7 +210,7 @@ async fn an_ended_stream_is_awaited_beside_other_streams_but_their_cells_are_not
     let place = enter(&list, 1, now_ms(), 1);
     let acknowledged = Cell::new(u32::MAX - 30);
     let progress = || Delivery { acknowledged_cells: acknowledged.get(), unacknowledged_cells: 62 };
-    let mut first = Box::pin(place.circuit.deliver(progress));
+    let mut first = Box::pin(place.circuit.wait_for_delivery(progress));
     let mut is_delivering_after = async |cells: u32| {
         acknowledged.set(acknowledged.get().wrapping_add(cells));
         let _ = tokio::time::timeout(Duration::from_secs(1), &mut first).await;
@@ -218,7 +218,7 @@ async fn an_ended_stream_is_awaited_beside_other_streams_but_their_cells_are_not
     };
     assert!(is_delivering_after(0).await);
     assert!(is_delivering_after(31).await);
-    place.circuit.deliver(progress).await;
+    place.circuit.wait_for_delivery(progress).await;
     assert!(is_delivering_after(31).await, "a second stream has ended meanwhile");
     assert!(!is_delivering_after(62).await);
 }

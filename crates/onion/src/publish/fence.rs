@@ -1,31 +1,33 @@
-//! The publisher's interface to the other machines that have the key of an address. One machine has
-//! the publish permit, and announces each round (a time period's new descriptors) to all others
-//! before it uploads.
+//! The publisher's interface to the other machines of a cluster, which have the key of the same
+//! onion address. Only one machine at a time has the *permit* to publish. That machine announces
+//! each *round* (a time period's new descriptors) to all others before it uploads the round.
 //!
 //! ```text
-//!   a round is built --> announce its documents and counter --> upload to the HSDirs
-//!                              | refused: another machine has the permit, or a counter is higher
+//!   build descriptors --> announce their digests and revision counter --> upload to the HSDirs
+//!                              |
+//!                              | refused, because another machine has the permit
+//!                              | or has announced a counter that is at least as high
 //!                              v
 //!                        nothing is uploaded
 //! ```
 //!
-//! In a cluster the publisher has a [`Fence`], which stops a machine that has lost the permit from
-//! uploading. The crate `components` implements it.
+//! The [`Fence`] keeps a machine that has lost the permit from uploading, even if that machine has
+//! not noticed the loss yet. The crate `components` implements the trait.
 
 use futures::future::BoxFuture;
 
 use super::published::Digest;
 
-/// The announcements of all machines under one blinded key.
+/// The descriptors that all machines together have announced for one blinded key.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Announced {
     /// The highest revision counter; 0: nothing was announced.
     pub counter: u64,
-    /// The digests of the documents, as passed to [`Fence::announce`]; the newest last.
+    /// The digests of the descriptors, as passed to [`Fence::announce`]; the newest last.
     pub documents: Vec<u128>,
 }
 
-/// Why documents were not announced.
+/// Why an announcement failed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum NotAnnounced {
     /// A descriptor with this counter or a higher one was announced: build a new round.
@@ -36,22 +38,26 @@ pub enum NotAnnounced {
     NotNow(String),
 }
 
-/// Coordinates the publisher with the other holders of the key. Called on the control core.
+/// Coordinates the publisher with the other machines that have the key. Called on the control core.
 pub trait Fence: Send + Sync {
-    /// Whether this machine may upload at this moment. A machine that was asleep may not.
+    /// Whether this machine may upload at this moment. A machine that was suspended may have lost
+    /// the permit meanwhile.
     fn is_open(&self) -> bool;
 
-    /// Whether every machine with the key answers, so that all their descriptors are known here.
+    /// Whether all machines with the key are reachable, so that this machine knows all descriptors
+    /// that they have published.
     fn hears_all(&self) -> bool;
 
-    /// Returns this machine's index, from 0, among the machines that have the key. In a partition,
-    /// a lower rank probes the HSDirs earlier.
+    /// Returns this machine's index, from 0, among the machines that have the key. In a network
+    /// partition, each machine checks at the HSDirs whether another still publishes; a machine with
+    /// a lower index checks earlier.
     fn rank(&self) -> u64;
 
-    /// Returns the announcements under a blinded key.
+    /// Returns the announcements for the blinded key `key`.
     fn announced(&self, key: [u8; 32]) -> Announced;
 
-    /// Announce a round's documents under a blinded key; afterwards they may be uploaded.
+    /// Announces a round for the blinded key `key`: its revision `counter`, and in `documents` the
+    /// digests of its descriptors. After a success, the descriptors may be uploaded.
     fn announce(
         &self,
         key: [u8; 32],

@@ -44,15 +44,15 @@ impl From<RequestError> for UploadError {
     }
 }
 
-/// Waits until the rate limit of circuits allows an [`upload`] to build one.
+/// Waits until the rate limit on new circuits allows the circuit of one [`upload`].
 ///
 /// # Errors
 /// [`UploadError::NotSent`], if too many circuit requests wait.
-pub(crate) async fn upload_turn(pool: &CircuitPool) -> Result<(), UploadError> {
+pub(crate) async fn wait_for_rate_limit(pool: &CircuitPool) -> Result<(), UploadError> {
     Ok(pool.turn(Purpose::Upload).await.map_err(RequestError::from)?)
 }
 
-/// Upload `descriptor` to `hsdir`, once, after [`upload_turn`].
+/// Upload `descriptor` to `hsdir`, once, after [`wait_for_rate_limit`].
 ///
 /// # Errors
 /// [`UploadError`].
@@ -67,7 +67,7 @@ pub(crate) async fn upload(
     Ok(())
 }
 
-/// The result of asking an HSDir for the descriptor under a blinded key.
+/// The result of a download: what an HSDir holds for a blinded key.
 #[derive(Clone, Debug)]
 pub enum Held {
     /// No descriptor.
@@ -85,13 +85,14 @@ pub enum Held {
 #[derive(Clone, Debug)]
 pub struct HeldDescriptor {
     pub(crate) digest: Digest,
-    /// Its revision counter; `None` when the outer layer has none that can be read.
+    /// The revision counter; `None` if the descriptor's outer layer has no readable one.
     pub(crate) revision: Option<u64>,
+    /// The introduction points; empty if the inner layers cannot be decrypted or are not valid now.
     pub(crate) points: Vec<IntroPointDesc>,
 }
 
-/// Downloads a period's descriptor from `hsdir`, without retries.
-pub(crate) async fn held(
+/// Downloads a time period's descriptor from `hsdir`, without retries.
+pub(crate) async fn download_descriptor(
     pool: &CircuitPool,
     defence: &Defence,
     bytes_max: u64,
@@ -105,7 +106,7 @@ pub(crate) async fn held(
     }
 }
 
-/// Classify a document that came from an HSDir.
+/// Parses, verifies and decrypts a document that came from an HSDir.
 pub fn read(text: &str, keys: ReadKeys, now: SystemTime) -> Held {
     let unreadable = |error: &dyn std::fmt::Display| Held::Unreadable(error.to_string());
     let signed = match HsDesc::parse(text, &keys.blinded) {
@@ -114,19 +115,19 @@ pub fn read(text: &str, keys: ReadKeys, now: SystemTime) -> Held {
     };
     match signed.and_then(|signed| signed.if_valid_at(&now).map_err(|error| unreadable(&error))) {
         Ok(_) => {}
-        Err(held) => return held,
+        Err(unreadable) => return unreadable,
     }
-    let whole = keys
+    let decrypted = keys
         .decrypt(text)
         .map_err(|error| error.to_string())
-        .and_then(|whole| whole.if_valid_at(&now).map_err(|error| error.to_string()))
+        .and_then(|decrypted| decrypted.if_valid_at(&now).map_err(|error| error.to_string()))
         .inspect_err(|error| tracing::debug!("the inner layers of what an HSDir holds: {error}"));
     let digest = Digest::of(text);
-    Held::Descriptor(match whole {
-        Ok(whole) => HeldDescriptor {
+    Held::Descriptor(match decrypted {
+        Ok(decrypted) => HeldDescriptor {
             digest,
-            revision: Some(whole.revision().into()),
-            points: whole.intro_points().to_vec(),
+            revision: Some(decrypted.revision().into()),
+            points: decrypted.intro_points().to_vec(),
         },
         Err(_) => HeldDescriptor { digest, revision: outer_revision(text), points: Vec::new() },
     })

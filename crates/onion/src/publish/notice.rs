@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-/// Gets each [`UploadNotice`] on the control core, and must not block.
+/// A callback that gets each [`UploadNotice`]. It runs on the control core, and must not block.
 pub type UploadObserver = Arc<dyn Fn(UploadNotice) + Send + Sync>;
 
 /// A step of one upload of a descriptor to one HSDir. A retry is another upload.
@@ -12,14 +12,14 @@ pub struct UploadNotice {
     pub hsdir: [u8; 20],
     /// The blinded key of the descriptor's time period.
     pub blinded_key: [u8; 32],
-    /// The step.
+    /// The step that the upload has reached.
     pub step: UploadStep,
 }
 
 /// The progress of an upload: `Begun`, and then one of the other three steps.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum UploadStep {
-    /// The upload waits for its circuit.
+    /// The upload has begun, and waits for its circuit.
     Begun,
     /// The HSDir has accepted the descriptor.
     Taken,

@@ -1,19 +1,20 @@
-//! What this process, and earlier ones with the same state directory, have published: so the
-//! publisher can tell its own descriptors from those that another holder of the key has signed.
+//! The list of the descriptors that this process, and earlier ones with the same state directory,
+//! have published. With it the publisher distinguishes its own descriptors from those that another
+//! holder of the key has signed. Only the publisher writes and reads the list.
 //!
-//! A descriptor is remembered by a digest of what its signature covers, so bytes that a relay adds
-//! around it do not change the digest. The digests are on disk before the first upload, beside the
-//! revision counters: a restarted process, and one that takes over, know what their predecessors
-//! published. A digest is kept for as long as the descriptor's certificates are valid, since an
-//! HSDir may serve an old descriptor for that long. Only the publisher writes and reads the list.
+//! A descriptor is remembered by a digest of the text that its signature covers, so bytes that a
+//! relay adds around that text do not change the digest. A digest is written to disk before the
+//! descriptor's first upload, so a later process knows it too. It is kept for as long as the
+//! descriptor's certificates are valid, since an HSDir may serve an old descriptor for that long.
 //!
-//! The file has a line for each round: a JSON map of the round's digests, with the time. A round
-//! appends one line; a line that a crash or a full disk has cut off is skipped, and the next append
-//! begins on a line of its own. When the file has [`limits::PUBLISHED_FILE_GROWTH`] times as many
-//! digests as are kept, the publisher writes a new file beside the old one and renames it over the
-//! old one. The file is not kept open: of the two processes of an upgrade one publishes, and the
-//! other reads the file again before it publishes. (Earlier versions wrote one map, which is a file
-//! of one line.)
+//! Each set of new descriptors appends one line to the file: a JSON map from their digests to the
+//! time of publication. (Earlier versions wrote a single map, which reads as a file of one line.) A
+//! line that a crash or a full disk has cut off is skipped, and the next append begins a new line.
+//! When the file has [`limits::PUBLISHED_FILE_GROWTH`] times as many digests as the list in memory,
+//! it is replaced by a compacted file.
+//!
+//! The file is not kept open. During an upgrade only one of the two processes publishes, and the
+//! other reads the file again before it begins to publish.
 
 use std::collections::BTreeMap;
 use std::io::{self, Read as _, Seek as _, SeekFrom, Write as _};
@@ -25,7 +26,7 @@ use tor_llcrypto::d::Sha3_256;
 
 use crate::limits;
 
-/// Why the list of what was published is incomplete; descriptors are published all the same.
+/// Why the list of published descriptors may be incomplete. Publishing continues regardless.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum PublishedError {
     #[error("cannot {action} the list of published descriptors {path}: {source}")]
@@ -37,7 +38,8 @@ pub(crate) enum PublishedError {
     },
 }
 
-/// Names one descriptor: half of a digest of what its signature covers; in files, in hexadecimal.
+/// Identifies one descriptor: the first half of the SHA3-256 digest of the text that its signature
+/// covers. Files have it in hexadecimal.
 #[derive(
     Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, serde::Serialize, serde::Deserialize,
 )]
@@ -45,7 +47,8 @@ pub(crate) enum PublishedError {
 pub(crate) struct Digest(pub(super) [u8; 16]);
 
 impl Digest {
-    /// The digest of a document, as HSDirs keep it.
+    /// Returns the digest of the descriptor in `text`. Bytes before or after the signed part are
+    /// ignored.
     pub(crate) fn of(text: &str) -> Digest {
         let begin = text.find("hs-descriptor ").unwrap_or(0);
         let end = text.rfind("\nsignature ").unwrap_or(text.len()).max(begin);
@@ -60,6 +63,7 @@ impl From<Digest> for String {
     }
 }
 
+/// The error for a text that is not a digest.
 #[derive(Debug, thiserror::Error)]
 #[error("a digest has 32 hexadecimal digits")]
 pub(crate) struct NoDigest;
@@ -69,7 +73,7 @@ impl TryFrom<String> for Digest {
 
     fn try_from(text: String) -> Result<Digest, NoDigest> {
         let mut bytes = [0; 16];
-        if text.len() != 2 * bytes.len() || !text.bytes().all(|one| one.is_ascii_hexdigit()) {
+        if text.len() != 2 * bytes.len() || !text.bytes().all(|byte| byte.is_ascii_hexdigit()) {
             return Err(NoDigest);
         }
         for (index, byte) in bytes.iter_mut().enumerate() {
@@ -83,37 +87,40 @@ impl TryFrom<String> for Digest {
 /// Descriptors, and when they were published, in seconds since the epoch.
 type PublishTimes = BTreeMap<Digest, u64>;
 
+/// The list of published descriptors, in memory and in its file.
 #[derive(Clone, Debug)]
 pub(crate) struct Published {
     path: PathBuf,
-    /// Those that are remembered.
+    /// The descriptors that are remembered.
     known: PublishTimes,
-    /// Of them, those that could not be written to the file yet.
+    /// The entries of `known` that are not in the file yet.
     unwritten: PublishTimes,
-    /// Digests in the file, expired ones included.
+    /// The number of digests in the file, including expired ones.
     in_file: usize,
-    /// Whether the file had a later version when it was read last: then it is not written.
-    is_later: bool,
+    /// Whether the last read found a format version that is newer than this program knows. Such a
+    /// file is not written to.
+    has_later_format: bool,
 }
 
+/// The result of reading the file.
 #[derive(Debug, Default)]
 struct Content {
     known: PublishTimes,
-    /// How many they are, repeated ones included.
+    /// The number of digests in the file, including repeated ones.
     count: usize,
-    /// Lines that cannot be read.
-    torn: usize,
+    /// The number of lines that cannot be parsed.
+    damaged_lines: usize,
 }
 
 impl Published {
-    /// Read the list; a file that is not there is an empty one.
+    /// Reads the list from `path`. A missing file counts as an empty list.
     pub(crate) fn load(path: &Path) -> Published {
         let mut published = Published {
             path: path.to_owned(),
             known: PublishTimes::new(),
             unwritten: PublishTimes::new(),
             in_file: 0,
-            is_later: false,
+            has_later_format: false,
         };
         published.reload();
         published
@@ -122,16 +129,16 @@ impl Published {
     /// Read the list again: another process may have published.
     pub(crate) fn reload(&mut self) {
         let read = read(&self.path);
-        self.is_later = read.as_ref().is_err_and(file_version::is_later);
+        self.has_later_format = read.as_ref().is_err_and(file_version::is_later);
         match read {
-            Ok(Content { known, count, torn }) => {
+            Ok(Content { known, count, damaged_lines }) => {
                 self.known.extend(known);
                 self.in_file = count;
-                if torn > 0 {
+                if damaged_lines > 0 {
                     let path = self.path.display();
                     tracing::warn!(
-                        "{torn} lines of the list of published descriptors {path} are damaged (by \
-                         a crash or a full disk) and are skipped"
+                        "{damaged_lines} lines of the list of published descriptors {path} are \
+                         damaged (by a crash or a full disk) and are skipped"
                     );
                 }
             }
@@ -139,19 +146,20 @@ impl Published {
         }
     }
 
-    /// Remember descriptors that are about to be uploaded. They are on disk when this returns; if
-    /// not, the log says why, and they are written with the next ones.
+    /// Remembers descriptors that are about to be uploaded, and writes their digests to disk. If
+    /// the write fails, a warning is logged, and the next call tries again.
     pub(crate) fn record(&mut self, digests: impl Iterator<Item = Digest>, now_seconds: u64) {
         self.unwritten.extend(digests.map(|digest| (digest, now_seconds)));
         self.known.extend(&self.unwritten);
-        self.forget(now_seconds);
+        self.forget_old(now_seconds);
         self.unwritten.retain(|digest, _| self.known.contains_key(digest));
-        if self.is_later {
+        if self.has_later_format {
             return;
         }
-        let grown = self.in_file + self.unwritten.len();
-        let worth = self.known.len().max(limits::PUBLISHED_REWRITTEN_MIN);
-        let written = match grown > worth * limits::PUBLISHED_FILE_GROWTH {
+        let digests_after_append = self.in_file + self.unwritten.len();
+        let compacted_digests = self.known.len().max(limits::PUBLISHED_REWRITTEN_MIN);
+        let is_too_long = digests_after_append > compacted_digests * limits::PUBLISHED_FILE_GROWTH;
+        let written = match is_too_long {
             true => self.rewrite(),
             false => self.append(),
         };
@@ -165,16 +173,16 @@ impl Published {
         self.known.contains_key(digest)
     }
 
-    /// Forget expired digests, and the oldest ones above the bound.
-    fn forget(&mut self, now_seconds: u64) {
+    /// Forgets expired digests, and then the oldest ones until the list is within its size limit.
+    fn forget_old(&mut self, now_seconds: u64) {
         let oldest = now_seconds.saturating_sub(limits::DESCRIPTOR_CERT_LIFETIME_SECONDS);
         self.known.retain(|_, at| *at >= oldest);
-        let beyond = self.known.len().saturating_sub(limits::PUBLISHED_KEPT_MAX);
-        if beyond > 0 {
+        let excess = self.known.len().saturating_sub(limits::PUBLISHED_KEPT_MAX);
+        if excess > 0 {
             let mut by_age: Vec<(u64, Digest)> =
                 self.known.iter().map(|(digest, at)| (*at, *digest)).collect();
             by_age.sort_unstable();
-            for (_, digest) in by_age.iter().take(beyond) {
+            for (_, digest) in by_age.iter().take(excess) {
                 self.known.remove(digest);
             }
         }
@@ -189,8 +197,8 @@ impl Published {
         let mut line = Vec::new();
         let length = file.metadata()?.len();
         if length > 0 {
-            // A line that a crash has cut off, or that an earlier version has written, has no
-            // newline.
+            // Add a newline if the last line lacks one: a crash has cut it off, or an earlier
+            // version wrote it.
             let mut last = [0];
             file.seek(SeekFrom::Start(length - 1))?;
             file.read_exact(&mut last)?;
@@ -215,18 +223,18 @@ impl Published {
         Ok(())
     }
 
-    /// Warn that the list of what was published may be incomplete.
+    /// Warns that the list may be incomplete, because `action` on its file has failed.
     fn warn(&self, action: &'static str, source: io::Error) {
         let error = PublishedError::Io { action, path: self.path.clone(), source };
         tracing::warn!("{error}");
     }
 }
 
-/// Whether all of the file can be read.
+/// Returns an error if the file at `path` cannot be read, or has damaged lines.
 pub(crate) fn check(path: &Path) -> io::Result<()> {
-    match read(path)?.torn {
+    match read(path)?.damaged_lines {
         0 => Ok(()),
-        torn => Err(io::Error::other(format!("{torn} damaged lines are skipped"))),
+        count => Err(io::Error::other(format!("{count} damaged lines are skipped"))),
     }
 }
 
@@ -242,7 +250,7 @@ fn read(path: &Path) -> io::Result<Content> {
                 content.count += known.len();
                 content.known.extend(known);
             }
-            Err(_) => content.torn += 1,
+            Err(_) => content.damaged_lines += 1,
         }
     }
     Ok(content)

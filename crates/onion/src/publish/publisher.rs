@@ -1,5 +1,6 @@
-//! The publisher: merges the points of all instances into one descriptor for each live time
-//! period, and keeps it on every responsible HSDir.
+//! The publisher: merges the introduction points of all instances into one descriptor for each
+//! *live* time period (one that clients may be using), and keeps that descriptor on every
+//! responsible HSDir.
 //!
 //! The first descriptors are published when every instance has a point, or 5 s after the first
 //! point. Until then the service is *starting*. It is *publishing* until half of every period's
@@ -7,19 +8,22 @@
 //! a problem, such as no point, no directory or a wrong clock.
 //!
 //! A *round* builds a descriptor for one live period and uploads it to every HSDir of the period.
-//! If the points do not fit into one descriptor, the round builds several (`super::spread`). Rounds
-//! of all periods begin when points have changed (changes are collected for a second; [`pacing`]
-//! bounds the rate, with a separate allowance for lost instances). A round of one period begins
-//! when
+//! If the points do not fit into one descriptor, the round builds several (`descriptor::spread`).
+//! When points have changed, all periods get a round. Such changes are collected for a second.
+//! [`pacing`] limits the rate of these rounds, with a separate allowance for the loss of an
+//! instance. A single period gets a round when
 //! * the period begins, or its HSDir set changes with the directory,
-//! * its puzzle's seed or effort changes,
+//! * the seed or the effort of its proof-of-work puzzle changes,
 //! * its published descriptor is one to two hours old, at a random time (`timetable`),
-//! * an HSDir has refused its descriptor, as HSDirs do when they hold a higher counter: the
-//!   publisher asks the HSDir what it holds and uses a higher counter in the next round. The wait
-//!   before that round doubles, because the refusal may have had another reason.
+//! * an HSDir has refused its descriptor. The HSDir may hold a higher revision counter, so the
+//!   publisher downloads that HSDir's descriptor, and uses a higher counter in the next round. The
+//!   wait before that round doubles with each refusal, because there may be another cause.
 //!
-//! All cores have the new subcredentials before a period's first descriptor is uploaded, and keep
-//! them until the last descriptor of the old period has expired.
+//! Several processes or cluster nodes may have a publisher for the same address. Only the one with
+//! the *publish permit* (`Service::publish_right`) uploads.
+//!
+//! All cores have a period's subcredential before the period's first descriptor is uploaded, and
+//! keep it until the period's last descriptor has expired.
 //!
 //! Runs on the control core. The loop (`event_loop`) waits for one event and passes it to `apply`,
 //! with the time, the state of Tor's network and an rng; `apply` is synchronous and returns the
@@ -79,7 +83,7 @@ use crate::status::{DescriptorStatus, PublisherStatus, ServiceState, UploadCount
 /// Publishes the descriptors of one service.
 pub struct Publisher {
     service: Arc<Service>,
-    /// Set if other machines have the key as well.
+    /// Set in a cluster: coordinates uploads with the other machines that have the key.
     fence: Option<Arc<dyn Fence>>,
     /// Notified of each upload.
     observer: Option<UploadObserver>,
@@ -88,32 +92,38 @@ pub struct Publisher {
     /// The time and text of the last warning about the keys.
     keys_warning: Option<(Instant, String)>,
     revisions: Revisions,
+    /// The live time periods, each with its latest round.
     periods: Periods,
     /// Seeds and effort, if the service has proof of work.
     pow: PowControl,
-    /// When the puzzle's seed changes. Set only if other nodes have proof of work and this has not.
+    /// When the puzzle's seed changes. Set only if this node has no proof of work itself, but
+    /// publishes the puzzle for other nodes.
     seed_ends_at: Option<Instant>,
-    /// The protections that descriptors stated when the points last changed.
+    /// Whether descriptors stated proof of work, client authorization and single onion mode when
+    /// the points last changed.
     protections: Option<StatedProtections>,
     /// When the first point came up.
-    first_point: Option<Instant>,
+    first_point_at: Option<Instant>,
     was_ready: bool,
     /// Why nothing can be published now, if there is a reason.
     obstacle: Option<String>,
     /// Limits how often a failure to build a round is logged.
-    not_built: Repeats,
-    /// When writing a revision counter last failed; cleared when a round is built.
+    build_failures: Repeats,
+    /// When writing a revision counter to disk last failed; cleared when a round is built.
     unwritten_at: Option<Instant>,
     warned_of_clock: bool,
     /// Bounds uploads that run at the same time.
-    slots: Arc<Semaphore>,
+    upload_slots: Arc<Semaphore>,
+    /// The uploads that wait for the rate limit on new circuits.
     queued: QueuedUploads,
+    /// The digests of the descriptors that were published.
     published: Published,
+    /// Checks which descriptors the HSDirs hold, and raises the alarm about a stolen key.
     verifier: Verifier,
     /// Checks whether other nodes still publish, while most of the cluster does not answer.
     partition_probe: PartitionProbe,
-    /// Bounds how many HSDirs are asked at the same time.
-    questions: Arc<Semaphore>,
+    /// Bounds the downloads from HSDirs that run at the same time.
+    download_slots: Arc<Semaphore>,
     uploads: UploadCounts,
     status: watch::Sender<PublisherStatus>,
 }
@@ -125,12 +135,13 @@ enum Event {
     Directory,
     /// The service's keys have changed.
     Keys,
+    /// The cluster has accepted or refused the announcement of a round.
     Announced(AnnouncementDone),
     /// An upload has ended.
-    Done(UploadDone),
+    UploadEnded(UploadDone),
     /// An HSDir has answered the verifier.
     Answer(HsdirAnswer),
-    /// A relay has answered the partition probe.
+    /// An HSDir or a relay has answered the partition probe.
     ProbeResult(ProbeResult),
     /// A timer has fired, the operator has requested a check, or the permit has changed.
     Tick,
@@ -147,7 +158,7 @@ impl Publisher {
         let settings = &service.settings;
         let verifier = Verifier::new(settings.verify_interval, settings.theft_check_interval);
         let publisher = Publisher {
-            pow: PowControl::new(&settings.name, revisions.beside("pow").with_extension("")),
+            pow: PowControl::new(&settings.name, revisions.sibling_path("pow").with_extension("")),
             seed_ends_at: None,
             protections: None,
             service,
@@ -155,28 +166,28 @@ impl Publisher {
             observer: None,
             keys,
             keys_warning: None,
-            published: Published::load(&revisions.beside("published")),
+            published: Published::load(&revisions.sibling_path("published")),
             revisions,
             periods: Periods::default(),
-            first_point: None,
+            first_point_at: None,
             was_ready: false,
             obstacle: None,
-            not_built: Repeats::new(),
+            build_failures: Repeats::new(),
             unwritten_at: None,
             warned_of_clock: false,
-            slots: Arc::new(Semaphore::new(limits::UPLOADS_AT_ONCE_MAX)),
+            upload_slots: Arc::new(Semaphore::new(limits::UPLOADS_AT_ONCE_MAX)),
             queued: QueuedUploads::default(),
             verifier,
             partition_probe: PartitionProbe::default(),
-            questions: Arc::new(Semaphore::new(limits::QUESTIONS_AT_ONCE_MAX)),
+            download_slots: Arc::new(Semaphore::new(limits::QUESTIONS_AT_ONCE_MAX)),
             uploads: UploadCounts::default(),
             status,
         };
         (publisher, reader)
     }
 
-    /// Makes the publisher run beside other machines that have the key: `fence` approves each
-    /// upload.
+    /// Sets the `fence`, for a publisher that runs beside other machines with the same key. The
+    /// fence must approve each upload.
     #[must_use]
     pub fn beside(self, fence: Option<Arc<dyn Fence>>) -> Publisher {
         Publisher { fence, ..self }
@@ -189,9 +200,9 @@ impl Publisher {
         Publisher { observer: Some(observer), ..self }
     }
 
-    /// Pass `true` if the key may have been used before, so that HSDirs may hold descriptors of
-    /// which this publisher has no record. Such a descriptor then raises the alarm about a stolen
-    /// key only if its revision counter is at least as high as ours.
+    /// Pass `true` if the key may have been used elsewhere before. HSDirs may then hold descriptors
+    /// that this publisher does not know. Such a descriptor raises the alarm about a stolen key
+    /// only if its revision counter is at least as high as ours.
     #[doc(hidden)]
     #[must_use]
     pub fn without_history(mut self, has_unknown_history: bool) -> Publisher {
@@ -200,10 +211,10 @@ impl Publisher {
     }
 
     /// Warn once each time that the clock becomes wrong.
-    fn watch_clock(&mut self, view: &NetworkView) {
+    fn warn_of_clock_skew(&mut self, view: &NetworkView) {
         let is_off = |skew: &i64| skew.unsigned_abs() >= limits::CLOCK_SKEW_WARN_MS;
-        let off = view.clock_skew_ms.filter(is_off);
-        if let Some(skew) = off
+        let large_skew = view.clock_skew_ms.filter(is_off);
+        if let Some(skew) = large_skew
             && !self.warned_of_clock
         {
             let off = format_skew(skew);
@@ -211,17 +222,18 @@ impl Publisher {
                 "relays report that this machine's clock is {off}; set it, preferably by NTP"
             );
         }
-        self.warned_of_clock = off.is_some();
+        self.warned_of_clock = large_skew.is_some();
     }
 
     /// The next time at which something is due without an event, if any.
     fn next_due(&self, now: Instant, view: &NetworkView) -> Option<Instant> {
-        // While there is an obstacle, rounds set no timer: an event signals its end.
+        // While there is an obstacle, a due round sets no timer: an event signals the obstacle's
+        // end.
         let is_unobstructed = self.obstacle.is_none();
-        let may_upload = self.slots.available_permits() > 0 && !self.has_other_publisher();
+        let may_upload = self.upload_slots.available_permits() > 0 && !self.has_other_publisher();
         let first_wait = Duration::from_millis(limits::FIRST_PUBLISH_WAIT_MS);
         let first_wait_ends =
-            self.first_point.filter(|_| !self.periods.has_published()).map(|at| at + first_wait);
+            self.first_point_at.filter(|_| !self.periods.has_published()).map(|at| at + first_wait);
         let times = [
             self.periods.next_round().filter(|_| is_unobstructed),
             self.periods.next_attempt().filter(|_| may_upload),
@@ -249,19 +261,19 @@ impl Publisher {
             Event::Directory => self.note_directory(view, instant),
             Event::Keys => self.note_keys(instant),
             Event::Announced(done) => self.note_announced(&done, now),
-            Event::Done(done) => self.note_done(done, now, rng),
+            Event::UploadEnded(done) => self.note_done(done, now, rng),
             Event::Answer(answer) => self.note_answer(answer, now, rng),
             Event::ProbeResult(probe_result) => self.note_probe_result(&probe_result, now),
             Event::Tick => {}
         }
         self.periods.poll(now);
-        self.watch_permit(view, instant);
+        self.update_permit(view, instant);
         self.import_announcements(now);
-        if self.periods.expire(instant) {
+        if self.periods.drop_expired_subcredentials(instant) {
             self.share_subcredentials();
         }
         self.follow_puzzles(now);
-        self.watch_clock(view);
+        self.warn_of_clock_skew(view);
         let obstacle = self.find_obstacle(view, instant);
         if obstacle.is_none() {
             self.begin_rounds(view, now, rng);
@@ -276,24 +288,30 @@ impl Publisher {
         actions
     }
 
-    /// Whether another process, form or node has the publish permit.
+    /// Whether the publish permit is with another process, another node, or a reloaded copy of the
+    /// service.
     fn has_other_publisher(&self) -> bool {
         self.service.publish_right.is_elsewhere()
     }
 
-    /// Sets or clears the reasons against publishing that the publisher detects itself. When the
-    /// permit returns from another publisher, reloads the revision counters, which that publisher
-    /// may have raised, and publishes again.
-    fn watch_permit(&mut self, view: &NetworkView, now: Instant) {
+    /// Withholds or releases the publish permit for the causes that the publisher detects itself: a
+    /// fast clock, no directory, no keys, or a refusal by the cluster.
+    ///
+    /// If the permit has returned from another publisher, also reloads the revision counters, which
+    /// that publisher may have raised, and requests new rounds.
+    fn update_permit(&mut self, view: &NetworkView, now: Instant) {
         let permit = &self.service.publish_right;
-        permit.note(Reason::Clock, view.fast_clock());
+        permit.set_reason(Reason::Clock, view.fast_clock_message());
         let offline = view.netdir.is_none();
-        permit.note(Reason::Offline, offline.then(|| view.with_cause("no timely Tor directory")));
+        permit.set_reason(
+            Reason::Offline,
+            offline.then(|| view.with_cause("no timely Tor directory")),
+        );
         let missing =
             self.periods.missing_credentials().filter(|_| self.periods.lacks_all_credentials());
-        permit.note(Reason::NoKeys, missing.map(ToString::to_string));
-        let refusal = self.periods.rounds().find_map(|round| round.why_refused(now));
-        permit.note(Reason::Fenced, refusal);
+        permit.set_reason(Reason::NoKeys, missing.map(ToString::to_string));
+        let refusal = self.periods.rounds().find_map(|round| round.why_announcement_refused(now));
+        permit.set_reason(Reason::Fenced, refusal);
         let is_unpublished = permit.is_unpublished();
         if permit.take_returned() {
             if let Err(error) = self.revisions.reload() {
@@ -301,21 +319,22 @@ impl Publisher {
             }
             self.published.reload();
             if self.fence.is_none() {
-                // The other process may have published points that closed when it exited.
-                self.periods.want(Urgency::Unpaced, now);
-            } else if self.give_up_replaced() || is_unpublished {
+                // The previous publisher was another process, whose points may have closed when it
+                // exited.
+                self.periods.request_rounds(Urgency::Unpaced, now);
+            } else if self.give_up_replaced_rounds() || is_unpublished {
                 // The previous publisher may have died, or clients find no usable descriptor.
-                self.periods.want(Urgency::Takeover, now);
+                self.periods.request_rounds(Urgency::Takeover, now);
             }
         }
     }
 
-    /// The directory has changed: follow its periods and HSDirs. All cores have the new
-    /// subcredentials when this returns.
+    /// Updates the live periods and their HSDirs after Tor's directory has changed. All cores have
+    /// the new subcredentials when this returns.
     fn note_directory(&mut self, view: &NetworkView, now: Instant) {
         let Some(netdir) = &view.netdir else { return };
         let keys = Arc::clone(&self.keys.borrow());
-        match self.periods.follow(netdir, &keys, now) {
+        match self.periods.follow_directory(netdir, &keys, now) {
             Ok(true) => self.share_subcredentials(),
             Ok(false) => {}
             Err(error) => tracing::warn!("cannot derive a time period's keys: {error}"),
@@ -327,16 +346,17 @@ impl Publisher {
         self.service.subcredentials.set(self.periods.subcredentials());
     }
 
-    /// Requests rounds after a change of the points, as urgently as clients need them.
+    /// Requests rounds after a change of the points. The more the change affects clients, the
+    /// sooner the rounds begin.
     fn note_points(&mut self, now: Instant) {
         if !self.service.has_points() {
             return;
         }
-        self.first_point.get_or_insert(now);
+        self.first_point_at.get_or_insert(now);
         let have_clients_changed = self.service.clients.take_change();
         let have_protections_changed = self.take_protections_change();
         let urgency = match () {
-            // No point that clients know is left.
+            // All published points are gone, so clients cannot connect.
             () if self.periods.rounds().any(|round| self.has_lost_all_points(round)) => {
                 Urgency::Unpaced
             }
@@ -347,16 +367,17 @@ impl Publisher {
             () if self.is_effort_suggested() => Urgency::AccessChange,
             () => Urgency::Paced,
         };
-        self.periods.want(urgency, now);
+        self.periods.request_rounds(urgency, now);
     }
 
-    /// Whether no point of `round` is left.
+    /// Whether all points that `round` has published are gone.
     fn has_lost_all_points(&self, round: &Round) -> bool {
         let instance_points = self.service.instance_points();
         !instance_points.iter().any(|entry| entry.points.iter().any(|point| round.contains(point)))
     }
 
-    /// Whether an instance in `round` now has no point, or no share of the next round.
+    /// Whether an instance whose points `round` has published now has no point, or is to be left
+    /// out of the next round.
     fn has_lost_an_instance(&self, round: &Round) -> bool {
         let instance_points = self.service.instance_points();
         let mut instances = round.instances();
@@ -369,21 +390,21 @@ impl Publisher {
     /// Why no round can begin now, in words for the operator.
     fn find_obstacle(&self, view: &NetworkView, now: Instant) -> Option<String> {
         let permit = &self.service.publish_right;
-        let withheld = permit.why_no_round();
+        let permit_obstacle = permit.why_no_round();
         // If another node publishes (`NotDrawn`), the lack of points is the more useful reason.
-        if withheld.is_some()
+        if permit_obstacle.is_some()
             && (self.service.has_points() || !permit.is_withheld(Reason::NotDrawn))
         {
-            return withheld;
+            return permit_obstacle;
         }
         if !self.service.has_points() {
             return Some(view.with_cause("no introduction point is up"));
         }
-        let waited = self.first_point.is_some_and(|first| {
+        let has_waited = self.first_point_at.is_some_and(|first| {
             now.saturating_duration_since(first)
                 >= Duration::from_millis(limits::FIRST_PUBLISH_WAIT_MS)
         });
-        if !self.periods.has_published() && !waited && !self.service.has_points_everywhere() {
+        if !self.periods.has_published() && !has_waited && !self.service.has_points_everywhere() {
             return Some("waiting for every instance's first introduction point".to_owned());
         }
         None
@@ -391,16 +412,16 @@ impl Publisher {
 
     fn note_obstacle(&mut self, obstacle: Option<String>) {
         match &obstacle {
-            now if *now == self.obstacle => {}
+            new if *new == self.obstacle => {}
             Some(why) => tracing::debug!("nothing is published: {why}"),
             None => tracing::debug!("nothing is in the way of publishing any more"),
         }
         self.obstacle = obstacle;
     }
 
-    /// Whether the status should report failed uploads. Once the service was ready, only failures
-    /// at most HSDirs count: HSDirs still have the previous descriptors, and on the public network
-    /// most rounds have some failed upload.
+    /// Whether the status should report failed uploads. Once the service has been ready, a round
+    /// counts only if most of its uploads have failed. HSDirs still have the previous descriptors
+    /// then, and on the public network most rounds have some failed upload.
     fn have_uploads_failed(&self) -> bool {
         let has_failed =
             if self.was_ready { Round::has_mostly_failed } else { Round::has_failures };
@@ -415,15 +436,16 @@ impl Publisher {
             true => Vec::new(),
             false => self.periods.status(),
         };
-        let published = !descriptors.is_empty()
+        let is_published = !descriptors.is_empty()
             && descriptors
                 .iter()
                 .all(|round| round.hsdirs_total > 0 && round.hsdirs_ok * 2 >= round.hsdirs_total);
-        self.was_ready |= published || by_another;
-        let problem = self.obstacle.clone().or_else(|| self.periods.failed());
-        let (state, reason) = match (published, problem) {
+        self.was_ready |= is_published || by_another;
+        let problem = self.obstacle.clone().or_else(|| self.periods.build_error());
+        let (state, reason) = match (is_published, problem) {
             _ if by_another => (ServiceState::Ready, None),
-            // The publishing node is about to announce a new time period, or its first descriptors.
+            // Another node is the publisher, and is about to announce its first descriptors, or
+            // those of a new time period.
             _ if self.was_ready && self.defers_to_other_node() => (ServiceState::Ready, None),
             (true, None) if view.is_refused_circuits => {
                 let why = "a guard refuses circuits: requests are slowed, so clients wait longer";
@@ -451,7 +473,7 @@ impl Publisher {
             _ => (state, reason),
         };
         let keys = self.check_keys(now);
-        let (state, reason) = self.with_keys(state, reason, &keys);
+        let (state, reason) = self.state_with_keys(state, reason, &keys);
         let (partial_checks_total, partial_check_ended_at) = self.verifier.partial_checks();
         let status = PublisherStatus {
             state,
@@ -462,10 +484,10 @@ impl Publisher {
             keys,
             lacks_a_period: self.periods.missing_credentials().is_some(),
             live: self.periods.window(),
-            live_keys: self.periods.keys(),
+            live_keys: self.periods.blinded_keys(),
             descriptors,
             clock_skew_ms: view.clock_skew_ms,
-            verification: self.verifier.last().cloned(),
+            verification: self.verifier.last_full_check().cloned(),
             alarm,
             foreign_total: self.verifier.foreign_total(),
             looks_total: partial_checks_total,

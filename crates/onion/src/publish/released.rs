@@ -1,5 +1,6 @@
-//! Tests against the revision counters and lists of published descriptors that earlier releases
-//! wrote. The files are in `tests/no_network/released/stored/`.
+//! Tests that the state files of earlier releases stay compatible: the revision counters, and the
+//! lists of published descriptors. The files are in `tests/no_network/released/stored/`. There,
+//! `told.json` has the values that the release itself reported.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -11,7 +12,7 @@ use tor_hscrypto::pk::HsBlindId;
 use super::published::{Digest, Published};
 use super::revision::Revisions;
 
-/// Each release, and how many descriptors its service `main` had published.
+/// The commit of each release, and how many descriptors its service `main` had published.
 const RELEASES: [(&str, usize); 2] = [("23b8155", 2), ("17311ff", 4)];
 
 /// Returns the path of a file that `release` wrote.
@@ -21,12 +22,12 @@ fn fixture(release: &str, name: &str) -> PathBuf {
 }
 
 /// Returns the content of a file.
-fn text(path: &Path) -> String {
+fn read_text(path: &Path) -> String {
     std::fs::read_to_string(path).expect("the file exists")
 }
 
 /// Returns the strings in a JSON text that are `length` bytes long.
-fn strings(text: &str, length: usize) -> impl Iterator<Item = &str> {
+fn strings_of_length(text: &str, length: usize) -> impl Iterator<Item = &str> {
     text.split('"').skip(1).step_by(2).filter(move |string| string.len() == length)
 }
 
@@ -34,15 +35,16 @@ fn strings(text: &str, length: usize) -> impl Iterator<Item = &str> {
 fn counters_go_on_above_those_that_a_release_has_published() {
     for (release, _) in RELEASES {
         let reported: BTreeMap<String, Value> =
-            serde_json::from_str(&text(&fixture(release, "told.json"))).expect("valid JSON");
+            serde_json::from_str(&read_text(&fixture(release, "told.json"))).expect("valid JSON");
         let path = fixture(release, "state/revisions-main.json");
         let mut revisions = Revisions::load(&path).expect(release);
-        let last = |name: &str| {
-            let byte = |at: usize| u8::from_str_radix(&name[2 * at..][..2], 16).expect("hex");
+        let last_counter = |hex_key: &str| {
+            let byte = |at: usize| u8::from_str_radix(&hex_key[2 * at..][..2], 16).expect("hex");
             let key: [u8; 32] = std::array::from_fn(byte);
             revisions.next(HsBlindId::from(key), 1, 0) - 1
         };
-        let mut counters: Vec<u64> = strings(&text(&path), 64).map(last).collect();
+        let mut counters: Vec<u64> =
+            strings_of_length(&read_text(&path), 64).map(last_counter).collect();
         counters.sort_unstable();
         assert_eq!(Value::from(counters), reported["main"]["revisions"], "{release}");
     }
@@ -54,12 +56,12 @@ fn counters_are_written_as_the_releases_wrote_them() {
     let directory = tempfile::tempdir().expect("a temporary directory");
     let path = directory.path().join("revisions-main.json");
     for (release, _) in RELEASES {
-        let theirs = text(&fixture(release, "state/revisions-main.json"));
-        whole_file::replace(&path, theirs.as_bytes()).expect("the directory is writable");
+        let released_text = read_text(&fixture(release, "state/revisions-main.json"));
+        whole_file::replace(&path, released_text.as_bytes()).expect("the directory is writable");
         let revisions = Revisions::load(&path).expect(release);
         std::fs::remove_file(&path).expect("the file was just written");
         revisions.store().expect("the directory is writable");
-        assert_eq!(text(&path), theirs, "{release}");
+        assert_eq!(read_text(&path), released_text, "{release}");
     }
 }
 
@@ -71,7 +73,8 @@ fn descriptors_that_a_release_has_published_are_known_as_ours() {
         let is_known = |hex: &&str| {
             published.contains(&Digest::try_from((*hex).to_owned()).expect("a valid digest"))
         };
-        assert_eq!(strings(&text(&path), 32).filter(is_known).count(), count, "{release}");
+        let known = strings_of_length(&read_text(&path), 32).filter(is_known).count();
+        assert_eq!(known, count, "{release}");
     }
 }
 
@@ -82,9 +85,9 @@ fn files_that_get_a_later_version_while_a_process_runs_are_not_written() {
     let paths = ["revisions.json", "published.json"].map(|name| directory.path().join(name));
     let mut revisions = Revisions::load(&paths[0]).expect("no file is an empty file");
     let mut published = Published::load(&paths[1]);
-    let later = "{\"version\":2}\n";
+    let later_version = "{\"version\":2}\n";
     for path in &paths {
-        whole_file::replace(path, later.as_bytes()).expect("the directory is writable");
+        whole_file::replace(path, later_version.as_bytes()).expect("the directory is writable");
     }
     for result in [revisions.reload(), revisions.store()] {
         let error = result.expect_err("it has version 2").to_string();
@@ -93,5 +96,5 @@ fn files_that_get_a_later_version_while_a_process_runs_are_not_written() {
     published.reload();
     published.record([Digest([7; 16])].into_iter(), 1);
     assert!(published.contains(&Digest([7; 16])));
-    assert_eq!(paths.map(|path| text(&path)), [later; 2]);
+    assert_eq!(paths.map(|path| read_text(&path)), [later_version; 2]);
 }

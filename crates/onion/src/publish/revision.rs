@@ -1,12 +1,16 @@
-//! Revision counters: larger with every descriptor, and equal to those that C tor would use.
+//! Chooses and stores the revision counters of the publisher's descriptors. A counter grows with
+//! every descriptor, and equals the one that C tor would use.
 //!
-//! `counter = max(OPE(seconds since the shared random run began), last + 1)`. The OPE key is
-//! derived as in C tor, from the 64-byte blinded secret key (in the vault), so that a service that
-//! moves between C tor and RustBalance is not blocked by the other's counter. `last` is the highest
-//! counter that was published or seen for a blinded key. It is on disk *before* the upload, so a
-//! crash cannot lead to two descriptors with one counter. Only where the disk takes nothing and
-//! HSDirs would soon have no descriptor, one is uploaded all the same: after a crash, time makes
-//! the counter higher. See rend-spec-v3, section F.2.
+//! `counter = max(OPE(seconds since the shared random run began), last + 1)`, where OPE is
+//! order-preserving encryption, and `last` is the highest counter that was published or seen for
+//! the blinded key. The vault derives the OPE key as C tor does, from the 64-byte blinded secret
+//! key. So a service that moves between C tor and RustBalance is not blocked by the other program's
+//! counter. See rend-spec-v3, section F.2.
+//!
+//! A counter is written to disk *before* the upload, so a crash cannot lead to two descriptors with
+//! one counter. There is one exception: if the write fails and the HSDirs would soon have no
+//! descriptor, the descriptor is uploaded anyway. After a crash, the time that has passed then
+//! makes the next counter higher.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -16,23 +20,23 @@ use tor_hscrypto::pk::HsBlindId;
 
 use super::published;
 
-/// Counters of this many blinded keys are kept: each live period has one, and old ones are not
-/// needed after two periods.
+/// The maximum number of blinded keys whose counters are kept. Each time period has one key, and
+/// its counter is not needed after two periods.
 const KEYS_KEPT_MAX: usize = 16;
 
 /// Why the file of counters cannot be used.
 #[derive(Debug, thiserror::Error)]
 pub enum RevisionError {
-    /// The file cannot be read, or has a later version.
+    /// The file cannot be read, or has a newer format version.
     #[error("cannot read the revision counters in {path}: {source}")]
     Read {
         /// The file.
         path: PathBuf,
-        /// What the system said.
+        /// The I/O error.
         #[source]
         source: std::io::Error,
     },
-    /// The file is no list of counters.
+    /// The file does not parse as a list of counters.
     #[error(
         "the revision counters in {path} are damaged ({source}); remove the file to reset them"
     )]
@@ -48,7 +52,7 @@ pub enum RevisionError {
     Write {
         /// The file.
         path: PathBuf,
-        /// What the system said.
+        /// The I/O error.
         #[source]
         source: std::io::Error,
     },
@@ -62,26 +66,27 @@ pub struct Revisions {
     highest: BTreeMap<String, Highest>,
 }
 
+/// The highest counter that was published or seen for one blinded key.
 #[derive(Clone, Copy, Debug, serde::Serialize, serde::Deserialize)]
 struct Highest {
     counter: u64,
-    /// Seconds since the epoch; the oldest keys are forgotten first.
+    /// When the key was last used, in seconds since the epoch. The oldest keys are forgotten first.
     used_at_seconds: u64,
 }
 
-/// Where the revision counters of a service are kept.
+/// Returns the path of the file with a service's revision counters.
 pub fn revisions_file(state_dir: &Path, service: &str) -> PathBuf {
     state_dir.join(format!("revisions-{service}.json"))
 }
 
-/// A blinded key as the file names it.
-fn name(key: HsBlindId) -> String {
+/// Returns a blinded key in hexadecimal, as it appears in the file.
+fn hex_name(key: HsBlindId) -> String {
     let bytes: [u8; 32] = *key.as_ref();
     bytes.iter().map(|byte| format!("{byte:02x}")).collect()
 }
 
 impl Revisions {
-    /// Read the counters; a file that is not there is an empty one.
+    /// Reads the counters. A missing file counts as an empty one.
     ///
     /// # Errors
     /// [`RevisionError::Read`], [`RevisionError::Damaged`].
@@ -96,42 +101,44 @@ impl Revisions {
         Ok(Revisions { path, highest })
     }
 
-    /// Read the counters again: another process may have published.
+    /// Reads the counters again, because another process may have published meanwhile.
     ///
     /// # Errors
     /// As [`Revisions::load`]; nothing has changed then.
     pub fn reload(&mut self) -> Result<(), RevisionError> {
-        for (name, there) in Revisions::load(&self.path)?.highest {
-            let here = self.highest.entry(name).or_insert(there);
-            // What HSDirs have told is not on disk before the next descriptor.
-            if here.counter < there.counter {
-                *here = there;
+        for (name, on_disk) in Revisions::load(&self.path)?.highest {
+            let in_memory = self.highest.entry(name).or_insert(on_disk);
+            // The counter in memory may be the higher one: a counter seen at an HSDir is written
+            // only with the next descriptor.
+            if in_memory.counter < on_disk.counter {
+                *in_memory = on_disk;
             }
         }
         Ok(())
     }
 
-    /// The file of the descriptors that were published with these counters, and whether all of it
-    /// can be read.
+    /// Checks the file that lists the descriptors published with these counters. Returns its path,
+    /// and an error if it cannot be read completely.
     pub fn check_published(&self) -> (PathBuf, std::io::Result<()>) {
-        let path = self.beside("published");
+        let path = self.sibling_path("published");
         let read = published::check(&path);
         (path, read)
     }
 
-    /// The path of a file that goes with this one, named `what` where this one is named
-    /// `revisions`.
-    pub(crate) fn beside(&self, what: &str) -> PathBuf {
+    /// Returns the path of a related file in the same directory: this file's name with `prefix` in
+    /// place of `revisions`.
+    pub(crate) fn sibling_path(&self, prefix: &str) -> PathBuf {
         let name = self.path.file_name().map(|name| name.to_string_lossy());
         let name = name.unwrap_or_default();
         let rest = name.strip_prefix("revisions").unwrap_or(&name);
-        self.path.with_file_name(format!("{what}{rest}"))
+        self.path.with_file_name(format!("{prefix}{rest}"))
     }
 
-    /// The counter for a new descriptor, which has to be stored before it is published.
+    /// Returns the counter for a new descriptor: the time-based counter `by_time`, or the last
+    /// counter plus one if that is higher. Call [`Self::store`] before publishing the descriptor.
     pub(crate) fn next(&mut self, key: HsBlindId, by_time: u64, now_seconds: u64) -> u64 {
-        let name = name(key);
-        // At the highest number the counter repeats: HSDirs refuse it, and the refusal is reported.
+        let name = hex_name(key);
+        // At `u64::MAX` the counter repeats. HSDirs then refuse the descriptor, which is reported.
         let after_last = self.highest.get(&name).map_or(0, |last| last.counter.saturating_add(1));
         let counter = by_time.max(after_last);
         self.highest.insert(name, Highest { counter, used_at_seconds: now_seconds });
@@ -143,14 +150,14 @@ impl Revisions {
         counter
     }
 
-    /// An HSDir holds a descriptor with this counter: the next counter will be higher. Returns
-    /// whether our last one was not higher.
+    /// Records that a descriptor with `counter` exists, so that the next counter will be higher.
+    /// Returns whether `counter` is higher than every counter known for `key` so far.
     pub(crate) fn note_seen(&mut self, key: HsBlindId, counter: u64, now_seconds: u64) -> bool {
         let seen = Highest { counter, used_at_seconds: now_seconds };
-        let highest = self.highest.entry(name(key)).or_insert(Highest { counter: 0, ..seen });
-        let is_news = highest.counter < counter;
+        let highest = self.highest.entry(hex_name(key)).or_insert(Highest { counter: 0, ..seen });
+        let is_higher = highest.counter < counter;
         highest.counter = highest.counter.max(counter);
-        is_news
+        is_higher
     }
 
     /// Write the counters; they are on disk when this returns.

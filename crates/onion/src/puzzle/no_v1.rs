@@ -15,8 +15,8 @@ impl ClaimedProof {
         match *self {}
     }
 
-    /// The first bytes of its seed.
-    pub(crate) fn head(&self) -> [u8; 4] {
+    /// Returns the first bytes of the seed for which the solution was computed.
+    pub(crate) fn seed_head(&self) -> [u8; 4] {
         match *self {}
     }
 
@@ -43,7 +43,7 @@ impl SeedVerifier {
     }
 }
 
-/// Call `sign` with the builder as it is.
+/// Calls `sign` with the unchanged builder.
 pub(crate) fn sign_with<T>(
     builder: HsDescBuilder<'_>,
     _: Option<&Puzzle>,

@@ -1,5 +1,6 @@
-//! The scheme `v1` of hspow-spec (Equi-X with an effort), implemented with arti's crates. No other
-//! file of the library needs the feature `pow`.
+//! Verifies clients' proofs of work, and writes the puzzle into descriptors. The scheme is `v1` of
+//! hspow-spec (Equi-X with an effort), implemented with arti's crates. No other file of the library
+//! needs the feature `pow`.
 
 use std::time::{Duration, SystemTime};
 
@@ -23,8 +24,8 @@ impl ClaimedProof {
         self.0.effort().into()
     }
 
-    /// The first bytes of its seed.
-    pub(crate) fn head(&self) -> [u8; 4] {
+    /// Returns the first bytes of the seed for which the solution was computed.
+    pub(crate) fn seed_head(&self) -> [u8; 4] {
         *self.0.seed_head().as_ref()
     }
 
@@ -41,6 +42,7 @@ pub(crate) fn proof(payload: &IntroduceHandshakePayload) -> Option<ClaimedProof>
     }
 }
 
+/// Verifies the solutions for one seed.
 pub(crate) struct SeedVerifier(Verifier);
 
 impl SeedVerifier {
@@ -53,7 +55,8 @@ impl SeedVerifier {
         SeedVerifier(verifier)
     }
 
-    /// Whether the solution is right. The effort, one BLAKE2b, is checked before Equi-X.
+    /// Whether the solution is valid. The effort is checked before Equi-X, since that takes only
+    /// one BLAKE2b hash.
     pub(crate) fn accepts(&self, ClaimedProof(proof): &ClaimedProof) -> bool {
         let nonce = proof.nonce().clone();
         let head = proof.seed_head();
@@ -62,7 +65,8 @@ impl SeedVerifier {
     }
 }
 
-/// Call `sign` with the builder, to which the line `pow-params` of the puzzle is added.
+/// Adds the puzzle's `pow-params` line, if there is a puzzle, to the descriptor in `builder`, and
+/// calls `sign` with the result.
 pub(crate) fn sign_with<T>(
     builder: HsDescBuilder<'_>,
     puzzle: Option<&Puzzle>,

@@ -1,4 +1,4 @@
-//! The attempts to build one circuit to a rendezvous point.
+//! Builds one circuit to a rendezvous point, with several attempts if necessary.
 //!
 //! The next attempt begins when one fails or is late. The first circuit that is built wins, and the
 //! others close.
@@ -6,8 +6,8 @@
 //! C tor makes one attempt more than `hs_service_max_rdv_failures`, and begins the next attempt
 //! when its circuit build timeout and a second have passed (`hs_circuit.c`, `circuituse.c`). This
 //! module does the same, but keeps a late attempt running beside the next: on a slow link the late
-//! attempt still finishes first. Each attempt first waits for its *turn* under the guards' rate
-//! limit.
+//! attempt still finishes first. Each attempt first waits until the rate limit of circuits through
+//! the guards allows it.
 
 use std::pin::pin;
 use std::sync::{Mutex, PoisonError};
@@ -19,11 +19,11 @@ use rustbalance_runtime as runtime;
 
 /// The expected build time of a core's first circuit: a second on the public network.
 const FIRST_ESTIMATE: Duration = Duration::from_secs(1);
-/// C tor's allowance for the hop to the rendezvous point.
-const ALLOWANCE: Duration = Duration::from_secs(1);
-/// Up to this many attempts that fail before the rendezvous point do not count as retries: the
-/// point has not seen them, and the next attempt may use the other guard.
-const REFUSALS_FREE: u32 = 4;
+/// The extra time that C tor allows for the hop to the rendezvous point.
+const LAST_HOP_TIME: Duration = Duration::from_secs(1);
+/// Up to this many attempts that fail before they reach the rendezvous point do not count as
+/// retries: the point has not seen them, and the next attempt may use another guard.
+const FREE_RETRIES_MAX: u32 = 4;
 
 /// How long the circuits of one core take to build: the smoothed mean and deviation of RFC 6298.
 #[derive(Debug)]
@@ -40,75 +40,79 @@ impl BuildTimes {
         *times = ((7 * mean + time) / 8, (3 * deviation + mean.abs_diff(time)) / 4);
     }
 
+    /// Returns the time after which an attempt counts as late.
     pub(super) fn late_after(&self) -> Duration {
         let (mean, deviation) = *self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        mean + 4 * deviation + ALLOWANCE
+        mean + 4 * deviation + LAST_HOP_TIME
     }
 }
 
 /// The attempts of one rendezvous: how many, how far apart, and how each is made.
-pub(super) struct CircuitAttempts<Turn, Build, E> {
+pub(super) struct CircuitAttempts<Wait, Build, E> {
     /// How many attempts may follow the first.
     pub(super) retries: u32,
     /// How long an attempt may run before the next attempt begins beside it.
     pub(super) late_after: Duration,
-    /// Waits for the turn of an attempt. If it fails, that attempt is not made.
-    pub(super) turn: Turn,
+    /// Waits until the rate limit allows an attempt. If the wait fails, that attempt is not made.
+    pub(super) wait_for_rate_limit: Wait,
     /// Makes the attempt with the given number, counted from 0.
     pub(super) build: Build,
     /// Whether an error occurred before the circuit reached the rendezvous point.
-    pub(super) is_refusal: fn(&E) -> bool,
+    pub(super) is_before_point: fn(&E) -> bool,
 }
 
-impl<Turn, Build, E> CircuitAttempts<Turn, Build, E> {
-    /// The first circuit that is built, or the last error.
-    pub(super) async fn first_built<T, TurnFuture, BuildFuture>(self) -> Result<T, E>
+impl<Wait, Build, E> CircuitAttempts<Wait, Build, E> {
+    /// Runs the attempts. Returns the first circuit that is built, or the last error.
+    pub(super) async fn first_built<T, WaitFuture, BuildFuture>(self) -> Result<T, E>
     where
-        Turn: Fn() -> TurnFuture,
-        TurnFuture: Future<Output = Result<(), E>>,
+        Wait: Fn() -> WaitFuture,
+        WaitFuture: Future<Output = Result<(), E>>,
         Build: Fn(u32) -> BuildFuture,
         BuildFuture: Future<Output = Result<T, E>>,
     {
-        let turn_after = |wait: Duration| {
-            let turn = (self.turn)();
-            let turn = async move {
-                if !wait.is_zero() {
-                    runtime::sleep(wait).await;
+        // Returns a future that completes when an attempt may begin, after `delay` at the earliest.
+        let start_after = |delay: Duration| {
+            let rate_limit = (self.wait_for_rate_limit)();
+            let start = async move {
+                if !delay.is_zero() {
+                    runtime::sleep(delay).await;
                 }
-                turn.await
+                rate_limit.await
             };
-            turn.fuse()
+            start.fuse()
         };
-        let mut next = pin!(turn_after(Duration::ZERO));
+        let mut next_start = pin!(start_after(Duration::ZERO));
         let mut running = FuturesUnordered::new();
         let mut begun = 0;
-        let mut refused = 0;
+        let mut free_retries = 0;
         loop {
             let error = tokio::select! {
                 biased;
                 Some(built) = running.next() => match built {
                     Ok(circuit) => return Ok(circuit),
                     Err(error) => {
-                        refused += u32::from(refused < REFUSALS_FREE && (self.is_refusal)(&error));
-                        if begun <= self.retries + refused {
-                            next.set(turn_after(Duration::ZERO));
+                        let is_free =
+                            free_retries < FREE_RETRIES_MAX && (self.is_before_point)(&error);
+                        free_retries += u32::from(is_free);
+                        if begun <= self.retries + free_retries {
+                            next_start.set(start_after(Duration::ZERO));
                         }
                         error
                     }
                 },
-                turn = &mut next => match turn {
+                start = &mut next_start => match start {
                     Ok(()) => {
                         running.push((self.build)(begun));
                         begun += 1;
-                        if begun <= self.retries + refused {
-                            next.set(turn_after(self.late_after));
+                        if begun <= self.retries + free_retries {
+                            next_start.set(start_after(self.late_after));
                         }
                         continue;
                     }
                     Err(error) => error,
                 },
             };
-            if running.is_empty() && next.is_terminated() {
+            if running.is_empty() && next_start.is_terminated() {
                 return Err(error);
             }
         }
@@ -121,7 +125,7 @@ mod tests {
     use std::future::{pending, ready};
     use std::time::Duration;
 
-    use super::{ALLOWANCE, BuildTimes, CircuitAttempts, REFUSALS_FREE};
+    use super::{BuildTimes, CircuitAttempts, FREE_RETRIES_MAX, LAST_HOP_TIME};
 
     /// The outcome of an attempt.
     #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -142,7 +146,8 @@ mod tests {
     /// The number of the attempt that wins, and how many were made.
     async fn attempt(retries: u32, fates: &[Fate]) -> (Result<u32, Fate>, usize) {
         let (made, another) = (&Cell::new(0), &tokio::sync::Notify::new());
-        let turn = || ready(if fates[made.get()] == NoTurn { Err(NoTurn) } else { Ok(()) });
+        let wait_for_rate_limit =
+            || ready(if fates[made.get()] == NoTurn { Err(NoTurn) } else { Ok(()) });
         let build = |number| {
             let fate = fates[made.replace(made.get() + 1)];
             another.notify_waiters();
@@ -161,9 +166,12 @@ mod tests {
                 Ok(number)
             }
         };
-        let (late_after, is_refusal) = (Duration::from_millis(5), |fate: &Fate| *fate == Refused);
+        let late_after = Duration::from_millis(5);
+        let is_before_point = |fate: &Fate| *fate == Refused;
         let won =
-            CircuitAttempts { retries, late_after, turn, build, is_refusal }.first_built().await;
+            CircuitAttempts { retries, late_after, wait_for_rate_limit, build, is_before_point }
+                .first_built()
+                .await;
         (won, made.get())
     }
 
@@ -193,15 +201,15 @@ mod tests {
     #[tokio::test]
     async fn a_few_refusals_of_a_guard_do_not_count() {
         assert_eq!(attempt(1, &[Refused, Refused, Failed, Built]).await, (Ok(3), 4));
-        assert_eq!(attempt(1, &[Refused; 10]).await, (Err(Refused), 2 + REFUSALS_FREE as usize));
+        assert_eq!(attempt(1, &[Refused; 10]).await, (Err(Refused), 2 + FREE_RETRIES_MAX as usize));
     }
 
     #[test]
     fn an_attempt_is_late_a_second_after_nearly_all_others_have_ended() {
         let times = BuildTimes::new();
         (0..100).for_each(|_| times.note(Duration::from_millis(300)));
-        assert!(times.late_after() < Duration::from_millis(310) + ALLOWANCE);
+        assert!(times.late_after() < Duration::from_millis(310) + LAST_HOP_TIME);
         (0..20).for_each(|turn| times.note(Duration::from_secs(2 + turn % 2)));
-        assert!(times.late_after() > Duration::from_secs(3) + ALLOWANCE);
+        assert!(times.late_after() > Duration::from_secs(3) + LAST_HOP_TIME);
     }
 }

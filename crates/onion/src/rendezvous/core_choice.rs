@@ -1,8 +1,10 @@
-//! Chooses the instance that serves a client, in a time independent of the number of instances.
+//! Chooses the instance, and so the core, that serves a client. `dispatch` calls it for each
+//! client, and its cost does not depend on the number of instances.
 //!
-//! A client's *home* is the instance on the core that owns the client's link. At home, cells stay
-//! on one core, and no second core has to wake up. The home serves the client while it has CPU time
-//! and room. Otherwise the least loaded of the home and two random instances serves the client.
+//! A client's *home* is the instance on the core that owns the link (the TLS connection) which the
+//! client's circuit will use. There the cells stay on one core, and no second core has to wake up.
+//! So the home serves the client while it has CPU time and room to spare. Otherwise the least
+//! loaded of three instances does: the home and two random ones.
 
 use std::sync::Arc;
 
@@ -11,8 +13,8 @@ use rand::seq::IndexedRandom as _;
 use crate::limits;
 use crate::table::LocalInstance;
 
-/// Returns the instance on `core`. Its index is the core's number, unless Turbo has removed
-/// instances.
+/// Returns the instance that runs on `core`. Its index in `locals` is usually the core's number; it
+/// differs if instances were removed at run time.
 pub(super) fn on_core(locals: &[Arc<LocalInstance>], core: u16) -> Option<&Arc<LocalInstance>> {
     let likely = locals.get(usize::from(core));
     likely.into_iter().chain(locals).find(|local| local.entry.core == core)
@@ -36,8 +38,9 @@ pub(super) fn choose<'a>(
     home.into_iter().chain(others).min_by_key(|local| local.load())
 }
 
-/// Whether `home` uses only a small part of its limits. A core has only its share of the build
-/// slots, the prebuilt circuits and the memory, and keeps most of it for its existing clients.
+/// Whether `home` uses only a small part of its limits on circuits being built and circuits open.
+/// Each core has only a share of these limits, of the prebuilt circuits and of the memory, and
+/// keeps most of that share for the clients that it already has.
 fn is_far_from_full(home: &LocalInstance, building_max: usize) -> bool {
     let building = home.rendezvous_waiting() + home.counters.rendezvous_building() as usize;
     building * limits::HOME_SHARE_DIVISOR < building_max

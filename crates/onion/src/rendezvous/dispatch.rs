@@ -1,7 +1,9 @@
-//! Decides where an accepted client is served: on a core ([`core_choice`]), or on another node.
+//! Decides where a client is served once its introduction is accepted: on a core of this node
+//! ([`core_choice`]), or on another node of the cluster. Passing a client to another node is called
+//! a *referral* ([`super::referral`]).
 //!
-//! Every core calls [`Dispatcher::place`]; the control core moves clients between nodes
-//! ([`super::referral`]).
+//! Every core calls [`Dispatcher::place`] for its clients. The control core sends and receives the
+//! referrals.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
@@ -13,7 +15,7 @@ use rustbalance_runtime::link_record::random_guard_core;
 use rustbalance_types::overload::Overload;
 
 use super::core_choice;
-use super::referral::{Referrals, Taken, read, write};
+use super::referral::{Referrals, Taken, decode, encode};
 use crate::config::ServiceSettings;
 use crate::intro_point::replay::SeenCookies;
 use crate::limits::{REFERRAL_AGE_MS_MAX, REFERRALS_AT_ONCE, RENDEZVOUS_WAITING_MAX};
@@ -24,15 +26,17 @@ use crate::table::{InstanceTable, LocalInstance};
 #[derive(Debug)]
 pub(crate) struct Dispatcher {
     pub(crate) table: Arc<InstanceTable>,
-    /// Cookies whose rendezvous was begun. Every core reads and writes them.
+    /// The rendezvous cookies of clients that are or were being served, to detect repeated
+    /// requests. Every core reads and writes them.
     pub(crate) cookies: SeenCookies,
+    /// The clients that wait to be sent to another node.
     pub(crate) referrals: Referrals,
     /// Whether memory is short, for every service of the process.
     pub(crate) overload: Arc<Overload>,
     pub(crate) is_single_onion: bool,
-    /// Circuits that an instance builds at a time.
+    /// The maximum number of circuits that an instance builds at a time.
     building_max: usize,
-    /// Whether the address has client authorization. Written when its clients change.
+    /// Whether the service has client authorization. Updated when its authorized clients change.
     is_private: AtomicBool,
     /// Clients that have arrived before this time were disconnected. Written by the control core.
     disconnected_until: Mutex<Option<Instant>>,
@@ -42,7 +46,7 @@ pub(crate) struct Dispatcher {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum NoInstance {
     QueuesFull,
-    /// Every core has as many open circuits as it may.
+    /// Every core has reached its limit of open circuits.
     CoresFull,
 }
 
@@ -81,8 +85,9 @@ impl Dispatcher {
         until.is_some_and(|until| arrived <= until)
     }
 
-    /// Whether a queued introduction may be from a revoked client. A revocation retires the points,
-    /// and this is true if their grace period has ended between `arrived` and `now`.
+    /// Whether a queued introduction may be from a client whose authorization was revoked. After a
+    /// revocation, the old introduction points stay open for a grace period. Returns true if that
+    /// period has ended between `arrived` and `now`.
     pub(crate) fn may_be_revoked(&self, arrived: Instant, now: Instant) -> bool {
         self.is_private.load(Ordering::Relaxed) && self.table.has_grace_ended_in(arrived, now)
     }
@@ -95,53 +100,62 @@ impl Dispatcher {
         self.referrals.is_open() || self.table.local_instances().iter().any(has_room)
     }
 
-    /// Queues a client that arrived through a point of the instance `from`: for a core, or for
-    /// another node if this node lacks backends, memory or room. Returns whether a queue has taken
-    /// the request; if not, the caller counts the loss.
-    pub(crate) fn place(&self, from: usize, request: RendezvousRequest, has_memory: bool) -> bool {
+    /// Queues a client for a core, or for another node if this node lacks backends, memory or room.
+    /// `source` is the number of the instance whose introduction point the client used. Returns
+    /// whether a queue has taken the request; if not, the caller counts the loss.
+    pub(crate) fn place(
+        &self,
+        source: usize,
+        request: RendezvousRequest,
+        has_memory: bool,
+    ) -> bool {
         let has_backend = !self.referrals.lacks_backend();
         let tries_here = has_memory && has_backend;
         let request = match tries_here {
-            true => match self.dispatch(from, request) {
+            true => match self.dispatch(source, request) {
                 Ok(_) => return true,
-                Err((_, back)) => back,
+                Err((_, returned)) => returned,
             },
             false => request,
         };
         match self.referrals.push(request) {
             Ok(()) => {
-                if let Some(local) = self.table.local_instance(from) {
+                if let Some(local) = self.table.local_instance(source) {
                     local.counters.note_handed_to_nodes();
+                    // This node was tried first, so the reason is a lack of room.
                     if tries_here {
                         local.counters.note_handed_for_room();
                     }
                 }
                 true
             }
-            // No other node takes the client. Serve it here, so that it at least gets a refusal.
+            // No other node takes the client. If only a backend is missing, serve the client here,
+            // so that its streams are at least refused.
             Err(Full(request)) => {
-                has_memory && !has_backend && self.dispatch(from, request).is_ok()
+                has_memory && !has_backend && self.dispatch(source, request).is_ok()
             }
         }
     }
 
-    /// Hands a rendezvous that arrived through a point of the instance `from` to a core, and
-    /// returns the number of the chosen instance. Prefers the core that owns the link to a random
-    /// guard, or in single onion mode to the rendezvous point. A draining instance is chosen only
-    /// if no other can take the request.
+    /// Queues a client for a core of this node, and returns the number of the chosen instance.
+    /// `source` is as in [`Self::place`]. Prefers the core that owns the link to the circuit's
+    /// first hop: a random guard, or in single onion mode the rendezvous point. A draining instance
+    /// is chosen only if no other can take the request.
     ///
     /// # Errors
     /// [`NoInstance`] together with the request, if no core can take it.
     pub(crate) fn dispatch(
         &self,
-        from: usize,
+        source: usize,
         mut request: RendezvousRequest,
     ) -> Result<usize, (NoInstance, RendezvousRequest)> {
         let locals = self.table.local_instances();
         let link_core =
             if self.is_single_onion { request.point.link_core() } else { random_guard_core() };
+        // The preferred instance: the one on the core that owns the link.
         let home = link_core.and_then(|core| core_choice::on_core(&locals, core));
-        // arti chooses the guard of its circuits itself, so the link's core is unknown.
+        // Unlike our native circuit engine, arti chooses a circuit's guard itself. With arti, the
+        // core of the link is therefore unknown.
         let home = home.filter(|home| self.is_single_onion || home.circuits.are_native());
         let chosen = core_choice::choose(&locals, home, self.building_max, is_busy);
         // The other instances are sorted and tried only if the chosen instance refuses.
@@ -155,14 +169,14 @@ impl Dispatcher {
             refusal = NoInstance::QueuesFull;
             match local.rendezvous.push(request) {
                 Ok(()) => {
-                    if local.number() != from
-                        && let Some(from) = self.table.local_instance(from)
+                    if local.number() != source
+                        && let Some(source) = self.table.local_instance(source)
                     {
-                        from.counters.note_handed_off();
+                        source.counters.note_handed_off();
                     }
                     return Ok(local.number());
                 }
-                Err(Full(back)) => request = back,
+                Err(Full(returned)) => request = returned,
             }
         }
         Err((refusal, request))
@@ -176,7 +190,7 @@ impl Dispatcher {
         let requests = std::iter::once(first).chain(others).take(count);
         requests
             .filter_map(|request| match request.received.elapsed().as_millis() {
-                age if age <= u128::from(REFERRAL_AGE_MS_MAX) => write(request),
+                age if age <= u128::from(REFERRAL_AGE_MS_MAX) => encode(request),
                 _ => {
                     self.serve_here(request);
                     None
@@ -193,10 +207,10 @@ impl Dispatcher {
         }
     }
 
-    /// Serves a referred client on this node, because no other node has taken it. `text` is its
-    /// encoded request.
+    /// Takes back a client that no other node has accepted, and serves it on this node. `text` is
+    /// its encoded request.
     pub(crate) fn take_back(&self, text: &str) {
-        if let Some(request) = read(text, Instant::now()) {
+        if let Some(request) = decode(text, Instant::now()) {
             self.serve_here(request);
         }
     }
@@ -218,14 +232,14 @@ impl Dispatcher {
     /// referral is accepted only while an instance's queue is short.
     pub(crate) fn take_referral(&self, text: &str) -> Taken {
         let now = Instant::now();
-        let is_free = |local: &Arc<LocalInstance>| {
+        let has_short_queue = |local: &Arc<LocalInstance>| {
             local.has_room() && !local.is_draining() && local.rendezvous.len() < REFERRALS_AT_ONCE
         };
         let has_backend = !self.referrals.lacks_backend();
-        let is_able = has_backend
+        let can_serve = has_backend
             && !self.overload.is_short()
-            && self.table.local_instances().iter().any(is_free);
-        let Some(request) = read(text, now).filter(|_| is_able) else { return Taken::Unable };
+            && self.table.local_instances().iter().any(has_short_queue);
+        let Some(request) = decode(text, now).filter(|_| can_serve) else { return Taken::Unable };
         let cookie = request.cookie.into();
         if !self.cookies.insert(cookie, now) {
             return Taken::Seen;

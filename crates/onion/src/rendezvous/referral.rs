@@ -1,5 +1,5 @@
-//! Refers clients to another node of the cluster, when this node has decrypted their INTRODUCE2 but
-//! has no backend, no memory or no core for them.
+//! *Refers* clients: passes them to another node of the cluster, when this node has decrypted their
+//! INTRODUCE2 but has no backend, no memory or no free core for them.
 //!
 //! A client waits in [`Referrals`] until the cluster sends its request to another node, where
 //! `Dispatcher::take_referral` accepts it. If no node takes the client, this node serves it. A
@@ -10,7 +10,7 @@
 //! | 20 | the rendezvous cookie |
 //! | 1 | whether the client asks for congestion control |
 //! | 4 | the request's age in milliseconds |
-//! | 148 | the keys of the virtual hop |
+//! | 148 | the keys of the virtual hop, which service and client share |
 //! | 64 | the handshake reply for RENDEZVOUS1 |
 //! | 32 | the rendezvous point's ntor key |
 //! | the rest | the rendezvous point's link specifiers, as in EXTEND2 |
@@ -37,7 +37,7 @@ use crate::rendezvous_request::point::RendezvousPoint;
 /// The clients of one service that wait to be referred. Clones share one queue.
 #[derive(Clone, Debug)]
 pub struct Referrals {
-    /// Every core pushes; the control core pops.
+    /// The queue. Every core pushes requests, and the control core takes them.
     pub(super) waiting: Mailbox<RendezvousRequest>,
     /// Whether another node can serve clients.
     is_open: Arc<AtomicBool>,
@@ -54,12 +54,13 @@ impl Referrals {
         }
     }
 
-    /// Sets whether another node can serve clients.
+    /// Sets whether referrals are open, that is, whether another node can serve clients.
     pub fn open(&self, is_open: bool) {
         self.is_open.store(is_open, Ordering::Relaxed);
     }
 
-    /// Sets whether this node has no backend, so that other nodes serve its clients if they can.
+    /// Sets whether other nodes are preferred for all clients, because this node has no working
+    /// backend.
     pub fn prefer(&self, lacks_backend: bool) {
         self.lacks_backend.store(lacks_backend, Ordering::Relaxed);
     }
@@ -80,6 +81,7 @@ impl Referrals {
         if self.is_open() { self.waiting.push(request) } else { Err(Full(request)) }
     }
 
+    /// Returns the number of clients in the queue.
     pub(crate) fn waiting(&self) -> usize {
         self.waiting.len()
     }
@@ -90,14 +92,14 @@ impl Referrals {
 pub enum Taken {
     /// The node serves the client.
     Served,
-    /// The client's cookie was seen before.
+    /// The node has already seen the client's rendezvous cookie, so the request is a duplicate.
     Seen,
     /// The node cannot serve the client.
     Unable,
 }
 
 /// Encode a request; `None` if its rendezvous point or its handshake cannot be encoded.
-pub fn write(request: RendezvousRequest) -> Option<String> {
+pub fn encode(request: RendezvousRequest) -> Option<String> {
     let RendezvousRequest { point, client, cookie, congestion_control, received } = request;
     let age_ms = u32::try_from(received.elapsed().as_millis()).ok()?;
     let (keys, answer) = client.into_parts()?;
@@ -113,7 +115,7 @@ pub fn write(request: RendezvousRequest) -> Option<String> {
 }
 
 /// Decode a request; `None` if the text is malformed.
-pub fn read(text: &str, now: Instant) -> Option<RendezvousRequest> {
+pub fn decode(text: &str, now: Instant) -> Option<RendezvousRequest> {
     let bytes = Zeroizing::new(STANDARD_NO_PAD.decode(text).ok()?);
     let mut reader = Reader::from_slice(&bytes);
     let cookie: [u8; 20] = reader.extract().ok()?;
@@ -145,7 +147,7 @@ mod tests {
 
     use futures::FutureExt as _;
 
-    use super::{Taken, read, write};
+    use super::{Taken, decode, encode};
     use crate::limits::{REFERRAL_AGE_MS_MAX, REFERRALS_AT_ONCE};
     use crate::service::tests::{Clients, service};
 
@@ -197,14 +199,14 @@ mod tests {
     #[test]
     fn a_client_is_read_as_it_was_written_and_nothing_else_is() {
         let (mut clients, now) = (Clients::new(), Instant::now());
-        let text = write(clients.next()).expect("a new request encodes");
-        let again = read(&text, now).expect("an encoded request decodes");
+        let text = encode(clients.next()).expect("a new request encodes");
+        let again = decode(&text, now).expect("an encoded request decodes");
         assert!(again.congestion_control);
-        assert!(read(&text[..text.len() - 4], now).is_none(), "it is cut off");
-        assert!(read(&format!("{text}AAAA"), now).is_none(), "there is more");
-        assert!(read("what?", now).is_none());
+        assert!(decode(&text[..text.len() - 4], now).is_none(), "it is cut off");
+        assert!(decode(&format!("{text}AAAA"), now).is_none(), "there is more");
+        assert!(decode("what?", now).is_none());
         // Skip the age field, which may have changed.
-        let written = write(again).expect("a decoded request encodes");
+        let written = encode(again).expect("a decoded request encodes");
         assert_eq!((&written[..27], &written[36..]), (&text[..27], &text[36..]));
     }
 }

@@ -1,9 +1,10 @@
-//! A client's rendezvous circuit as the rest of the program sees it: it opens, yields streams, and
+//! A *session*: a client's open rendezvous circuit, which yields the client's streams until it
 //! closes.
 //!
-//! In `onion`, only this module knows which engine carries the circuit: `rendezvous_circuit` builds
-//! it, and `carrier` makes both engines look alike. Circuits of introduction points and to HSDirs
-//! are in `tor::circuits`, circuits to other onion services in `tor::OnionClient`.
+//! Either our native circuit engine or arti carries the circuit. In this crate only this module
+//! knows which: `rendezvous_circuit` builds the circuit, and `carrier` gives both engines the same
+//! interface. Other kinds of circuits are in the crate `tor`: those of introduction points and to
+//! HSDirs in `circuits`, those to other onion services in `OnionClient`.
 
 mod carrier;
 mod rendezvous_circuit;
@@ -24,7 +25,7 @@ use rustbalance_types::stream::{CircuitId, ClientStream, EndReason, IncomingStre
 use tokio::sync::Semaphore;
 
 use self::carrier::{AcceptedStream, BegunStream, BegunStreams, ClientCircuit};
-pub(crate) use self::rendezvous_circuit::client::{introduce2, parsed};
+pub(crate) use self::rendezvous_circuit::client::{introduce2, parse_introduce2};
 #[cfg(test)]
 pub(crate) use self::rendezvous_circuit::tests::handshake;
 pub(crate) use self::rendezvous_circuit::{ClientCircuitError, RendezvousCircuit};
@@ -34,7 +35,7 @@ use crate::limits;
 use crate::open_circuits::{Flow, OpenCircuit as Circuit, now_ms};
 use crate::table::LocalInstance;
 
-/// Serves the streams of clients; `node` wires it to the proxy.
+/// Serves the streams of clients. The crate `node` implements it with the proxy to the backends.
 pub trait ServeStream: Clone + Send + Sync + 'static {
     /// Serve one stream to its end, on the calling core.
     fn serve(
@@ -48,9 +49,9 @@ pub trait ServeStream: Clone + Send + Sync + 'static {
 }
 
 /// Reports, when dropped, that a circuit has closed.
-struct Closing<'a, S: ServeStream>(&'a S, CircuitId);
+struct CloseReporter<'a, S: ServeStream>(&'a S, CircuitId);
 
-impl<S: ServeStream> Drop for Closing<'_, S> {
+impl<S: ServeStream> Drop for CloseReporter<'_, S> {
     fn drop(&mut self) {
         self.0.closed(self.1);
     }
@@ -60,7 +61,7 @@ pub(crate) struct Session {
     /// The circuit; open streams hold it as well.
     tunnel: ClientCircuit,
     /// Yields the streams for which the client has sent BEGIN.
-    begun: BegunStreams,
+    new_streams: BegunStreams,
     /// Permits for the streams that may still be served. The circuit's own stream count is not
     /// enough: it falls when a client ends a stream, possibly long before the backend has finished.
     stream_permits: Arc<Semaphore>,
@@ -69,40 +70,40 @@ pub(crate) struct Session {
 
 impl Session {
     /// Serves the client's streams until the circuit closes, has had no stream for a long time, or
-    /// is asked to close. While `young` is held, a gauge counts the client as new: until its first
-    /// stream has ended, or the time for a first stream has passed.
+    /// is asked to close. A gauge counts the client as new while `new_client_guard` is held. The
+    /// guard is dropped when the first stream ends, or when no stream has come in time.
     pub(crate) async fn run(
         mut self,
         local: &LocalInstance,
-        checks: &DefenceSettings,
+        settings: &DefenceSettings,
         defence: &Arc<Defence>,
-        young: OpenGuard,
+        new_client_guard: OpenGuard,
         serve: &impl ServeStream,
     ) {
         let instance = local.number();
-        let budget = CircuitBudget::new(checks.circuit_bytes_max, defence);
-        let age_max = Some(checks.circuit_age_max).filter(|age| !age.is_zero());
+        let budget = CircuitBudget::new(settings.circuit_bytes_max, defence);
+        let age_max = Some(settings.circuit_age_max).filter(|age| !age.is_zero());
         let too_old_at = age_max.map(|age| Instant::now() + age);
         let serial = circuit_number::allocate();
         let circuit = CircuitId { instance: u16::try_from(instance).unwrap_or(u16::MAX), serial };
         let idle_wait = Duration::from_secs(limits::RENDEZVOUS_IDLE_SECONDS);
         let first_stream_wait = Duration::from_secs(limits::RENDEZVOUS_FIRST_STREAM_SECONDS);
-        // Declared before `listed`, so dropped after it: reports the close when the circuit is no
-        // longer in the list.
-        let _closing = Closing(serve, circuit);
+        // Declared before `registered` and so dropped after it: the close is reported only once the
+        // circuit has left the instance's list of open circuits.
+        let _close_reporter = CloseReporter(serve, circuit);
         let permits = Arc::clone(&self.stream_permits);
-        let listed = local.circuits.enter(serial, permits, self.streams_max, now_ms());
-        let mut young = Some(young);
+        let registered = local.circuits.enter(serial, permits, self.streams_max, now_ms());
+        let mut new_client_guard = Some(new_client_guard);
         let mut closed = std::pin::pin!(self.tunnel.closed());
         loop {
-            let wait = if young.is_some() { first_stream_wait } else { idle_wait };
+            let wait = if new_client_guard.is_some() { first_stream_wait } else { idle_wait };
             let lifetime_left =
                 too_old_at.map_or(wait, |at| at.saturating_duration_since(Instant::now()));
             let next = tokio::select! {
                 () = &mut closed => return,
-                // Evicted, or closed on request. The streams end with the circuit.
-                () = listed.circuit.close_requested() => return self.tunnel.close(),
-                next = runtime::timeout(wait.min(lifetime_left), self.begun.next()) => next,
+                // Closed to make room, or on request. The streams end with the circuit.
+                () = registered.circuit.close_requested() => return self.tunnel.close(),
+                next = runtime::timeout(wait.min(lifetime_left), self.new_streams.next()) => next,
             };
             let unanswered = match next {
                 Ok(Some(unanswered)) => unanswered,
@@ -111,14 +112,14 @@ impl Session {
                     defence.note(DefenceFinding::CircuitAge);
                     return self.tunnel.close();
                 }
-                Err(_) if young.take().is_some() => continue,
+                Err(_) if new_client_guard.take().is_some() => continue,
                 Err(_) if self.stream_permits.available_permits() == self.streams_max => {
                     local.counters.note_rendezvous_idle_closed();
                     return;
                 }
                 Err(_) => continue,
             };
-            let stream = self.stream(unanswered, circuit, &listed.circuit, budget.clone());
+            let stream = self.wrap_stream(unanswered, circuit, &registered.circuit, budget.clone());
             let Ok(permit) = Arc::clone(&self.stream_permits).try_acquire_owned() else {
                 // Rejecting a stream fails only when the circuit has failed.
                 drop(stream.reject(EndReason::ResourceLimit).await);
@@ -127,30 +128,30 @@ impl Session {
             // Boxed: the task would otherwise reserve room for the future twice, once as a capture
             // and once in its `select!`.
             let served = Box::pin(serve.serve(instance, stream));
-            let held = (permit, young.take(), local.circuits.count_stream());
-            self.spawn_stream(served, Arc::clone(&listed.circuit), held);
+            let guards = (permit, new_client_guard.take(), local.circuits.count_stream());
+            self.spawn_stream(served, Arc::clone(&registered.circuit), guards);
         }
     }
 
     /// Wraps a stream that the client has just begun.
-    fn stream(
+    fn wrap_stream(
         &self,
         unanswered: BegunStream,
         circuit: CircuitId,
-        open: &Arc<Circuit>,
+        entry: &Arc<Circuit>,
         budget: Option<Arc<CircuitBudget>>,
     ) -> SessionStream {
-        open.note_used(now_ms());
+        entry.note_used(now_ms());
         let tunnel = self.tunnel.clone();
-        SessionStream { unanswered, tunnel, circuit, open: Arc::clone(open), budget }
+        SessionStream { unanswered, tunnel, circuit, entry: Arc::clone(entry), budget }
     }
 
-    /// Serves a stream in its own task, and drops `held` when the stream ends.
+    /// Serves a stream in its own task, and drops `guards` when the stream ends.
     fn spawn_stream(
         &self,
         served: impl Future<Output = ()> + Send + 'static,
-        open: Arc<Circuit>,
-        held: impl Send + 'static,
+        entry: Arc<Circuit>,
+        guards: impl Send + 'static,
     ) {
         let tunnel = self.tunnel.clone();
         runtime::spawn(async move {
@@ -160,9 +161,10 @@ impl Session {
                 () = served => {}
                 () = linger(&tunnel) => {}
             }
-            open.note_used(now_ms());
-            drop(held);
-            open.deliver(|| tunnel.delivery()).await;
+            entry.note_used(now_ms());
+            drop(guards);
+            // Keeps the circuit open until the client has acknowledged the stream's cells.
+            entry.wait_for_delivery(|| tunnel.delivery()).await;
         });
     }
 }
@@ -180,7 +182,8 @@ pub struct SessionStream {
     tunnel: ClientCircuit,
     circuit: CircuitId,
     /// The circuit's entry in the list of open circuits.
-    open: Arc<Circuit>,
+    entry: Arc<Circuit>,
+    /// The bytes that the circuit may still transfer, if there is a limit.
     budget: Option<Arc<CircuitBudget>>,
 }
 
@@ -201,7 +204,7 @@ impl IncomingStream for SessionStream {
         Ok(OpenStream {
             data,
             tunnel: self.tunnel,
-            flow: self.open.open_flow(),
+            flow: self.entry.open_flow(),
             budget: self.budget,
         })
     }
@@ -220,7 +223,8 @@ pub struct OpenStream {
     data: AcceptedStream,
     /// Keeps the circuit open.
     tunnel: ClientCircuit,
-    /// Records the stream's activity for eviction.
+    /// Records the stream's activity, from which the least useful circuits are chosen when some
+    /// must be closed.
     flow: Arc<Flow>,
     budget: Option<Arc<CircuitBudget>>,
 }
@@ -228,16 +232,17 @@ pub struct OpenStream {
 impl OpenStream {
     fn note_read(&self, bytes: Option<usize>) {
         self.flow.note_inward(bytes);
-        self.spend(bytes);
+        self.spend_budget(bytes);
     }
 
     fn note_written(&self, bytes: Option<usize>) {
         self.flow.note_outward(bytes);
-        self.spend(bytes);
+        self.spend_budget(bytes);
     }
 
-    /// Close the circuit if these bytes have used up its budget.
-    fn spend(&self, bytes: Option<usize>) {
+    /// Charges `bytes` to the circuit's limit of transferred bytes, and closes the circuit if the
+    /// limit is used up.
+    fn spend_budget(&self, bytes: Option<usize>) {
         if self.budget.as_ref().zip(bytes).is_some_and(|(budget, bytes)| budget.spend(bytes)) {
             self.tunnel.close();
         }
@@ -246,7 +251,7 @@ impl OpenStream {
 
 /// Returns the bytes that a read or a write has moved, or `None` if it is pending. A failure gives
 /// 0, so that a failed stream does not count as blocked.
-fn moved(result: &Poll<io::Result<usize>>) -> Option<usize> {
+fn bytes_moved(result: &Poll<io::Result<usize>>) -> Option<usize> {
     match result {
         Poll::Pending => None,
         Poll::Ready(Ok(bytes)) => Some(*bytes),
@@ -272,7 +277,7 @@ impl ClientStream for OpenStream {
             AcceptedStream::Native(stream) => stream.poll_write_shared(cx, bytes),
             AcceptedStream::Arti(_) => self.data.bytes().poll_write(cx, bytes),
         };
-        self.note_written(moved(&written));
+        self.note_written(bytes_moved(&written));
         written
     }
 
@@ -290,7 +295,7 @@ impl AsyncRead for OpenStream {
     ) -> Poll<io::Result<usize>> {
         let this = self.get_mut();
         let read = this.data.bytes().poll_read(cx, buffer);
-        this.note_read(moved(&read));
+        this.note_read(bytes_moved(&read));
         read
     }
 }
@@ -303,7 +308,7 @@ impl AsyncWrite for OpenStream {
     ) -> Poll<io::Result<usize>> {
         let this = self.get_mut();
         let written = this.data.bytes().poll_write(cx, bytes);
-        this.note_written(moved(&written));
+        this.note_written(bytes_moved(&written));
         written
     }
 

@@ -1,14 +1,14 @@
-//! The slots for rendezvous circuits that are being built on one core.
+//! Limits how many rendezvous circuits one core builds at a time. Each build holds a *slot* until
+//! it succeeds or fails.
 //!
-//! ```text
-//!   request --take--> [a slot: building ... built, or failed]
-//!                      '-- all taken, and a newer request waits: one slot is given up, that of
-//!                          the oldest whose first attempt has failed, else of the oldest that
-//!                          has been building for RENDEZVOUS_SLOT_MS
-//! ```
+//! The client chooses the relay that a circuit is built to, and a relay that does not answer must
+//! not block a slot that the next client needs. So when all slots are taken and a request waits,
+//! one build is asked to give up its slot:
 //!
-//! Clients choose the relay that a circuit is built to: a relay that does not answer must not keep
-//! a slot that the next client needs. While slots are free, none is given up.
+//! 1. the oldest build whose first attempt has failed or is late, or if there is none,
+//! 2. the oldest build, once it has run for [`limits::RENDEZVOUS_SLOT_MS`].
+//!
+//! While a slot is free, no build is given up.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -25,16 +25,17 @@ pub(crate) struct Slots {
     free: Arc<Semaphore>,
     /// The taken slots by number, so the oldest first.
     taken: Mutex<BTreeMap<u64, Arc<TakenSlot>>>,
-    failed: Notify,
+    /// Wakes the task that waits for a slot when an attempt fails.
+    attempt_failed: Notify,
     counters: Arc<InstanceCounters>,
 }
 
 struct TakenSlot {
     since: Instant,
-    /// Its first attempt has failed.
-    failed: AtomicBool,
-    /// It was told to give up.
-    told: AtomicBool,
+    /// Whether the build's first attempt has failed or is late.
+    has_failed: AtomicBool,
+    /// Whether the build was asked to give up its slot.
+    is_giving_up: AtomicBool,
     give_up: Notify,
 }
 
@@ -56,12 +57,14 @@ impl Drop for Slot {
 }
 
 impl Slot {
-    /// An attempt has failed, or is late: this slot is among the first to be given up.
+    /// Records that an attempt has failed or is late, so this slot is among the first to be given
+    /// up.
     pub(crate) fn note_failed(&self) {
-        self.taken.failed.store(true, Ordering::Relaxed);
-        self.slots.failed.notify_one();
+        self.taken.has_failed.store(true, Ordering::Relaxed);
+        self.slots.attempt_failed.notify_one();
     }
 
+    /// Completes when the build is asked to give up this slot.
     pub(crate) async fn given_up(&self) {
         self.taken.give_up.notified().await;
     }
@@ -72,7 +75,7 @@ impl Slots {
         Arc::new(Slots {
             free: Arc::new(Semaphore::new(count)),
             taken: Mutex::default(),
-            failed: Notify::new(),
+            attempt_failed: Notify::new(),
             counters: Arc::clone(counters),
         })
     }
@@ -85,29 +88,29 @@ impl Slots {
         self.free.available_permits() == 0
     }
 
-    /// Take a slot as soon as one is free; while this waits, slots are given up. One task at a
-    /// time may wait.
+    /// Takes a slot as soon as one is free. While all are taken, asks builds to give up theirs.
+    /// Only one task at a time may call this.
     pub(crate) async fn take(self: &Arc<Slots>) -> Slot {
         loop {
-            let next = match Arc::clone(&self.free).try_acquire_owned() {
-                Ok(permit) => return self.taken_by(permit),
-                Err(_) => self.have_one_given_up(runtime::time::now()),
+            let retry_after = match Arc::clone(&self.free).try_acquire_owned() {
+                Ok(permit) => return self.occupy(permit),
+                Err(_) => self.ask_one_to_give_up(runtime::time::now()),
             };
             tokio::select! {
                 permit = Arc::clone(&self.free).acquire_owned() => {
-                    return self.taken_by(permit.expect("it is never closed"));
+                    return self.occupy(permit.expect("it is never closed"));
                 }
-                () = self.failed.notified() => {}
-                () = runtime::sleep(next) => {}
+                () = self.attempt_failed.notified() => {}
+                () = runtime::sleep(retry_after) => {}
             }
         }
     }
 
-    fn taken_by(self: &Arc<Slots>, permit: OwnedSemaphorePermit) -> Slot {
+    fn occupy(self: &Arc<Slots>, permit: OwnedSemaphorePermit) -> Slot {
         let taken = Arc::new(TakenSlot {
             since: runtime::time::now(),
-            failed: AtomicBool::new(false),
-            told: AtomicBool::new(false),
+            has_failed: AtomicBool::new(false),
+            is_giving_up: AtomicBool::new(false),
             give_up: Notify::new(),
         });
         let mut all = self.lock();
@@ -117,27 +120,29 @@ impl Slots {
         Slot { slots: Arc::clone(self), number, taken, _permit: permit, _building }
     }
 
-    /// Tell the slot whose turn it is, if any, to give up; returns how long until the next may be
-    /// told.
-    fn have_one_given_up(&self, now: Instant) -> Duration {
-        let patience = Duration::from_millis(limits::RENDEZVOUS_SLOT_MS);
+    /// Asks one build to give up its slot, if any qualifies (see the module documentation). Returns
+    /// how long to wait before calling this again.
+    fn ask_one_to_give_up(&self, now: Instant) -> Duration {
+        let time_limit = Duration::from_millis(limits::RENDEZVOUS_SLOT_MS);
         let all = self.lock();
-        let left: Vec<&Arc<TakenSlot>> =
-            all.values().filter(|one| !one.told.load(Ordering::Relaxed)).collect();
-        let failed = left.iter().find(|one| one.failed.load(Ordering::Relaxed));
-        let age = |one: &Arc<TakenSlot>| now.saturating_duration_since(one.since);
-        let old = || left.first().filter(|one| age(one) >= patience);
-        if all.len() > left.len() {
-            // A slot that was told is given up when its task is polled next.
-            return patience;
+        let candidates: Vec<&Arc<TakenSlot>> =
+            all.values().filter(|slot| !slot.is_giving_up.load(Ordering::Relaxed)).collect();
+        let failed = candidates.iter().find(|slot| slot.has_failed.load(Ordering::Relaxed));
+        let age = |slot: &Arc<TakenSlot>| now.saturating_duration_since(slot.since);
+        let overdue = || candidates.first().filter(|slot| age(slot) >= time_limit);
+        if all.len() > candidates.len() {
+            // A build was already asked to give up, and will do so when its task is next polled.
+            return time_limit;
         }
-        match failed.or_else(old) {
-            Some(one) => {
-                one.told.store(true, Ordering::Relaxed);
-                one.give_up.notify_one();
-                patience
+        match failed.or_else(overdue) {
+            Some(slot) => {
+                slot.is_giving_up.store(true, Ordering::Relaxed);
+                slot.give_up.notify_one();
+                time_limit
             }
-            None => left.first().map_or(patience, |one| patience.saturating_sub(age(one))),
+            None => {
+                candidates.first().map_or(time_limit, |slot| time_limit.saturating_sub(age(slot)))
+            }
         }
     }
 }
@@ -182,10 +187,10 @@ mod tests {
         drop(taken.remove(20));
         taken.push(slots.take().now_or_never().expect("the place is free"));
         let now = Instant::now();
-        let patience = Duration::from_millis(limits::RENDEZVOUS_SLOT_MS);
-        let wait = slots.have_one_given_up(now);
-        assert!(wait <= patience && told(&taken).is_empty(), "all of them are new");
-        slots.have_one_given_up(now + patience);
+        let time_limit = Duration::from_millis(limits::RENDEZVOUS_SLOT_MS);
+        let wait = slots.ask_one_to_give_up(now);
+        assert!(wait <= time_limit && told(&taken).is_empty(), "all of them are new");
+        slots.ask_one_to_give_up(now + time_limit);
         assert_eq!(told(&taken), [0]);
         drop(taken);
         assert_eq!(counters.rendezvous_building(), 0);

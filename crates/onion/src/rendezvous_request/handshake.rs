@@ -10,9 +10,9 @@ use zeroize::Zeroizing;
 
 use crate::intro_point::PointKeys;
 
-/// Bytes of the virtual hop's keys: a digest seed and a cipher key for each direction
-/// (rend-spec-v3, section 4.2; 32 bytes each), and 20 bytes by which tor-proto identifies the
-/// circuit.
+/// The size of the keys of the *virtual hop*, the encryption layer that service and client share.
+/// They are a digest seed and a cipher key for each direction (32 bytes each; rend-spec-v3, section
+/// 4.2), and 20 bytes by which tor-proto identifies the circuit.
 pub(crate) const HOP_KEY_BYTES: usize = 4 * 32 + 20;
 
 /// Bytes of the handshake reply in RENDEZVOUS1: our public key, and the MAC that proves that we
@@ -21,13 +21,14 @@ pub(crate) const ANSWER_BYTES: usize = 2 * 32;
 
 /// Our half of a client's handshake (hs-ntor).
 pub(crate) enum ClientHandshake {
-    /// Decrypted only. The reply is computed when the client's circuit is built, because under a
-    /// flood most clients never get a circuit.
+    /// The INTRODUCE2 is decrypted, but the reply is not computed yet. That waits until the
+    /// client's circuit is built, because under a flood most clients never get a circuit.
     Introduced(Box<Introduced>),
-    /// The hop keys and the reply, as another node has computed them.
+    /// Another node has completed the handshake, and has sent the hop keys and the reply.
     Answered(HopKeys, Vec<u8>),
 }
 
+/// The finished keys of the virtual hop, in the form that tor-proto accepts.
 pub(crate) struct HopKeys(pub(crate) SecretBuf);
 
 impl KeyGenerator for HopKeys {
@@ -37,8 +38,9 @@ impl KeyGenerator for HopKeys {
 }
 
 impl ClientHandshake {
-    /// Decrypt an INTRODUCE2 that came through the point with these keys; returns the handshake and
-    /// the client's plaintext. `None` when it decrypts under none of the subcredentials.
+    /// Decrypts an INTRODUCE2 that came through the introduction point with the keys `point`.
+    /// Returns the handshake and the client's plaintext, or `None` if none of the subcredentials
+    /// decrypts it.
     pub(crate) fn receive(
         point: &PointKeys,
         subcredentials: &[Subcredential],

@@ -14,7 +14,7 @@ pub struct RendezvousPoint {
 }
 
 impl RendezvousPoint {
-    /// The point as the end of a circuit; `None` if no circuit could end there.
+    /// Returns the point as the last hop of a circuit; `None` if no circuit could end there.
     pub(crate) fn target(
         &self,
         netdir: &NetDir,
@@ -22,7 +22,8 @@ impl RendezvousPoint {
         netdir.circ_target_from_verbatim_linkspecs(&self.specifiers, &self.ntor_key).ok()
     }
 
-    /// The data core that owns a link to the point.
+    /// Returns the data core that owns the newest link (TLS connection) to this relay, if there is
+    /// one. A single onion service prefers that core for the client.
     pub(crate) fn link_core(&self) -> Option<u16> {
         self.specifiers.iter().find_map(|specifier| match specifier.parse() {
             Ok(LinkSpec::Ed25519Id(relay)) => {
@@ -32,13 +33,13 @@ impl RendezvousPoint {
         })
     }
 
-    /// Whether a circuit to the point can succeed. Relays extend circuits to private addresses only
-    /// on a private network, so such an address must be in the consensus or allowed by the
-    /// operator.
+    /// Whether a circuit to the point can succeed. Relays extend circuits to private IP addresses
+    /// only on a private network. So a private address is usable only if the consensus lists it for
+    /// this relay, or if the operator has set `allows_local_addrs`.
     pub(crate) fn is_usable(&self, netdir: &NetDir, allows_local_addrs: bool) -> bool {
         let Some(target) = self.target(netdir) else { return false };
         let is_listed = |address| {
-            netdir.by_ids(&target).is_some_and(|relay| relay.addrs().any(|own| own == address))
+            netdir.by_ids(&target).is_some_and(|relay| relay.addrs().any(|addr| addr == address))
         };
         let is_reachable = |address| allows_local_addrs || is_public(address) || is_listed(address);
         *self.ntor_key.as_bytes() != [0; 32] && target.addrs().all(is_reachable)

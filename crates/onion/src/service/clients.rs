@@ -1,16 +1,17 @@
 //! Client authorization: the clients that may read a service's descriptor.
 //!
-//! Clients come from a directory of `*.auth` files, which is read at a start or reload, from the
-//! commands `client add` and `client remove`, and from other nodes. They are stored in
-//! `clients-NAME.json`. Descriptors are encrypted for them, and after a removal the service gets
-//! new introduction points.
+//! Clients come from three sources: the *client directory* of `*.auth` files, which is read at a
+//! start or reload; the commands `client add` and `client remove`; and other nodes. Descriptors are
+//! encrypted for these clients. When a client is removed, the service replaces its introduction
+//! points, because that client knows them.
 //!
-//! The client list ([`ClientBook`]) is authoritative, and the directory is updated to match if it
-//! is writable. Of two entries with the same name the later one wins, so nodes that exchange their
-//! lists end with the same clients.
+//! The *client list* ([`ClientBook`]) is stored in `clients-NAME.json`, and is authoritative. The
+//! client directory is updated to match the list, if the directory is writable. Of two entries with
+//! the same name the later one wins, so nodes that exchange their lists end with the same clients.
 //!
-//! A process has one list for each address ([`address`]). All forms of the service share it; a
-//! [`form`] is the service under one configuration, and a reload can leave several.
+//! A process has one list for each onion address ([`address`]). After a reload, an old and a new
+//! configuration of a service can run side by side. Each is called a [`form`], and all forms share
+//! the list.
 
 mod address;
 mod form;
@@ -30,25 +31,26 @@ use crate::limits::{AUTH_LINES_MULTIPLE, CLIENT_ENTRIES_MAX, CLIENTS_MAX};
 /// The stored list of a service's authorized and removed clients.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ClientBook {
-    /// The last change of each name.
+    /// For each client's name, its latest authorization or removal.
     entries: ClientEntries,
-    /// The directory's content when it was last read. Only changes since then are applied.
+    /// The keys in the client directory when it was last read, by client name. The next read
+    /// applies only the differences from this snapshot.
     files: BTreeMap<String, ClientKey>,
 }
 
 /// Why the authorized clients could not be read or changed.
 #[derive(Debug, thiserror::Error)]
 pub enum ClientsError {
-    /// No directory is configured.
+    /// Client authorization is off: no client directory is configured.
     #[error("the service is public; write `directory` in [service.clients], and reload")]
     Off,
-    /// The name is taken.
+    /// A client with this name exists already.
     #[error("there is a client of this name already; remove it first, or choose another name")]
     Exists,
     /// No client has this name.
     #[error("there is no client of this name; `rustbalance client list` shows all")]
     Unknown,
-    /// The descriptor is full.
+    /// The descriptor has no room for another client.
     #[error("a descriptor has room for {CLIENTS_MAX} clients; remove one first")]
     Full,
     /// The directory or a file in it cannot be used.
@@ -62,7 +64,8 @@ pub enum ClientsError {
     Book(PathBuf, #[source] io::Error),
 }
 
-/// The clients of a private address, as the new process of an upgrade sends them to the old one.
+/// The clients of a service with client authorization, as the new process of an upgrade sends them
+/// to the old process.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct ClientsUpdate {
     service_name: String,
@@ -79,7 +82,8 @@ impl ClientBook {
     /// Reads a client list; `None` if there is no file.
     ///
     /// # Errors
-    /// [`ClientsError::Book`]. Without the list a removed client could regain access.
+    /// [`ClientsError::Book`]. A list that cannot be read is an error, because without it a removed
+    /// client could regain access.
     pub fn load(path: &Path) -> Result<Option<ClientBook>, ClientsError> {
         match file_version::read(path).and_then(|text| Ok(serde_json::from_slice(&text)?)) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
@@ -87,8 +91,8 @@ impl ClientBook {
         }
     }
 
-    /// Fails if `directory` had files and is now missing, as after an unmount. Otherwise its
-    /// clients would count as removed, and later as newly added.
+    /// Fails if `directory` had files and is now missing, as after an unmount. Without this check,
+    /// its clients would count as removed, and as newly added once the directory is back.
     ///
     /// # Errors
     /// [`ClientsError::Missing`].
@@ -99,22 +103,25 @@ impl ClientBook {
         }
     }
 
+    /// Returns the name and key of each authorized client, and skips the removed ones.
     fn clients(&self) -> impl Iterator<Item = (&String, ClientKey)> {
         self.entries.iter().filter_map(|(name, entry)| Some((name, entry.key?)))
     }
 
-    /// Authorizes `name` with `key`, or removes it for `None`. With `disconnects`, a removal also
-    /// closes all circuits.
+    /// Authorizes the client `name` with `key`, or removes it if `key` is `None`. With
+    /// `disconnects`, a removal also closes all circuits.
     fn set(&mut self, name: &str, key: Option<ClientKey>, disconnects: bool) {
         let now = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default().as_millis();
-        let after = self.entries.get(name).map_or(0, |entry| entry.at_ms.saturating_add(1));
-        let at_ms = u64::try_from(now).unwrap_or(0).max(after);
+        // The new entry must be later than the one that it replaces, even if the clock is behind.
+        let earliest_ms = self.entries.get(name).map_or(0, |entry| entry.at_ms.saturating_add(1));
+        let at_ms = u64::try_from(now).unwrap_or(0).max(earliest_ms);
         self.entries.insert(name.to_owned(), ClientEntry { at_ms, disconnects, key });
     }
 
-    /// Applies the directory's changes since the last read. If the list `is_new`, the entries from
-    /// files get the time 0, so any entry of another node wins: the files may be an old copy.
-    fn follow(&mut self, files: BTreeMap<String, ClientKey>, is_new: bool) {
+    /// Applies the changes of the client directory since it was last read; `files` is its content
+    /// now. `is_new` means that no list was stored yet. The entries from files then get the
+    /// timestamp 0, so that any entry of another node wins, because the files may be an old copy.
+    fn apply_directory(&mut self, files: BTreeMap<String, ClientKey>, is_new: bool) {
         let before = std::mem::replace(&mut self.files, files.clone());
         for name in before.keys().filter(|name| !files.contains_key(*name)) {
             self.set(name, None, false);
@@ -125,6 +132,7 @@ impl ClientBook {
         }
     }
 
+    /// Merges another list's entries into this list. For each name, the later entry wins.
     fn merge(&mut self, theirs: &ClientEntries) {
         for (name, entry) in theirs.iter().take(CLIENT_ENTRIES_MAX) {
             // A removal wins a tie.
@@ -137,7 +145,8 @@ impl ClientBook {
         }
     }
 
-    /// Forget the oldest removals beyond the bound.
+    /// Forgets the oldest entries of removed clients, until the list has at most
+    /// `CLIENT_ENTRIES_MAX` entries.
     fn trim(&mut self) {
         while self.entries.len() > CLIENT_ENTRIES_MAX {
             let entries = self.entries.iter();
@@ -147,7 +156,8 @@ impl ClientBook {
         }
     }
 
-    /// Write and remove the files of names that have changed since `before`.
+    /// Writes or removes the `*.auth` file of each client whose entry differs from its entry in
+    /// `before`.
     fn write_files(&mut self, directory: &Path, before: &ClientEntries) {
         for (name, entry) in
             self.entries.iter().filter(|(name, entry)| before.get(*name) != Some(entry))

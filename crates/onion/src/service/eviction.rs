@@ -1,20 +1,22 @@
 //! Closes client circuits to make room: the least useful first, over all cores and services.
 //!
-//! The table lists the kinds of circuits in the order in which they close. A time says how long a
-//! circuit must have been in that state before it may close, when so much of the memory budget is
-//! used. A dash means that the kind is not closed.
+//! The table lists the kinds of circuits in the order in which they are closed. Each percentage is
+//! a level of use of the memory budget. A cell says how long a circuit must have been in its state
+//! before it may be closed at that level; a dash means never. The last column gives the order among
+//! circuits of one kind.
 //!
-//! | circuit | from 75 % | from 90 % | from 100 % | first to close |
+//! | kind of circuit | from 75 % | from 90 % | from 100 % | first to close |
 //! |---|---|---|---|---|
-//! | never had a stream | 10 s | 10 s | 10 s | the oldest |
-//! | its streams have ended | 60 to 120 s | 5 s | 0 s | the longest idle |
-//! | is new, and never had a stream | - | 5 s | 5 s | the oldest |
-//! | has a blocked stream that transfers nothing | - | 10 s | 10 s | the most stuck bytes |
-//! | its streams transfer nothing | - | 60 to 120 s | 10 s | the longest quiet |
-//! | its streams transfer bytes | - | - | 0 s | the most queued bytes |
+//! | `Unused`: never had a stream | 10 s | 10 s | 10 s | the oldest |
+//! | `Idle`: its streams have ended | 60 to 120 s | 5 s | 0 s | the longest idle |
+//! | `Young`: is new, and has no stream yet | - | 5 s | 5 s | the oldest |
+//! | `Stuck`: a stream is blocked | - | 10 s | 10 s | the one with the most blocked bytes |
+//! | `Quiet`: its streams transfer nothing | - | 60 to 120 s | 10 s | the longest quiet |
+//! | `Moving`: its streams transfer bytes | - | - | 0 s | the one with the most queued bytes |
 //!
-//! `components::memory` calls this module once a second. A circuit's memory is an estimate
-//! (`crate::open_circuits`). A busy download is closed last, and only while memory is full.
+//! The kinds are the variants of `EvictionRank`. `components::memory` calls this module once a
+//! second. The memory that a circuit uses is estimated by `crate::open_circuits`. A busy download
+//! is closed last, and only while memory is full.
 
 use std::ops::RangeInclusive;
 use std::sync::Arc;
@@ -33,9 +35,10 @@ pub fn evict_idle(services: &[Arc<Service>], shortage: Shortage, bytes: u64) -> 
     evict(&locals(services), now_ms(), shortage, ranks, bytes, 0)
 }
 
-/// Closes circuits that are holding streams, until about `bytes` are freed. Circuits that still
-/// transfer data are closed only until `excess` bytes, the amount above the budget, are freed.
-/// Returns the number of closed circuits.
+/// Closes circuits that have open streams, and returns how many it closed. Circuits that transfer
+/// nothing are closed until about `bytes` are freed. Circuits that still transfer data are closed
+/// only until `excess` bytes are freed, which is the amount by which the process exceeds its
+/// budget.
 pub fn evict_holding(
     services: &[Arc<Service>],
     shortage: Shortage,
@@ -54,14 +57,15 @@ pub fn close_idle(local: &LocalInstance) {
     }
 }
 
-/// On each core that is near its limit of circuits, closes circuits without a stream. If room is
-/// scarce, also closes circuits whose streams transfer nothing. Returns how many were closed.
+/// On each core that is near its limit of circuits, closes circuits without a stream. If the core
+/// is so near that it will soon refuse clients (`Shortage::Scarce`), also closes circuits whose
+/// streams transfer nothing. Returns how many were closed.
 pub fn make_room(services: &[Arc<Service>]) -> u64 {
     make_room_at(services, now_ms())
 }
 
-/// Gives each instance its share of the memory budget. Services on the same core share that memory,
-/// as they share the core.
+/// Divides the memory budget of `bytes` evenly among the instances of each service. The budget is
+/// not divided among the services: instances on the same core use the same memory.
 pub fn share_memory(services: &[Arc<Service>], bytes: u64) {
     for locals in services.iter().map(|service| service.local_instances()) {
         locals
@@ -75,16 +79,18 @@ fn make_room_at(services: &[Arc<Service>], now_ms: u64) -> u64 {
     for (service, local) in locals(services) {
         let open = local.circuits_now();
         let max = local.circuits.circuits_max();
-        let scarce = limits::MEMORY_REFUSE_PERCENT;
-        // Times 10,000, so that a percent is a whole number.
-        let Some(shortage) = Shortage::of(open * 10_000, max * 10_000, scarce) else { continue };
-        let goal = max * limits::SHORT_GOAL_PERCENT / 100;
-        let bytes = open.saturating_sub(goal) * local.circuits.circuit_bytes();
-        // A core can reach its circuit limit before memory is full, so quiet circuits close as
-        // well.
-        let last =
+        let scarce_percent = limits::MEMORY_REFUSE_PERCENT;
+        // Both counts are scaled by 10,000, because `Shortage::of` divides in whole numbers.
+        let Some(shortage) = Shortage::of(open * 10_000, max * 10_000, scarce_percent) else {
+            continue;
+        };
+        let target_circuits = max * limits::SHORT_GOAL_PERCENT / 100;
+        let bytes = open.saturating_sub(target_circuits) * local.circuits.circuit_bytes();
+        // A core can reach its circuit limit before memory is full, so circuits whose streams
+        // transfer nothing may have to close here too.
+        let last_rank =
             if shortage >= Shortage::Scarce { EvictionRank::Quiet } else { EvictionRank::Young };
-        let ranks = EvictionRank::Unused..=last;
+        let ranks = EvictionRank::Unused..=last_rank;
         closed += evict(&[(service, local)], now_ms, shortage, ranks, bytes, 0);
     }
     closed
@@ -96,6 +102,7 @@ pub fn circuits_and_streams(services: &[Arc<Service>]) -> u64 {
     locals(services).iter().map(|(_, local)| count(local)).sum()
 }
 
+/// Returns every in-process instance, each with its service.
 fn locals(services: &[Arc<Service>]) -> Vec<(&Service, Arc<LocalInstance>)> {
     let mut instances = Vec::new();
     for service in services {
@@ -115,25 +122,25 @@ fn evict(
     bytes: u64,
     excess: u64,
 ) -> u64 {
-    let mut due: Vec<(&Service, Candidate)> = Vec::new();
+    let mut closable: Vec<(&Service, Candidate)> = Vec::new();
     let mut open = 0;
     for (service, local) in locals {
         open += local.circuits.len();
         let candidates = local.circuits.candidates(now_ms, shortage).into_iter();
-        let of_range = candidates.filter(|candidate| ranks.contains(&candidate.rank));
-        due.extend(of_range.map(|candidate| (*service, candidate)));
+        let in_range = candidates.filter(|candidate| ranks.contains(&candidate.rank));
+        closable.extend(in_range.map(|candidate| (*service, candidate)));
     }
-    due.sort_by_key(|(_, candidate)| (candidate.rank, candidate.order));
+    closable.sort_by_key(|(_, candidate)| (candidate.rank, candidate.order));
     let closed_max = (open / limits::EVICT_ONE_OF).max(limits::EVICT_AT_ONCE_MIN);
     let mut freed = 0;
     let mut closed = 0;
-    for (service, candidate) in due {
+    for (service, candidate) in closable {
         if closed >= closed_max as u64 {
             break;
         }
         let bytes = if candidate.rank == EvictionRank::Moving { excess } else { bytes };
-        let wanted = freed < bytes;
-        if (wanted || candidate.overdue) && candidate.circuit.request_close() {
+        let needs_more = freed < bytes;
+        if (needs_more || candidate.overdue) && candidate.circuit.request_close() {
             freed += candidate.bytes;
             closed += 1;
             service.dispatcher.overload.note_closed(candidate.rank.reason());

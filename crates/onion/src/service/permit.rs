@@ -1,4 +1,6 @@
-//! The publish permit: whether this process may publish a service now, and why not.
+//! The publish permit: whether this process may upload a service's descriptors now, and if not,
+//! why. The *publisher* is the task that builds and uploads descriptors; a *round* is one such
+//! build with its uploads.
 //!
 //! | reason | applies while | set by |
 //! |---|---|---|
@@ -8,14 +10,13 @@
 //! | [`Reason::Alone`] | more than half of the cluster does not answer | `components::cluster` |
 //! | [`Reason::NotDrawn`] | another node of the cluster publishes | `components::cluster` |
 //! | [`Reason::Clock`] | our clock is proven to be fast | the publisher |
-//! | [`Reason::Offline`] | there is no timely directory | the publisher |
+//! | [`Reason::Offline`] | there is no valid Tor directory | the publisher |
 //! | [`Reason::NoKeys`] | keys for the live time periods are locked or expired | the publisher |
 //! | [`Reason::Fenced`] | the cluster refuses this node's descriptors | the publisher |
 //!
 //! Each reason is set and cleared independently of the others; the process has the permit while
-//! none is set. To add a reason, add a variant of [`Reason`], and set it where the condition is
-//! detected. The control core and the admin handler write their reasons; the publisher writes its
-//! own reasons, reads all of them, and reports them in the status and the log.
+//! none is set. The publisher reads all reasons, and reports them in the status and the log. To add
+//! a reason, add a variant of [`Reason`], and set it where the condition is detected.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -23,7 +24,8 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use tokio::sync::{Notify, watch};
 
-/// Why a process may not publish: of several reasons, status shows the first.
+/// Why a process may not publish. If several reasons apply, the status shows the one that is
+/// declared first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Reason {
     /// Another process takes over, as in an upgrade.
@@ -32,25 +34,27 @@ pub enum Reason {
     Replaced,
     /// The process is configured for a cluster, but has not joined one.
     NotJoined,
-    /// More than half of the cluster's nodes do not answer: they may publish without this one.
+    /// More than half of the cluster's nodes do not answer. They may be publishing without this
+    /// node.
     Alone,
     /// The cluster has chosen (*drawn*) another node to publish.
     NotDrawn,
     /// This machine's clock is proven to be fast.
     Clock,
-    /// There is no timely directory.
+    /// There is no Tor directory that is valid at the current time.
     Offline,
     /// The keys can sign no descriptor of a live time period: they are locked, or have expired.
     NoKeys,
-    /// The cluster refuses the announcement that precedes a round's upload. This node may no longer
-    /// be the publisher, without knowing it yet.
+    /// The publisher announces each round to the cluster before it uploads, and the cluster has
+    /// refused the announcement. Another node may have become the publisher without this node
+    /// knowing it yet.
     Fenced,
 }
 
 impl Reason {
-    /// Whether this reason means that another publisher has the permit. Then even finished
-    /// descriptors are not uploaded, and this process reads the other publisher's records before it
-    /// publishes again.
+    /// Whether this reason means that another publisher has the permit. In that case this process
+    /// does not even upload descriptors that it has built already. Before it publishes again, it
+    /// reads what the other publisher has recorded.
     fn is_elsewhere(self) -> bool {
         match self {
             Reason::HandedOver
@@ -89,13 +93,14 @@ impl Reason {
 pub struct PublishPermit {
     /// The reasons that are set, each with its message for the operator.
     withheld: Mutex<BTreeMap<Reason, String>>,
-    /// Whether a node that is [`Reason::Alone`] has found at the HSDirs that no node publishes.
-    /// `components` then gives that node the permit for one round.
+    /// Set when this node is [`Reason::Alone`], and has found by asking the HSDirs that no other
+    /// node publishes. `components` then gives this node the permit for one round.
     is_unpublished: AtomicBool,
-    /// Whether another publisher has had the permit since [`Self::take_returned`] was last true.
+    /// Whether another publisher has had the permit since [`Self::take_returned`] last returned
+    /// `true`.
     was_elsewhere: AtomicBool,
-    /// Wakes the publisher when a reason is gone.
-    given_back: Notify,
+    /// Wakes the publisher when a reason is cleared.
+    reason_cleared: Notify,
     /// Changes when [`Reason::HandedOver`] is set or cleared.
     hand_overs: watch::Sender<()>,
 }
@@ -117,22 +122,23 @@ impl PublishPermit {
     /// Clears this reason. The process has the permit again once no reason is left.
     pub fn give_back(&self, reason: Reason) {
         if self.reasons().remove(&reason).is_some() {
-            self.given_back.notify_one();
+            self.reason_cleared.notify_one();
             self.hand_overs.send_if_modified(|()| reason == Reason::HandedOver);
         }
     }
 
+    /// Returns a receiver that is notified when [`Reason::HandedOver`] is set or cleared.
     pub(crate) fn hand_overs(&self) -> watch::Receiver<()> {
         self.hand_overs.subscribe()
     }
 
     /// Waits until a reason is cleared. Only the publisher may call this.
-    pub(crate) async fn given_back(&self) {
-        self.given_back.notified().await;
+    pub(crate) async fn reason_cleared(&self) {
+        self.reason_cleared.notified().await;
     }
 
     /// Withholds the permit for `reason`, with `message` for the operator; `None` clears `reason`.
-    pub(crate) fn note(&self, reason: Reason, message: Option<String>) {
+    pub(crate) fn set_reason(&self, reason: Reason, message: Option<String>) {
         match message {
             Some(message) => drop(self.reasons().insert(reason, message)),
             None => self.give_back(reason),
@@ -144,6 +150,7 @@ impl PublishPermit {
         self.reasons().contains_key(&reason)
     }
 
+    /// Returns the number of reasons that are set.
     pub(crate) fn withheld_count(&self) -> usize {
         self.reasons().len()
     }
@@ -155,7 +162,7 @@ impl PublishPermit {
     }
 
     /// Set [`Self::is_unpublished`].
-    pub(crate) fn note_unpublished(&self, unpublished: bool) {
+    pub(crate) fn set_unpublished(&self, unpublished: bool) {
         self.is_unpublished.store(unpublished, Ordering::Relaxed);
     }
 
@@ -164,8 +171,8 @@ impl PublishPermit {
         self.reasons().keys().any(|reason| reason.is_elsewhere())
     }
 
-    /// Whether the permit has returned from another publisher, however briefly that publisher had
-    /// it. Returns true once for each return. Only the publisher may call this.
+    /// Whether another publisher has had the permit, however briefly, and no longer has it. Returns
+    /// `true` only once each time that happens. Only the publisher may call this.
     pub(crate) fn take_returned(&self) -> bool {
         let reasons = self.reasons();
         let is_elsewhere = reasons.keys().any(|reason| reason.is_elsewhere());
@@ -178,7 +185,8 @@ impl PublishPermit {
         self.reasons().first_key_value().map(|(_, message)| message.clone())
     }
 
-    /// Why no round may begin. [`Reason::Fenced`] does not prevent a new round.
+    /// Like [`Self::why_not`], but for starting a new round, which [`Reason::Fenced`] does not
+    /// prevent.
     pub(crate) fn why_no_round(&self) -> Option<String> {
         let reasons = self.reasons();
         let first = reasons.iter().find(|(reason, _)| **reason != Reason::Fenced);
@@ -194,7 +202,7 @@ mod tests {
     fn each_reason_ends_on_its_own_and_the_first_is_told() {
         let permit = PublishPermit::default();
         assert!(permit.why_not().is_none() && !permit.is_elsewhere());
-        permit.note(Reason::Offline, Some("no directory: no route".to_owned()));
+        permit.set_reason(Reason::Offline, Some("no directory: no route".to_owned()));
         assert_eq!(permit.why_not().as_deref(), Some("no directory: no route"));
         assert!(!permit.is_elsewhere(), "no other publisher has it");
         permit.withhold(Reason::Replaced);
@@ -208,7 +216,7 @@ mod tests {
         permit.give_back(Reason::Replaced);
         assert!(permit.take_returned() && !permit.take_returned(), "once");
         assert!(!permit.is_elsewhere() && permit.why_not().is_some(), "there is no directory yet");
-        permit.note(Reason::Offline, None);
+        permit.set_reason(Reason::Offline, None);
         assert!(permit.why_not().is_none());
     }
 }

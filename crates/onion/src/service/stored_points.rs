@@ -1,5 +1,10 @@
-//! The methods with which `components` and `node` carry a service's introduction points across a
-//! reload, a restart or an upgrade, and the service's side of the writer that stores the points.
+//! Keeps a service's introduction points across a reload, a restart or an upgrade, so that clients
+//! with a cached descriptor still reach the service. The crates `components` and `node` call these
+//! methods. The file also connects [`Service`] to the [`PointWriter`], which stores the points on
+//! disk.
+//!
+//! `form_points()` is this service's handle on the points of its onion address. After a reload, the
+//! old and the new [`Service`] share those points.
 
 use std::io;
 use std::path::Path;
@@ -15,9 +20,9 @@ use crate::intro_point::store::{PointFiles, PointOwner, PointWriter, points_dire
 
 #[doc(hidden)]
 impl Service {
-    /// Inherits the points of `older`, the service before a reload, or else the points stored in
-    /// `state_dir`. Call it after the clients were read, and before a core runs the service. Writes
-    /// nothing. Blocks.
+    /// Takes over the points of `older`, the service before a reload. Without `older`, takes over
+    /// the points stored in `state_dir`. Call it after the authorized clients were read, and before
+    /// a core runs the service. Writes nothing. Blocks.
     pub fn inherit_points(&self, older: Option<&Service>, state_dir: &Path, keys: &ServiceKeys) {
         if let Some(older) = older.map(|older| older.form_points()) {
             self.form_points.lock().unwrap_or_else(PoisonError::into_inner).join(&older);
@@ -26,8 +31,8 @@ impl Service {
             let files = PointFiles::new(directory, self.settings.single_onion.is_some());
             self.form_points().open(files, keys, self.clients.digest());
         }
-        // An instance whose points clients know must stay published (`Named`), and not become one
-        // of Hydra's standbys.
+        // Clients know the inherited points, so their instances must stay in the descriptors
+        // (`Role::Named`). Such an instance must not start as an unpublished standby.
         for number in self.form_points().published_instances() {
             let local = self.local_instance(number.into());
             if let Some(local) = local.filter(|local| local.role() == Role::Standby) {
@@ -36,35 +41,40 @@ impl Service {
         }
     }
 
-    /// Whether clients may know a point of this machine.
+    /// Whether this machine has a point that a later process could take over: one that was
+    /// published, and has neither ended nor expired.
     pub fn has_inheritable_points(&self) -> bool {
         !self.form_points().published_instances().is_empty()
     }
 
-    /// If `is_deferred`, publishes the points of an upgrade's old process, but lets that process
-    /// serve them. Otherwise takes the points over.
+    /// Sets who serves the inherited points during an upgrade. With `is_deferred`, the old process
+    /// goes on serving them, and this process only publishes them. Otherwise this process serves
+    /// them.
     pub fn set_points_deferred(&self, is_deferred: bool) {
         self.form_points().set_deferred(is_deferred);
     }
 
     /// Whether a published point of the address has its circuit in this process.
     pub fn has_open_points(&self) -> bool {
-        self.form_points().has_open()
+        self.form_points().has_open_point()
     }
 
-    /// Erases the files of the points, after the keys were locked. The points keep serving. Blocks.
+    /// Erases the files in which the points are stored. Called after the service's keys were
+    /// locked. The points keep serving. Blocks.
     pub fn erase_stored_points(&self) -> io::Result<()> {
         self.form_points().erase(false)
     }
 
-    /// End the points of a removed service, and erase their files. Blocks.
+    /// For a removed service: erases the files of its points, and ends the points. Their circuits
+    /// stay open, but are not rebuilt once they close. Blocks.
     pub fn end_points(&self) -> io::Result<()> {
         self.form_points().erase(true)
     }
 }
 
 impl Service {
-    /// Makes this service the owner of its address's points, and returns their writer.
+    /// Makes this service responsible for storing the points of its onion address. Returns the
+    /// writer that stores them.
     pub(crate) fn begin_point_writer(
         self: &Arc<Self>,
         keys: watch::Receiver<Arc<ServiceKeys>>,

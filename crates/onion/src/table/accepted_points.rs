@@ -1,8 +1,8 @@
-//! The introduction points that clients find at the HSDirs. A defence against floods closes a point
-//! only after HSDirs have descriptors without that point.
+//! Tracks which introduction points clients find at the HSDirs. The defence against floods (Hydra)
+//! needs this: it closes a flooded point only after HSDirs have descriptors without that point.
 //!
-//! The local publisher reports the points of its descriptors; the cluster reports the points that
-//! another node has published.
+//! A point is *accepted* if it is in the latest descriptors that HSDirs have accepted. This process
+//! reports the points of its own uploads, and the other nodes of a cluster report theirs.
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
@@ -11,9 +11,8 @@ use tor_netdoc::doc::hsdesc::IntroPointDesc;
 use super::{InstanceTable, LocalInstance};
 use crate::descriptor::short_point_id;
 
-/// The points in the latest descriptors that HSDirs have accepted, each as its short name: the
-/// first four bytes of its key. A list is empty during an upload, and while its node does not
-/// publish. Only the control core uses this.
+/// The accepted points, each as its short ID: the first four bytes of its key. A node's list is
+/// empty while that node is uploading, or does not publish. Only the control core uses this.
 #[derive(Debug, Default)]
 pub(super) struct AcceptedPoints(Mutex<AcceptedLists>);
 
@@ -32,8 +31,9 @@ impl AcceptedPoints {
 }
 
 impl InstanceTable {
-    pub(crate) fn set_accepted_points(&self, names: Vec<u32>) {
-        self.accepted.lock().own = names;
+    /// Sets the short IDs of the accepted points that this process has published.
+    pub(crate) fn set_accepted_points(&self, ids: Vec<u32>) {
+        self.accepted.lock().own = ids;
     }
 
     /// Returns the accepted points of this process's publisher, for reporting to the other nodes.
@@ -44,8 +44,8 @@ impl InstanceTable {
 
     /// Set the accepted points that the other nodes report.
     #[doc(hidden)]
-    pub fn set_accepted_points_of_peers(&self, names: Vec<u32>) {
-        self.accepted.lock().of_peers = names;
+    pub fn set_accepted_points_of_peers(&self, ids: Vec<u32>) {
+        self.accepted.lock().of_peers = ids;
     }
 
     /// Whether HSDirs have accepted the latest descriptors of a node that still publishes.
@@ -57,27 +57,27 @@ impl InstanceTable {
     /// Whether HSDirs have descriptors without the points of this instance.
     #[doc(hidden)]
     pub fn have_hsdirs_dropped(&self, local: &LocalInstance) -> bool {
-        self.have_hsdirs_replaced(&short_names(&local.points()))
+        self.have_hsdirs_replaced(&short_ids(&local.points()))
     }
 
-    /// Whether HSDirs have descriptors without the points whose short names are in `names`. Returns
-    /// `false` if the accepted points are outdated: local instances have a share, but none of their
-    /// current points was accepted.
-    pub(crate) fn have_hsdirs_replaced(&self, names: &[u32]) -> bool {
-        let mut shares = self.instance_points();
-        shares.retain(|local| local.share > 0 && self.local_instance(local.instance).is_some());
+    /// Whether HSDirs have descriptors without the points whose short IDs are in `ids`. Returns
+    /// `false` if the accepted descriptors are outdated. They count as outdated if some local
+    /// instances should be published (have a share), but none of their current points was accepted.
+    pub(crate) fn have_hsdirs_replaced(&self, ids: &[u32]) -> bool {
+        let mut with_share = self.instance_points();
+        with_share.retain(|local| local.share > 0 && self.local_instance(local.instance).is_some());
         let current: Vec<u32> =
-            shares.iter().flat_map(|local| short_names(&local.points)).collect();
+            with_share.iter().flat_map(|local| short_ids(&local.points)).collect();
         let is_accepted = self.is_accepted();
         let lists = self.accepted.lock();
-        let is_listed = |name: &u32| lists.own.contains(name) || lists.of_peers.contains(name);
+        let is_listed = |id: &u32| lists.own.contains(id) || lists.of_peers.contains(id);
         is_accepted
-            && !names.iter().any(is_listed)
-            && (current.iter().any(is_listed) || shares.is_empty())
+            && !ids.iter().any(is_listed)
+            && (current.iter().any(is_listed) || with_share.is_empty())
     }
 }
 
-fn short_names(points: &[IntroPointDesc]) -> Vec<u32> {
+fn short_ids(points: &[IntroPointDesc]) -> Vec<u32> {
     points.iter().map(|point| short_point_id(point.ipt_sid_key())).collect()
 }
 

@@ -1,12 +1,15 @@
 //! The requirements that the other nodes of a cluster place on this process's descriptors.
 
-/// The protections (proof of work, client authorization, anonymity) that the cluster requires in
-/// addition to this node's own settings. The default requires none.
+/// The protections that the cluster requires in addition to this node's own settings: proof of
+/// work, client authorization and anonymity. One descriptor lists points of several nodes, so it
+/// has to match their settings too. The default requires nothing.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct ClusterTerms {
-    /// Whether only the points of other nodes are published, since this node lacks a protection.
+    /// Whether this node's points are left out of the descriptors, because this node lacks a
+    /// required protection.
     pub is_left_out: bool,
-    /// The proof-of-work effort to publish, if only other nodes have proof of work.
+    /// The proof-of-work effort that descriptors suggest, if other nodes have proof of work and
+    /// this node does not.
     pub pow_effort: Option<u32>,
     /// Whether any node requires client authorization; `None` if unknown.
     pub is_private: Option<bool>,

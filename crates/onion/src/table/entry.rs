@@ -1,17 +1,19 @@
-//! The entry of one in-process instance in the list that [`Instances`](crate::Instances) owns: what
-//! other components see of the instance.
+//! The identity of one in-process instance, and how far its removal has got. An instance is a set
+//! of introduction points and circuits on one core. [`Instances`](crate::Instances) owns the list
+//! of entries, and other components only read them.
 
 pub use rustbalance_types::stage::Stage;
 use tokio::sync::watch;
 
-/// An instance's number, core and stage. A later instance may reuse the number, not the entry.
+/// An instance's number, core and stage. After the instance is removed, a new instance may get the
+/// same number, but it gets a new entry.
 #[derive(Debug)]
 pub struct InstanceEntry {
-    /// Its number, in the ids of its clients' circuits and in status.
+    /// The instance's number. It appears in the IDs of client circuits and in the status.
     pub number: u16,
-    /// The data core that carries it.
+    /// The data core on which the instance runs.
     pub core: u16,
-    /// Only the owner writes it.
+    /// Only [`Instances`](crate::Instances) changes the stage.
     stage: watch::Sender<Stage>,
 }
 
@@ -20,23 +22,23 @@ impl InstanceEntry {
         InstanceEntry { number, core, stage: watch::channel(Stage::default()).0 }
     }
 
-    /// Its stage.
+    /// Returns the instance's stage: whether it still serves, or how far its removal has got.
     pub fn stage(&self) -> Stage {
         *self.stage.borrow()
     }
 
-    /// Go to a later stage; an earlier one is ignored.
-    pub(crate) fn go_on(&self, stage: Stage) {
-        self.stage.send_if_modified(|now| {
-            let before = *now;
-            *now = before.max(stage);
-            *now != before
+    /// Advances to `stage`. Does nothing if the instance is at that stage or a later one.
+    pub(crate) fn advance_to(&self, stage: Stage) {
+        self.stage.send_if_modified(|current| {
+            let before = *current;
+            *current = before.max(stage);
+            *current != before
         });
     }
 
-    /// Wait until it has reached this stage.
+    /// Waits until the instance has reached `stage` or a later one.
     pub async fn reaches(&self, stage: Stage) {
-        // `self` holds the sender, so the wait ends for no other reason.
-        let _ = self.stage.subscribe().wait_for(|now| *now >= stage).await;
+        // The wait cannot fail, because `self` holds the sender.
+        let _ = self.stage.subscribe().wait_for(|current| *current >= stage).await;
     }
 }

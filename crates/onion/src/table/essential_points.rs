@@ -1,8 +1,9 @@
-//! The *essential* points, which a service sets up first: as many as fit into one descriptor.
+//! Decides which introduction points a service sets up first. These *essential* points are as many
+//! as fit into one descriptor.
 //!
-//! Every instance serves the clients that other instances hand to it, so these points can keep
-//! all cores busy. The order matters while circuit builds are rate-limited: in an upgrade a point
-//! takes 1.4 s, and 127 instances have 381 points.
+//! They are enough to keep all cores busy, because an instance without points still serves clients
+//! that other instances pass to it. Setting up all points can take minutes while circuit builds are
+//! rate-limited: in an upgrade each point takes 1.4 s, and 127 instances have 381 points.
 
 use std::sync::Arc;
 
@@ -11,25 +12,28 @@ use rustbalance_types::role::Role;
 use super::{InstanceTable, LocalInstance};
 
 impl InstanceTable {
-    /// Returns the local instances that should have points, published instances first.
-    fn instances_by_need(&self) -> Vec<Arc<LocalInstance>> {
+    /// Returns the local instances that should have points. Published instances (`Role::Named`)
+    /// come first.
+    fn instances_by_priority(&self) -> Vec<Arc<LocalInstance>> {
         let mut locals = self.local_instances().to_vec();
         locals.retain(|local| !local.is_draining() && local.role() != Role::Closed);
         locals.sort_by_key(|local| (local.role() != Role::Named, local.number()));
         locals
     }
 
-    /// Whether the instance's point with the index `slot` is essential. The first point of each
-    /// instance is taken, then the second of each, and so on, until a descriptor is full.
+    /// Whether a point of `local` is essential; `slot` is the point's index within the instance.
+    /// The essential points are the first point of each instance, then the second of each, and so
+    /// on, until a descriptor is full.
     pub(crate) fn is_essential(&self, local: &LocalInstance, slot: usize) -> bool {
-        let locals = self.instances_by_need();
+        let locals = self.instances_by_priority();
         let rank = locals.iter().position(|other| other.number() == local.number());
         rank.is_some_and(|rank| slot * locals.len() + rank < self.points_max)
     }
 
-    /// Like [`Self::has_points_everywhere`], but ignores the instances without an essential point.
+    /// Whether every instance has a point, as in [`Self::has_points_everywhere`], but ignoring the
+    /// local instances that get no essential point.
     pub fn has_essential_points(&self) -> bool {
-        let mut locals = self.instances_by_need();
+        let mut locals = self.instances_by_priority();
         locals.truncate(self.points_max);
         self.has_points_at(&locals)
     }

@@ -1,5 +1,9 @@
-//! One instance outside this process, as the table of its service lists it. [`crate::external`]
-//! describes the instance's states, and where its points come from.
+//! An *external instance*: a C tor daemon, a remote machine or a cluster node whose introduction
+//! points this process publishes. The service's `InstanceTable` holds one record for each. An
+//! instance's *share* is its part of the points in the descriptors.
+//!
+//! [`crate::external`] describes the states of an external instance, and where its points come
+//! from.
 
 use std::num::NonZeroU8;
 use std::sync::atomic::{AtomicBool, AtomicU8, Ordering};
@@ -13,13 +17,14 @@ use crate::status::{Engine, ExternalState};
 /// The settings of an external instance.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ExternalConfig {
-    /// The instance's engine: `Ctor`, `Remote` or `Node`.
+    /// The kind of instance: `Ctor` (a C tor daemon), `Remote` or `Node`.
     pub engine: Engine,
-    /// The name in status and log; contains no address.
+    /// The instance's name in the status and the log. It contains no address.
     pub label: String,
     /// The instance's own onion address, for status; never logged.
     pub address: Option<String>,
-    /// The weight relative to the other instances, at least 1; in-process instances have 1.
+    /// The size of the instance's share, relative to the other instances; at least 1. In-process
+    /// instances have the weight 1.
     pub weight: u16,
 }
 
@@ -48,8 +53,8 @@ pub struct ExternalReport {
     pub reason: Option<String>,
     /// The points that may be published.
     pub points: Arc<Vec<IntroPointDesc>>,
-    /// `cc_sendme_inc` of the congestion control that the instance offers its clients, if any. A
-    /// descriptor makes one offer for all its points.
+    /// If the instance offers congestion control to clients, its SENDME increment
+    /// (`cc_sendme_inc`). A descriptor can state only one such value for all its points.
     pub congestion_control: Option<NonZeroU8>,
     /// When the points were last reported.
     pub received_at: Option<SystemTime>,
@@ -72,7 +77,7 @@ impl ExternalInstance {
         self.is_leaving.load(Ordering::Relaxed)
     }
 
-    /// Returns whether the value has changed.
+    /// Sets whether the instance is about to end. Returns whether the value has changed.
     pub(crate) fn set_leaving(&self, is_leaving: bool) -> bool {
         self.is_leaving.swap(is_leaving, Ordering::Relaxed) != is_leaving
     }
@@ -82,7 +87,7 @@ impl ExternalInstance {
         self.is_selected.load(Ordering::Relaxed)
     }
 
-    /// Returns whether the value has changed.
+    /// Selects the instance for the descriptors, or deselects it. Returns whether that is a change.
     pub(crate) fn set_selected(&self, is_selected: bool) -> bool {
         self.is_selected.swap(is_selected, Ordering::Relaxed) != is_selected
     }
@@ -102,14 +107,14 @@ impl ExternalInstance {
         self.percent.load(Ordering::Relaxed)
     }
 
-    /// Returns whether the value has changed.
+    /// Sets the percentage of its share that the instance gets. Returns whether it has changed.
     pub(crate) fn set_percent(&self, percent: u8) -> bool {
         let percent = percent.min(100);
         self.percent.swap(percent, Ordering::Relaxed) != percent
     }
 
-    /// Record newly reported points, and the congestion control that their descriptor offers.
-    /// Returns whether either has changed.
+    /// Records newly reported points, and the SENDME increment that the instance's own descriptor
+    /// offers. Returns whether either has changed.
     pub(crate) fn set_points(
         &self,
         points: Vec<IntroPointDesc>,
@@ -126,8 +131,8 @@ impl ExternalInstance {
             report.changed_at = Some(time);
             report.points = Arc::new(points);
         }
-        let offered = std::mem::replace(&mut report.congestion_control, congestion_control);
-        changed || offered != congestion_control
+        let previous_offer = std::mem::replace(&mut report.congestion_control, congestion_control);
+        changed || previous_offer != congestion_control
     }
 
     /// Set a state in which the instance does not serve, and the reason. A failed instance loses

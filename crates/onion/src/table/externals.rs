@@ -1,4 +1,9 @@
-//! The table's external instances, and the points that this machine reports to other nodes.
+//! The methods of [`InstanceTable`] for *external* instances: C tor daemons, remote machines and
+//! other nodes whose introduction points this process publishes. Also collects this machine's own
+//! points, for reporting to other nodes.
+//!
+//! An instance's *share* is its part of the points in the descriptors. The *publisher* is the task
+//! that builds and uploads them.
 
 use std::num::NonZeroU8;
 use std::sync::{Arc, PoisonError};
@@ -20,14 +25,15 @@ pub struct OwnPoints {
     pub percent: u8,
     /// Whether all these instances do congestion control, with the consensus's `cc_sendme_inc`.
     pub congestion_control: bool,
-    /// Whether so many points are still being set up that Roulette must not draw this machine.
+    /// Whether too many points are still being set up. Roulette, which rotates the published
+    /// machines, then does not consider this machine ready.
     pub lacks_points: bool,
     /// The points of these instances.
     pub points: Vec<IntroPointDesc>,
 }
 
 impl InstanceTable {
-    /// The instances that are not in this process, by number.
+    /// Returns the instances that are not in this process, sorted by number.
     pub fn external_instances(&self) -> Arc<[Arc<ExternalInstance>]> {
         Arc::clone(&self.externals.read().unwrap_or_else(PoisonError::into_inner))
     }
@@ -37,7 +43,7 @@ impl InstanceTable {
     pub fn add_external(&self, config: ExternalConfig) -> Arc<ExternalInstance> {
         let mut externals = self.externals.write().unwrap_or_else(PoisonError::into_inner);
         let is_free = |number: &usize| externals.iter().all(|external| external.number != *number);
-        // There are more numbers than external instances.
+        // The search cannot fail: there are more numbers than external instances.
         let number = (self.first_external..).find(is_free).unwrap_or(usize::MAX);
         let external = Arc::new(ExternalInstance::new(number, config));
         let mut list = externals.to_vec();
@@ -51,13 +57,14 @@ impl InstanceTable {
     pub fn own_points(&self) -> OwnPoints {
         let locals = self.local_instances();
         let has_points = |local: &&Arc<LocalInstance>| !local.points().is_empty();
-        let has_share = locals.iter().filter(has_points).any(|local| local.has_share());
-        // If no published instance has points, clients get the standbys' points.
-        let serves = |local: &&Arc<LocalInstance>| match has_share {
+        let any_has_share = locals.iter().filter(has_points).any(|local| local.has_share());
+        // Report the instances that have a share. If none of them has points, report the points of
+        // the standby instances instead.
+        let is_reported = |local: &&Arc<LocalInstance>| match any_has_share {
             true => local.has_share(),
             false => !local.is_draining() && local.given_up().is_none(),
         };
-        let locals = locals.iter().filter(serves).map(|local| local.points());
+        let locals = locals.iter().filter(is_reported).map(|local| local.points());
         let externals = self.external_instances();
         let daemons = externals.iter().filter(|daemon| daemon.config.engine == Engine::Ctor);
         let daemons: Vec<_> =
@@ -65,11 +72,12 @@ impl InstanceTable {
         let mut lists: Vec<_> =
             locals.chain(daemons.iter().map(|daemon| daemon.points())).collect();
         let per_instance = self.points_per_instance;
-        let points_up: usize = lists.iter().map(|points| points.len().min(per_instance)).sum();
+        let established: usize = lists.iter().map(|points| points.len().min(per_instance)).sum();
         let lacks_points =
-            100 * points_up < lists.len() * per_instance * limits::ROULETTE_POINTS_PERCENT_MIN;
+            100 * established < lists.len() * per_instance * limits::ROULETTE_POINTS_PERCENT_MIN;
         lists.retain(|points| !points.is_empty());
-        // Another node is about to publish these points.
+        // If clients are sent to this machine, another node is about to publish these points. Mark
+        // them as published now.
         if self.is_found_here() {
             self.note_published_points(lists.iter().flat_map(|points| points.iter()));
         }
@@ -88,9 +96,10 @@ impl InstanceTable {
         }
     }
 
-    /// Wait until `point` must move, because an external instance has a point at the same relay. If
-    /// that instance is another node, the point with the greater key moves. Other programs do not
-    /// know our points, so in a conflict with them `point` always moves.
+    /// Waits until `point` must move to another relay, because an external instance has a point at
+    /// the same relay. If that instance is another node, whichever of the two points has the
+    /// greater key moves. A C tor daemon or remote instance does not know our points, so in a
+    /// conflict with one, `point` always moves.
     pub(crate) async fn wait_for_relay_conflict(&self, point: &IntroPointDesc) {
         let has_priority = |external: &Arc<ExternalInstance>| {
             let is_node = external.config.engine == Engine::Node;
@@ -114,14 +123,14 @@ impl InstanceTable {
         *externals =
             externals.iter().filter(|listed| !Arc::ptr_eq(listed, external)).cloned().collect();
         drop(externals);
-        self.note_external(external);
+        self.wake_publisher_for(external);
     }
 
     /// Set whether an external instance is about to end, so that other instances take over its
     /// share. Its points stay until other points replace them.
     pub fn set_external_leaves(&self, external: &ExternalInstance, is_leaving: bool) {
         if external.set_leaving(is_leaving) {
-            self.note_external(external);
+            self.wake_publisher_for(external);
         }
     }
 
@@ -137,7 +146,7 @@ impl InstanceTable {
             self.externals_changed.notify_waiters();
             // Called to record the relays of the new points.
             self.relays_today();
-            self.note_external(external);
+            self.wake_publisher_for(external);
         }
     }
 
@@ -150,14 +159,14 @@ impl InstanceTable {
         reason: Option<String>,
     ) {
         if external.set_state(state, reason) {
-            self.note_external(external);
+            self.wake_publisher_for(external);
         }
     }
 
     /// Set how much of its share of the points an external instance gets, in percent.
     pub fn set_external_percent(&self, external: &ExternalInstance, percent: u8) {
         if external.set_percent(percent) {
-            self.note_external(external);
+            self.wake_publisher_for(external);
         }
     }
 }

@@ -1,8 +1,9 @@
-//! The *holders*: the instances that keep a service's introduction points. All instances are
-//! holders, unless `intro_instances` limits their number.
+//! Chooses the *holders*: the in-process instances that have introduction points for a service. All
+//! instances are holders, unless the setting `intro_instances` limits their number.
 //!
-//! Any other instance has the role `Closed`, and serves the clients that the holders hand to it. An
-//! instance stays a holder until it is removed; when it drains, another becomes a holder too.
+//! An instance that is not a holder has the role `Closed`. It has no points, but still serves
+//! clients that the holders pass to it. A holder stays a holder until it is removed. As soon as it
+//! starts to drain, an additional holder is chosen to succeed it.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -13,12 +14,14 @@ use tor_llcrypto::d::Sha3_256;
 
 use super::LocalInstance;
 
-/// The number of holders that one service should have, and where their choice starts.
+/// How many holders one service should have, and which instance is chosen first.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct HolderLimit {
-    instances: usize,
-    /// The index of the first instance to choose, a hash of the service's name. This spreads the
-    /// services over the cores, and gives the same choice in the next process.
+    /// The wanted number of holders.
+    holders_wanted: usize,
+    /// The index of the first instance to choose, modulo the number of instances. It is a hash of
+    /// the service's name, which spreads the services over the cores, and gives the same choice
+    /// after a restart.
     first: usize,
 }
 
@@ -26,10 +29,11 @@ impl HolderLimit {
     pub(super) fn new(service_name: &str, instances: u16) -> HolderLimit {
         let digest = Sha3_256::digest(service_name);
         let first = u16::from_be_bytes([digest[0], digest[1]]).into();
-        HolderLimit { instances: instances.into(), first }
+        HolderLimit { holders_wanted: instances.into(), first }
     }
 
-    /// If `locals` has too few holders that do not drain, choose more and give them `role`.
+    /// Chooses more holders from `locals` until there are enough, and gives the new holders `role`.
+    /// Draining instances neither count nor are chosen.
     pub(super) fn choose(self, locals: &[Arc<LocalInstance>], role: Role) {
         let mut serving = locals.to_vec();
         serving.retain(|local| !local.is_draining());
@@ -37,7 +41,7 @@ impl HolderLimit {
         serving.rotate_left(first);
         let (holders, others): (Vec<_>, Vec<_>) =
             serving.into_iter().partition(|local| local.is_point_holder());
-        for local in others.iter().take(self.instances.saturating_sub(holders.len())) {
+        for local in others.iter().take(self.holders_wanted.saturating_sub(holders.len())) {
             local.is_point_holder.store(true, Ordering::Relaxed);
             local.role.send_replace(role);
         }

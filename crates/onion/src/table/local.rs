@@ -1,4 +1,6 @@
-//! One in-process instance of one service, as the other cores see it.
+//! The state of one in-process instance of a service that other cores can read. An *instance* is a
+//! set of introduction points and client circuits on one data core. Its *share* is its part of the
+//! points in the descriptors.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
@@ -17,7 +19,7 @@ use crate::rendezvous_request::RendezvousRequest;
 /// The shared state of one in-process instance of one service.
 #[derive(Debug)]
 pub struct LocalInstance {
-    /// The instance's entry in the process's list.
+    /// The instance's number, core and stage. All services share this entry.
     pub entry: Arc<InstanceEntry>,
     /// Counters, written by the instance's core.
     pub counters: Arc<InstanceCounters>,
@@ -27,9 +29,10 @@ pub struct LocalInstance {
     pub(super) points: Mutex<Arc<Vec<IntroPointDesc>>>,
     /// Whether the instance runs; if not, it gets no work.
     alive: AtomicBool,
-    /// Whether the instance has points that are not closed yet. Written by its core.
+    /// Whether the instance still has open introduction points. Written by its core.
     keeps_points: AtomicBool,
-    /// Whether the instance is chosen to keep points. Set once, by [`crate::Instances`].
+    /// Whether the instance is chosen to have introduction points at all. Set once, by
+    /// [`crate::Instances`].
     pub(super) is_point_holder: AtomicBool,
     /// Whether introductions are dropped unread. Written by the control core.
     pub(crate) drops_introductions: AtomicBool,
@@ -38,11 +41,13 @@ pub struct LocalInstance {
     pub(super) given_up: Mutex<Option<&'static str>>,
     /// Whether descriptors list the instance's points. Written by the control core.
     pub(super) role: watch::Sender<Role>,
+    /// The instance's open client circuits.
     pub(crate) circuits: OpenCircuits,
 }
 
 impl LocalInstance {
-    /// The state of an instance that does not run yet. Without a `role` it keeps no points.
+    /// Creates the state of an instance that does not run yet. If `role` is `None`, the instance is
+    /// not chosen to have introduction points, and starts as `Role::Closed`.
     pub(super) fn new(entry: &Arc<InstanceEntry>, role: Option<Role>) -> Arc<LocalInstance> {
         Arc::new(LocalInstance {
             entry: Arc::clone(entry),
@@ -70,24 +75,26 @@ impl LocalInstance {
         self.entry.stage() >= Stage::Drains
     }
 
-    /// Whether the instance is chosen to keep the service's points; see `intro_instances`.
+    /// Whether the instance is chosen to have introduction points. The setting `intro_instances`
+    /// limits how many instances are.
     #[doc(hidden)]
     pub fn is_point_holder(&self) -> bool {
         self.is_point_holder.load(Ordering::Relaxed)
     }
 
-    /// Whether the instance gets its share of the points in a descriptor.
+    /// Whether the instance gets its share of the points in a descriptor. It must be selected for
+    /// the descriptors (`Role::Named`), must not drain, and must not have given up its share.
     pub fn has_share(&self) -> bool {
         !self.is_draining() && self.given_up().is_none() && self.role() == Role::Named
     }
 
-    /// Returns the load, for comparing instances: circuits that are open, being built or waiting,
-    /// plus open streams, which cause the traffic.
+    /// Returns the load, for comparing instances. It counts the circuits that are open, being built
+    /// or waiting. It adds the open streams, because streams cause the traffic.
     pub(crate) fn load(&self) -> u64 {
-        self.counters.rendezvous_open() + self.counters.streams_open() + self.waiting()
+        self.counters.rendezvous_open() + self.counters.streams_open() + self.queued_requests()
     }
 
-    /// Rendezvous requests that wait in the instance's queue.
+    /// Returns the number of rendezvous requests in the instance's queue.
     pub fn rendezvous_waiting(&self) -> usize {
         self.rendezvous.len()
     }
@@ -95,11 +102,11 @@ impl LocalInstance {
     /// Whether a stream is open or has undelivered bytes, or an accepted client has not opened a
     /// stream yet.
     pub(crate) fn is_busy(&self) -> bool {
-        self.waiting() + self.counters.rendezvous_young() + self.counters.streams_open() > 0
+        self.queued_requests() + self.counters.rendezvous_young() + self.counters.streams_open() > 0
             || self.circuits.is_delivering(std::time::Duration::ZERO)
     }
 
-    fn waiting(&self) -> u64 {
+    fn queued_requests(&self) -> u64 {
         self.rendezvous.len() as u64
     }
 
@@ -108,36 +115,36 @@ impl LocalInstance {
         self.is_alive() && self.circuits_now() < self.circuits.circuits_max()
     }
 
-    /// Client circuits of this core: open, being built and waiting.
+    /// Returns the number of client circuits that are open, being built, or waiting to be built.
     pub(crate) fn circuits_now(&self) -> u64 {
-        self.counters.rendezvous_open() + self.waiting()
+        self.counters.rendezvous_open() + self.queued_requests()
     }
 
-    /// Whether the instance runs and has points that are not closed yet.
+    /// Whether the instance runs and still has open introduction points.
     pub fn keeps_points(&self) -> bool {
         self.is_alive() && self.keeps_points.load(Ordering::Relaxed)
     }
 
-    /// Only the instance's core calls this.
+    /// Records whether the instance still has open points. Only the instance's core calls this.
     pub(crate) fn set_keeps_points(&self, keeps: bool) {
         self.keeps_points.store(keeps, Ordering::Relaxed);
     }
 
-    /// Keep the instance's points out of all further descriptors.
+    /// Empties the list of the instance's points, so that the next descriptors omit them.
     pub(crate) fn forget_points(&self) {
         *self.points.lock().unwrap_or_else(PoisonError::into_inner) = Arc::default();
     }
 
-    /// Whether the instance is published, stands by, was replaced or is closed.
+    /// Returns the instance's role: published, standby, replaced or closed.
     pub fn role(&self) -> Role {
         *self.role.borrow()
     }
 
     /// Wait until the role is `Closed` or, if `is_closed` is `false`, until it is any other role.
     pub(crate) async fn wait_for_closed_state(&self, is_closed: bool) {
-        let wanted = |role: &Role| (*role == Role::Closed) == is_closed;
+        let is_awaited = |role: &Role| (*role == Role::Closed) == is_closed;
         // `self` holds the sender, so the wait cannot fail.
-        let _ = self.role.subscribe().wait_for(wanted).await;
+        let _ = self.role.subscribe().wait_for(is_awaited).await;
     }
 
     /// Whether the instance has no client: no circuit, no waiting request, and no stream.
@@ -145,7 +152,7 @@ impl LocalInstance {
         self.circuits_now() == 0 && self.counters.streams_open() == 0
     }
 
-    /// The points that are up.
+    /// Returns the established introduction points.
     pub fn points(&self) -> Arc<Vec<IntroPointDesc>> {
         Arc::clone(&self.points.lock().unwrap_or_else(PoisonError::into_inner))
     }
@@ -160,8 +167,8 @@ impl LocalInstance {
         *self.given_up.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Set by the instance's core when it starts, and cleared when the instance or its core has
-    /// ended.
+    /// Records whether the instance runs. The instance's core sets the flag when it starts. The
+    /// flag is cleared when the instance or its core has ended.
     pub fn set_alive(&self, alive: bool) {
         self.alive.store(alive, Ordering::Relaxed);
     }

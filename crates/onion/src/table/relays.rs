@@ -1,4 +1,5 @@
-//! Counts the relays at which a service has had introduction points during the current day.
+//! Counts the distinct relays at which a service has had introduction points since midnight (UTC).
+//! `InstanceTable` updates the count when points change, and the status reports it.
 
 use std::collections::BTreeSet;
 use std::sync::{Mutex, PoisonError};
@@ -16,27 +17,27 @@ struct Day {
     /// Days since 1970 (UTC).
     number: u64,
     /// The relays that have had points on this day.
-    seen: BTreeSet<RelayIds>,
+    used: BTreeSet<RelayIds>,
     /// The relays that had points at the last update.
     current: BTreeSet<RelayIds>,
 }
 
 impl DailyRelays {
-    /// Record that the `present` relays have points at `now`; returns the number of relays used on
-    /// that day.
+    /// Records that the relays in `present` have points at the time `now`. Returns the number of
+    /// relays that have had points on that day.
     pub(super) fn note(&self, present: BTreeSet<RelayIds>, now: SystemTime) -> usize {
-        let since = now.duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
-        let number = since.as_secs() / (24 * 3600);
+        let since_1970 = now.duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
+        let number = since_1970.as_secs() / (24 * 3600);
         let mut day = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         if std::mem::replace(&mut day.number, number) != number {
             // A new day starts with the relays that had points at midnight.
-            day.seen = std::mem::take(&mut day.current);
+            day.used = std::mem::take(&mut day.current);
         }
-        if day.seen.len() < limits::INTRODUCTION_RELAYS_MAX {
-            day.seen.extend(present.iter().cloned());
+        if day.used.len() < limits::INTRODUCTION_RELAYS_MAX {
+            day.used.extend(present.iter().cloned());
         }
         day.current = present;
-        day.seen.len()
+        day.used.len()
     }
 }
 

@@ -1,6 +1,10 @@
-//! Which points are published: the roles of the instances, and the retirement of points.
+//! The methods of [`InstanceTable`] that decide which introduction points are published. They
+//! select instances and machines for the descriptors, and *retire* points: a retired point is
+//! replaced, and still answers for a grace period.
 //!
-//! In names, *named* means selected for the descriptors, and *here* means on this machine.
+//! In identifiers, *named* and *names* mean selected for the descriptors, and *here* means on this
+//! machine. A *standby* has points, but is not selected. An instance's *share* is its part of the
+//! points in the descriptors.
 
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex, PoisonError, Weak};
@@ -14,14 +18,15 @@ use super::{InstanceTable, LocalInstance};
 use crate::intro_point::PointKeys;
 use crate::status::Engine;
 
-/// Keys of points that are up and were never published. No client knows such a point: an
-/// INTRODUCE2 there comes from its relay, or from an attacker who reads a node's memory.
+/// The keys of points that are established, but were never published. No client knows such a point.
+/// So an INTRODUCE2 that arrives there comes from the point's relay, or from an attacker who reads
+/// a node's memory.
 #[derive(Debug, Default)]
 pub(super) struct UnpublishedKeys(Mutex<Vec<Weak<PointKeys>>>);
 
 impl InstanceTable {
-    /// Whether an instance's points are published. A standby's points are published if no instance
-    /// with a share has points.
+    /// Whether an instance's points are published. As a fallback, even a standby's points are
+    /// published while no instance with a share has points.
     pub(super) fn is_published(&self, local: &LocalInstance) -> bool {
         local.role() == Role::Named && self.is_named_here() || !self.has_published_points()
     }
@@ -31,23 +36,23 @@ impl InstanceTable {
         self.instance_points().iter().any(|entry| entry.share > 0 && !entry.points.is_empty())
     }
 
-    /// An external instance has changed: wake the publisher, if its points are published.
-    pub(super) fn note_external(&self, external: &ExternalInstance) {
+    /// Wakes the publisher after `external` has changed, if the change can affect the descriptors.
+    pub(super) fn wake_publisher_for(&self, external: &ExternalInstance) {
         if external.is_named() || !self.has_published_points() {
             self.points_changed.notify_one();
         }
     }
 
-    /// Whether clients find the instances on this machine: they are selected, or no other
-    /// node has points.
+    /// Whether descriptors lead clients to the instances on this machine. They do if this machine
+    /// is selected, or if no selected external instance has points.
     pub fn is_found_here(&self) -> bool {
-        let is_found = |external: &Arc<ExternalInstance>| {
+        let is_published = |external: &Arc<ExternalInstance>| {
             external.is_named()
                 && !external.leaves()
                 && external.percent() > 0
                 && !external.points().is_empty()
         };
-        self.is_named_here() || !self.external_instances().iter().any(is_found)
+        self.is_named_here() || !self.external_instances().iter().any(is_published)
     }
 
     /// Whether the instances on this machine are selected for the descriptors, and do not stand by.
@@ -62,8 +67,8 @@ impl InstanceTable {
         }
     }
 
-    /// Whether an external instance is selected. A C tor daemon also needs this machine to be
-    /// selected.
+    /// Whether an external instance is selected. A C tor daemon runs on this machine, so it counts
+    /// as selected only if this machine is selected too.
     pub fn names_external(&self, external: &ExternalInstance) -> bool {
         external.is_named() && (self.is_named_here() || external.config.engine != Engine::Ctor)
     }
@@ -118,19 +123,21 @@ impl InstanceTable {
         if roles.iter().any(|(_, role)| *role == Role::Replaced) {
             *self.swapped_at.lock().unwrap_or_else(PoisonError::into_inner) = Some(Instant::now());
         }
-        let is_change =
+        // Only these two roles add an instance to the descriptors, or take it out.
+        let changes_descriptors =
             |(_, role): &(Arc<LocalInstance>, Role)| matches!(role, Role::Named | Role::Replaced);
-        if roles.iter().any(is_change) && self.is_found_here() {
+        if roles.iter().any(changes_descriptors) && self.is_found_here() {
             self.points_changed.notify_one();
         }
     }
 
-    /// When an instance was last replaced by a standby.
+    /// Returns when an instance was last replaced by a standby.
     pub(crate) fn swapped_at(&self) -> Option<Instant> {
         *self.swapped_at.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Track a point that has come up, until it is published.
+    /// Adds a newly established point to the list of unpublished points, unless it was published
+    /// before.
     pub(crate) fn note_unpublished_point(&self, keys: &Arc<PointKeys>) {
         if !keys.is_published() {
             let mut unpublished = self.unpublished.0.lock().unwrap_or_else(PoisonError::into_inner);
@@ -140,7 +147,8 @@ impl InstanceTable {
         }
     }
 
-    /// Mark the keys of `points` as published, and stop tracking them.
+    /// Marks the keys of `points` as published, and removes them from the list of unpublished
+    /// points.
     pub(crate) fn note_published_points<'a>(
         &self,
         points: impl Iterator<Item = &'a IntroPointDesc> + Clone,
@@ -148,8 +156,8 @@ impl InstanceTable {
         let mut unpublished = self.unpublished.0.lock().unwrap_or_else(PoisonError::into_inner);
         unpublished.retain(|weak| {
             let Some(keys) = weak.upgrade() else { return false };
-            let name = keys.session_id();
-            if points.clone().any(|point| *point.ipt_sid_key() == name) {
+            let session_id = keys.session_id();
+            if points.clone().any(|point| *point.ipt_sid_key() == session_id) {
                 keys.set_published();
                 self.form_points().wake_writer();
             }

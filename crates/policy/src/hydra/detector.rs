@@ -1,6 +1,10 @@
-//! Detects a flood: an instance gets far more introductions than usual, *and* they do harm. Many
-//! clients alone are not a flood. Harm at a usual rate is a fault, which `components::health`
-//! handles.
+//! Detects a flood: an instance (a set of introduction points on one core) gets far more
+//! introductions than usual, *and* they do harm. The usual rate is called the *baseline*. *Harm*
+//! means invalid or dropped introductions, failing rendezvous, a proof-of-work effort above zero,
+//! or an overloaded core with growing queues.
+//!
+//! Many clients alone are not a flood. Harm at a usual rate is a fault, which `components::health`
+//! handles. `components::hydra` polls one [`Detector`] for each instance.
 
 use std::time::{Duration, Instant};
 
@@ -24,11 +28,12 @@ pub struct Counts {
     pub waiting: u64,
     /// CPU time of the instance's core.
     pub busy: Duration,
-    /// The proof-of-work effort that this process asks for. Above zero it is a sign of harm: with
-    /// proof of work, the other queues stay short even in a flood.
+    /// The proof-of-work effort that this process asks of clients. An effort above zero counts as
+    /// harm, because proof of work keeps the other queues short even in a flood.
     pub pow_effort: u32,
 }
 
+/// The counters at one poll.
 #[derive(Clone, Copy, Debug)]
 struct FloodSample {
     at: Instant,
@@ -38,18 +43,19 @@ struct FloodSample {
 /// The flood detector of one instance of one service.
 #[derive(Clone, Debug)]
 pub struct Detector {
+    /// The sample of the previous poll.
     last: Option<FloodSample>,
     /// The usual rate, in introductions per second.
     baseline: f64,
-    /// The current period of a high rate: its first sample, and the last time at which the rate was
-    /// high. A short pause does not end the period.
-    high: Option<(FloodSample, Instant)>,
-    /// How long the rate has been high, minus a fraction of the pauses, so that an intermittent
-    /// flood counts. At most [`Hydra::hold`].
+    /// Set while the rate is high. Holds the sample at which the high rate began, and the last time
+    /// at which the rate was high. A short pause does not clear it.
+    high_period: Option<(FloodSample, Instant)>,
+    /// How long the rate has been high, up to [`Hydra::hold`]. A pause subtracts only a fraction of
+    /// its length, so that an intermittent flood is detected too.
     high_for: Duration,
     /// The first sample of the window in which harm is measured.
     harm_window_start: Option<FloodSample>,
-    /// Since when no harm was measured.
+    /// When the current stretch without harm began; `None` while there is harm.
     harmless_since: Option<Instant>,
     flooded: bool,
 }
@@ -60,7 +66,7 @@ impl Detector {
         Detector {
             last: None,
             baseline,
-            high: None,
+            high_period: None,
             high_for: Duration::ZERO,
             harm_window_start: None,
             harmless_since: None,
@@ -83,12 +89,12 @@ impl Detector {
         self.baseline = self.baseline.max(baseline);
     }
 
-    /// Reset all but the baseline, after a time without polls.
+    /// Resets everything but the baseline. Call it when polling resumes after an interruption.
     pub fn reset(&mut self) {
         *self = Detector::new(self.baseline);
     }
 
-    /// Process the current counters.
+    /// Updates the baseline and [`Self::is_flooded`] from the instance's current counters.
     pub fn poll(&mut self, counts: Counts, now: Instant, rules: &Hydra) {
         let sample = FloodSample { at: now, counts };
         let Some(last) = self.last.replace(sample) else { return };
@@ -100,24 +106,25 @@ impl Detector {
         let rate = counts.introductions.saturating_sub(last.counts.introductions) as f64 / seconds;
         let usual = self.baseline.max(f64::from(rules.rate_floor));
         if rate > usual * f64::from(rules.rate_factor) {
-            self.high.get_or_insert((last, now)).1 = now;
+            self.high_period.get_or_insert((last, now)).1 = now;
             self.high_for = (self.high_for + since_last).min(rules.hold);
         } else {
-            let is_short = |at| now.saturating_duration_since(at) < rules.hold / 2;
-            self.high = self.high.filter(|(_, at)| is_short(*at));
-            // `hold` may have become shorter in a reload.
+            let is_short_pause = |at| now.saturating_duration_since(at) < rules.hold / 2;
+            self.high_period = self.high_period.filter(|(_, at)| is_short_pause(*at));
+            // A reload may have shortened `rules.hold`.
             let high_for = self.high_for.min(rules.hold);
             self.high_for = high_for.saturating_sub(since_last / limits::HYDRA_PAUSES_PART);
         }
-        let harmed = self.is_harmed(sample, last, rules) || self.begins_with_harm(sample, rules);
+        let harmed =
+            self.is_harmed(sample, last, rules) || self.is_harmed_since_rise(sample, rules);
         self.flooded |= harmed && self.high_for >= rules.hold;
-        // Traffic that does no harm is not a flood, whatever its rate.
+        // A flood ends after some time without harm, even if the rate stays high.
         if harmed {
             self.harmless_since = None;
         } else {
             let since = *self.harmless_since.get_or_insert(now);
-            let healed = Duration::from_secs(limits::HYDRA_HEALED_SECONDS);
-            self.flooded &= now.saturating_duration_since(since) < healed;
+            let recovery_time = Duration::from_secs(limits::HYDRA_HEALED_SECONDS);
+            self.flooded &= now.saturating_duration_since(since) < recovery_time;
         }
         if !self.flooded {
             let half_lives = since_last.div_duration_f64(rules.half_life);
@@ -125,13 +132,15 @@ impl Detector {
         }
     }
 
-    /// Whether the rate has just become high, and the introductions since then were useless or
-    /// dropped. In the longer window of `is_harmed`, earlier traffic would hide them.
-    fn begins_with_harm(&self, now: FloodSample, rules: &Hydra) -> bool {
-        self.high.as_ref().is_some_and(|(since, _)| {
+    /// Whether the rate has just become high, and the introductions since then have done harm.
+    /// [`Self::is_harmed`] measures a longer window, in which earlier, harmless traffic could hide
+    /// that harm.
+    fn is_harmed_since_rise(&self, now: FloodSample, rules: &Hydra) -> bool {
+        self.high_period.as_ref().is_some_and(|(since, _)| {
             let window = now.at.saturating_duration_since(since.at);
-            // `u64::MAX` hides `failed` and `waiting`, which need a longer window: any client makes
-            // an empty queue grow, and rendezvous fail when a guard has died and all clients return
+            // Starting `failed` and `waiting` at `u64::MAX` makes their increase zero, so they are
+            // ignored. Both mislead in so short a window. Any single client makes an empty queue
+            // grow. Rendezvous also fail briefly when a guard has died and all its clients return
             // at once.
             let from = Counts { failed: u64::MAX, waiting: u64::MAX, ..since.counts };
             (rules.hold..2 * rules.hold).contains(&window)
@@ -139,7 +148,8 @@ impl Detector {
         })
     }
 
-    /// Whether introductions have done harm in the current window.
+    /// Whether introductions have done harm since `harm_window_start`. Starts a new window when the
+    /// current one has reached its maximum length.
     fn is_harmed(&mut self, now: FloodSample, last: FloodSample, rules: &Hydra) -> bool {
         let since = self.harm_window_start.get_or_insert(last);
         let window = now.at.saturating_duration_since(since.at);
@@ -158,24 +168,28 @@ fn has_harmed(from: &Counts, to: &Counts, window: Duration, rules: &Hydra) -> bo
         part > 0 && part.saturating_mul(100) >= total.saturating_mul(u64::from(rules.harm_percent))
     };
     let introductions = delta(|counts| counts.introductions);
-    // Without a floor, a single useless introduction could be 100 %.
-    let floor = u64::from(rules.rate_floor) * rules.hold.as_secs();
-    let useless =
-        introductions >= floor && is_harmful(delta(|counts| counts.useless), introductions);
+    // Without a minimum, a single useless introduction could be 100 %.
+    let introductions_min = u64::from(rules.rate_floor) * rules.hold.as_secs();
+    let are_many_useless = introductions >= introductions_min
+        && is_harmful(delta(|counts| counts.useless), introductions);
     let failed = delta(|counts| counts.failed);
     let tried = failed + delta(|counts| counts.rendezvous);
-    // Saturating: after the clock was set, the counted time may have any value.
-    let busy = to.busy.saturating_sub(from.busy).saturating_mul(100);
-    let busy = busy >= window.saturating_mul(rules.busy_percent.into());
-    // The queue counts as growing only if it gained more than a quarter of a second's
-    // introductions.
+    // The arithmetic saturates, because the CPU time may have any value after the clock was set.
+    let cpu_time_x100 = to.busy.saturating_sub(from.busy).saturating_mul(100);
+    let is_overloaded = cpu_time_x100 >= window.saturating_mul(rules.busy_percent.into());
+    // The queue counts as growing only if it has gained more introductions than arrive in 250 ms.
     let growth = u128::from(to.waiting.saturating_sub(from.waiting));
-    let grows = growth * window.as_millis() > u128::from(introductions) * 250;
+    let is_queue_growing = growth * window.as_millis() > u128::from(introductions) * 250;
     // Every core builds rendezvous for this instance's clients, so `failed` covers all cores.
-    let fails = tried >= u64::from(rules.rendezvous_floor) && is_harmful(failed, tried);
+    let are_rendezvous_failing =
+        tried >= u64::from(rules.rendezvous_floor) && is_harmful(failed, tried);
     let is_dropping = delta(|counts| counts.dropped) > 0;
-    let asks_for_pow = introductions >= floor && to.pow_effort > 0;
-    useless || introductions >= floor && fails || is_dropping || asks_for_pow || busy && grows
+    let asks_for_pow = introductions >= introductions_min && to.pow_effort > 0;
+    are_many_useless
+        || introductions >= introductions_min && are_rendezvous_failing
+        || is_dropping
+        || asks_for_pow
+        || is_overloaded && is_queue_growing
 }
 
 #[cfg(test)]

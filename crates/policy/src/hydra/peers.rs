@@ -1,4 +1,10 @@
-//! A process's view of the other nodes of its cluster that serve the same address.
+//! What Hydra, the defence against floods, needs to know about the cluster. The *peers* are the
+//! other nodes that serve the same onion address. `components::cluster` records the facts, and
+//! `components::hydra` reads them.
+//!
+//! The cluster's *selection* is the set of nodes whose introduction points are published. In a
+//! *swap*, an unpublished (standby) node replaces a selected one. A *round* is one build and upload
+//! of descriptors; the publishing node announces each round in the cluster's Raft log.
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
@@ -14,13 +20,14 @@ pub struct PeerState(Mutex<PeerFacts>);
 /// This node's standing in a cluster: whether descriptors list its points.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum NodeStanding {
-    /// The node's points may be published although no cluster has selected it: the node is not a
-    /// member, or has no contact with a published node.
+    /// No cluster decides for the node, so it may publish its own points. The node is not a member
+    /// of a cluster, or has no contact with a published node.
     #[default]
     Independent,
     /// The cluster has selected the node for the descriptors.
     Selected,
-    /// The node is on standby, or waits for its Roulette epoch.
+    /// The node is not selected: it is a standby, or waits until the rotation (Roulette) selects
+    /// it.
     Standby {
         /// Whether `[cluster.hydra]` responds to floods automatically.
         is_auto: bool,
@@ -45,25 +52,25 @@ impl NodeStanding {
 
     /// Whether the node is unpublished, and `[cluster.hydra]` closes its flooded points
     /// automatically.
-    pub(crate) fn closes_flooded(self) -> bool {
+    pub(crate) fn closes_flooded_points(self) -> bool {
         matches!(self, Self::Standby { is_auto: true } | Self::Replaced { is_auto: true })
     }
 }
 
 #[derive(Debug, Default)]
 struct PeerFacts {
-    /// The peers' highest baseline, in introductions per second and instance, and when it was
-    /// recorded.
+    /// The highest usual rate (*baseline*) that a peer has reported, and when it was recorded. The
+    /// unit is introductions per second for one instance.
     baseline: Option<(u32, Instant)>,
-    /// The Raft log index at which the publisher announced its last round of descriptors, and the
-    /// time of the announcement if this process observed it.
-    round: Option<(u64, Option<Instant>)>,
+    /// The Raft log index at which the last round was announced. The time of the announcement is
+    /// known only if this process saw it happen.
+    last_round: Option<(u64, Option<Instant>)>,
     /// Whether HSDirs have descriptors without this node, and the node was not selected since.
-    has_left: bool,
-    /// If HSDirs have accepted descriptors from this node: the Raft log index of the selection of
-    /// nodes that the descriptors list.
-    accepted: Option<u64>,
-    /// Whether all other nodes report the points that HSDirs have accepted from them.
+    have_hsdirs_dropped_node: bool,
+    /// The Raft log index of the selection that HSDirs have accepted descriptors for, if this node
+    /// uploaded them.
+    accepted_selection: Option<u64>,
+    /// Whether every peer reports which points are in the descriptors that it has uploaded.
     all_report_points: bool,
     /// The cluster's decision for this node.
     standing: NodeStanding,
@@ -76,14 +83,14 @@ impl PeerState {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Record a peer's usual rate of introductions per instance. A node that replaces a peer gets
-    /// the peer's traffic at once, and must not take that for a flood. So the highest baseline is
-    /// kept for a while, even if its peer has died.
+    /// Records a peer's baseline: its usual rate of introductions per instance. A node that
+    /// replaces a peer gets the peer's traffic at once, and must not mistake that for a flood. So
+    /// the highest baseline is kept for a while, even if its peer has died.
     pub fn note_baseline(&self, baseline: u32, now: Instant) {
         let mut facts = self.lock();
-        let longest = Duration::from_secs(HYDRA_PEER_BASELINE_SECONDS);
+        let age_max = Duration::from_secs(HYDRA_PEER_BASELINE_SECONDS);
         let is_still_highest = |(highest, at): &(u32, Instant)| {
-            baseline < *highest && now.saturating_duration_since(*at) < longest
+            baseline < *highest && now.saturating_duration_since(*at) < age_max
         };
         if !facts.baseline.as_ref().is_some_and(is_still_highest) {
             facts.baseline = Some((baseline.min(HYDRA_RATE_FLOOR_MAX), now));
@@ -93,11 +100,11 @@ impl PeerState {
     /// Record the log index of the service's last round of descriptors.
     pub fn note_round(&self, index: u64, now: Instant) {
         let mut facts = self.lock();
-        match facts.round {
+        match facts.last_round {
             Some((last, _)) if last == index => {}
-            // At the first poll, or with a new log, the round is old and its time is unknown.
-            Some((last, _)) if last < index => facts.round = Some((index, Some(now))),
-            _ => facts.round = Some((index, None)),
+            Some((last, _)) if last < index => facts.last_round = Some((index, Some(now))),
+            // This is the first call, or the log has restarted: the time of the round is unknown.
+            _ => facts.last_round = Some((index, None)),
         }
     }
 
@@ -116,8 +123,8 @@ impl PeerState {
     }
 
     /// Whether a swap has replaced this node so recently that its points may close at any moment.
-    /// Points that are still open later remain useful, because HSDirs have accepted no new
-    /// descriptors.
+    /// If the points are still open after that time, HSDirs have not accepted new descriptors, so
+    /// clients still need the points.
     pub fn is_just_replaced(&self, now: Instant) -> bool {
         let since = self.lock().replaced_at.map(|at| now.saturating_duration_since(at));
         since.is_some_and(|since| since.as_secs() < HYDRA_FRESH_POINTS_SECONDS_MAX)
@@ -128,36 +135,39 @@ impl PeerState {
         self.lock().standing
     }
 
-    /// Record the values that [`Self::accepted`] and [`Self::has_left`] return.
-    pub fn note_hsdirs(&self, accepted: Option<u64>, has_left: bool) {
+    /// Records what the HSDirs store. [`Self::accepted_selection`] and
+    /// [`Self::have_hsdirs_dropped_node`] return the two values.
+    pub fn note_hsdirs(&self, accepted_selection: Option<u64>, is_dropped: bool) {
         let mut facts = self.lock();
-        (facts.accepted, facts.has_left) = (accepted, has_left);
+        facts.accepted_selection = accepted_selection;
+        facts.have_hsdirs_dropped_node = is_dropped;
     }
 
-    /// If HSDirs have accepted descriptors from this node, returns the Raft log index of the
-    /// selection of nodes that the descriptors list.
-    pub fn accepted(&self) -> Option<u64> {
-        self.lock().accepted
+    /// Returns the Raft log index of the selection that HSDirs have accepted descriptors for;
+    /// `None` unless this node uploaded them.
+    pub fn accepted_selection(&self) -> Option<u64> {
+        self.lock().accepted_selection
     }
 
     /// Whether half of the HSDirs that clients ask have descriptors without this node.
-    pub fn has_left(&self) -> bool {
-        self.lock().has_left
+    pub fn have_hsdirs_dropped_node(&self) -> bool {
+        self.lock().have_hsdirs_dropped_node
     }
 
-    /// Record whether all other nodes report their accepted points; earlier releases do not.
+    /// Records whether every peer reports which points are in the descriptors that it has uploaded.
+    /// Earlier releases do not report that.
     pub fn note_all_report_points(&self, all_report: bool) {
         self.lock().all_report_points = all_report;
     }
 
-    /// Whether all other nodes report their accepted points.
+    /// Whether every peer reports which points are in the descriptors that it has uploaded.
     pub fn all_report_points(&self) -> bool {
         self.lock().all_report_points
     }
 
     /// When the last round of descriptors was announced.
     pub fn announced_at(&self) -> Option<Instant> {
-        self.lock().round.and_then(|(_, at)| at)
+        self.lock().last_round.and_then(|(_, at)| at)
     }
 }
 

@@ -1,6 +1,11 @@
-//! Decides which instances are published, and when a standby replaces one.
+//! Decides which in-process instances of a service are published, and when a *standby* replaces
+//! one. A standby is an instance whose introduction points are established, but in no descriptor.
+//! Such a replacement is a *swap*. `components::hydra` polls [`Swaps`], and applies the role
+//! changes that it returns.
 //!
-//! One change at a time: while an instance leaves the descriptors, no other instance is replaced.
+//! A replaced instance goes through these roles: `Named` (published), `Replaced` (its points still
+//! answer), `Closed` (its points are closed), `Standby` (it has fresh points). While one instance
+//! has the role `Replaced`, no other swap begins.
 
 use std::cmp::Reverse;
 use std::time::{Duration, Instant};
@@ -14,14 +19,14 @@ use crate::limits;
 
 /// A snapshot of one in-process instance of a service.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct SeenLocalInstance {
+pub struct LocalSnapshot {
     /// The instance's number.
     pub number: usize,
     /// Whether the instance is published, a standby, or leaving.
     pub role: Role,
-    /// Introduction points that are up.
+    /// The number of established introduction points.
     pub points: usize,
-    /// Whether the instance has points that are not closed yet.
+    /// Whether the instance still has open introduction points.
     pub keeps_points: bool,
     /// Whether the instance is flooded.
     pub flooded: bool,
@@ -29,17 +34,18 @@ pub struct SeenLocalInstance {
     pub updated_hsdirs: UpdatedHsDirs,
     /// Whether another machine publishes the descriptors.
     pub is_published_by_another: bool,
-    /// When another machine last announced descriptors.
+    /// When the publishing machine last announced new descriptors to the cluster.
     pub announced_at: Option<Instant>,
 }
 
-/// How many of the HSDirs that clients ask have a descriptor that omits a given instance. The time
-/// period with the fewest such HSDirs counts.
+/// How many of the HSDirs that clients ask have a descriptor that omits a given instance. Each time
+/// period has its own HSDirs; the period with the fewest updated HSDirs decides.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum UpdatedHsDirs {
-    /// No HSDir, in at least one period.
+    /// In at least one time period, no HSDir is updated.
     Zero,
-    /// Another machine publishes, and may run an earlier release that does not report uploads.
+    /// The number is unknown: another machine publishes, and may run an earlier release that does
+    /// not report its uploads.
     Unknown,
     /// One or more.
     Some,
@@ -50,16 +56,17 @@ pub enum UpdatedHsDirs {
 }
 
 impl UpdatedHsDirs {
-    /// Returns how many HSDirs must have new descriptors before an instance that was replaced
-    /// `waited` seconds ago closes its points. An HSDir with the old descriptor sends clients to
-    /// closed points, so with `waits_for_all` the instance first waits for all HSDirs.
-    fn required(waited: u64, waits_for_all: bool) -> UpdatedHsDirs {
-        let for_all = if waits_for_all { limits::HYDRA_ALL_UPLOADS_SECONDS_MAX } else { 0 };
-        let for_half = for_all + limits::HYDRA_UPLOADS_SECONDS_MAX;
-        match waited {
-            waited if waited < for_all => UpdatedHsDirs::All,
-            waited if waited < for_half => UpdatedHsDirs::Half,
-            waited if waited < for_half + limits::PUBLISH_ROUND_INTERVAL_SECONDS => {
+    /// Returns how many HSDirs must have new descriptors before a replaced instance closes its
+    /// points. The requirement falls as the time since the swap, `waited_seconds`, grows. With
+    /// `waits_for_all` it starts at all HSDirs, because an HSDir with the old descriptor would send
+    /// clients to closed points. Otherwise it starts at half.
+    fn required(waited_seconds: u64, waits_for_all: bool) -> UpdatedHsDirs {
+        let all_until = if waits_for_all { limits::HYDRA_ALL_UPLOADS_SECONDS_MAX } else { 0 };
+        let half_until = all_until + limits::HYDRA_UPLOADS_SECONDS_MAX;
+        match waited_seconds {
+            waited if waited < all_until => UpdatedHsDirs::All,
+            waited if waited < half_until => UpdatedHsDirs::Half,
+            waited if waited < half_until + limits::PUBLISH_ROUND_INTERVAL_SECONDS => {
                 UpdatedHsDirs::Some
             }
             _ => UpdatedHsDirs::Unknown,
@@ -98,7 +105,7 @@ impl Refused {
     }
 }
 
-/// An instance that was replaced.
+/// An instance that was taken out of the descriptors.
 #[derive(Clone, Copy, Debug)]
 struct Withdrawn {
     number: usize,
@@ -106,6 +113,7 @@ struct Withdrawn {
     successor: Option<usize>,
     /// Whether the instance's whole node has left the descriptors.
     with_node: bool,
+    /// When the instance was withdrawn.
     since: Instant,
 }
 
@@ -118,19 +126,27 @@ pub struct Swaps {
     /// Instances that were replaced and have not become standbys yet.
     withdrawn: Vec<Withdrawn>,
     /// Limits the rate of swaps.
-    allowance: Allowance,
-    /// The time of the first poll.
-    begun: Option<Instant>,
+    rate_limit: Allowance,
+    /// The origin of the times that `rate_limit` uses. Set at its first use.
+    started_at: Option<Instant>,
+    /// The number of swaps so far.
     total: u64,
-    /// Whether the cluster has published this node's points, and no swap of nodes has closed them.
+    /// Whether the cluster has published this node's current points. Cleared when the points are
+    /// withdrawn because another node has replaced this one.
     was_published: bool,
 }
 
 impl Default for Swaps {
     fn default() -> Swaps {
         let interval = Duration::from_secs(limits::HYDRA_SWAP_SECONDS);
-        let allowance = Allowance::new(limits::HYDRA_SWAPS_BURST, interval);
-        Swaps { withdrawn: Vec::new(), allowance, begun: None, total: 0, was_published: false }
+        let rate_limit = Allowance::new(limits::HYDRA_SWAPS_BURST, interval);
+        Swaps {
+            withdrawn: Vec::new(),
+            rate_limit,
+            started_at: None,
+            total: 0,
+            was_published: false,
+        }
     }
 }
 
@@ -140,39 +156,40 @@ impl Swaps {
         self.total
     }
 
-    /// Returns the role changes to apply now, and the service's state.
+    /// Returns the role changes to apply now, and the service's state. `standing` says whether the
+    /// cluster publishes this node's points.
     pub fn poll(
         &mut self,
-        (seen, standing): (&[SeenLocalInstance], NodeStanding),
+        (locals, standing): (&[LocalSnapshot], NodeStanding),
         rules: &Hydra,
         now: Instant,
     ) -> (RoleChanges, HydraState) {
         let is_node_published = standing.may_be_published();
         self.was_published |= standing == NodeStanding::Selected;
-        let mut changes = self.advance(seen, standing, now);
+        let mut changes = self.advance(locals, standing, now);
         if changes.is_empty() {
-            changes = publish_more(seen, is_node_published, rules);
+            changes = publish_more(locals, is_node_published, rules);
         }
-        if is_swapping(seen) {
+        if is_swapping(locals) {
             return (changes, HydraState::Swapping);
         }
         if changes.is_empty() {
-            changes = self.publish_fewer(seen, rules, now);
+            changes = self.publish_fewer(locals, rules, now);
         }
         if !is_node_published && changes.is_empty() {
-            return (self.close_unpublished(seen, standing, rules, now), HydraState::Calm);
+            return (self.close_unpublished(locals, standing, rules, now), HydraState::Calm);
         }
-        let mut flooded = seen.iter().filter(|local| local.role == Role::Named && local.flooded);
+        let mut flooded = locals.iter().filter(|local| local.role == Role::Named && local.flooded);
         let Some(flooded) = flooded.next().filter(|_| changes.is_empty()) else {
             return (changes, HydraState::Calm);
         };
         if rules.mode != HydraMode::Auto {
             return (changes, HydraState::Attack);
         }
-        if are_all_flooded(seen) {
+        if are_all_flooded(locals) {
             return (changes, HydraState::All);
         }
-        match self.swap(flooded.number, seen, rules, now) {
+        match self.swap(flooded.number, locals, rules, now) {
             Ok(changes) => (changes, HydraState::Swapping),
             Err(Refused::Exhausted) => (changes, HydraState::Exhausted),
             Err(_) => (changes, HydraState::NoStandby),
@@ -183,13 +200,13 @@ impl Swaps {
     pub fn swap(
         &mut self,
         number: usize,
-        seen: &[SeenLocalInstance],
+        locals: &[LocalSnapshot],
         rules: &Hydra,
         now: Instant,
     ) -> Result<RoleChanges, Refused> {
-        let successor = self.check(number, seen, rules, now)?;
+        let successor = self.check(number, locals, rules, now)?;
         let elapsed = self.elapsed(now);
-        self.allowance.note(elapsed);
+        self.rate_limit.note(elapsed);
         self.total += 1;
         self.withdrawn.push(Withdrawn {
             number,
@@ -200,79 +217,81 @@ impl Swaps {
         Ok(vec![(successor, Role::Named), (number, Role::Replaced)])
     }
 
-    /// Returns the number of a standby that could replace instance `number`.
+    /// Checks whether instance `number` can be replaced now. Returns the number of the standby that
+    /// would replace it.
     pub fn check(
         &mut self,
         number: usize,
-        seen: &[SeenLocalInstance],
+        locals: &[LocalSnapshot],
         rules: &Hydra,
         now: Instant,
     ) -> Result<usize, Refused> {
-        let local = seen.iter().find(|local| local.number == number).ok_or(Refused::Unknown)?;
-        if is_swapping(seen) {
+        let local = locals.iter().find(|local| local.number == number).ok_or(Refused::Unknown)?;
+        if is_swapping(locals) {
             return Err(Refused::Swapping);
         }
         if local.role != Role::Named {
             return Err(Refused::NotPublished);
         }
         // The standby must have at least as many points as the instance.
-        let is_ready = |standby: &&SeenLocalInstance| {
+        let is_ready = |standby: &&LocalSnapshot| {
             standby.role == Role::Standby
                 && !standby.flooded
                 && standby.points >= local.points.max(1)
         };
-        let successor = seen.iter().find(is_ready).ok_or(Refused::NoStandby)?;
+        let successor = locals.iter().find(is_ready).ok_or(Refused::NoStandby)?;
         let elapsed = self.elapsed(now);
-        match self.allowance.may(rules.swaps_per_hour, elapsed) {
+        match self.rate_limit.may(rules.swaps_per_hour, elapsed) {
             true => Ok(successor.number),
             false => Err(Refused::Exhausted),
         }
     }
 
-    /// Returns the time since the first poll.
+    /// Returns the time since the first call of this method.
     fn elapsed(&mut self, now: Instant) -> Duration {
-        now.saturating_duration_since(*self.begun.get_or_insert(now))
+        now.saturating_duration_since(*self.started_at.get_or_insert(now))
     }
 
-    /// Withdraw instances of an unpublished node, so that their points close: all instances with
-    /// the role `Named` after a swap of nodes, or else the flooded ones in automatic mode.
+    /// For a node that is not published: withdraws instances, so that their points close. If
+    /// another node has just replaced this one, withdraws all instances with the role `Named`.
+    /// Otherwise withdraws the flooded ones, but only in automatic mode.
     fn close_unpublished(
         &mut self,
-        seen: &[SeenLocalInstance],
+        locals: &[LocalSnapshot],
         standing: NodeStanding,
         rules: &Hydra,
         now: Instant,
     ) -> RoleChanges {
         let closes_all = standing.is_replaced() && std::mem::take(&mut self.was_published);
-        let is_auto = rules.mode == HydraMode::Auto || standing.closes_flooded();
-        let closes = |local: &&SeenLocalInstance| {
+        let is_auto = rules.mode == HydraMode::Auto || standing.closes_flooded_points();
+        let closes = |local: &&LocalSnapshot| {
             local.role == Role::Named && (closes_all || is_auto && local.flooded)
         };
-        self.withdraw(seen.iter().filter(closes).map(|local| local.number).collect(), true, now)
+        self.withdraw(locals.iter().filter(closes).map(|local| local.number).collect(), true, now)
     }
 
     /// Advance the replaced instances to their next roles.
     fn advance(
         &mut self,
-        seen: &[SeenLocalInstance],
+        locals: &[LocalSnapshot],
         standing: NodeStanding,
         now: Instant,
     ) -> RoleChanges {
-        let find = |number: usize| seen.iter().find(|local| local.number == number);
+        let find = |number: usize| locals.iter().find(|local| local.number == number);
         let is_withdrawn =
-            |local: &SeenLocalInstance| matches!(local.role, Role::Replaced | Role::Closed);
+            |local: &LocalSnapshot| matches!(local.role, Role::Replaced | Role::Closed);
         self.withdrawn.retain(|withdrawn| find(withdrawn.number).is_some_and(is_withdrawn));
-        // Hurry during a flood: a flooded instance, or this whole node, can only be replaced after
-        // this swap.
-        let is_flooded = |local: &SeenLocalInstance| local.flooded && local.role != Role::Closed;
-        let is_calm = standing.may_be_published() && !seen.iter().any(is_flooded);
+        // Do not wait for all HSDirs during a flood. The next swap, of a flooded instance or of
+        // this whole node, cannot begin until this one has ended.
+        let is_flooded = |local: &LocalSnapshot| local.flooded && local.role != Role::Closed;
+        let is_calm = standing.may_be_published() && !locals.iter().any(is_flooded);
         let mut changes = RoleChanges::new();
         for withdrawn in &mut self.withdrawn {
             let Some(local) = find(withdrawn.number) else { continue };
-            let waited = now.saturating_duration_since(withdrawn.since).as_secs();
+            let waited_seconds = now.saturating_duration_since(withdrawn.since).as_secs();
             // A publisher on another machine never reports more than half of the HSDirs.
             let waits_for_all = is_calm && !local.is_published_by_another;
-            let required = UpdatedHsDirs::required(waited, waits_for_all);
+            let required = UpdatedHsDirs::required(waited_seconds, waits_for_all);
             let has_successor = withdrawn
                 .successor
                 .is_none_or(|successor| find(successor).is_some_and(|local| local.points > 0));
@@ -307,16 +326,16 @@ impl Swaps {
         changes
     }
 
-    /// Withdraw surplus instances, if more standbys are wanted.
+    /// Withdraws published instances, if there are fewer standbys than configured.
     fn publish_fewer(
         &mut self,
-        seen: &[SeenLocalInstance],
+        locals: &[LocalSnapshot],
         rules: &Hydra,
         now: Instant,
     ) -> RoleChanges {
-        let mut published: Vec<&SeenLocalInstance> =
-            seen.iter().filter(|local| local.role == Role::Named).collect();
-        let surplus = published.len().saturating_sub(wanted(seen, rules));
+        let mut published: Vec<&LocalSnapshot> =
+            locals.iter().filter(|local| local.role == Role::Named).collect();
+        let surplus = published.len().saturating_sub(published_target(locals, rules));
         // Withdraw first the instances that are least useful to clients.
         published.sort_by_key(|local| (local.points > 0, !local.flooded, Reverse(local.number)));
         let numbers = published.iter().take(surplus).map(|local| local.number).collect();
@@ -332,39 +351,39 @@ impl Swaps {
     }
 }
 
-/// How many instances should be published.
-fn wanted(seen: &[SeenLocalInstance], rules: &Hydra) -> usize {
+/// Returns how many instances should be published: all but the configured standbys.
+fn published_target(locals: &[LocalSnapshot], rules: &Hydra) -> usize {
     let standby = match rules.mode {
         HydraMode::Off => 0,
-        _ => usize::from(rules.standby).min(seen.len().saturating_sub(1)),
+        _ => usize::from(rules.standby).min(locals.len().saturating_sub(1)),
     };
-    seen.len() - standby
+    locals.len() - standby
 }
 
-/// If too few instances are published, publish standbys, or replaced and closed instances if no
-/// others are left.
-fn publish_more(seen: &[SeenLocalInstance], is_node_published: bool, rules: &Hydra) -> RoleChanges {
-    let count = |role: Role| seen.iter().filter(|local| local.role == role).count();
+/// Publishes standbys, if too few instances are published. If there is neither a published instance
+/// nor a standby, falls back on replaced and closed instances.
+fn publish_more(locals: &[LocalSnapshot], is_node_published: bool, rules: &Hydra) -> RoleChanges {
+    let count = |role: Role| locals.iter().filter(|local| local.role == role).count();
     let published = count(Role::Named);
-    let is_candidate = |local: &&SeenLocalInstance| match local.role {
+    let is_candidate = |local: &&LocalSnapshot| match local.role {
         Role::Named => false,
         Role::Standby => true,
         Role::Replaced | Role::Closed => is_node_published && published + count(Role::Standby) == 0,
     };
-    let mut candidates: Vec<&SeenLocalInstance> = seen.iter().filter(is_candidate).collect();
+    let mut candidates: Vec<&LocalSnapshot> = locals.iter().filter(is_candidate).collect();
     candidates.sort_by_key(|local| (local.points == 0, local.number));
-    let missing = wanted(seen, rules).saturating_sub(published);
+    let missing = published_target(locals, rules).saturating_sub(published);
     candidates.iter().take(missing).map(|local| (local.number, Role::Named)).collect()
 }
 
 /// Whether an instance is leaving the descriptors.
-fn is_swapping(seen: &[SeenLocalInstance]) -> bool {
-    seen.iter().any(|local| local.role == Role::Replaced)
+fn is_swapping(locals: &[LocalSnapshot]) -> bool {
+    locals.iter().any(|local| local.role == Role::Replaced)
 }
 
 /// Whether several instances are published, and all of them are flooded.
-fn are_all_flooded(seen: &[SeenLocalInstance]) -> bool {
-    let mut published = seen.iter().filter(|local| local.role == Role::Named);
+fn are_all_flooded(locals: &[LocalSnapshot]) -> bool {
+    let mut published = locals.iter().filter(|local| local.role == Role::Named);
     published.clone().count() > 1 && published.all(|local| local.flooded)
 }
 

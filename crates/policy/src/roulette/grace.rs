@@ -1,11 +1,10 @@
-//! Decides whether a node keeps its introduction points after its turn in Roulette, and otherwise
-//! how long the old points still answer (the grace period).
+//! Decides what happens to a node's introduction points when Roulette, which rotates the published
+//! nodes, stops publishing them. A node's *turn* is the time for which it is published. After its
+//! turn, the node either keeps its points for the next turn, or *retires* them: it sets up fresh
+//! points, and closes the old ones after a *grace period*.
 //!
-//! ```text
-//!   Selected --other nodes are drawn--> Leaving --HSDirs accept the new descriptors--> Left
-//! ```
-//!
-//! At `Left` the node sets up fresh points, and closes the old ones after the grace period.
+//! The points are retired only once HSDirs have accepted descriptors without them
+//! ([`Visibility::Left`]). `components::cluster` polls one [`Grace`] for each service.
 
 use std::time::Duration;
 
@@ -27,9 +26,9 @@ pub enum Visibility {
 #[derive(Clone, Debug)]
 pub struct Grace {
     rules: Rules,
-    /// The setting `reuse_points`.
+    /// Whether a node keeps its points for its next turn (the setting `reuse_points`).
     reuses_points: bool,
-    /// The setting `grace_s`.
+    /// The grace period that the operator has set (`grace_s`); `None` selects the default.
     configured_grace: Option<Duration>,
     /// Whether this node was published since its points were last retired.
     was_published: bool,
@@ -57,18 +56,20 @@ impl Grace {
         members: usize,
     ) -> Option<Duration> {
         self.was_published |= visibility == Visibility::Selected;
-        let (level, Some(epoch)) = self.rules.level(selection) else { return None };
-        let next_turn_seconds = epoch.as_secs() * (members / self.rules.draw.max(1)) as u64;
-        let is_kept = self.reuses_points && next_turn_seconds < limits::POINT_LIFETIME_SECONDS_MAX;
-        if is_kept || visibility != Visibility::Left || !std::mem::take(&mut self.was_published) {
+        let (level, Some(epoch_length)) = self.rules.level(selection) else { return None };
+        // Estimate the time until the next turn. Points are reused only if they can live that long.
+        let next_turn_seconds = epoch_length.as_secs() * (members / self.rules.draw.max(1)) as u64;
+        let is_reused =
+            self.reuses_points && next_turn_seconds < limits::POINT_LIFETIME_SECONDS_MAX;
+        if is_reused || visibility != Visibility::Left || !std::mem::take(&mut self.was_published) {
             return None;
         }
         let default = match level {
             Level::Panic => Duration::from_secs(limits::ROULETTE_PANIC_GRACE_SECONDS),
-            Level::Off | Level::Calm => epoch,
+            Level::Off | Level::Calm => epoch_length,
         };
-        let longest = epoch.min(Duration::from_secs(limits::POINT_LINGER_SECONDS));
-        Some(self.configured_grace.unwrap_or(default).min(longest))
+        let grace_max = epoch_length.min(Duration::from_secs(limits::POINT_LINGER_SECONDS));
+        Some(self.configured_grace.unwrap_or(default).min(grace_max))
     }
 }
 

@@ -68,7 +68,7 @@ impl Table {
     /// The machines of the next epoch.
     fn turn(&mut self, all: &BTreeSet<Name32>) -> Vec<Name32> {
         if !self.pass(all, all) {
-            let (_, since, _) = self.scheduler.seen.expect("it has looked");
+            let (_, since, _) = self.scheduler.epoch_timing.expect("it has looked");
             self.now = self.now.max(since + self.shortest);
             assert!((0..130).any(|_| self.pass(all, all)), "an epoch ends");
         }
@@ -268,7 +268,7 @@ fn the_next_draw_is_random() {
         let before = table.selection.clone();
         // What is drawn now is the epoch after the next.
         table.selection.epoch += 1;
-        table.scheduler.seen = Some((table.selection.epoch, Duration::ZERO, 0.0));
+        table.scheduler.epoch_timing = Some((table.selection.epoch, Duration::ZERO, 0.0));
         assert!(table.pass(&all, &all));
         let next = &table.selection.next;
         let left = |one: &&Name32| !before.played.contains(one) && !before.next.contains(one);

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use rustbalance_types::stream::CircuitId;
 
-use super::{Bucket, GateRefusal, Gates, SEARCH_US, now_us};
+use super::{Bucket, EVICT_RETRY_US, GateRefusal, Gates, now_us};
 use crate::config::{CircuitLimits, OverLimit, Rate};
 use crate::limits;
 use crate::status::Verdict;
@@ -50,7 +50,7 @@ fn a_circuit_has_so_many_streams_and_others_are_not_concerned() {
     let first = gates.enter(circuit(1), false).expect("there is room");
     let _second = gates.enter(circuit(1), false).expect("there is room");
     let refused = gates.enter(circuit(1), false).expect_err("there is none");
-    assert_eq!(refused, GateRefusal { close: false });
+    assert_eq!(refused, GateRefusal { closes_circuit: false });
     let _other = gates.enter(circuit(2), false).expect("another circuit");
     drop(first);
     let _third = gates.enter(circuit(1), false).expect("there is room again");
@@ -66,8 +66,8 @@ fn who_sends_too_much_is_told_and_its_circuit_closes_where_that_is_wanted() {
     let gates = Gates::new(limits);
     let (one, two) = (gates.enter(circuit(1), false), gates.enter(circuit(1), false));
     let (one, two) = (one.expect("it may"), two.expect("it may"));
-    assert_eq!(one.note(3000), Ok(()));
-    assert_eq!(two.note(3000), Err(GateRefusal { close: true }));
+    assert_eq!(one.count_bytes(3000), Ok(()));
+    assert_eq!(two.count_bytes(3000), Err(GateRefusal { closes_circuit: true }));
     assert_eq!(gates.status().ended_bytes_total, 1);
 }
 
@@ -108,7 +108,7 @@ fn what_is_over_is_forgotten_and_what_is_remembered_is_bounded() {
     (0..more).for_each(|at| {
         gates.set_verdict(circuit(at), Verdict::Banned, Duration::ZERO);
     });
-    let over = now_us() + SEARCH_US;
+    let over = now_us() + EVICT_RETRY_US;
     while now_us() <= over {
         std::hint::spin_loop();
     }

@@ -1,4 +1,5 @@
-//! Lets axum serve the streams of an inbox.
+//! Lets an embedding program serve clients' streams with axum. The streams come from an [`Inbox`],
+//! the queue of a backend inside this process.
 
 use std::io;
 use std::sync::Arc;
@@ -12,10 +13,11 @@ use super::{HandlerStream, Inbox};
 /// An [`Inbox`] as an axum listener: `axum::serve(OnionListener::from(inbox), router)`.
 ///
 /// A route can extract the client's circuit as `ConnectInfo<OnionPeer>`, if the router is served
-/// with `into_make_service_with_connect_info::<OnionPeer>()`; [`OnionOrigin`] has the service too.
+/// with `into_make_service_with_connect_info::<OnionPeer>()`. Use [`OnionOrigin`] instead to get
+/// the service's name too.
 ///
-/// After the service has ended, the server waits for streams for ever: pass `Running::ended` as its
-/// graceful shutdown signal.
+/// When the onion service ends, axum would wait for further streams for ever. So pass
+/// `Running::ended` to axum as its graceful shutdown signal.
 #[derive(Debug)]
 pub struct OnionListener(Inbox);
 

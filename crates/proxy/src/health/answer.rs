@@ -1,17 +1,14 @@
-//! A backend's answer to an HTTP health check: the status of its final response, byte by byte.
+//! Parses a backend's answer to an HTTP health check, up to the status code of its final response.
 //!
-//! ```text
-//!   status line --1xx but 101--> its head, line by line --empty line--> status line
-//!        '-- any other status: the verdict; nothing after it is read
-//! ```
+//! An interim response (status 1xx, except 101) is skipped up to the empty line that ends its
+//! headers. Any other status is final, and nothing after its line is read.
 //!
-//! Headers are not checked: clients judge them, not the health check. Lines end with LF, with or
-//! without a CR before it. Bytes are taken one at a time, so that the verdict cannot depend on how
-//! they were split.
+//! Headers are not validated; that is left to clients. Lines end with LF or CR LF. The parser
+//! handles one byte at a time, so the result does not depend on how reads split the answer.
 
 use crate::limits::{CHECK_HEAD_BYTES_MAX, CHECK_LINE_BYTES_KEPT};
 
-/// Why an answer gives no verdict.
+/// Why no status code could be read from an answer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum AnswerError {
     #[error("not HTTP: the answer has no status line")]
@@ -20,23 +17,24 @@ pub(crate) enum AnswerError {
     TooLong,
 }
 
-/// Reads the response to a health check. Keeps part of one line.
+/// Parses the response to a health check incrementally. It stores only the start of the current
+/// line.
 #[derive(Debug, Default)]
 pub(crate) struct ResponseReader {
-    /// Bytes so far.
-    bytes: usize,
-    /// The line so far, without its end, up to what is kept of one.
+    /// The number of bytes parsed so far.
+    parsed_bytes: usize,
+    /// The current line without its LF, cut to [`CHECK_LINE_BYTES_KEPT`] bytes.
     line: Vec<u8>,
-    /// Whether this is the head of an interim response.
-    interim: bool,
+    /// Whether the parser is within the headers of an interim response.
+    is_interim: bool,
 }
 
 impl ResponseReader {
-    /// Take what has come; the status, once it is known.
-    pub(crate) fn take(&mut self, bytes: &[u8]) -> Result<Option<u16>, AnswerError> {
+    /// Parses the next bytes of the answer. Returns the final status code once it is known.
+    pub(crate) fn feed(&mut self, bytes: &[u8]) -> Result<Option<u16>, AnswerError> {
         for byte in bytes {
-            self.bytes += 1;
-            if self.bytes > CHECK_HEAD_BYTES_MAX {
+            self.parsed_bytes += 1;
+            if self.parsed_bytes > CHECK_HEAD_BYTES_MAX {
                 return Err(AnswerError::TooLong);
             }
             if *byte == b'\n' {
@@ -49,31 +47,31 @@ impl ResponseReader {
             if self.line.len() < CHECK_LINE_BYTES_KEPT {
                 self.line.push(*byte);
             }
-            let begins = self.line.iter().zip(b"HTTP/").all(|(one, other)| one == other);
-            if !self.interim && self.line != b"\r" && !begins {
+            let may_be_http = self.line.iter().zip(b"HTTP/").all(|(got, wanted)| got == wanted);
+            if !self.is_interim && self.line != b"\r" && !may_be_http {
                 return Err(AnswerError::NotHttp);
             }
         }
         Ok(None)
     }
 
-    /// A line is whole: gives the status, if it is the final status line.
+    /// Handles the end of a line. Returns the status code if the line is the final status line.
     fn end_line(&mut self) -> Result<Option<u16>, AnswerError> {
         let empty = self.line.is_empty() || self.line == b"\r";
-        if self.interim || empty {
-            // An empty line in front of a status line does no harm.
-            self.interim = self.interim && !empty;
+        if self.is_interim || empty {
+            // An empty line ends an interim response. Before a status line, it is ignored.
+            self.is_interim = self.is_interim && !empty;
             return Ok(None);
         }
         let status = status(&self.line).ok_or(AnswerError::NotHttp)?;
         // After 101 the connection would speak another protocol, which the check did not ask for.
-        self.interim = (100..=199).contains(&status) && status != 101;
-        Ok((!self.interim).then_some(status))
+        self.is_interim = (100..=199).contains(&status) && status != 101;
+        Ok((!self.is_interim).then_some(status))
     }
 }
 
-/// The status that a status line begins with: `HTTP/version`, spaces, three digits, and then a
-/// space or nothing (RFC 9112, section 4; the reason phrase is for people).
+/// Returns the code of a status line: `HTTP/version`, spaces, three digits, and then a space or
+/// nothing (RFC 9112, section 4). The reason phrase is ignored.
 fn status(line: &[u8]) -> Option<u16> {
     let mut words = line.split(u8::is_ascii_whitespace).filter(|word| !word.is_empty());
     let version = words.next()?.strip_prefix(b"HTTP/")?;
@@ -101,7 +99,7 @@ mod tests {
     fn verdict(answer: &[u8], piece_bytes: usize) -> Verdict {
         let mut reader = ResponseReader::default();
         for piece in answer.chunks(piece_bytes) {
-            let found = reader.take(piece)?;
+            let found = reader.feed(piece)?;
             if found.is_some() {
                 return Ok(found);
             }
@@ -164,8 +162,8 @@ mod tests {
         let hints = b"HTTP/1.1 103 Early Hints\r\nLink: </a>\r\n\r\n".repeat(1000);
         assert_eq!(verdict(&hints, 1000), Err(AnswerError::TooLong));
         let mut reader = ResponseReader::default();
-        reader.take(&reason[..1000]).expect("it may still end");
+        reader.feed(&reason[..1000]).expect("it may still end");
         assert!(reader.line.len() <= crate::limits::CHECK_LINE_BYTES_KEPT);
-        assert_eq!(reader.take(b"\r\n"), Ok(Some(200)));
+        assert_eq!(reader.feed(b"\r\n"), Ok(Some(200)));
     }
 }

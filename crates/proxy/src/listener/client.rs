@@ -1,4 +1,5 @@
-//! A listener's connection as a stream of the proxy, and how it is joined with its backend.
+//! Adapts a connection that a listener has accepted to the stream traits of the proxy ([`Plane`]),
+//! and joins the connection with its backend.
 
 use std::io;
 use std::pin::Pin;
@@ -17,7 +18,7 @@ use socket2::SockRef;
 
 use super::handoff::StreamGuard;
 use crate::circuit::Circuit;
-use crate::reach::Way;
+use crate::reach::SocketKind;
 use crate::stream::StreamOutcome;
 use crate::{Join, Plane, StreamHold, StreamSetup, forward, stream};
 
@@ -31,7 +32,8 @@ pub(super) fn reset(socket: &KernelSocket) {
 pub(super) struct ListenerStream {
     pub(super) client: ListenerClient,
     pub(super) circuit: CircuitId,
-    /// The stream's unit of fair queueing in a port's queue: its circuit, or else its listener.
+    /// The group in which the stream waits when all backends are full: its circuit if that is
+    /// known, otherwise its listener. The groups take turns.
     pub(super) party: Party,
     pub(super) virtual_port: u16,
 }
@@ -96,9 +98,9 @@ impl AsyncRead for ListenerClient {
     fn poll_read(
         self: Pin<&mut Self>,
         cx: &mut Context<'_>,
-        room: &mut [u8],
+        buffer: &mut [u8],
     ) -> Poll<io::Result<usize>> {
-        Pin::new(&mut self.get_mut().socket).poll_read(cx, room)
+        Pin::new(&mut self.get_mut().socket).poll_read(cx, buffer)
     }
 }
 
@@ -128,33 +130,34 @@ impl Plane {
         counters: &Arc<InstanceCounters>,
         instance: u16,
     ) -> StreamOutcome {
-        self.serve_by::<Forwarded, _>(incoming, counters, instance).await
+        self.serve_with::<Forwarded, _>(incoming, counters, instance).await
     }
 }
 
-/// Joins a client that is a kernel socket. The stream continues in a new task, so that an idle
-/// stream does not keep the memory that was needed to choose its backend.
+/// Joins a client's kernel socket with its backend. If the backend is a kernel socket too, the
+/// stream continues in a new task. That frees the old task, whose memory was only needed to choose
+/// the backend.
 struct Forwarded;
 
 impl Join<ListenerClient> for Forwarded {
-    const WAY: Way = Way::Kernel;
+    const SOCKET_KIND: SocketKind = SocketKind::Kernel;
 
     async fn join(
         client: ListenerClient,
         connection: net::Stream,
         (preface, meter, timeouts): StreamSetup,
-        held: StreamHold,
+        guards: StreamHold,
     ) -> StreamOutcome {
         let backend = match connection {
             net::Stream::Kernel(backend) => backend,
             other => {
-                let _held = held;
+                let _guards = guards;
                 return stream::relay(client, other, preface, meter, timeouts).await;
             }
         };
         let (client, guard, circuit) = client.into_parts();
         runtime::spawn(async move {
-            let _held = (held, guard);
+            let _guards = (guards, guard);
             // The counters record the outcome.
             let _ = forward::forward(client, &circuit, backend, preface, meter, timeouts).await;
         });

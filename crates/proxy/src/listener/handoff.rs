@@ -1,4 +1,5 @@
-//! Chooses the core that serves a listener's connection, and passes the connection to that core.
+//! Balances a listener's connections over the data cores. The core that accepts a connection either
+//! serves it, or hands it to a less loaded core.
 //!
 //! A connection is handed over as a file descriptor, before its first byte is read, so the
 //! accepting core keeps no state. The connection goes to the core with the fewest streams, if that
@@ -18,8 +19,8 @@ use crate::limits;
 
 /// With up to this many cores, all cores are compared.
 const COMPARE_ALL_CORES_MAX: usize = 8;
-/// A connection is handed over only if the accepting core has over 1/16 more streams than the other
-/// core.
+/// A connection is handed over only if the accepting core's stream count exceeds the other core's
+/// by more than 1/16.
 const MARGIN_DIVISOR: u64 = 16;
 
 /// A connection that has been accepted.
@@ -40,12 +41,12 @@ impl AcceptedConnection {
 #[repr(align(128))]
 struct CoreSlot {
     /// Connections that were handed to this core.
-    arrivals: Mailbox<(AcceptedConnection, StreamGuard)>,
-    /// Streams that this core serves, including the connections in `arrivals`.
+    queue: Mailbox<(AcceptedConnection, StreamGuard)>,
+    /// Streams that this core serves, including the connections in `queue`.
     streams: AtomicU64,
-    /// The streams that began before [`Handoff::begin_drain`].
-    early: AtomicU64,
-    /// Whether this core takes connections.
+    /// The number of those streams that began before [`Handoff::begin_drain`].
+    pre_drain_streams: AtomicU64,
+    /// Whether this core takes connections from other cores.
     up: AtomicBool,
 }
 
@@ -56,6 +57,7 @@ pub struct Handoff {
     slots: Box<[OnceLock<Arc<CoreSlot>>]>,
     /// One more than the highest number of a core that ever ran.
     slots_used: AtomicUsize,
+    /// Whether [`Handoff::begin_drain`] was called.
     is_draining: AtomicBool,
 }
 
@@ -64,13 +66,13 @@ pub struct Handoff {
 pub struct StreamGuard {
     slot: Arc<CoreSlot>,
     /// Whether the stream began before [`Handoff::begin_drain`].
-    is_early: bool,
+    is_pre_drain: bool,
 }
 
 impl Drop for StreamGuard {
     fn drop(&mut self) {
         self.slot.streams.fetch_sub(1, Ordering::Relaxed);
-        self.slot.early.fetch_sub(self.is_early.into(), Ordering::Relaxed);
+        self.slot.pre_drain_streams.fetch_sub(self.is_pre_drain.into(), Ordering::Relaxed);
     }
 }
 
@@ -95,9 +97,9 @@ impl Handoff {
         self.slots[core].get_or_init(|| {
             self.slots_used.fetch_max(core + 1, Ordering::Relaxed);
             Arc::new(CoreSlot {
-                arrivals: Mailbox::new(limits::HANDOFF_WAITING_MAX),
+                queue: Mailbox::new(limits::HANDOFF_WAITING_MAX),
                 streams: AtomicU64::new(0),
-                early: AtomicU64::new(0),
+                pre_drain_streams: AtomicU64::new(0),
                 up: AtomicBool::new(false),
             })
         })
@@ -118,9 +120,9 @@ impl Handoff {
     pub fn count(&self, core: usize) -> StreamGuard {
         let slot = Arc::clone(self.slot(core));
         slot.streams.fetch_add(1, Ordering::Relaxed);
-        let is_early = !self.is_draining.load(Ordering::Relaxed);
-        slot.early.fetch_add(is_early.into(), Ordering::Relaxed);
-        StreamGuard { slot, is_early }
+        let is_pre_drain = !self.is_draining.load(Ordering::Relaxed);
+        slot.pre_drain_streams.fetch_add(is_pre_drain.into(), Ordering::Relaxed);
+        StreamGuard { slot, is_pre_drain }
     }
 
     /// Returns the number of streams that a core serves.
@@ -133,7 +135,8 @@ impl Handoff {
         (0..self.slots.len()).any(|core| self.live(core) > 0)
     }
 
-    /// Start a drain: [`Handoff::has_early_streams`] ignores the streams that begin from now on.
+    /// Marks the start of a drain, in which the process waits for its open streams to end.
+    /// [`Handoff::has_early_streams`] ignores the streams that begin from now on.
     #[doc(hidden)]
     pub fn begin_drain(&self) {
         self.is_draining.store(true, Ordering::Relaxed);
@@ -145,39 +148,41 @@ impl Handoff {
         self.slots
             .iter()
             .filter_map(OnceLock::get)
-            .any(|slot| slot.early.load(Ordering::Relaxed) > 0)
+            .any(|slot| slot.pre_drain_streams.load(Ordering::Relaxed) > 0)
     }
 
     /// Serve the connections that are handed to this core, for as long as the future is polled.
     pub async fn run(self: Arc<Handoff>, core: usize) {
         loop {
-            let (arrival, guard) = self.slot(core).arrivals.recv().await;
-            runtime::spawn(arrival.serve(guard));
+            let (connection, guard) = self.slot(core).queue.recv().await;
+            runtime::spawn(connection.serve(guard));
         }
     }
 
-    /// Returns the core that should serve the next stream instead of `core`, if any. A core that is
-    /// not up hands every stream over.
+    /// Returns the core that should serve the next stream instead of `core`, if any. If `core`
+    /// itself takes no connections (see [`Handoff::set_up`]), that is the least loaded core which
+    /// does.
     pub(crate) fn choose_other_core(&self, core: usize) -> Option<usize> {
-        let own = self.live(core);
+        let own_streams = self.live(core);
         let slots_used = self.slots_used.load(Ordering::Relaxed);
-        let up = |other: &usize| *other != core && self.is_up(*other);
-        let least = || (0..slots_used).filter(up).min_by_key(|other| self.live(*other));
+        let is_candidate = |other: &usize| *other != core && self.is_up(*other);
+        let least_loaded =
+            || (0..slots_used).filter(is_candidate).min_by_key(|other| self.live(*other));
         if !self.is_up(core) {
-            return least();
+            return least_loaded();
         }
-        if own == 0 || slots_used < 2 {
+        if own_streams == 0 || slots_used < 2 {
             return None;
         }
         let best = if slots_used <= COMPARE_ALL_CORES_MAX {
-            least()
+            least_loaded()
         } else {
             let draw = || rand::rng().random_range(0..slots_used);
-            [draw(), draw()].into_iter().filter(up).min_by_key(|other| self.live(*other))
+            [draw(), draw()].into_iter().filter(is_candidate).min_by_key(|other| self.live(*other))
         };
         best.filter(|best| {
-            let other = self.live(*best);
-            own > other + other / MARGIN_DIVISOR
+            let best_streams = self.live(*best);
+            own_streams > best_streams + best_streams / MARGIN_DIVISOR
         })
     }
 
@@ -185,13 +190,13 @@ impl Handoff {
     ///
     /// # Errors
     /// Returns the connection if that core's queue is full.
-    pub(crate) fn give(
+    pub(crate) fn hand_over(
         &self,
         core: usize,
-        arrival: AcceptedConnection,
+        connection: AcceptedConnection,
     ) -> Result<(), AcceptedConnection> {
         let guard = self.count(core);
-        self.slot(core).arrivals.push((arrival, guard)).map_err(|Full((arrival, _))| arrival)
+        self.slot(core).queue.push((connection, guard)).map_err(|Full((connection, _))| connection)
     }
 }
 

@@ -1,4 +1,4 @@
-//! Binds the address of a listener, TCP or a unix socket's path, and checks whether it is in use.
+//! Binds a listener's TCP address or unix socket path, and checks whether it is already in use.
 
 use std::io;
 use std::net::SocketAddr;
@@ -26,11 +26,11 @@ pub(super) fn check_tcp_free(address: SocketAddr) -> io::Result<()> {
     }
 }
 
-/// Binds a TCP socket. If `shared`, other sockets may bind the address too.
-fn bind_to(address: SocketAddr, shared: bool) -> io::Result<Socket> {
+/// Binds a TCP socket. With `reuse_port`, other sockets may bind the address too.
+fn bind_to(address: SocketAddr, reuse_port: bool) -> io::Result<Socket> {
     let socket = Socket::new(Domain::for_address(address), Type::STREAM, None)?;
     socket.set_reuse_address(true)?;
-    socket.set_reuse_port(shared)?;
+    socket.set_reuse_port(reuse_port)?;
     if address.is_ipv6() {
         socket.set_only_v6(true)?;
     }
@@ -83,7 +83,7 @@ pub(super) fn check_creatable(path: &Path) -> io::Result<()> {
 pub enum Occupied {
     /// Leave the address to that process, and fail.
     Refuse,
-    /// Take the address over; that process then closes its socket. Until then both share a TCP
-    /// address.
+    /// Take the address over; that process is expected to close its socket afterwards. Until it
+    /// does, both processes accept connections on a TCP address.
     Replace,
 }

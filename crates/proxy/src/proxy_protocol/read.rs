@@ -1,12 +1,16 @@
-//! The PROXY header that comes before a client's first byte at a listener, from C tor
-//! (`HiddenServiceExportCircuitID haproxy`), from HAProxy, or from another RustBalance.
+//! Parses the PROXY header that a listener receives before a client's first byte. The sender is C
+//! tor (`HiddenServiceExportCircuitID haproxy`), HAProxy, or another RustBalance.
 //!
-//! The length of a header is told by its first bytes (version 2) or by the end of its line (version
-//! 1): no byte behind it is taken from the socket. The crate `ppp` parses the header.
+//! [`extent`] finds the header's length, so that the listener can read the header and no byte after
+//! it. Version 2 states its length in its first bytes, and version 1 ends with its line. [`parse`]
+//! then parses the header with the crate `ppp`.
 //!
-//! **C tor's line** names a circuit by an address that is not quite as RFC 5952 writes it, and a
-//! port that may be 0: `PROXY TCP6 fc00:dead:beef:4dad::0:29a ::1 666 42`, for circuit 666 and port
-//! 42.
+//! **C tor's line** encodes the circuit's number in the source address, which is not in the
+//! canonical form of RFC 5952. Its source port may be 0. For circuit 666 and virtual port 42 it is:
+//!
+//! ```text
+//! PROXY TCP6 fc00:dead:beef:4dad::0:29a ::1 666 42
+//! ```
 
 use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 use std::net::IpAddr;
@@ -17,20 +21,22 @@ use rustbalance_types::stream::CircuitId;
 use super::{SIGNATURE, UNIQUE_ID};
 use crate::limits;
 
-/// Bytes of version 2 before what its length counts.
+/// The fixed start of a version 2 header, which its length field does not count.
 const V2_FIXED_BYTES: usize = 16;
-/// The longest line of version 1, with its end (section 2.1).
+/// The longest line of version 1, including CR LF (HAProxy's proxy-protocol.txt, section 2.1).
 const V1_BYTES_MAX: usize = 107;
 
+/// Why bytes are not a valid PROXY header.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum HeaderError {
-    /// It does not begin as one.
+    /// The bytes begin with neither version's signature.
     #[error("it does not begin as a PROXY header")]
-    Other,
-    /// It is longer than it may be.
+    NoSignature,
+    /// The header exceeds the length limit of its version.
     #[error("it is longer than {} bytes", limits::PROXY_HEADER_BYTES_MAX)]
     TooLong,
-    /// It does not say what it should. Some of the parser's messages contain a line end.
+    /// The parser rejected the header with this message. Line ends in the message are escaped for
+    /// display.
     #[error("{}", .0.replace('\r', r"\r").replace('\n', r"\n"))]
     Malformed(String),
 }
@@ -40,28 +46,29 @@ pub(crate) enum HeaderError {
 pub(crate) enum Extent {
     /// The header has this many bytes, and all have arrived.
     Whole(usize),
+    /// More bytes are needed.
     Partial,
 }
 
-/// What a header says.
+/// The parts of a header that the proxy uses.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct HeaderFacts {
-    /// The client's circuit, with the number that the writer of the header gave it.
+pub(crate) struct HeaderFields {
+    /// The client's circuit, as numbered by the sender of the header.
     pub(crate) circuit: Option<CircuitId>,
     /// The port that the client asked for.
     pub(crate) port: Option<u16>,
 }
 
-/// Where the header in front of `bytes` ends.
+/// Returns the length of the header at the start of `bytes`, if all of it has arrived.
 ///
 /// # Errors
-/// When there is none.
+/// When `bytes` do not begin with a header, or the header is too long.
 pub(crate) fn extent(bytes: &[u8]) -> Result<Extent, HeaderError> {
-    let begins = |first: &[u8]| {
-        let common = first.len().min(bytes.len());
-        bytes[..common] == first[..common]
+    let may_begin_with = |prefix: &[u8]| {
+        let common = prefix.len().min(bytes.len());
+        bytes[..common] == prefix[..common]
     };
-    if begins(SIGNATURE) {
+    if may_begin_with(SIGNATURE) {
         let Some(length) = bytes.get(V2_FIXED_BYTES - 2..V2_FIXED_BYTES) else {
             return Ok(Extent::Partial);
         };
@@ -72,7 +79,7 @@ pub(crate) fn extent(bytes: &[u8]) -> Result<Extent, HeaderError> {
             _ => Ok(Extent::Whole(whole)),
         };
     }
-    if begins(b"PROXY ") {
+    if may_begin_with(b"PROXY ") {
         let line = &bytes[..bytes.len().min(V1_BYTES_MAX)];
         return match line.windows(2).position(|end| end == b"\r\n") {
             Some(end) => Ok(Extent::Whole(end + 2)),
@@ -80,57 +87,58 @@ pub(crate) fn extent(bytes: &[u8]) -> Result<Extent, HeaderError> {
             None => Ok(Extent::Partial),
         };
     }
-    Err(HeaderError::Other)
+    Err(HeaderError::NoSignature)
 }
 
-/// What a whole header says.
+/// Parses a complete header.
 ///
 /// # Errors
 /// [`HeaderError::Malformed`].
-pub(crate) fn parse(header: &[u8]) -> Result<HeaderFacts, HeaderError> {
+pub(crate) fn parse(header: &[u8]) -> Result<HeaderFields, HeaderError> {
     match HeaderResult::parse(header) {
         HeaderResult::V1(Ok(header)) => Ok(match header.addresses {
-            v1::Addresses::Unknown => HeaderFacts::default(),
-            v1::Addresses::Tcp4(all) => facts(all.source_address.into(), all.destination_port),
-            v1::Addresses::Tcp6(all) => facts(all.source_address.into(), all.destination_port),
+            v1::Addresses::Unknown => HeaderFields::default(),
+            v1::Addresses::Tcp4(ip) => fields_of(ip.source_address.into(), ip.destination_port),
+            v1::Addresses::Tcp6(ip) => fields_of(ip.source_address.into(), ip.destination_port),
         }),
         HeaderResult::V2(Ok(header)) if header.command == v2::Command::Local => {
-            Ok(HeaderFacts::default())
+            Ok(HeaderFields::default())
         }
         HeaderResult::V2(Ok(header)) => {
-            let mut said = match header.addresses {
-                v2::Addresses::IPv4(all) => facts(all.source_address.into(), all.destination_port),
-                v2::Addresses::IPv6(all) => facts(all.source_address.into(), all.destination_port),
-                v2::Addresses::Unspecified | v2::Addresses::Unix(_) => HeaderFacts::default(),
+            let mut fields = match header.addresses {
+                v2::Addresses::IPv4(ip) => fields_of(ip.source_address.into(), ip.destination_port),
+                v2::Addresses::IPv6(ip) => fields_of(ip.source_address.into(), ip.destination_port),
+                v2::Addresses::Unspecified | v2::Addresses::Unix(_) => HeaderFields::default(),
             };
             let ids = header.tlvs().filter_map(Result::ok).filter(|tlv| tlv.kind == UNIQUE_ID);
             let circuit = ids.last().and_then(|tlv| unique_id(&tlv.value));
-            said.circuit = circuit.or(said.circuit);
-            Ok(said)
+            fields.circuit = circuit.or(fields.circuit);
+            Ok(fields)
         }
         HeaderResult::V1(Err(error)) => Err(HeaderError::Malformed(error.to_string())),
         HeaderResult::V2(Err(error)) => Err(HeaderError::Malformed(error.to_string())),
     }
 }
 
-/// A circuit's id as another RustBalance writes it: `instance/serial`.
+/// Parses the unique ID field as another RustBalance writes it: the circuit's `instance/serial`.
 fn unique_id(value: &[u8]) -> Option<CircuitId> {
     std::str::from_utf8(value).ok()?.parse().ok()
 }
 
-/// The facts in addresses and ports; the client's port has none. An address that names no circuit
-/// is the client's own: streams with the same address are the same client's.
-fn facts(source: IpAddr, destination_port: u16) -> HeaderFacts {
-    let named = match source {
+/// Derives the circuit and the port from a header's addresses. If `source` does not encode a
+/// circuit, it is a real client address. Its hash then serves as the circuit's number, so all
+/// streams from that address count as one circuit.
+fn fields_of(source: IpAddr, destination_port: u16) -> HeaderFields {
+    let encoded = match source {
         IpAddr::V6(address) => CircuitId::of_address(address),
         IpAddr::V4(_) => None,
     };
-    let of_client = || {
+    let hashed = || {
         let mut hasher = DefaultHasher::new();
         source.hash(&mut hasher);
         CircuitId { instance: 0, serial: hasher.finish() as u32 }
     };
-    HeaderFacts { circuit: Some(named.unwrap_or_else(of_client)), port: Some(destination_port) }
+    HeaderFields { circuit: Some(encoded.unwrap_or_else(hashed)), port: Some(destination_port) }
 }
 
 #[cfg(test)]
@@ -139,13 +147,13 @@ mod tests {
     use rand::{Rng as _, RngExt as _, SeedableRng as _};
     use rustbalance_types::stream::CircuitId;
 
-    use super::{Extent, HeaderError, HeaderFacts, extent, parse};
+    use super::{Extent, HeaderError, HeaderFields, extent, parse};
     use crate::config::ProxyProtocol;
     use crate::proxy_protocol::{header, health_check_header};
 
     /// A circuit, and a port.
-    fn says(instance: u16, serial: u32, port: u16) -> HeaderFacts {
-        HeaderFacts { circuit: Some(CircuitId { instance, serial }), port: Some(port) }
+    fn says(instance: u16, serial: u32, port: u16) -> HeaderFields {
+        HeaderFields { circuit: Some(CircuitId { instance, serial }), port: Some(port) }
     }
 
     #[test]
@@ -172,7 +180,7 @@ mod tests {
             assert_eq!(extent(&header), Ok(Extent::Whole(header.len())));
             assert_eq!(parse(&header), Ok(says(7, 0xfedc_ba98, 8080)));
             let check = health_check_header(version);
-            assert_eq!(parse(&check), Ok(HeaderFacts::default()));
+            assert_eq!(parse(&check), Ok(HeaderFields::default()));
             for end in 0..header.len() {
                 assert_eq!(extent(&header[..end]), Ok(Extent::Partial), "{end}");
             }
@@ -185,14 +193,14 @@ mod tests {
         let one = of("PROXY TCP4 192.0.2.1 192.0.2.9 1000 80\r\n");
         assert_eq!(one, of("PROXY TCP4 192.0.2.1 192.0.2.9 2000 80\r\n"));
         assert_ne!(one, of("PROXY TCP4 192.0.2.2 192.0.2.9 1000 80\r\n"));
-        assert_eq!(of("PROXY UNKNOWN\r\n"), HeaderFacts::default());
-        assert_eq!(of("PROXY UNKNOWN ffff::1 what ever\r\n"), HeaderFacts::default());
+        assert_eq!(of("PROXY UNKNOWN\r\n"), HeaderFields::default());
+        assert_eq!(of("PROXY UNKNOWN ffff::1 what ever\r\n"), HeaderFields::default());
     }
 
     #[test]
     fn what_is_no_header_is_refused() {
         for other in ["GET / HTTP/1.0\r\n", "PROXYTCP4", "\r\n\r\n\r\n", "proxy tcp4"] {
-            assert_eq!(extent(other.as_bytes()), Err(HeaderError::Other), "{other:?}");
+            assert_eq!(extent(other.as_bytes()), Err(HeaderError::NoSignature), "{other:?}");
         }
         let endless = [b"PROXY UNKNOWN ".as_slice(), &[b'x'; 200]].concat();
         assert_eq!(extent(&endless), Err(HeaderError::TooLong));

@@ -6,7 +6,7 @@ use std::time::Duration;
 use futures::FutureExt as _;
 use rustbalance_types::stream::{CircuitId, Party};
 
-use super::{Queue, Verdict, WaitState, Waiting};
+use super::{Queue, QueueEntry, Verdict, WaitState};
 use crate::limits;
 
 /// Longer than a test takes.
@@ -18,7 +18,7 @@ fn of(serial: u32) -> Party {
 }
 
 /// A stream that is in line: the first of all tries once before.
-async fn in_line(queue: &Arc<Queue>, serial: u32, most: u32) -> Option<Waiting> {
+async fn in_line(queue: &Arc<Queue>, serial: u32, most: u32) -> Option<QueueEntry> {
     let mut waiting = queue.enter(of(serial), Verdict::Normal, most, LONG)?;
     let first_try = waiting.wait(false).now_or_never();
     let first_try = first_try.and_then(|_| waiting.wait(false).now_or_never());
@@ -27,7 +27,7 @@ async fn in_line(queue: &Arc<Queue>, serial: u32, most: u32) -> Option<Waiting> 
 }
 
 /// Whether it was called: it may try.
-fn is_called(waiting: &mut Waiting) -> bool {
+fn is_called(waiting: &mut QueueEntry) -> bool {
     waiting.wait(false).now_or_never() == Some(true)
 }
 
@@ -55,7 +55,7 @@ async fn a_circuit_that_waits_with_1024_streams_holds_up_anothers_only_stream_by
     assert!(is_called(&mut other));
     drop((other, greedy));
     assert_eq!(queue.waiting(), 0);
-    assert!(!queue.is_for_others(Verdict::Normal));
+    assert!(!queue.has_waiting_streams(Verdict::Normal));
 }
 
 #[tokio::test]
@@ -69,7 +69,7 @@ async fn places_go_round_the_circuits() {
     queue.note_free();
     while !lines.is_empty() {
         let called =
-            lines.iter_mut().position(|(_, waiting)| *waiting.ticket.state() == WaitState::Called);
+            lines.iter_mut().position(|(_, waiting)| *waiting.ticket.state() == WaitState::Woken);
         let (serial, served) = lines.remove(called.expect("one of them is called"));
         order.push(serial);
         // This stream has its place; the next is called when it leaves the queue.

@@ -12,7 +12,7 @@ use super::support::{
     send_noise, serve, soon,
 };
 use crate::config::BackendAddress;
-use crate::gate::Pass;
+use crate::gate::StreamPermit;
 use crate::idle::IdleTimeouts;
 use crate::meter::Meter;
 use crate::stream::{BackendRead, run};
@@ -23,7 +23,7 @@ impl BackendRead for AnswerThenReset {}
 
 /// A meter without limits.
 fn meter(counters: &Arc<InstanceCounters>) -> Meter {
-    Meter { counters: Arc::clone(counters), pass: Pass::free() }
+    Meter { counters: Arc::clone(counters), permit: StreamPermit::unlimited() }
 }
 
 /// So many milliseconds once one side has ended.

@@ -1,4 +1,5 @@
-//! Counts the result of one connection to a relay, also if its future is dropped.
+//! Records the result of one connection attempt to a relay, even if the attempt is cancelled.
+//! `LinkStream::connect` holds an [`Attempt`] while it connects.
 
 use std::io;
 use std::net::SocketAddr;
@@ -7,30 +8,36 @@ use std::sync::Arc;
 use crate::attempts::{ConnectOutcome, outcome};
 use crate::core::CoreGroup;
 
-/// A connection attempt: the group that counts it, and the peer if that may be a guard. Dropping
-/// the attempt before [`Attempt::end`] counts as a timeout.
-pub(super) struct Attempt(Option<Arc<CoreGroup>>, Option<SocketAddr>);
+/// A connection attempt in progress. Dropping it before [`Attempt::end`] counts as a timeout.
+pub(super) struct Attempt {
+    /// The cores of this process, which keep the counts. Taken when the result is recorded.
+    group: Option<Arc<CoreGroup>>,
+    /// The relay's address, if the relay may be a guard.
+    possible_guard: Option<SocketAddr>,
+}
 
 impl Attempt {
     pub(super) fn begin(group: Option<Arc<CoreGroup>>, peer: SocketAddr) -> Attempt {
-        // A client chooses the relay of a direct link, so its failure is no evidence about guards.
-        Attempt(group, Some(peer).filter(|_| !crate::link_owner::opens_direct()))
+        // A direct link (single onion mode) leads to a relay that a client has chosen. If such a
+        // link fails, that says nothing about our guards.
+        let possible_guard = Some(peer).filter(|_| !crate::link_owner::opens_direct());
+        Attempt { group, possible_guard }
     }
 
     pub(super) fn end<T>(mut self, result: &io::Result<T>) {
-        if let Some(group) = self.0.take() {
+        if let Some(group) = self.group.take() {
             let outcome = result.as_ref().map_or_else(outcome, |_| ConnectOutcome::Connected);
-            group.note_attempt(self.1, outcome);
+            group.note_attempt(self.possible_guard, outcome);
         }
     }
 }
 
 impl Drop for Attempt {
     fn drop(&mut self) {
-        if let Some(group) = self.0.take() {
-            // The relay may have answered at another of its addresses. The next established
-            // connection clears the count.
-            group.note_attempt(self.1, ConnectOutcome::Silent);
+        if let Some(group) = self.group.take() {
+            // The attempt may also have been dropped because the relay answered at another of its
+            // addresses. The next established connection resets the counts of recent failures.
+            group.note_attempt(self.possible_guard, ConnectOutcome::TimedOut);
         }
     }
 }

@@ -1,6 +1,8 @@
-//! A link's socket in an upgrade, where the old and the new process share the link. The process
-//! that does not own the TCP socket uses a unix socket to the other process instead.
-//! `rustbalance_link::handover` describes the steps.
+//! The socket operations with which a link to a relay passes to a new process in an upgrade.
+//!
+//! For a while the old and the new process share the link. One of them has the TCP socket; the
+//! other sends and receives its cells through the first, over a unix socket.
+//! `rustbalance_link::handover` describes the steps, and calls this module.
 
 use std::io;
 use std::net::{Shutdown, SocketAddr};
@@ -10,16 +12,17 @@ use std::sync::PoisonError;
 use tokio::net::TcpStream;
 use tokio::sync::watch;
 
-use super::{LinkSocket, LinkStream, unconnected};
+use super::{LinkSocket, LinkStream, new_socket};
 use crate::core::current_group;
 use crate::ring::{self, Socket};
 
-/// While a hold exists, this process opens no connection to a guard; it leaves that to the other
-/// process of the upgrade.
+/// While a `DialHold` exists, this process opens no connection to a guard. It leaves that to the
+/// other process of the upgrade.
 pub struct DialHold(#[expect(dead_code, reason = "kept for its Drop")] watch::Receiver<()>);
 
 impl DialHold {
-    /// Returns a hold on the calling core's process; `None` on a thread that is not a core.
+    /// Suspend new connections to guards until the result is dropped. `None` on a thread that is
+    /// not a core.
     pub fn new() -> Option<DialHold> {
         current_group().map(|group| DialHold(group.dial_holds.subscribe()))
     }
@@ -28,14 +31,17 @@ impl DialHold {
 /// Whether the calling core's process is opening a link that may lead to a guard.
 pub fn is_dialling() -> bool {
     let Some(group) = current_group() else { return false };
-    let connects = !group.connecting.lock().unwrap_or_else(PoisonError::into_inner).is_empty();
-    connects || group.links().iter().any(|link| !link.is_direct && link.first_hop().relay.is_none())
+    let is_connecting = !group.connecting.lock().unwrap_or_else(PoisonError::into_inner).is_empty();
+    // A link whose relay is not identified yet is still in its handshake.
+    is_connecting
+        || group.links().iter().any(|link| !link.is_direct && link.first_hop().relay.is_none())
 }
 
 #[doc(hidden)]
 impl LinkStream {
-    /// Creates a link of the calling data core to `peer`, whose cells pass through another process
-    /// over `socket`.
+    /// Creates, on the calling data core, the stream of a link that the other process has opened to
+    /// the relay at `peer`. `socket` is the unix socket to that process. `is_direct` marks a link
+    /// for the one-hop circuits of single onion mode.
     pub fn inherit(socket: OwnedFd, peer: SocketAddr, is_direct: bool) -> io::Result<LinkStream> {
         Ok(LinkStream {
             socket: LinkSocket::Ring(Socket::adopt(socket)?),
@@ -44,10 +50,10 @@ impl LinkStream {
         })
     }
 
-    /// Creates a stream that is never connected, for arti when it dials a link that is already
-    /// open.
+    /// Creates a stream that is never connected. arti gets it in place of a new connection while
+    /// the handshake of a link that is already open is replayed to arti.
     pub fn placeholder(peer: SocketAddr) -> io::Result<LinkStream> {
-        let socket = unconnected(peer, None)?;
+        let socket = new_socket(peer, None)?;
         socket.set_nonblocking(true)?;
         let socket = match ring::current_remote_queue() {
             Some(_) => LinkSocket::Ring(Socket::adopt(socket.into())?),
@@ -64,7 +70,7 @@ impl LinkStream {
         }
     }
 
-    /// End the connection, also if another process has a descriptor of it.
+    /// End the connection, even if another process still has a file descriptor for it.
     pub fn shut_down(&mut self) -> io::Result<()> {
         socket2::SockRef::from(&*self.ring_socket()?).shutdown(Shutdown::Both)
     }

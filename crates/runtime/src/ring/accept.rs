@@ -1,4 +1,7 @@
-//! Accept: one multishot operation, which lasts as long as the listener.
+//! The ring's operation that accepts connections on a listening socket.
+//!
+//! It is one multishot operation, which queues each new connection for the listener's task. It
+//! stops when too many connections wait, when accepting fails, or when the listener is dropped.
 
 use std::os::fd::{AsRawFd, FromRawFd, OwnedFd, RawFd};
 use std::sync::Arc;
@@ -19,6 +22,7 @@ pub(super) struct Accept {
 }
 
 impl Accept {
+    /// Returns the io_uring submission entry of this operation.
     pub(super) fn entry(&self) -> squeue::Entry {
         opcode::AcceptMulti::new(types::Fd(self.listener.fd.as_raw_fd()))
             .flags(self.listener.flags.bits())
@@ -29,8 +33,8 @@ impl Accept {
         self.listener.fd.as_raw_fd()
     }
 
-    /// Accept one connection without blocking (epoll only). `accept4(2)` has no flag for that, so
-    /// the socket is made non-blocking.
+    /// Accept one connection without blocking (epoll only). `accept4(2)` has no flag like
+    /// `MSG_DONTWAIT`, so the listening socket is put into non-blocking mode.
     pub(super) fn attempt(&self) -> OpAttempt {
         // Repeated at each accept: another process that shares the listener, as in an upgrade, may
         // change the mode.
@@ -38,7 +42,7 @@ impl Accept {
             return OpAttempt::Ended(Err(error.raw_os_error().unwrap_or(libc::EIO)));
         }
         match socket::accept4(self.fd(), self.listener.flags) {
-            Ok(number) => OpAttempt::Continues { result: number as u32, is_drained: false },
+            Ok(raw_fd) => OpAttempt::Continues { result: raw_fd as u32, is_drained: false },
             Err(error) => OpAttempt::failed(error),
         }
     }
@@ -47,34 +51,35 @@ impl Accept {
     pub(super) fn complete(self, completion: Completion, tick: &mut Tick<'_>) -> Next<Accept> {
         let mut state = self.listener.state();
         match completion.result {
-            Ok(number) => {
+            Ok(raw_fd) => {
                 // SAFETY: the kernel has just created this descriptor for us; no other code has it.
-                let fd = unsafe { OwnedFd::from_raw_fd(number as i32) };
+                let fd = unsafe { OwnedFd::from_raw_fd(raw_fd as i32) };
                 // If the listener was dropped meanwhile, the connection is closed here.
                 if !state.closed {
-                    state.waiting.push_back(Ok(fd));
+                    state.accepted.push_back(Ok(fd));
                 }
             }
             Err(libc::ECANCELED | libc::EINTR | libc::ECONNABORTED) => {}
-            Err(number) => state.waiting.push_back(Err(error(number))),
+            Err(errno) => state.accepted.push_back(Err(error(errno))),
         }
-        tick.wake.extend(state.waker.take());
-        let full = state.waiting.len() >= limits::LISTENER_WAITING_MAX;
+        tick.to_wake.extend(state.waker.take());
+        let is_queue_full = state.accepted.len() >= limits::LISTENER_WAITING_MAX;
         if completion.more {
-            if (full || state.closed) && !state.stopping {
-                state.stopping = true;
-                tick.cancel.extend(state.key);
+            if (is_queue_full || state.closed) && !state.is_cancelling {
+                state.is_cancelling = true;
+                tick.to_cancel.extend(state.operation_key);
             }
             drop(state);
             return Next::Wait(self);
         }
-        state.key = None;
-        state.stopping = false;
-        // After an error (no descriptor left, for example) only the next poll restarts accepting.
-        let again = !state.closed && !full && completion.result.is_ok();
+        state.operation_key = None;
+        state.is_cancelling = false;
+        // After an error (no descriptor left, for example) accepting restarts only when the
+        // listener's task polls again.
+        let should_restart = !state.closed && !is_queue_full && completion.result.is_ok();
         drop(state);
-        if again {
-            tick.later.push(RemoteOperation::Accept(self.listener));
+        if should_restart {
+            tick.next_requests.push(RemoteOperation::Accept(self.listener));
         }
         Next::Done
     }

@@ -1,15 +1,14 @@
-//! Memory that the kernel receives into: two rings of provided buffers, shared by all sockets of a
-//! core. Long buffers are for single receives, short ones for multishot receives (`receive.rs`).
+//! The memory that the kernel receives into: two pools of io_uring *provided buffers*, shared by
+//! all sockets of a core. `receive.rs` uses the long buffers for single receives, and the short
+//! ones for multishot receives.
 //!
-//! ```text
-//!   we:      provide(0) provide(1) ...          take(1) copies out and provides it again
-//!   kernel:       '--> picks the next one for whichever socket has data --'
-//! ```
+//! 1. We *provide* a buffer: we write an entry for it into the pool's buffer ring.
+//! 2. When a socket has data, the kernel fills the next provided buffer, and names that buffer in
+//!    the completion.
+//! 3. We copy the bytes to the socket's own queue at once, and provide the buffer again.
 //!
-//! Buffers return at once: received bytes are copied to the socket's own memory as soon as the
-//! completion is seen, and the buffer is provided again. So a socket that is not read holds no
-//! buffer, and cannot starve another. The copy costs a few hundredths of a nanosecond a byte; the
-//! cap on what a socket may hold is in bytes (`receive.rs`).
+//! So a socket that is not read holds no buffer, and cannot starve another socket. The copy costs a
+//! few hundredths of a nanosecond a byte. `receive.rs` limits the bytes in a socket's own queue.
 
 use std::io;
 use std::ptr::NonNull;
@@ -27,88 +26,94 @@ pub(super) struct PoolSize {
     pub(super) bytes: usize,
 }
 
-/// The number under which the long buffers are registered.
-pub(super) const LONG: u16 = 0;
+/// The buffer group ID under which the long buffers are registered with the kernel.
+pub(super) const LONG_GROUP_ID: u16 = 0;
 
-/// The number under which the short ones are.
-pub(super) const SHORT: u16 = 1;
+/// The buffer group ID of the short buffers.
+pub(super) const SHORT_GROUP_ID: u16 = 1;
 
 #[derive(Debug)]
 pub(super) struct BufferPools {
     /// For single receives.
     pub(super) long: Buffers,
-    /// For multishot receives: a burst fills some of them before it can be stopped.
+    /// For multishot receives. These buffers are short because such a receive can fill many of them
+    /// before a cancellation takes effect.
     pub(super) short: Buffers,
 }
 
 impl BufferPools {
-    /// Buffers of both kinds that the kernel does not know of yet.
+    /// Allocates both pools. They are not registered with the kernel yet.
     ///
     /// # Errors
     /// Out of memory.
     pub(super) fn new(long: PoolSize, short: PoolSize) -> io::Result<BufferPools> {
-        let (long, short) = (Buffers::new(LONG, long)?, Buffers::new(SHORT, short)?);
+        let long = Buffers::new(LONG_GROUP_ID, long)?;
+        let short = Buffers::new(SHORT_GROUP_ID, short)?;
         Ok(BufferPools { long, short })
     }
 
-    /// Register them with the kernel, and provide all of them.
+    /// Register both pools with the kernel, and provide all their buffers.
     ///
     /// # Errors
-    /// What `io_uring_register(2)` says.
+    /// The error of `io_uring_register(2)`.
     pub(super) fn register(&mut self, submitter: &Submitter<'_>) -> io::Result<()> {
         self.long.register(submitter)?;
         self.short.register(submitter)
     }
 
-    /// Show the kernel the entries that were written.
+    /// Make the buffers that were provided since the last call visible to the kernel.
     pub(super) fn publish(&self) {
         self.long.publish();
         self.short.publish();
     }
 
     /// Never free the memory: the kernel may still write there.
-    pub(super) fn keep(&mut self) {
-        self.long.keep();
-        self.short.keep();
+    pub(super) fn leak(&mut self) {
+        self.long.leak();
+        self.short.leak();
     }
 }
 
-/// Entries and buffers in one piece of memory, page-aligned, as the kernel requires.
+/// One pool: the entries of its buffer ring and its buffers, in one allocation. The allocation is
+/// page-aligned, as the kernel requires.
 #[derive(Debug)]
 pub(super) struct Buffers {
+    /// The buffer group ID.
     group: u16,
     /// `count` entries, then as many buffers.
     memory: NonNull<u8>,
-    /// How many there are: a power of two, as the kernel requires.
+    /// The number of buffers: a power of two, as the kernel requires.
     count: u16,
+    /// The size of each buffer.
     bytes: usize,
     layout: std::alloc::Layout,
-    /// Entries written so far, as the kernel counts them.
+    /// The tail of the buffer ring: the number of entries written so far, modulo 2^16.
     tail: u16,
     /// Whether the memory is never freed.
-    kept: bool,
+    is_leaked: bool,
 }
 
 impl Buffers {
-    /// `count` buffers of `bytes` each that the kernel does not know of yet.
+    /// Allocates `count` buffers of `bytes` each. They are not registered with the kernel yet.
     ///
     /// # Errors
     /// Out of memory.
     fn new(group: u16, PoolSize { count, bytes }: PoolSize) -> io::Result<Buffers> {
         const PAGE: usize = 4096;
         assert!(count.is_power_of_two(), "as the kernel asks");
-        let all = usize::from(count) * (size_of::<BufRingEntry>() + bytes);
-        let layout = std::alloc::Layout::from_size_align(all, PAGE).map_err(io::Error::other)?;
+        let total_bytes = usize::from(count) * (size_of::<BufRingEntry>() + bytes);
+        let layout =
+            std::alloc::Layout::from_size_align(total_bytes, PAGE).map_err(io::Error::other)?;
         // SAFETY: the layout has a size above zero.
         let memory = unsafe { std::alloc::alloc_zeroed(layout) };
         let memory = NonNull::new(memory).ok_or(io::ErrorKind::OutOfMemory)?;
-        Ok(Buffers { group, memory, count, bytes, layout, tail: 0, kept: false })
+        Ok(Buffers { group, memory, count, bytes, layout, tail: 0, is_leaked: false })
     }
 
-    /// Register them with the kernel, and provide all of them.
+    /// Register the pool with the kernel, and provide all its buffers.
     ///
     /// # Errors
-    /// What `io_uring_register(2)` says.
+    /// The error of `io_uring_register(2)`.
     fn register(&mut self, submitter: &Submitter<'_>) -> io::Result<()> {
         let address = self.memory.as_ptr() as u64;
         // SAFETY: the memory is page-aligned, holds that many entries, and lives until `Ring` has
@@ -121,7 +126,7 @@ impl Buffers {
         Ok(())
     }
 
-    /// Where buffer `number` begins.
+    /// Returns the address of buffer `number`.
     fn start(&self, number: u16) -> *mut u8 {
         assert!(number < self.count, "the kernel names buffers that it was given");
         let entries = usize::from(self.count) * size_of::<BufRingEntry>();
@@ -132,11 +137,11 @@ impl Buffers {
 
     /// Write an entry for buffer `number`; the kernel sees it after [`BufferPools::publish`].
     fn provide(&mut self, number: u16) {
-        let place = usize::from(self.tail & (self.count - 1));
+        let index = usize::from(self.tail & (self.count - 1));
         let start = self.start(number) as u64;
-        // SAFETY: `place` is below `count`, the entries are at the start of the allocation, and the
+        // SAFETY: `index` is below `count`, the entries are at the start of the allocation, and the
         // kernel reads an entry only once the tail is past it.
-        let entry = unsafe { &mut *self.memory.as_ptr().cast::<BufRingEntry>().add(place) };
+        let entry = unsafe { &mut *self.memory.as_ptr().cast::<BufRingEntry>().add(index) };
         entry.set_addr(start);
         entry.set_len(self.bytes as u32);
         entry.set_bid(number);
@@ -154,8 +159,8 @@ impl Buffers {
         tail.store(self.tail, Ordering::Release);
     }
 
-    fn keep(&mut self) {
-        self.kept = true;
+    fn leak(&mut self) {
+        self.is_leaked = true;
     }
 
     pub(super) fn count(&self) -> u16 {
@@ -166,8 +171,9 @@ impl Buffers {
         self.bytes
     }
 
-    /// Buffer `number`, where none is registered with the kernel.
-    pub(super) fn room(&mut self, number: u16) -> &mut [u8] {
+    /// Returns buffer `number`, to receive into. Only for epoll, where the pool is not registered
+    /// with the kernel.
+    pub(super) fn buffer_mut(&mut self, number: u16) -> &mut [u8] {
         assert!(number < self.count, "there are no others");
         // SAFETY: within the allocation, zeroed when it was made; this thread alone uses it, for
         // the poller that calls this registers nothing.
@@ -175,7 +181,7 @@ impl Buffers {
     }
 
     /// Append what was received into buffer `number` to `bytes`, and provide the buffer again. The
-    /// kernel sees that after [`BufferPools::publish`].
+    /// kernel sees the buffer after [`BufferPools::publish`].
     pub(super) fn take(&mut self, number: u16, length: usize, bytes: &mut ByteQueue) {
         assert!(length <= self.bytes, "as the kernel was told");
         // SAFETY: a completion has named the buffer, so the kernel has written `length` bytes there
@@ -188,11 +194,11 @@ impl Buffers {
 
 impl Drop for Buffers {
     fn drop(&mut self) {
-        if self.kept {
+        if self.is_leaked {
             return;
         }
         // SAFETY: allocated with this layout; nothing is in flight any more, or `Ring` would have
-        // had it kept.
+        // called `leak`.
         unsafe { std::alloc::dealloc(self.memory.as_ptr(), self.layout) };
     }
 }

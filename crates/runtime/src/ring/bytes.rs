@@ -3,13 +3,15 @@
 //! ```text
 //!   received -> append() -> [ piece | piece | piece ] -> read()
 //!                 ^                                        |
-//!                 '---------- spare pieces of the core <---'
+//!                 '------ the core's pool of free pieces <-'
 //! ```
 //!
 //! A busy socket's queue is repeatedly filled with hundreds of kilobytes and drained. A single
 //! vector would regrow each time, and each step would cost a copy and pages that the kernel has to
-//! clear. A piece is as large as one receive, and never moves; each core keeps a few spare pieces
-//! for its sockets. A few bytes get a small piece, and an idle socket holds at most one small
+//! clear. A piece never grows or moves: it has room for one receive, and once it was read it
+//! returns to the core's pool for reuse.
+//!
+//! When only a few bytes arrive they get a small piece. An idle socket holds at most one small
 //! piece.
 
 use std::collections::VecDeque;
@@ -22,20 +24,21 @@ use crate::limits;
 
 const PIECE_BYTES: usize = limits::RING_BUFFER_BYTES;
 
-const SMALLEST_BYTES: usize = 64;
+const PIECE_BYTES_MIN: usize = 64;
 
-/// The capacity, in pieces, that an idle socket's queue keeps.
+/// The capacity to which the list of pieces shrinks when all bytes were read.
 const PIECES_KEPT: usize = 4;
 
 /// Received bytes, in order.
 #[derive(Debug, Default)]
 pub(super) struct ByteQueue {
-    /// The rest of a piece to which the reader may keep references. It comes before `pieces`.
+    /// The unread rest of a piece that [`Self::share_first`] has made reference-counted. These
+    /// bytes are read before those in `pieces`.
     shared: Option<Bytes>,
     /// The other bytes. The only piece that may be empty is the small piece of an idle socket.
     pieces: VecDeque<Vec<u8>>,
-    /// How many bytes of the first piece were read.
-    start: usize,
+    /// How many bytes of the first of `pieces` were read.
+    read_offset: usize,
     /// The number of unread bytes.
     unread: usize,
 }
@@ -65,19 +68,19 @@ impl ByteQueue {
         self.pieces.push_back(piece);
     }
 
-    /// Add an empty piece with room for `wanted` bytes, or for some of them.
-    fn add_piece(&mut self, wanted: usize) {
-        let piece = match self.unread + wanted <= limits::SOCKET_BYTES_KEPT {
-            true => Vec::with_capacity(wanted.next_power_of_two().max(SMALLEST_BYTES)),
+    /// Add an empty piece for `length` bytes that are about to be appended. They may not all fit.
+    fn add_piece(&mut self, length: usize) {
+        let piece = match self.unread + length <= limits::SOCKET_BYTES_KEPT {
+            true => Vec::with_capacity(length.next_power_of_two().max(PIECE_BYTES_MIN)),
             false => pool::take(PIECE_BYTES),
         };
         self.pieces.push_back(piece);
     }
 
-    /// Move as many bytes as fit into `wanted`; returns their number.
-    pub(super) fn read(&mut self, wanted: &mut [u8]) -> usize {
+    /// Move as many bytes as fit into `output`; returns their number.
+    pub(super) fn read(&mut self, output: &mut [u8]) -> usize {
         let mut total = 0;
-        while let copied @ 1.. = copy::fill(&mut wanted[total..], self.first()) {
+        while let copied @ 1.. = copy::fill(&mut output[total..], self.first()) {
             self.consume(copied);
             total += copied;
         }
@@ -86,15 +89,16 @@ impl ByteQueue {
 
     /// Returns the unread bytes of the first piece: empty only if the queue is empty.
     pub(super) fn first(&self) -> &[u8] {
-        let own = || self.pieces.front().map_or(&[][..], |first| &first[self.start..]);
-        self.shared.as_deref().unwrap_or_else(own)
+        let unshared = || self.pieces.front().map_or(&[][..], |first| &first[self.read_offset..]);
+        self.shared.as_deref().unwrap_or_else(unshared)
     }
 
-    /// Like [`Self::first`], for a reader that keeps references; `None` if the piece is small.
+    /// Like [`Self::first`], but reference-counted, so that the reader can keep the bytes without a
+    /// copy. Returns `None` if the first piece has only a few unread bytes.
     pub(super) fn share_first(&mut self) -> Option<&Bytes> {
         if self.shared.is_none() && self.first().len() > limits::SOCKET_BYTES_KEPT {
             let mut shared = pool::share(self.pieces.pop_front()?);
-            shared.advance(std::mem::take(&mut self.start));
+            shared.advance(std::mem::take(&mut self.read_offset));
             self.shared = Some(shared);
         }
         self.shared.as_ref()
@@ -102,7 +106,7 @@ impl ByteQueue {
 
     /// Remove and return [`Self::first`]. Copies only if the piece was shared or partly read.
     pub(super) fn take_first(&mut self) -> Vec<u8> {
-        if self.shared.is_some() || self.start > 0 {
+        if self.shared.is_some() || self.read_offset > 0 {
             let rest = self.first().to_vec();
             self.consume(rest.len());
             return rest;
@@ -112,7 +116,7 @@ impl ByteQueue {
         piece
     }
 
-    /// Remove `length` bytes of [`Self::first`].
+    /// Remove `length` bytes from the start of [`Self::first`].
     pub(super) fn consume(&mut self, length: usize) {
         self.unread -= length;
         if let Some(shared) = &mut self.shared {
@@ -120,15 +124,15 @@ impl ByteQueue {
             self.shared.take_if(|shared| shared.is_empty());
             return;
         }
-        self.start += length;
+        self.read_offset += length;
         if length > 0 && self.first().is_empty() {
-            self.first_was_read();
+            self.release_first();
         }
     }
 
     /// Release the first piece, which was read completely.
-    fn first_was_read(&mut self) {
-        self.start = 0;
+    fn release_first(&mut self) {
+        self.read_offset = 0;
         match self.pieces.front_mut() {
             // An idle socket keeps its last piece only if that piece is small.
             Some(last) if self.unread == 0 && last.capacity() <= limits::SOCKET_BYTES_KEPT => {

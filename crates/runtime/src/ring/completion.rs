@@ -1,4 +1,5 @@
-//! The result of an operation, and the operation's next step. Shared by all kinds of operation.
+//! The types that all I/O operations of a ring (receive, send, connect, ...) share. The ring passes
+//! each [`Completion`] to its operation, and the operation answers with its [`Next`] step.
 
 use std::io;
 
@@ -14,13 +15,14 @@ pub(super) enum Next<T> {
     Again(T),
 }
 
+/// One result of an operation: an io_uring completion entry, or its equivalent on epoll.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Completion {
     /// The result of the system call: a count or a descriptor, or an error number.
     pub(super) result: Result<u32, i32>,
     /// Whether more completions of the operation will follow.
     pub(super) more: bool,
-    /// The provided buffer that was used.
+    /// For a receive: the number of the ring's buffer that holds the bytes.
     pub(super) buffer: Option<u16>,
 }
 
@@ -51,6 +53,7 @@ impl Completion {
 #[derive(Clone, Copy, Debug)]
 pub(super) enum OpAttempt {
     WouldBlock,
+    /// The operation has ended, with a result as in [`Completion::result`].
     Ended(Result<u32, i32>),
     /// A multishot operation has produced a result and continues.
     Continues {
@@ -62,16 +65,17 @@ pub(super) enum OpAttempt {
 }
 
 impl OpAttempt {
+    /// Classifies the error of a non-blocking system call.
     pub(super) fn failed(error: nix::Error) -> OpAttempt {
         match error {
-            // The descriptor stays ready, so epoll reports it again.
+            // `EINTR` needs no retry here: the descriptor stays ready, so epoll reports it again.
             nix::Error::EAGAIN | nix::Error::EINTR => OpAttempt::WouldBlock,
             other => OpAttempt::Ended(Err(other as i32)),
         }
     }
 }
 
-/// Converts an errno value.
-pub(super) fn error(number: i32) -> io::Error {
-    io::Error::from_raw_os_error(number)
+/// Converts an errno value to an `io::Error`.
+pub(super) fn error(errno: i32) -> io::Error {
+    io::Error::from_raw_os_error(errno)
 }

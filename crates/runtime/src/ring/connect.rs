@@ -1,4 +1,5 @@
-//! Connect, over TCP or to a unix socket.
+//! The ring's operation that connects a socket. A future in `connecting.rs` starts the operation
+//! and waits for its result.
 
 use std::io;
 use std::os::fd::{AsRawFd, OwnedFd, RawFd};
@@ -16,7 +17,7 @@ use super::slots::OpKey;
 pub(super) struct ConnectState {
     pub(super) result: Option<io::Result<OwnedFd>>,
     pub(super) waker: Option<Waker>,
-    /// The key of the operation, while it is in flight.
+    /// The key by which the ring finds the operation, while it is in flight.
     pub(super) key: Option<OpKey>,
     /// Whether the future was dropped.
     pub(super) is_abandoned: bool,
@@ -26,12 +27,13 @@ pub(super) struct ConnectState {
 pub(super) struct Connect {
     /// The socket; closed if the future was dropped.
     pub(super) fd: OwnedFd,
-    /// The peer's address: on the heap, because the kernel reads it later.
+    /// The peer's address: on the heap, because the kernel reads it after this struct has moved.
     pub(super) peer: Box<SockAddr>,
     pub(super) state: Arc<Mutex<ConnectState>>,
 }
 
 impl Connect {
+    /// Returns the io_uring submission entry of this operation.
     pub(super) fn entry(&self) -> squeue::Entry {
         let peer = self.peer.as_ptr().cast();
         opcode::Connect::new(types::Fd(self.fd.as_raw_fd()), peer, self.peer.len()).build()
@@ -41,23 +43,25 @@ impl Connect {
         self.fd.as_raw_fd()
     }
 
-    /// Start connecting (if `first`), or fetch the result. The socket stays in non-blocking mode,
-    /// which does not matter for its later use.
-    pub(super) fn attempt(&self, first: bool) -> OpAttempt {
+    /// Connect without io_uring. The first call starts connecting; a later call, once epoll reports
+    /// the socket as ready, fetches the result. The socket stays in non-blocking mode, which does
+    /// not matter for its later use.
+    pub(super) fn attempt(&self, is_first_call: bool) -> OpAttempt {
         let socket = SockRef::from(&self.fd);
-        let result = match first {
+        let result = match is_first_call {
             true => socket.set_nonblocking(true).and_then(|()| socket.connect(&self.peer)),
             false => socket.take_error().and_then(|error| error.map_or(Ok(()), Err)),
         };
         match result.map_err(|error| error.raw_os_error().unwrap_or(libc::EIO)) {
             Ok(()) => OpAttempt::Ended(Ok(0)),
             Err(libc::EINPROGRESS) => OpAttempt::WouldBlock,
-            Err(number) => OpAttempt::Ended(Err(number)),
+            Err(errno) => OpAttempt::Ended(Err(errno)),
         }
     }
 
-    /// Record the key of the operation. Returns `false` if the future was dropped.
-    pub(super) fn starts(&self, key: OpKey) -> bool {
+    /// Record the key of the operation. Returns whether the ring should start the operation:
+    /// `false` if the future was dropped.
+    pub(super) fn try_start(&self, key: OpKey) -> bool {
         let mut state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
         state.key = Some(key);
         !state.is_abandoned
@@ -81,7 +85,7 @@ impl Connect {
         wake.extend(state.waker.take());
         state.result = Some(match completion.result {
             Ok(_) => Ok(self.fd),
-            Err(number) => Err(error(number)),
+            Err(errno) => Err(error(errno)),
         });
         Next::Done
     }

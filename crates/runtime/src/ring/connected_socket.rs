@@ -1,5 +1,6 @@
-//! The state that a connected socket's handle (`socket`) shares with its operations (`receive`,
-//! `send`).
+//! The state of a connected socket on a ring (a data core's io_uring or epoll driver). It is shared
+//! between the *handle* that tasks read and write (`socket.rs`) and the ring's operations
+//! (`receive.rs`, `send.rs`).
 
 use std::os::fd::{AsRawFd, OwnedFd, RawFd};
 use std::sync::atomic::Ordering;
@@ -15,7 +16,7 @@ use super::outgoing::OutgoingBytes;
 use super::slots::OpKey;
 use crate::limits;
 
-/// Returns how many received bytes may wait for a reader.
+/// Returns how many received bytes may wait for a reader: fewer while memory is scarce.
 pub(super) fn unread_bytes_max() -> usize {
     match overload::is_scarce() {
         true => limits::SOCKET_RECEIVED_BYTES_SHORT,
@@ -23,10 +24,12 @@ pub(super) fn unread_bytes_max() -> usize {
     }
 }
 
+/// Why a socket receives nothing more.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum ReceiveEnd {
     /// The peer has closed its sending direction.
-    Done,
+    Eof,
+    /// Receiving has failed with this errno value.
     Failed(i32),
 }
 
@@ -36,26 +39,27 @@ pub(super) struct SocketState {
     /// Received and not read yet.
     pub(super) received: ByteQueue,
     /// Whether the ring was asked to receive and has not begun yet.
-    pub(super) asked: bool,
+    pub(super) is_receive_requested: bool,
     /// The operation that receives, while there is one.
     pub(super) receiving: Option<OpKey>,
     /// Whether the receive operation is being cancelled.
-    pub(super) stopping: bool,
+    pub(super) is_cancelling_receive: bool,
     /// Whether receiving has stopped for good, so that another process can read the further bytes.
     pub(super) has_stopped_receiving: bool,
     /// Single receives that are left before the socket returns to a multishot receive.
     pub(super) single_receives_left: u8,
-    /// Buffers that the multishot receive has filled, in a row.
+    /// How many buffers in a row the multishot receive has filled completely.
     pub(super) full_in_a_row: u8,
-    /// Whether the last receive filled a long buffer. The next receive then waits until the reader
-    /// has emptied the queue.
+    /// Whether the last receive filled one of the ring's large buffers completely. The next receive
+    /// then waits until the reader has emptied `received`.
     pub(super) is_reader_behind: bool,
-    /// When the last receive began that writes directly into a piece (a vector) of `received`.
+    /// The start time of the last receive that went directly into a *piece*, one of the vectors of
+    /// `received`. It shows how fast the reader consumes pieces.
     pub(super) piece_begun_at: Option<Instant>,
-    /// Whether the reader takes whole pieces, as a link does.
+    /// Whether the reader takes whole pieces, as a link to a relay does.
     pub(super) takes_pieces: bool,
     /// Set when nothing more will be received.
-    pub(super) end: Option<ReceiveEnd>,
+    pub(super) receive_end: Option<ReceiveEnd>,
     /// The task that waits for bytes.
     pub(super) reader: Option<Waker>,
     /// Written and not given to the kernel yet.
@@ -63,7 +67,7 @@ pub(super) struct SocketState {
     /// The operation that sends, while there is one.
     pub(super) sending: Option<OpKey>,
     /// Whether the ring was already asked to send the outgoing bytes.
-    pub(super) dirty: bool,
+    pub(super) is_send_requested: bool,
     /// The errno value, once nothing more can be sent.
     pub(super) send_failed: Option<i32>,
     /// The task that waits for room, or for everything to be sent.
@@ -73,7 +77,8 @@ pub(super) struct SocketState {
 }
 
 impl SocketState {
-    pub(super) fn is_sent(&self) -> bool {
+    /// Whether all written bytes were sent.
+    pub(super) fn has_sent_all(&self) -> bool {
         self.outgoing.is_none() && self.sending.is_none()
     }
 
@@ -83,16 +88,16 @@ impl SocketState {
         limits::SOCKET_OUTGOING_BYTES_MAX.saturating_sub(waiting)
     }
 
-    /// Whether the reader has caught up, and no operation receives.
+    /// Whether a receive should start: the reader has caught up, and no receive is in flight.
     pub(super) fn should_receive(&self) -> bool {
-        let low = if self.is_reader_behind { 0 } else { unread_bytes_max() / 2 };
-        self.received.len() <= low && self.receiving.is_none() && self.end.is_none()
+        let low_water = if self.is_reader_behind { 0 } else { unread_bytes_max() / 2 };
+        self.received.len() <= low_water && self.receiving.is_none() && self.receive_end.is_none()
     }
 
     /// Whether the caller must ask the ring to receive. Returns `true` only once until the ring has
     /// handled the request.
     pub(super) fn ask_to_receive(&mut self) -> bool {
-        self.should_receive() && !std::mem::replace(&mut self.asked, true)
+        self.should_receive() && !std::mem::replace(&mut self.is_receive_requested, true)
     }
 }
 
@@ -115,21 +120,22 @@ impl ConnectedSocket {
         self.fd.as_raw_fd()
     }
 
+    /// Add received bytes to the ring's count of unread bytes.
     pub(super) fn note_received(&self, bytes: usize) {
-        self.remote_queue.received.fetch_add(bytes as u64, Ordering::Relaxed);
+        self.remote_queue.unread_bytes.fetch_add(bytes as u64, Ordering::Relaxed);
     }
 
     /// Subtract bytes that were read or discarded from the ring's count of unread bytes.
     pub(super) fn note_read(&self, bytes: usize) {
         if bytes > 0 {
-            self.remote_queue.received.fetch_sub(bytes as u64, Ordering::Relaxed);
+            self.remote_queue.unread_bytes.fetch_sub(bytes as u64, Ordering::Relaxed);
         }
     }
 }
 
 impl Drop for ConnectedSocket {
     fn drop(&mut self) {
-        let left = self.state().received.len();
-        self.note_read(left);
+        let unread = self.state().received.len();
+        self.note_read(unread);
     }
 }

@@ -1,4 +1,5 @@
-//! The future of a connection attempt. It asks the ring to connect, and returns the socket.
+//! Opens connections on a ring (a data core's io_uring or epoll driver), for backends and for links
+//! to relays. The future here asks the ring for a connect operation, and returns the socket.
 
 use std::io;
 use std::os::fd::OwnedFd;
@@ -20,7 +21,7 @@ struct Connecting {
     state: Arc<Mutex<ConnectState>>,
 }
 
-/// Begin to connect a new socket to `peer`.
+/// Ask the ring that `remote_queue` leads to for an operation that connects `fd` to `peer`.
 fn begin(remote_queue: &Arc<RemoteQueue>, fd: OwnedFd, peer: SockAddr) -> Connecting {
     let state: Arc<Mutex<ConnectState>> = Arc::default();
     let operation = Connect { fd, peer: Box::new(peer), state: Arc::clone(&state) };
@@ -70,8 +71,9 @@ impl Drop for Connecting {
 pub(crate) async fn connect(remote_queue: Arc<RemoteQueue>, peer: SockAddr) -> io::Result<Socket> {
     let socket = socket2::Socket::new(Domain::from(i32::from(peer.family())), Type::STREAM, None)?;
     if peer.is_unix() {
-        // A non-blocking connect to a unix socket succeeds or fails at once. With io_uring a kernel
-        // thread would wait for room in the listener's queue, without a time limit.
+        // A non-blocking connect to a unix socket succeeds or fails at once, so it needs no ring.
+        // Through io_uring, a kernel thread would wait for room in the listener's queue without a
+        // time limit.
         socket.set_nonblocking(true)?;
         socket.connect(&peer)?;
         socket.set_nonblocking(false)?;

@@ -1,4 +1,5 @@
-//! The ring of the calling thread: the driver installs and turns it, and new sockets find it here.
+//! Holds the calling thread's ring (its io_uring or epoll driver) in a thread-local variable. The
+//! core's event loop installs the ring and runs it; sockets find it here to start their operations.
 
 use std::cell::RefCell;
 use std::io;
@@ -31,8 +32,10 @@ impl Drop for Installed {
     }
 }
 
-/// Runs [`Ring::turn`] on the thread's ring. The caller must mark the core as awake before it wakes
-/// the tasks in `wake`; otherwise the core would write to its own wake-up eventfd.
+/// Submits operations and processes completions on the thread's ring: see [`Ring::turn`].
+///
+/// The caller must mark the core as awake before it wakes the tasks in `wake`. Otherwise the core
+/// would write to its own wake-up eventfd.
 ///
 /// # Errors
 /// `NotConnected` on a thread without a ring; else as [`Ring::turn`].
@@ -43,13 +46,14 @@ pub(crate) fn turn(wait_max: Option<Duration>, wake: &mut Vec<Waker>) -> io::Res
     })
 }
 
-/// Free the spare buffers of the calling thread's sockets.
+/// Free the unused buffers that the calling thread keeps for reuse by its sockets.
 pub(crate) fn drop_spare() {
     pool::drop_spare();
     outgoing::drop_spare();
 }
 
-/// The remote queue of the thread's ring, if it has one.
+/// Returns the queue through which sockets, on any thread, make requests to the calling thread's
+/// ring. `None` if this thread has no ring.
 pub(crate) fn current_remote_queue() -> Option<Arc<RemoteQueue>> {
     RING.try_with(|ring| ring.try_borrow().ok()?.as_ref().map(Ring::remote_queue)).ok().flatten()
 }
@@ -68,14 +72,16 @@ pub fn in_flight() -> usize {
 
 /// Bytes that sockets of the calling thread's ring have received and that are not read yet.
 pub fn received_bytes() -> u64 {
-    current_remote_queue().map_or(0, |remote_queue| remote_queue.received.load(Ordering::Relaxed))
+    current_remote_queue()
+        .map_or(0, |remote_queue| remote_queue.unread_bytes.load(Ordering::Relaxed))
 }
 
 impl RemoteQueue {
-    /// If called on the ring's thread, run the operation at once; on any other thread, queue it.
+    /// Have this queue's ring carry out `operation`. On the ring's own thread that happens at once;
+    /// any other thread queues the operation and wakes the ring's thread.
     pub(super) fn run(self: &Arc<Self>, operation: RemoteOperation) {
         let mut operation = Some(operation);
-        // The ring is borrowed only while it processes completions, which runs no task.
+        // For a task, `try_borrow_mut` succeeds: no task runs while the ring is borrowed.
         let _ = RING.try_with(|ring| {
             let Ok(mut ring) = ring.try_borrow_mut() else { return };
             if let Some(ring) = &mut *ring
@@ -90,6 +96,7 @@ impl RemoteQueue {
         if self.parking.must_be_woken() {
             self.wake_fd.signal();
         }
+        // A ring that has shut down no longer empties its queue.
         if self.has_ended() {
             while self.operations.pop().is_some() {}
         }

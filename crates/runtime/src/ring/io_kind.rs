@@ -1,4 +1,4 @@
-//! The two kernel interfaces on which a ring can run.
+//! The two kernel interfaces on which a core's socket driver (its *ring*) can run.
 
 /// The kernel interface that drives the sockets of data cores.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

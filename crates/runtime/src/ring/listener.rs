@@ -1,4 +1,7 @@
-//! The handle of a listening socket. It asks the ring to accept, and returns the connections.
+//! The handle through which a task accepts connections on a listening socket.
+//!
+//! The core's *ring* (its io_uring or epoll driver) accepts the connections and queues them. The
+//! handle asks the ring to start accepting, and takes the connections from that queue.
 
 use std::io;
 use std::os::fd::OwnedFd;
@@ -12,15 +15,17 @@ use super::listening_socket::ListeningSocket;
 use super::remote::RemoteOperation;
 use super::socket::Socket;
 
-/// A listening socket of a ring.
+/// A listening socket whose connections a ring accepts.
 #[derive(Debug)]
 pub struct Listener {
+    /// The socket and its queue of connections, shared with the accept operation.
     shared: Arc<ListeningSocket>,
+    /// Carries requests to the ring, from any thread.
     remote_queue: Arc<RemoteQueue>,
 }
 
 impl Listener {
-    /// Take over a listening socket, on the calling thread's ring.
+    /// Take ownership of a listening socket. The calling thread's ring will accept on it.
     ///
     /// # Errors
     /// `ENOTCONN` on a thread without a ring; the errors of `fcntl(2)`.
@@ -28,8 +33,8 @@ impl Listener {
         Listener::with_flags(fd, SockFlag::SOCK_CLOEXEC)
     }
 
-    /// Like [`Listener::new`], but accepts connections in non-blocking mode, for use as
-    /// [`super::Watched`] sockets.
+    /// Like [`Listener::new`], but the accepted sockets are non-blocking. They are meant for
+    /// [`super::Watched`], whose user makes the system calls itself.
     ///
     /// # Errors
     /// As [`Listener::new`].
@@ -39,9 +44,9 @@ impl Listener {
 
     fn with_flags(fd: OwnedFd, flags: SockFlag) -> io::Result<Listener> {
         let remote_queue = super::current_remote_queue().ok_or(io::ErrorKind::NotConnected)?;
-        // All cores that share the socket share its mode. io_uring's accept needs blocking mode in
-        // order to wait; a core on epoll needs non-blocking mode, or accept4(2) would block its
-        // thread.
+        // io_uring's accept waits only on a blocking socket. A core on epoll needs a non-blocking
+        // socket, or accept4(2) would block its thread. The mode applies to all cores that share
+        // the socket.
         if !super::current::runs_on_epoll() {
             socket2::SockRef::from(&fd).set_nonblocking(false)?;
         }
@@ -49,27 +54,27 @@ impl Listener {
         Ok(Listener { shared, remote_queue })
     }
 
-    /// The next connection, as a socket of this ring.
+    /// Polls for the next connection, and returns it as a [`Socket`] on the listener's ring.
     pub fn poll_accept(&self, cx: &mut Context<'_>) -> Poll<io::Result<Socket>> {
         self.poll_descriptor(cx).map_ok(|fd| Socket::new(fd, Arc::clone(&self.remote_queue)))
     }
 
-    /// The next connection's descriptor.
+    /// Polls for the next connection, and returns its file descriptor.
     pub fn poll_descriptor(&self, cx: &mut Context<'_>) -> Poll<io::Result<OwnedFd>> {
-        let (taken, ask) = {
+        let (connection, must_request) = {
             let mut state = self.shared.state();
-            let taken = state.waiting.pop_front();
-            if taken.is_none() {
+            let connection = state.accepted.pop_front();
+            if connection.is_none() {
                 state.waker = Some(cx.waker().clone());
             }
-            let ask = state.key.is_none() && !state.asked;
-            state.asked |= ask;
-            (taken, ask)
+            let must_request = state.operation_key.is_none() && !state.is_start_requested;
+            state.is_start_requested |= must_request;
+            (connection, must_request)
         };
-        if ask {
+        if must_request {
             self.remote_queue.run(RemoteOperation::Accept(Arc::clone(&self.shared)));
         }
-        match taken {
+        match connection {
             None if self.remote_queue.has_ended() => {
                 Poll::Ready(Err(io::ErrorKind::NotConnected.into()))
             }
@@ -84,8 +89,8 @@ impl Drop for Listener {
         let key = {
             let mut state = self.shared.state();
             state.closed = true;
-            state.waiting.clear();
-            state.key
+            state.accepted.clear();
+            state.operation_key
         };
         if let Some(key) = key {
             self.remote_queue.run(RemoteOperation::Cancel(key));

@@ -1,4 +1,6 @@
-//! The state that a listening socket's handle (`listener`) shares with its operation (`accept`).
+//! The state of a listening socket. Two sides share it: the handle that a task polls
+//! (`listener.rs`), and the accept operation (`accept.rs`) that runs on the core's *ring*, its
+//! io_uring or epoll driver.
 
 use std::collections::VecDeque;
 use std::io;
@@ -10,7 +12,7 @@ use nix::sys::socket::SockFlag;
 
 use super::slots::OpKey;
 
-/// The part of a listening socket that its handle and its operation share.
+/// A listening socket, shared by its handle and its accept operation.
 #[derive(Debug)]
 pub(super) struct ListeningSocket {
     pub(super) fd: OwnedFd,
@@ -21,16 +23,17 @@ pub(super) struct ListeningSocket {
 
 #[derive(Debug, Default)]
 pub(super) struct AcceptState {
-    /// Connections that were accepted and not polled for yet.
-    pub(super) waiting: VecDeque<io::Result<OwnedFd>>,
+    /// Accepted connections, and errors of `accept4(2)`, that the handle has not taken yet.
+    pub(super) accepted: VecDeque<io::Result<OwnedFd>>,
+    /// Wakes the task that waits for a connection.
     pub(super) waker: Option<Waker>,
-    /// Whether the ring was asked for the operation and has not begun it yet.
-    pub(super) asked: bool,
-    /// The operation, while it is in flight.
-    pub(super) key: Option<OpKey>,
-    /// Whether the operation is being cancelled.
-    pub(super) stopping: bool,
-    /// Whether the listener is gone.
+    /// Whether the handle has asked for an accept operation that the ring has not started yet.
+    pub(super) is_start_requested: bool,
+    /// The key of the accept operation, while one is in flight.
+    pub(super) operation_key: Option<OpKey>,
+    /// Whether the accept operation is being cancelled.
+    pub(super) is_cancelling: bool,
+    /// Whether the handle was dropped.
     pub(super) closed: bool,
 }
 
@@ -39,15 +42,15 @@ impl ListeningSocket {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Record the key of a new operation. Returns `false` if an operation is already in flight, or
-    /// the listener is gone.
-    pub(super) fn starts(&self, key: OpKey) -> bool {
+    /// Record that an accept operation with this key starts. Returns `false` if it must not start,
+    /// because another is in flight or the handle was dropped.
+    pub(super) fn try_start(&self, key: OpKey) -> bool {
         let mut state = self.state();
-        state.asked = false;
-        if state.key.is_some() || state.closed {
+        state.is_start_requested = false;
+        if state.operation_key.is_some() || state.closed {
             return false;
         }
-        state.key = Some(key);
+        state.operation_key = Some(key);
         true
     }
 }

@@ -1,4 +1,5 @@
-//! An operation of any kind, as the ring submits and completes it.
+//! [`Op`], the enum of all I/O operations. The ring (a core's io_uring or epoll driver) calls its
+//! methods, which dispatch to the module of each kind of operation.
 
 use std::os::fd::RawFd;
 
@@ -14,7 +15,7 @@ use super::tick::Tick;
 use super::wake::Wake;
 use super::watch::Watch;
 
-/// An operation, with everything that the kernel uses for it.
+/// An I/O operation. It owns the memory and the file descriptor that the kernel uses for it.
 #[derive(Debug)]
 pub(super) enum Op {
     Accept(Accept),
@@ -23,13 +24,14 @@ pub(super) enum Op {
     Send(Send),
     /// Wait for a wake-up from another thread.
     Wake(Wake),
-    /// Report when a socket is ready.
+    /// Report when a socket is readable or writable.
     Watch(Watch),
 }
 
 impl Op {
-    /// The entry for the submission queue. It points into heap memory that this operation owns:
-    /// while in flight the operation may be moved, and that memory must not be touched.
+    /// Returns the entry for io_uring's submission queue. The entry points into heap memory that
+    /// this operation owns. While the operation is in flight, that memory must not be touched, but
+    /// the `Op` itself may be moved.
     pub(super) fn entry(&self) -> squeue::Entry {
         match self {
             Op::Accept(accept) => accept.entry(),
@@ -52,6 +54,8 @@ impl Op {
         }
     }
 
+    /// Handle one completion, and return whether the operation ends, goes on or is resubmitted.
+    /// `tick` collects the work that follows for the ring, such as the tasks to wake.
     pub(super) fn complete(
         self,
         key: OpKey,
@@ -61,7 +65,7 @@ impl Op {
         match self {
             Op::Accept(accept) => accept.complete(completion, tick).map(Op::Accept),
             Op::Connect(connect) => {
-                connect.complete(completion, tick.wake, tick.ended).map(Op::Connect)
+                connect.complete(completion, tick.to_wake, tick.has_ring_ended).map(Op::Connect)
             }
             Op::Receive(receive) => receive.complete(key, completion, tick).map(Op::Receive),
             Op::Send(send) => send.complete(completion, tick).map(Op::Send),
@@ -70,7 +74,7 @@ impl Op {
         }
     }
 
-    /// Whether a ring that shuts down lets this operation finish before cancelling it.
+    /// Whether a ring that shuts down gives this operation time to finish before it cancels it.
     pub(super) fn is_worth_waiting_for(&self) -> bool {
         matches!(self, Op::Send(_))
     }

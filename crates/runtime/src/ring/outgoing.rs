@@ -1,7 +1,9 @@
-//! Bytes that a socket has to send: vectors, and the order in which their parts leave.
+//! The bytes that a socket has yet to send. `socket.rs` appends to them, and `send.rs` sends them.
 //!
-//! A writer either has its bytes copied, or hands its vector over. A link does the latter: its
-//! vector holds the cells contiguously, followed by the headers and tags of their TLS records.
+//! They are kept as byte vectors, and a list of *parts*: ranges of those vectors, in the order in
+//! which they are sent. A writer either has its bytes copied, or hands over a vector with the parts
+//! to send. A TLS link to a relay does the latter. Its vector holds all cells first, and then the
+//! headers and tags of their TLS records; the parts put these in wire order.
 
 use std::collections::VecDeque;
 use std::ops::Range;
@@ -13,19 +15,21 @@ use crate::limits;
 use crate::spare::Spare;
 
 thread_local! {
+    /// Empty lists that this thread keeps for reuse.
     static SPARE: Spare<Box<OutgoingBytes>> = const { Spare::new(limits::RING_SPARE_VECTORS_MAX) };
 }
 
-/// Bytes in the order in which they were written.
+/// A list of bytes to send, in the order in which they were written.
 #[derive(Debug, Default)]
 pub(super) struct OutgoingBytes {
     vectors: Vec<Vec<u8>>,
-    /// The unsent parts, each with the index of its vector. No part is empty.
+    /// The unsent parts: an index into `vectors`, and a range of that vector. No part is empty.
     parts: VecDeque<(usize, Range<usize>)>,
     /// The total bytes of the unsent parts.
     length: usize,
 }
 
+/// Free the empty lists that this thread keeps for reuse.
 pub(super) fn drop_spare() {
     Spare::drop_all(&SPARE);
 }
@@ -51,8 +55,8 @@ impl OutgoingBytes {
         self.add_part(start..start + bytes.len());
     }
 
-    /// Append these parts of a vector. A small vector is copied, so that small writes merge into
-    /// one part.
+    /// Take ownership of `vector`, and append these `parts` of it. The parts of a small vector are
+    /// copied instead, so that small writes merge into one part.
     pub(super) fn adopt(&mut self, vector: Vec<u8>, parts: &[Range<usize>]) {
         if vector.len() < limits::SOCKET_ADOPTED_BYTES_MIN {
             parts.iter().for_each(|part| self.copy(&vector[part.clone()]));
@@ -65,7 +69,7 @@ impl OutgoingBytes {
     /// Returns the next parts, as many as one system call takes.
     pub(super) fn slices(&self) -> impl ExactSizeIterator<Item = &[u8]> {
         let parts = self.parts.iter().take(libc::UIO_MAXIOV as usize);
-        parts.map(|(vector, part)| &self.vectors[*vector][part.clone()])
+        parts.map(|(index, part)| &self.vectors[*index][part.clone()])
     }
 
     /// Remove the first `sent` bytes, which the kernel has taken.
@@ -88,16 +92,16 @@ impl OutgoingBytes {
         Spare::give_back(&SPARE, self);
     }
 
-    /// Append a part of the last vector.
+    /// Append a range of the last vector. If it continues the last part, the two are merged.
     fn add_part(&mut self, part: Range<usize>) {
-        let number = self.vectors.len() - 1;
+        let last_index = self.vectors.len() - 1;
         self.length += part.len();
         match self.parts.back_mut() {
-            Some((vector, last)) if *vector == number && last.end == part.start => {
+            Some((index, last)) if *index == last_index && last.end == part.start => {
                 last.end = part.end
             }
             _ if part.is_empty() => {}
-            _ => self.parts.push_back((number, part)),
+            _ => self.parts.push_back((last_index, part)),
         }
     }
 }

@@ -1,5 +1,7 @@
-//! Vectors for the bytes of sockets, in sizes that are powers of two. Each core keeps a few of each
-//! size, because a new vector costs an allocation, and pages that the kernel has to clear.
+//! A per-thread pool of byte vectors, for the data that sockets receive and send.
+//!
+//! The capacities are powers of two. Each core keeps a few spare vectors of each capacity, because
+//! a new vector costs an allocation, and the kernel has to clear its pages.
 
 use std::cell::RefCell;
 
@@ -8,12 +10,13 @@ use bytes::Bytes;
 use crate::limits;
 
 const SMALLEST_BYTES: usize = 4 * 1024;
-const SIZES: usize = (limits::LINK_PIECE_BYTES_MAX / SMALLEST_BYTES).ilog2() as usize + 1;
+/// The number of different capacities in the pool. The largest is `LINK_PIECE_BYTES_MAX`.
+const SIZE_CLASSES: usize = (limits::LINK_PIECE_BYTES_MAX / SMALLEST_BYTES).ilog2() as usize + 1;
 
 thread_local! {
-    /// The spare vectors of each size, from the smallest on.
-    static SPARE: RefCell<[Vec<Vec<u8>>; SIZES]> = const {
-        RefCell::new([const { Vec::new() }; SIZES])
+    /// One list of spare vectors for each capacity, smallest capacity first.
+    static SPARE: RefCell<[Vec<Vec<u8>>; SIZE_CLASSES]> = const {
+        RefCell::new([const { Vec::new() }; SIZE_CLASSES])
     };
 }
 
@@ -26,13 +29,13 @@ pub fn take(length: usize) -> Vec<u8> {
     with_spare(capacity, Vec::pop).flatten().unwrap_or_else(|| Vec::with_capacity(capacity))
 }
 
-/// Lets several readers refer to a vector. The vector returns to the pool when the last reference
-/// is dropped.
+/// Wraps a vector in reference-counted `Bytes`. The vector returns to the pool when the last
+/// reference is dropped.
 pub fn share(vector: Vec<u8>) -> Bytes {
     Bytes::from_owner(Pooled(vector))
 }
 
-/// Keeps a vector for later, unless the core has enough of its size.
+/// Puts a vector into the pool. Frees it instead if the pool needs no more of this capacity.
 pub fn give_back(mut vector: Vec<u8>) {
     vector.clear();
     with_spare(vector.capacity(), |spare| {
@@ -43,16 +46,17 @@ pub fn give_back(mut vector: Vec<u8>) {
     });
 }
 
+/// Frees all vectors in this thread's pool.
 pub(super) fn drop_spare() {
     drop(SPARE.try_with(RefCell::take));
 }
 
-/// Calls `with` on the spare vectors of this capacity. `None` if the pool has no such size, or the
-/// thread is exiting.
-fn with_spare<T>(capacity: usize, with: impl FnOnce(&mut Vec<Vec<u8>>) -> T) -> Option<T> {
-    let size =
+/// Calls `action` on the list of spare vectors of this capacity. Returns `None` if the pool has no
+/// such list, or the thread is exiting.
+fn with_spare<T>(capacity: usize, action: impl FnOnce(&mut Vec<Vec<u8>>) -> T) -> Option<T> {
+    let index =
         (capacity / SMALLEST_BYTES).checked_ilog2().filter(|_| capacity.is_power_of_two())?;
-    SPARE.try_with(|spare| spare.borrow_mut().get_mut(size as usize).map(with)).ok()?
+    SPARE.try_with(|spare| spare.borrow_mut().get_mut(index as usize).map(action)).ok()?
 }
 
 impl AsRef<[u8]> for Pooled {

@@ -1,4 +1,5 @@
-//! Checks whether this kernel, and any sandbox around this process, support a [`super::Ring`].
+//! Checks whether this kernel, and any sandbox around this process, support io_uring as a data
+//! core's [`super::Ring`] uses it.
 //!
 //! The minimum is Linux 6.1 (`DEFER_TASKRUN`). Containers often forbid io_uring altogether
 //! (`EPERM`), and so does `kernel.io_uring_disabled`. The probe relies on no version number: it
@@ -26,7 +27,7 @@ pub enum ProbeError {
     /// The kernel has no io_uring, or lacks a needed feature.
     #[error("this kernel's io_uring is missing or too old: Linux 6.1 is needed")]
     TooOld,
-    /// Memory or descriptors are short.
+    /// The kernel has refused for another reason, such as a lack of memory or file descriptors.
     #[error("io_uring does not start: {}", explain(.0))]
     Refused(#[source] io::Error),
     /// Memory suffices for only some of the needed rings.
@@ -62,15 +63,17 @@ fn has_seccomp_filter() -> bool {
     status.lines().any(|line| line.split_whitespace().eq(["Seccomp:", "2"]))
 }
 
-/// Tries to create `wanted` rings at once, in addition to the rings of this user's processes, and
-/// closes them again. Returns how many were created, and the error that stopped it, if any.
+/// Checks that `wanted` more rings can exist at the same time, by creating them and closing them
+/// again. Rings that this user's processes already have may count against the same memory limit.
+/// Returns how many rings were created, and the error that prevented the next one, if any.
 pub fn probe_rings(wanted: usize) -> (usize, Option<io::Error>) {
-    on_own_thread(|| make_rings(wanted)).unwrap_or_else(|error| (0, Some(error)))
+    on_new_thread(|| make_rings(wanted)).unwrap_or_else(|error| (0, Some(error)))
 }
 
-/// Runs `work` on a new thread. Some time after a ring has closed, the kernel interrupts the thread
-/// that created it, so a system call with a timeout on that thread would fail with `EINTR`.
-fn on_own_thread<T: Send>(work: impl FnOnce() -> T + Send) -> io::Result<T> {
+/// Runs `work`, which creates and closes rings, on a new thread. Some time after a ring has closed,
+/// the kernel interrupts the thread that created it. If that were the caller's thread, a later
+/// system call with a timeout would fail with `EINTR`.
+fn on_new_thread<T: Send>(work: impl FnOnce() -> T + Send) -> io::Result<T> {
     std::thread::scope(|scope| {
         let thread =
             std::thread::Builder::new().name("probe".to_owned()).spawn_scoped(scope, work)?;
@@ -80,13 +83,13 @@ fn on_own_thread<T: Send>(work: impl FnOnce() -> T + Send) -> io::Result<T> {
 
 fn make_rings(wanted: usize) -> (usize, Option<io::Error>) {
     let mut rings = Vec::new();
-    let mut tries = limits::RING_TRIES_MAX;
+    let mut tries_left = limits::RING_TRIES_MAX;
     while rings.len() < wanted {
         match Ring::new(Io::Uring) {
             Ok(ring) => rings.push(ring),
-            // The kernel frees the memory of an earlier ring some time after it was closed.
-            Err(error) if tries > 1 && error.raw_os_error() == Some(libc::ENOMEM) => {
-                tries -= 1;
+            // Retry, because the kernel frees the memory of a closed ring only after a delay.
+            Err(error) if tries_left > 1 && error.raw_os_error() == Some(libc::ENOMEM) => {
+                tries_left -= 1;
                 std::thread::sleep(Duration::from_millis(limits::RING_TRY_MS));
             }
             Err(error) => return (rings.len(), Some(error)),
@@ -95,8 +98,9 @@ fn make_rings(wanted: usize) -> (usize, Option<io::Error>) {
     (rings.len(), None)
 }
 
-/// Explains why a ring cannot be created, and the remedy. If the kernel counts rings as locked
-/// memory, the limit covers all processes of the user, including both processes of an upgrade.
+/// Formats an error from creating a ring. For `ENOMEM`, adds how to raise `RLIMIT_MEMLOCK`: a
+/// kernel may count rings as locked memory. That limit covers all processes of the user together,
+/// so during an upgrade the old and the new process share it.
 pub fn explain(error: &io::Error) -> String {
     if error.raw_os_error() != Some(libc::ENOMEM) {
         return error.to_string();
@@ -111,12 +115,12 @@ pub fn explain(error: &io::Error) -> String {
     )
 }
 
-/// Check that an io_uring works.
+/// Check that io_uring works, by receiving one byte through a new ring.
 ///
 /// # Errors
 /// Why io_uring cannot be used.
 pub fn probe() -> Result<(), ProbeError> {
-    on_own_thread(receive_once)?
+    on_new_thread(receive_once)?
 }
 
 fn receive_once() -> Result<(), ProbeError> {
@@ -125,16 +129,16 @@ fn receive_once() -> Result<(), ProbeError> {
     io::Write::write_all(&mut &theirs, b"?")?;
     let socket = Socket::new(ours.into(), ring.remote_queue());
     ring.run_remote(RemoteOperation::Receive(socket.shared()));
-    let mut wake = Vec::new();
+    let mut wakers = Vec::new();
     for _ in 0..10 {
-        ring.turn(Some(Duration::from_millis(100)), &mut wake)?;
+        ring.turn(Some(Duration::from_millis(100)), &mut wakers)?;
         if socket.has_received() {
             return Ok(());
         }
     }
-    // A kernel without multishot receive fails the operation, which is then no longer in a slot.
-    let receiving = ring.slots.iter().any(|operation| matches!(operation, Op::Receive(_)));
-    Err(if receiving { ProbeError::Broken } else { ProbeError::TooOld })
+    // A kernel without multishot receive fails the operation, so it is no longer in flight.
+    let is_in_flight = ring.slots.iter().any(|operation| matches!(operation, Op::Receive(_)));
+    Err(if is_in_flight { ProbeError::Broken } else { ProbeError::TooOld })
 }
 
 #[cfg(test)]

@@ -1,10 +1,14 @@
-//! The epoll fallback for io_uring: this thread performs the same operations with its own system
-//! calls, once `epoll(7)` reports that they will not block, and produces the same completions.
+//! The epoll fallback for io_uring, for kernels before 6.1 and containers that forbid io_uring.
 //!
-//! For kernels before 6.1, and for containers that forbid io_uring. Slots, sockets, cancellation,
-//! limits and shutdown are the same as with io_uring; only the poller differs. A descriptor is
-//! watched level-triggered while an operation waits for it. The watch ends before that operation
-//! does, so a new descriptor with the same number never inherits an old watch.
+//! The *ring* is a core's driver for sockets. It starts operations (accept, receive, send and so
+//! on), and processes their completions. With this fallback the core's thread performs each
+//! operation by an ordinary system call, once `epoll(7)` reports that the call will not block, and
+//! produces the completion that io_uring would. The rest of the ring is the same as with io_uring.
+//! A *turn* is one iteration of the ring's event loop, with one `epoll_wait(2)`.
+//!
+//! A file descriptor is registered with epoll, level-triggered, while an operation waits for it. It
+//! is unregistered before the last such operation ends, so a new descriptor with the same number
+//! never inherits an old registration.
 
 use std::io;
 use std::os::fd::{BorrowedFd, RawFd};
@@ -22,17 +26,17 @@ const EVENTS_MAX: usize = 256;
 /// How often a multishot operation is repeated in one turn before other operations run.
 const REPEATS_MAX: usize = 2;
 
-/// The poller of a ring that runs on epoll.
+/// Performs the operations of a ring that runs on epoll.
 pub(super) struct Readiness {
     epoll: Epoll,
-    /// The watches, by the descriptor's number.
-    watches: Vec<FdWaiters>,
-    /// Operations to try.
-    begun: Vec<OpKey>,
-    /// Operations that were cancelled before they could be done.
+    /// The operations that wait for each file descriptor, indexed by its number.
+    waiters_by_fd: Vec<FdWaiters>,
+    /// Operations that were started and get their first attempt in the next turn.
+    started: Vec<OpKey>,
+    /// Cancelled operations. They complete with `ECANCELED` in the next turn.
     cancelled: Vec<OpKey>,
     events: Vec<EpollEvent>,
-    /// The number of receive buffers that are in use until this turn's completions are processed.
+    /// How many receive buffers this turn has filled. They are free again in the next turn.
     buffers_used: u16,
 }
 
@@ -43,26 +47,30 @@ struct FdWaiters {
     reader: Option<OpKey>,
     /// The operation that waits until the descriptor is writable.
     writer: Option<OpKey>,
-    /// Whether the watch is edge-triggered. `Op::Watch` needs that, and so does the wake-up
-    /// eventfd, which is never read.
-    edge: bool,
-    /// The events that the kernel watches for; none while no operation waits.
+    /// Whether the descriptor is registered edge-triggered instead. `Op::Watch`, which only reports
+    /// readiness, needs that. So does the wake-up eventfd, which is never read.
+    is_edge_triggered: bool,
+    /// The events that are registered with epoll; none while no operation waits.
     armed: EpollFlags,
 }
 
 impl FdWaiters {
-    const NONE: FdWaiters =
-        FdWaiters { reader: None, writer: None, edge: false, armed: EpollFlags::empty() };
+    const NONE: FdWaiters = FdWaiters {
+        reader: None,
+        writer: None,
+        is_edge_triggered: false,
+        armed: EpollFlags::empty(),
+    };
 
     /// Returns the events that the waiting operations need.
-    fn wanted(&self) -> EpollFlags {
-        let mut wanted = EpollFlags::empty();
-        wanted.set(EpollFlags::EPOLLIN, self.reader.is_some());
-        wanted.set(EpollFlags::EPOLLOUT, self.writer.is_some());
-        // Only `Op::Watch` needs `EPOLLRDHUP`, and only it is an edge-triggered writer.
-        wanted.set(EpollFlags::EPOLLRDHUP, self.edge && self.writer.is_some());
-        wanted.set(EpollFlags::EPOLLET, self.edge && !wanted.is_empty());
-        wanted
+    fn needed_events(&self) -> EpollFlags {
+        let mut needed = EpollFlags::empty();
+        needed.set(EpollFlags::EPOLLIN, self.reader.is_some());
+        needed.set(EpollFlags::EPOLLOUT, self.writer.is_some());
+        // Only `Op::Watch` needs `EPOLLRDHUP`. An edge-triggered writer is always an `Op::Watch`.
+        needed.set(EpollFlags::EPOLLRDHUP, self.is_edge_triggered && self.writer.is_some());
+        needed.set(EpollFlags::EPOLLET, self.is_edge_triggered && !needed.is_empty());
+        needed
     }
 }
 
@@ -74,8 +82,8 @@ impl Readiness {
     pub(super) fn new() -> io::Result<Readiness> {
         Ok(Readiness {
             epoll: Epoll::new(EpollCreateFlags::EPOLL_CLOEXEC)?,
-            watches: Vec::new(),
-            begun: Vec::new(),
+            waiters_by_fd: Vec::new(),
+            started: Vec::new(),
             cancelled: Vec::new(),
             events: vec![EpollEvent::empty(); EVENTS_MAX],
             buffers_used: 0,
@@ -84,7 +92,7 @@ impl Readiness {
 
     /// Try an operation in the next turn.
     pub(super) fn begin(&mut self, key: OpKey) {
-        self.begun.push(key);
+        self.started.push(key);
     }
 
     /// End an operation without carrying it out.
@@ -92,8 +100,9 @@ impl Readiness {
         self.cancelled.push(key);
     }
 
-    /// Try the started operations, wait for at most `wait_max` if none completed, and try the
-    /// operations that became ready.
+    /// Run one turn, and append its results to `completions`. First tries the newly started
+    /// operations. If nothing has completed, waits for events for at most `wait_max`. Then tries
+    /// the operations whose descriptors are ready. `slots` holds all operations in flight.
     ///
     /// # Errors
     /// The error of `epoll_wait(2)`.
@@ -108,18 +117,18 @@ impl Readiness {
         let mut cancelled = std::mem::take(&mut self.cancelled);
         for key in cancelled.drain(..) {
             let Some(operation) = slots.get(key) else { continue };
-            self.begun.retain(|begun| *begun != key);
-            self.forget(operation.fd(), key);
+            self.started.retain(|other| *other != key);
+            self.stop_waiting(operation.fd(), key);
             completions.push((key.user_data(), Completion::last(Err(libc::ECANCELED))));
         }
         self.cancelled = cancelled;
-        let mut begun = std::mem::take(&mut self.begun);
-        for key in begun.drain(..) {
+        let mut started = std::mem::take(&mut self.started);
+        for key in started.drain(..) {
             if let Some(operation) = slots.get(key) {
                 self.attempt(key, operation, true, buffers, completions);
             }
         }
-        self.begun = begun;
+        self.started = started;
         let wait_max = wait_max.filter(|_| completions.is_empty()).unwrap_or_default();
         // Rounded up: a timer that is due in half a millisecond must not make the core spin.
         let wait_max = i32::try_from(wait_max.as_micros().div_ceil(1_000)).unwrap_or(i32::MAX);
@@ -130,13 +139,14 @@ impl Readiness {
             other => other,
         };
         for event in &events[..count.unwrap_or(0)] {
-            self.ready(event, slots, buffers, completions);
+            self.handle_event(event, slots, buffers, completions);
         }
         self.events = events;
         count.map(drop).map_err(io::Error::from)
     }
 
-    fn ready(
+    /// Try the operations that wait for this event. For an `Op::Watch`, only report the event.
+    fn handle_event(
         &mut self,
         event: &EpollEvent,
         slots: &OpSlots<Op>,
@@ -146,10 +156,11 @@ impl Readiness {
         let Ok(fd) = RawFd::try_from(event.data()) else { return };
         let broken = EpollFlags::EPOLLERR | EpollFlags::EPOLLHUP;
         let has_event = |flags: EpollFlags| event.events().intersects(flags | broken);
-        let watch = *self.watch(fd);
-        if let Some(key) = watch.reader.filter(|key| matches!(slots.get(*key), Some(Op::Watch(_))))
+        let waiters = *self.waiters_of(fd);
+        if let Some(key) =
+            waiters.reader.filter(|key| matches!(slots.get(*key), Some(Op::Watch(_))))
         {
-            // The bits of epoll(7) are those of poll(2).
+            // `Op::Watch` expects poll(2) event bits, and those of epoll(7) have the same values.
             let events = event.events().bits().cast_unsigned();
             completions.push((
                 key.user_data(),
@@ -157,28 +168,28 @@ impl Readiness {
             ));
             return;
         }
-        let reader = watch.reader.filter(|_| has_event(EpollFlags::EPOLLIN));
-        let writer = watch.writer.filter(|_| has_event(EpollFlags::EPOLLOUT));
+        let reader = waiters.reader.filter(|_| has_event(EpollFlags::EPOLLIN));
+        let writer = waiters.writer.filter(|_| has_event(EpollFlags::EPOLLOUT));
         for key in [reader, writer].into_iter().flatten() {
             match slots.get(key) {
                 Some(operation) => self.attempt(key, operation, false, buffers, completions),
-                None => self.forget(fd, key),
+                None => self.stop_waiting(fd, key),
             }
         }
         if reader.is_none() && writer.is_none() {
             // No operation waits for this event: disarm it, or epoll would keep reporting it.
-            let watch = *self.watch(fd);
-            let _ = self.arm(fd, watch.wanted());
+            let waiters = *self.waiters_of(fd);
+            let _ = self.arm(fd, waiters.needed_events());
         }
     }
 
-    /// Perform as much of an operation as is possible without blocking. `first` is set for the
-    /// first attempt, before epoll has reported anything.
+    /// Perform as much of an operation as is possible without blocking. `is_first` is set for the
+    /// operation's first attempt, before epoll has reported anything.
     fn attempt(
         &mut self,
         key: OpKey,
         operation: &Op,
-        first: bool,
+        is_first: bool,
         buffers: &mut Buffers,
         completions: &mut Vec<(u64, Completion)>,
     ) {
@@ -190,14 +201,14 @@ impl Readiness {
                 Op::Receive(receive) => receive.attempt(buffer.unwrap_or_default(), buffers),
                 Op::Send(send) => send.attempt(),
                 Op::Accept(accept) => accept.attempt(),
-                Op::Connect(connect) => connect.attempt(first),
-                Op::Wake(wake) => wake.attempt(first),
+                Op::Connect(connect) => connect.attempt(is_first),
+                Op::Wake(wake) => wake.attempt(is_first),
                 Op::Watch(_) => break,
             };
             match attempt {
                 OpAttempt::WouldBlock => break,
                 OpAttempt::Ended(result) => {
-                    self.forget(operation.fd(), key);
+                    self.stop_waiting(operation.fd(), key);
                     completions.push((key.user_data(), Completion::last(result)));
                     return;
                 }
@@ -212,71 +223,74 @@ impl Readiness {
                 }
             }
         }
-        if let Err(number) = self.wait_for(key, operation) {
-            self.forget(operation.fd(), key);
-            completions.push((key.user_data(), Completion::last(Err(number))));
+        if let Err(errno) = self.wait_for(key, operation) {
+            self.stop_waiting(operation.fd(), key);
+            completions.push((key.user_data(), Completion::last(Err(errno))));
         }
     }
 
     /// Register an operation as waiting for its descriptor; fails with an errno value.
     fn wait_for(&mut self, key: OpKey, operation: &Op) -> Result<(), i32> {
         let fd = operation.fd();
-        let watch = self.watch(fd);
+        let waiters = self.waiters_of(fd);
         match operation {
-            Op::Send(_) | Op::Connect(_) => watch.writer = Some(key),
-            Op::Receive(_) | Op::Accept(_) => watch.reader = Some(key),
-            Op::Wake(_) => (watch.reader, watch.edge) = (Some(key), true),
+            Op::Send(_) | Op::Connect(_) => waiters.writer = Some(key),
+            Op::Receive(_) | Op::Accept(_) => waiters.reader = Some(key),
+            Op::Wake(_) => (waiters.reader, waiters.is_edge_triggered) = (Some(key), true),
             Op::Watch(_) => {
-                (watch.reader, watch.writer, watch.edge) = (Some(key), Some(key), true);
+                waiters.reader = Some(key);
+                waiters.writer = Some(key);
+                waiters.is_edge_triggered = true;
             }
         }
-        let (wanted, armed) = (watch.wanted(), watch.armed);
-        // It costs less to leave earlier events armed than to remove and add them again.
-        match armed.contains(wanted) {
+        let (needed, armed) = (waiters.needed_events(), waiters.armed);
+        // Keep events that are no longer needed: that costs less than removing and re-adding them.
+        match armed.contains(needed) {
             true => Ok(()),
-            false => self.arm(fd, wanted | armed),
+            false => self.arm(fd, needed | armed),
         }
     }
 
     /// Unregister an operation that no longer waits.
-    fn forget(&mut self, fd: RawFd, key: OpKey) {
-        let watch = self.watch(fd);
-        watch.reader = watch.reader.filter(|reader| *reader != key);
-        watch.writer = watch.writer.filter(|writer| *writer != key);
-        // After the last operation the descriptor may be closed, and its number used again.
-        if watch.wanted().is_empty() {
-            watch.edge = false;
+    fn stop_waiting(&mut self, fd: RawFd, key: OpKey) {
+        let waiters = self.waiters_of(fd);
+        waiters.reader = waiters.reader.filter(|reader| *reader != key);
+        waiters.writer = waiters.writer.filter(|writer| *writer != key);
+        // No operation waits: unregister the descriptor, as it may be closed and its number reused.
+        if waiters.needed_events().is_empty() {
+            waiters.is_edge_triggered = false;
             let _ = self.arm(fd, EpollFlags::empty());
         }
     }
 
     /// Set the events that epoll watches for; fails with an errno value if memory is short, or
     /// `fs.epoll.max_user_watches` is exceeded.
-    fn arm(&mut self, fd: RawFd, wanted: EpollFlags) -> Result<(), i32> {
-        let watch = self.watch(fd);
-        let before = std::mem::replace(&mut watch.armed, wanted);
-        if before == wanted {
+    fn arm(&mut self, fd: RawFd, needed: EpollFlags) -> Result<(), i32> {
+        let waiters = self.waiters_of(fd);
+        let armed_before = std::mem::replace(&mut waiters.armed, needed);
+        if armed_before == needed {
             return Ok(());
         }
         // SAFETY: the operation that waits owns the descriptor, and this is called before it ends.
         let descriptor = unsafe { BorrowedFd::borrow_raw(fd) };
-        let mut event = EpollEvent::new(wanted, u64::try_from(fd).unwrap_or(u64::MAX));
-        let result = match (before.is_empty(), wanted.is_empty()) {
+        let mut event = EpollEvent::new(needed, u64::try_from(fd).unwrap_or(u64::MAX));
+        let result = match (armed_before.is_empty(), needed.is_empty()) {
             (true, _) => self.epoll.add(descriptor, event),
             (_, true) => self.epoll.delete(descriptor),
             _ => self.epoll.modify(descriptor, &mut event),
         };
         result.map_err(|error| {
-            self.watch(fd).armed = EpollFlags::empty();
+            self.waiters_of(fd).armed = EpollFlags::empty();
             error as i32
         })
     }
 
-    fn watch(&mut self, fd: RawFd) -> &mut FdWaiters {
+    /// Returns the entry for `fd`, and grows the table if necessary.
+    fn waiters_of(&mut self, fd: RawFd) -> &mut FdWaiters {
         let index = usize::try_from(fd).unwrap_or_default();
-        if index >= self.watches.len() {
-            self.watches.resize(index + 1, FdWaiters::NONE);
+        if index >= self.waiters_by_fd.len() {
+            self.waiters_by_fd.resize(index + 1, FdWaiters::NONE);
         }
-        &mut self.watches[index]
+        &mut self.waiters_by_fd[index]
     }
 }

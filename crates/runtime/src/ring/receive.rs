@@ -1,27 +1,31 @@
-//! Receive: into the core's provided buffers, for as long as the socket's reader keeps up.
+//! The receive operation of a connected socket. It moves bytes from the kernel to the socket's
+//! queue, ahead of the task that reads that queue (the *reader*).
 //!
-//! ```text
-//!                       several full buffers in a row, or the reader is behind
-//!   multishot receive  -------------------------------------------------------->  single receives
-//!   (short buffers)    <--------------------------------------------------------  (long buffers)
-//!                       several small receives in a row, and the reader keeps up
-//! ```
+//! The ring, which is the core's io_uring or epoll driver, provides the kernel with *short* and
+//! *long* buffers. On io_uring a socket changes between three modes:
+//!
+//! | mode | receives into | is chosen when |
+//! |---|---|---|
+//! | multishot | short buffers | the socket is new, or several receives in a row were small |
+//! | once | a long buffer | several short buffers in a row were full, or unread bytes pile up |
+//! | into a piece | a new `Vec` for the queue, called a *piece* | a long buffer was full |
 //!
 //! **Bytes in flight are bounded.** A multishot receive fills up to
 //! [`limits::RING_MULTISHOT_RETRIES`] buffers in a row before a cancellation takes effect. So it
 //! gets short buffers, and serves sockets with small messages: requests, answers, cells. For bulk
 //! data, single receives fill long buffers.
 //!
-//! **A full long buffer ends the read-ahead.** Bytes that wait in this process's queue for the
-//! socket leave the CPU cache, and are copied once more. So further bytes stay in the kernel until
-//! the reader has emptied the queue. They then go directly into a *piece*, a new queued `Vec`,
-//! until a receive returns less than a long buffer. A receive into a piece never waits, so an idle
-//! socket holds no piece. A reader that consumes its pieces quickly gets larger pieces.
+//! **A full long buffer ends the read-ahead.** Bytes that wait in the socket's queue drop out of
+//! the CPU cache, and are copied once more. So after a full long buffer, further bytes stay in the
+//! kernel until the reader has emptied the queue. They are then received directly into pieces,
+//! until a receive returns fewer bytes than a long buffer holds. A receive into a piece never
+//! waits, so an idle socket holds no piece. A reader that consumes its pieces quickly gets larger
+//! pieces.
 //!
 //! When [`limits::SOCKET_RECEIVED_BYTES_MAX`] bytes wait for the reader, receiving stops; it starts
 //! again when the reader reads. While memory is scarce ([`overload::is_scarce`]) the bound is
-//! lower. When the kernel finds no buffer (`ENOBUFS`), the receive restarts as soon as the ring has
-//! given this turn's buffers back to the kernel; no timer is involved.
+//! lower. When the kernel finds no free buffer (`ENOBUFS`), the receive restarts as soon as the
+//! ring has processed the pending completions and given their buffers back; no timer is involved.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -43,19 +47,19 @@ use crate::{limits, time};
 pub(super) struct Receive {
     pub(super) socket: Arc<ConnectedSocket>,
     mode: ReceiveMode,
-    /// The memory of [`ReceiveMode::IntoPiece`]. Not touched while the operation is in flight.
+    /// The destination in [`ReceiveMode::IntoPiece`]. Not touched while the operation is in flight.
     piece: Vec<u8>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum ReceiveMode {
-    /// By the kernel, repeatedly, into short buffers.
+    /// io_uring receives repeatedly, into short buffers.
     Multishot,
-    /// By the kernel, once, into a long buffer.
+    /// io_uring receives once, into a long buffer.
     Once,
-    /// By the kernel, once and without waiting, into a piece of the socket's queue.
+    /// io_uring receives once, without waiting, into a piece that then joins the socket's queue.
     IntoPiece,
-    /// By this thread (with epoll), repeatedly, into long buffers.
+    /// Without io_uring: this thread calls `recv(2)` repeatedly, into long buffers.
     Epoll,
 }
 
@@ -74,11 +78,13 @@ thread_local! {
     };
 }
 
-/// Returns an empty piece for a reader that has consumed its last piece.
+/// Returns an empty piece for the next receive. The piece is larger if the reader has consumed the
+/// previous one quickly, and largest if that reader also takes whole pieces, as a relay link does.
 fn next_piece(state: &mut SocketState) -> Vec<u8> {
     let now = time::now();
-    let last = state.piece_begun_at.replace(now);
-    let is_quick = last.is_some_and(|at| now < at + Duration::from_millis(limits::PIECE_QUICK_MS));
+    let previous_at = state.piece_begun_at.replace(now);
+    let is_quick =
+        previous_at.is_some_and(|at| now < at + Duration::from_millis(limits::PIECE_QUICK_MS));
     pool::take(match is_quick && !overload::is_scarce() {
         true if state.takes_pieces => limits::LINK_PIECE_BYTES_MAX,
         true => rustbalance_circuit::limits::SHARED_BUFFER_BYTES_MAX,
@@ -87,18 +93,18 @@ fn next_piece(state: &mut SocketState) -> Vec<u8> {
 }
 
 impl Receive {
-    /// Creates a socket's next receive, with this key. `None` if a receive is in flight, the reader
-    /// must catch up first, or receiving has ended.
+    /// Creates the socket's next receive operation, which `key` will identify. Returns `None` if a
+    /// receive is in flight, the reader must empty the queue first, or receiving has ended.
     pub(super) fn next(
         socket: Arc<ConnectedSocket>,
         key: OpKey,
         is_uring: bool,
     ) -> Option<Receive> {
         let mut state = socket.state();
-        state.asked = false;
-        let has_to_read = state.is_reader_behind && state.received.len() > 0;
-        let is_over = state.closed || state.has_stopped_receiving || state.end.is_some();
-        if state.receiving.is_some() || has_to_read || is_over {
+        state.is_receive_requested = false;
+        let waits_for_reader = state.is_reader_behind && state.received.len() > 0;
+        let has_ended = state.closed || state.has_stopped_receiving || state.receive_end.is_some();
+        if state.receiving.is_some() || waits_for_reader || has_ended {
             return None;
         }
         state.receiving = Some(key);
@@ -119,10 +125,11 @@ impl Receive {
         Some(Receive { socket, mode, piece })
     }
 
+    /// Returns the entry for io_uring's submission queue.
     pub(super) fn entry(&self) -> squeue::Entry {
         let fd = types::Fd(self.socket.fd());
         if self.mode == ReceiveMode::Multishot {
-            return opcode::RecvMulti::new(fd, buffers::SHORT).build();
+            return opcode::RecvMulti::new(fd, buffers::SHORT_GROUP_ID).build();
         }
         if self.mode == ReceiveMode::IntoPiece {
             let (start, room) = (self.piece.as_ptr().cast_mut(), self.piece.capacity() as u32);
@@ -130,14 +137,14 @@ impl Receive {
         }
         // The kernel chooses the buffer; the length only bounds the number of bytes.
         opcode::Recv::new(fd, std::ptr::null_mut(), limits::RING_BUFFER_BYTES as u32)
-            .buf_group(buffers::LONG)
+            .buf_group(buffers::LONG_GROUP_ID)
             .build()
             .flags(squeue::Flags::BUFFER_SELECT)
     }
 
-    /// Receive the available bytes into buffer `number`, without blocking.
-    pub(super) fn attempt(&self, number: u16, buffers: &mut Buffers) -> OpAttempt {
-        let room = buffers.room(number);
+    /// With epoll: receive the available bytes into the buffer `buffer_id`, without blocking.
+    pub(super) fn attempt(&self, buffer_id: u16, buffers: &mut Buffers) -> OpAttempt {
+        let room = buffers.buffer_mut(buffer_id);
         match socket::recv(self.socket.fd(), room, MsgFlags::MSG_DONTWAIT) {
             Ok(0) => OpAttempt::Ended(Ok(0)),
             Ok(length) => {
@@ -147,7 +154,8 @@ impl Receive {
         }
     }
 
-    /// Handle a completion: the kernel has received bytes, or will receive no more.
+    /// Handle a completion: the kernel has received bytes, or will receive no more. `tick` has the
+    /// ring's buffers, and collects the work that follows for the ring.
     pub(super) fn complete(
         self,
         key: OpKey,
@@ -164,50 +172,52 @@ impl Receive {
         }
         let mut state = self.socket.state();
         match completion.result {
-            Ok(0) => state.end = Some(ReceiveEnd::Done),
+            Ok(0) => state.receive_end = Some(ReceiveEnd::Eof),
             Ok(length) => match completion.buffer {
-                Some(number) => self.take(number, length as usize, &mut state, tick),
-                None => state.end = Some(ReceiveEnd::Failed(libc::EIO)),
+                Some(buffer_id) => self.queue_bytes(buffer_id, length as usize, &mut state, tick),
+                None => state.receive_end = Some(ReceiveEnd::Failed(libc::EIO)),
             },
             // Cancelled, interrupted or out of buffers: the code below restarts the receive.
             Err(libc::ECANCELED | libc::ENOBUFS | libc::EINTR) => {}
-            Err(number) => state.end = Some(ReceiveEnd::Failed(number)),
+            Err(errno) => state.receive_end = Some(ReceiveEnd::Failed(errno)),
         }
-        tick.wake.extend(state.reader.take());
+        tick.to_wake.extend(state.reader.take());
         if completion.more {
-            let stop = match self.mode {
+            let must_cancel = match self.mode {
                 ReceiveMode::Multishot => state.single_receives_left > 0,
                 _ => state.received.len() > unread_bytes_max(),
             };
-            if stop && !state.stopping {
-                state.stopping = true;
-                tick.cancel.push(key);
+            if must_cancel && !state.is_cancelling_receive {
+                state.is_cancelling_receive = true;
+                tick.to_cancel.push(key);
             }
             drop(state);
             return Next::Wait(self);
         }
         state.receiving = None;
-        state.stopping = false;
-        let wanted = state.end.is_none() && !state.closed && !state.is_reader_behind;
+        state.is_cancelling_receive = false;
+        let may_continue = state.receive_end.is_none() && !state.closed && !state.is_reader_behind;
         let unread_after_next = state.received.len() + tick.buffers.long.bytes();
         drop(state);
-        if wanted && unread_after_next <= unread_bytes_max() {
-            let starved = completion.result == Err(libc::ENOBUFS);
-            let list = if starved { &mut tick.starved } else { &mut tick.later };
-            list.push(RemoteOperation::Receive(self.socket));
+        if may_continue && unread_after_next <= unread_bytes_max() {
+            let had_no_buffer = completion.result == Err(libc::ENOBUFS);
+            let requests =
+                if had_no_buffer { &mut tick.starved_receives } else { &mut tick.next_requests };
+            requests.push(RemoteOperation::Receive(self.socket));
         }
         Next::Done
     }
 
-    /// Hand the piece to the reader. If it holds less than a long buffer, the read-ahead resumes.
+    /// Handle the completion of a receive into a piece: queue the piece for the reader. If it has
+    /// fewer bytes than a long buffer holds, the read-ahead resumes.
     fn complete_piece(self, completion: Completion, tick: &mut Tick<'_>) {
         let Receive { socket, mut piece, .. } = self;
         let mut state = socket.state();
         state.receiving = None;
-        state.stopping = false;
+        state.is_cancelling_receive = false;
         state.is_reader_behind = false;
         match completion.result {
-            Ok(0) => state.end = Some(ReceiveEnd::Done),
+            Ok(0) => state.receive_end = Some(ReceiveEnd::Eof),
             Ok(length) => {
                 let length = length as usize;
                 assert!(length <= piece.capacity(), "the kernel keeps to the room");
@@ -218,38 +228,46 @@ impl Receive {
                 state.received.push(std::mem::take(&mut piece));
             }
             Err(libc::EAGAIN | libc::ECANCELED | libc::ENOBUFS | libc::EINTR) => {}
-            Err(number) => state.end = Some(ReceiveEnd::Failed(number)),
+            Err(errno) => state.receive_end = Some(ReceiveEnd::Failed(errno)),
         }
         pool::give_back(piece);
-        tick.wake.extend(state.reader.take());
-        let wanted = state.end.is_none() && !state.closed && !state.is_reader_behind;
+        tick.to_wake.extend(state.reader.take());
+        let may_continue = state.receive_end.is_none() && !state.closed && !state.is_reader_behind;
         drop(state);
-        if wanted {
-            tick.later.push(RemoteOperation::Receive(socket));
+        if may_continue {
+            tick.next_requests.push(RemoteOperation::Receive(socket));
         }
     }
 
-    /// Take the received bytes, and decide how to receive next.
-    fn take(&self, number: u16, length: usize, state: &mut SocketState, tick: &mut Tick<'_>) {
-        let short_bytes = tick.buffers.short.bytes();
-        let before = state.received.len();
+    /// Move `length` received bytes from the buffer `buffer_id` to the socket's queue, and record
+    /// which mode the next receive should use.
+    fn queue_bytes(
+        &self,
+        buffer_id: u16,
+        length: usize,
+        state: &mut SocketState,
+        tick: &mut Tick<'_>,
+    ) {
+        let short_buffer_bytes = tick.buffers.short.bytes();
+        let unread_before = state.received.len();
         let buffers = match self.mode {
             ReceiveMode::Multishot => &mut tick.buffers.short,
             _ => &mut tick.buffers.long,
         };
-        buffers.take(number, length, &mut state.received);
+        buffers.take(buffer_id, length, &mut state.received);
         self.socket.note_received(length);
         match self.mode {
             ReceiveMode::Multishot => {
-                let full = length == short_bytes;
-                state.full_in_a_row = if full { state.full_in_a_row.saturating_add(1) } else { 0 };
+                let is_full = length == short_buffer_bytes;
+                state.full_in_a_row =
+                    if is_full { state.full_in_a_row.saturating_add(1) } else { 0 };
                 if state.full_in_a_row >= limits::RING_FULL_IN_A_ROW
                     || state.received.len() > limits::RING_BUFFER_BYTES
                 {
                     state.single_receives_left = limits::RING_RECEIVES_ONCE;
                 }
             }
-            ReceiveMode::Once if before == 0 && length < short_bytes => {
+            ReceiveMode::Once if unread_before == 0 && length < short_buffer_bytes => {
                 state.single_receives_left = state.single_receives_left.saturating_sub(1);
             }
             ReceiveMode::Once => {

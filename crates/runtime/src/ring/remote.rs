@@ -1,5 +1,8 @@
-//! The queue through which a socket's handle, on any thread, asks the ring's own thread to start or
-//! cancel an operation. `Ring::turn` empties the queue.
+//! Requests from other threads to a *ring*, the io_uring or epoll driver of one core.
+//!
+//! A socket's handle may be used on any thread, but only the ring's own thread can start or cancel
+//! an operation. So the handle queues a request here, and `Ring::turn` carries it out in the next
+//! iteration of the ring's event loop.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -22,17 +25,17 @@ pub(super) enum RemoteOperation {
     Receive(Arc<ConnectedSocket>),
     /// Send a socket's outgoing bytes.
     Send(Arc<ConnectedSocket>),
-    /// The socket's handle is gone.
+    /// End the operations of a socket whose handle was dropped. Written bytes are still sent.
     Close(Arc<ConnectedSocket>),
     Connect(Connect),
     /// Start accepting on a listener, unless an accept is in flight.
     Accept(Arc<ListeningSocket>),
-    /// Start watching a socket, unless it is already watched.
+    /// Start polling a socket's readiness, unless such a poll is in flight.
     Watch(Arc<WatchedSocket>),
     Cancel(OpKey),
 }
 
-// A socket's queued operations take less memory than the buffer that an idle socket keeps.
+// The requests that one socket can queue take less memory than the buffer of an idle socket.
 const _: () = assert!(
     limits::REMOTE_OPERATIONS_PER_SOCKET_MAX * size_of::<RemoteOperation>()
         < limits::SOCKET_BYTES_KEPT
@@ -41,14 +44,15 @@ const _: () = assert!(
 /// The part of a ring that other threads share.
 #[derive(Debug)]
 pub struct RemoteQueue {
-    /// Requests from other threads. Each descriptor has at most
-    /// [`limits::REMOTE_OPERATIONS_PER_SOCKET_MAX`], so the queue needs no other bound.
+    /// Requests from other threads. Each socket has at most
+    /// [`limits::REMOTE_OPERATIONS_PER_SOCKET_MAX`] requests here, so the queue needs no bound.
     pub(super) operations: SegQueue<RemoteOperation>,
     /// Whether the ring's thread waits in the kernel.
     pub(super) parking: Parking,
+    /// Whether the ring has shut down, or is cancelling its operations in order to do so.
     pub(super) ended: AtomicBool,
-    /// Bytes that the sockets have received and that are not read yet.
-    pub(super) received: AtomicU64,
+    /// The number of bytes that the ring's sockets have received and that no task has read yet.
+    pub(super) unread_bytes: AtomicU64,
     /// Wakes the ring's thread.
     pub(super) wake_fd: Arc<WakeFd>,
 }
@@ -59,7 +63,7 @@ impl RemoteQueue {
             operations: SegQueue::new(),
             parking: Parking::default(),
             ended: AtomicBool::new(false),
-            received: AtomicU64::new(0),
+            unread_bytes: AtomicU64::new(0),
             wake_fd: Arc::clone(wake_fd),
         }
     }
@@ -68,8 +72,8 @@ impl RemoteQueue {
         self.ended.load(Ordering::Acquire)
     }
 
-    /// Mark the ring as asleep, so that a thread that queues an operation wakes it. Returns `false`
-    /// if an operation is already queued.
+    /// Mark the ring as asleep, so that a thread that queues a request wakes it. Returns whether
+    /// the ring may sleep, which it may not if a request is already queued.
     pub(crate) fn fall_asleep(&self) -> bool {
         self.parking.fall_asleep();
         self.operations.is_empty()

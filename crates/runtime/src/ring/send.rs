@@ -1,11 +1,11 @@
-//! Send: one operation for a socket at a time, with all bytes written since the previous send.
+//! The send operation of a connected socket, which the core's io_uring or epoll driver runs.
 //!
-//! The operation owns the bytes, and resubmits any that the kernel did not take. These are plain
-//! sends: `SEND_ZC` waits for the peer's acknowledgement and pays off only above tens of kilobytes
-//! on real network cards (ADR 0009).
+//! A socket collects written bytes in a list, [`OutgoingBytes`]. A send takes that whole list, and
+//! is resubmitted until the kernel has accepted all of it. The core then keeps the empty list for
+//! reuse; a socket with nothing to send has no list. A socket has at most one send in flight.
 //!
-//! A socket collects written bytes in a list. The operation takes the list, and afterwards returns
-//! it to the core's spare lists; a socket with nothing to send has no list.
+//! These are plain sends, not zero-copy: `SEND_ZC` waits for the peer's acknowledgement and pays
+//! off only above tens of kilobytes on real network cards (ADR 0009).
 
 use std::io::IoSlice;
 use std::os::fd::RawFd;
@@ -26,12 +26,12 @@ pub struct Send {
     socket: Arc<ConnectedSocket>,
     /// The bytes to send. Not touched while the operation is in flight.
     bytes: Box<OutgoingBytes>,
-    /// The header for `sendmsg(2)`, if the bytes have several parts. Not touched while the
+    /// The header for `sendmsg(2)`, if the bytes are not contiguous. Not touched while the
     /// operation is in flight.
     message: Option<Box<MessageHeader>>,
 }
 
-/// The argument of `sendmsg(2)`, with the list that it points to.
+/// The argument of `sendmsg(2)`, with the `iovec` array that it points to.
 struct MessageHeader {
     header: libc::msghdr,
     _slices: Vec<libc::iovec>,
@@ -51,11 +51,11 @@ impl std::fmt::Debug for MessageHeader {
 
 impl MessageHeader {
     fn new(bytes: &OutgoingBytes) -> MessageHeader {
-        let describe = |slice: &[u8]| libc::iovec {
+        let to_iovec = |slice: &[u8]| libc::iovec {
             iov_base: slice.as_ptr().cast_mut().cast(),
             iov_len: slice.len(),
         };
-        let mut slices: Vec<_> = bytes.slices().map(describe).collect();
+        let mut slices: Vec<_> = bytes.slices().map(to_iovec).collect();
         // SAFETY: a `msghdr` of zeros has no address, no slices and no control data.
         let mut header: libc::msghdr = unsafe { std::mem::zeroed() };
         header.msg_iov = slices.as_mut_ptr();
@@ -65,11 +65,11 @@ impl MessageHeader {
 }
 
 impl Send {
-    /// Creates a send of the socket's outgoing bytes, with this key. `None` if there are no bytes,
-    /// a send is in flight, or sending has failed.
+    /// Creates a send of the socket's outgoing bytes, which `key` will identify. Returns `None` if
+    /// there are no bytes, a send is in flight, or sending has failed.
     pub(super) fn next(socket: &Arc<ConnectedSocket>, key: OpKey) -> Option<Send> {
         let mut state = socket.state();
-        state.dirty = false;
+        state.is_send_requested = false;
         if state.sending.is_some() || state.send_failed.is_some() {
             return None;
         }
@@ -84,6 +84,7 @@ impl Send {
         Send { socket, bytes, message }
     }
 
+    /// Returns the entry for io_uring's submission queue.
     pub(super) fn entry(&self) -> squeue::Entry {
         let fd = types::Fd(self.socket.fd());
         if let Some(message) = &self.message {
@@ -99,7 +100,7 @@ impl Send {
         self.socket.fd()
     }
 
-    /// Send as many bytes as the kernel takes.
+    /// With epoll: send as many bytes as the kernel accepts without blocking.
     pub(super) fn attempt(&self) -> OpAttempt {
         let flags = MsgFlags::MSG_DONTWAIT | MsgFlags::MSG_NOSIGNAL;
         let slices: Vec<_> = self.bytes.slices().map(IoSlice::new).collect();
@@ -109,24 +110,26 @@ impl Send {
         }
     }
 
-    /// Handle a completion: the kernel has taken some bytes, or will take no more.
+    /// Handle a completion: the kernel has accepted some bytes, or will accept no more. Once all
+    /// bytes are sent, the operation goes on with those that were written meanwhile. `tick`
+    /// collects the tasks that the driver wakes afterwards.
     pub(super) fn complete(mut self, completion: Completion, tick: &mut Tick<'_>) -> Next<Send> {
         match completion.result {
             Ok(length) => self.bytes.advance(length as usize),
             Err(libc::EINTR | libc::EAGAIN) => {}
-            Err(number) => {
+            Err(errno) => {
                 let mut state = self.socket.state();
                 state.sending = None;
-                state.send_failed = Some(number);
+                state.send_failed = Some(errno);
                 state.outgoing = None;
-                tick.wake.extend(state.writer.take());
+                tick.to_wake.extend(state.writer.take());
                 return Next::Done;
             }
         }
         let mut state = self.socket.state();
-        let must_stop = tick.ended || state.send_failed.is_some();
+        let must_stop = tick.has_ring_ended || state.send_failed.is_some();
         if self.bytes.len() == 0 || must_stop {
-            tick.wake.extend(state.writer.take());
+            tick.to_wake.extend(state.writer.take());
             self.bytes.give_back();
             let Some(next) = state.outgoing.take().filter(|_| !must_stop) else {
                 state.sending = None;

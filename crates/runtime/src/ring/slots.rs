@@ -1,21 +1,25 @@
-//! Operations that the kernel knows of.
+//! The table of the I/O operations that a ring (a core's io_uring or epoll driver) has in flight.
 //!
-//! An operation owns the memory and the descriptors that the kernel uses for it, and stays here
-//! until its last completion has come: dropping a future never frees memory that the kernel uses.
-//! A completion carries the slot's index and its generation (`user_data`), so that a late
-//! completion never reaches the next owner of the slot.
+//! An operation owns the memory and the file descriptors that the kernel uses for it. It stays in
+//! its slot of the table until its last completion has arrived, so dropping a future never frees
+//! memory that the kernel uses.
+//!
+//! A slot's *generation* counts how often the slot was freed. A completion carries the index and
+//! the generation in its `user_data`, so a late completion never reaches the slot's next operation.
 
 use slab::Slab;
 
-/// Identifies an operation in flight. The lower half is the slot's index, the upper its generation.
+/// Identifies an operation in flight. The low 32 bits are the index of its slot, and the high 32
+/// bits are the slot's generation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(super) struct OpKey(u64);
 
 impl OpKey {
-    /// The key of no operation: cancellations have it, and their completions are ignored.
+    /// A `user_data` that matches no operation. Cancellation requests carry it, so that their own
+    /// completions are ignored.
     pub(super) const NONE: u64 = u64::MAX;
 
-    /// The value that the kernel keeps.
+    /// Returns the key as io_uring's `user_data`, which the kernel copies into each completion.
     pub(super) fn user_data(self) -> u64 {
         self.0
     }
@@ -32,8 +36,10 @@ impl OpKey {
 
 #[derive(Debug)]
 pub(super) struct OpSlots<T> {
-    /// The operations. While an operation is being worked on its slot is empty.
+    /// The slots in use. A slot is `None` while the ring holds its operation, to start it or to
+    /// handle a completion.
     used: Slab<Option<T>>,
+    /// The current generation of each slot, by index.
     generations: Vec<u32>,
 }
 
@@ -44,24 +50,24 @@ impl<T> Default for OpSlots<T> {
 }
 
 impl<T> OpSlots<T> {
-    /// A slot for an operation that will be put there with [`OpSlots::put_back`].
+    /// Reserve an empty slot, and return its key. The caller fills it with [`OpSlots::put_back`].
     pub(super) fn reserve(&mut self) -> OpKey {
         let index = self.used.insert(None);
         if index == self.generations.len() {
             self.generations.push(0);
         }
-        // All ones would make `OpKey::NONE`.
+        // With the index `u32::MAX` a key could equal `OpKey::NONE`.
         assert!(index < u32::MAX as usize, "a ring has fewer operations in flight");
         self.key(index)
     }
 
-    /// The key of the operation in a slot.
+    /// Returns the current key of the slot at `index`.
     fn key(&self, index: usize) -> OpKey {
         OpKey(u64::from(self.generations[index]) << 32 | index as u64)
     }
 
-    /// Take the operation of `user_data` to work on it; its slot stays reserved. `None` when it has
-    /// ended already.
+    /// Take the operation that `user_data` identifies out of its slot, which stays reserved.
+    /// Returns `None` if the operation has already ended.
     pub(super) fn take(&mut self, user_data: u64) -> Option<(OpKey, T)> {
         let key = OpKey(user_data);
         if self.generations.get(key.index()) != Some(&key.generation()) {
@@ -70,24 +76,25 @@ impl<T> OpSlots<T> {
         self.used.get_mut(key.index())?.take().map(|operation| (key, operation))
     }
 
-    /// An operation; `None` when it has ended.
+    /// Returns the operation with this key, or `None` if it has ended.
     pub(super) fn get(&self, key: OpKey) -> Option<&T> {
-        let current = self.generations.get(key.index()) == Some(&key.generation());
-        self.used.get(key.index()).filter(|_| current)?.as_ref()
+        let is_current = self.generations.get(key.index()) == Some(&key.generation());
+        self.used.get(key.index()).filter(|_| is_current)?.as_ref()
     }
 
+    /// Store an operation in its reserved slot.
     pub(super) fn put_back(&mut self, key: OpKey, operation: T) {
         self.used[key.index()] = Some(operation);
     }
 
-    /// The operation has ended: the slot is free for another.
+    /// Free the slot of an operation that has ended. Its key then matches no operation.
     pub(super) fn free(&mut self, key: OpKey) {
         self.used.remove(key.index());
         let generation = &mut self.generations[key.index()];
         *generation = generation.wrapping_add(1);
     }
 
-    /// Operations in flight.
+    /// Returns the number of operations in flight.
     pub(super) fn len(&self) -> usize {
         self.used.len()
     }

@@ -1,4 +1,5 @@
-//! The handle of a connected socket of a ring.
+//! The handle through which a task reads and writes a connected socket. The core's *ring* (its
+//! io_uring or epoll driver) moves the bytes between the kernel and the socket's two queues.
 //!
 //! ```text
 //!   handle <--poll_read--- received bytes <--receive.rs-- kernel
@@ -8,9 +9,9 @@
 //! Both queues are bounded. One send is in flight at a time; the next send takes all bytes that
 //! were written meanwhile.
 //!
-//! A socket stays with the ring that created it. Its handle may be polled and dropped on any
-//! thread: a briefly held lock guards the state, and a [`RemoteOperation`] passes on the work that
-//! only the ring's own thread can do.
+//! A socket stays with the ring that created it, but its handle may be polled and dropped on any
+//! thread. A briefly held lock guards the socket's state. To start or cancel an operation, the
+//! handle sends a [`RemoteOperation`] to the ring's thread.
 
 use std::io;
 use std::net::Shutdown;
@@ -29,22 +30,22 @@ use super::connected_socket::{ConnectedSocket, ReceiveEnd, SocketState};
 use super::outgoing::OutgoingBytes;
 use super::{RemoteOperation, RemoteQueue};
 
-/// A handle to a connected socket. Dropping it closes the connection: written bytes are sent before
-/// that, for at most [`crate::limits::SOCKET_LINGER_MS`].
+/// A handle to a connected socket. Dropping it closes the connection, after the written bytes are
+/// sent or [`crate::limits::SOCKET_LINGER_MS`] have passed.
 #[derive(Debug)]
 pub struct Socket {
     shared: Arc<ConnectedSocket>,
 }
 
 impl Socket {
-    /// Take over a connected socket. It must not be in non-blocking mode: the kernel would answer
-    /// with `EAGAIN` instead of waiting.
+    /// Take ownership of a connected socket, for the ring that reads `remote_queue`. The socket
+    /// must be in blocking mode, or the kernel would answer with `EAGAIN` instead of waiting.
     pub(super) fn new(fd: OwnedFd, remote_queue: Arc<RemoteQueue>) -> Socket {
         let shared = ConnectedSocket { fd, remote_queue, state: Mutex::default() };
         Socket { shared: Arc::new(shared) }
     }
 
-    /// Take over a connected socket, in either mode, on the calling thread's ring.
+    /// Take ownership of a connected socket, blocking or not, for the calling thread's ring.
     ///
     /// # Errors
     /// `ENOTCONN` on a thread without a ring; the errors of `fcntl(2)`.
@@ -54,28 +55,28 @@ impl Socket {
         Ok(Socket::new(fd, remote_queue))
     }
 
-    /// Like [`Socket::adopt`], but on the ring of this socket.
+    /// Like [`Socket::adopt`], but `fd` joins the ring of `self`, whichever thread calls.
     #[doc(hidden)]
     pub fn adopt_beside(&self, fd: OwnedFd) -> io::Result<Socket> {
         socket2::SockRef::from(&fd).set_nonblocking(false)?;
         Ok(Socket::new(fd, Arc::clone(&self.shared.remote_queue)))
     }
 
-    /// Leave further bytes in the kernel. The reader gets every byte that the ring has received,
-    /// and then end of file.
+    /// Stop receiving for good, so that further bytes stay in the kernel. Reads still return every
+    /// byte that the ring has already received, and then end of file.
     #[doc(hidden)]
     pub fn stop_receiving(&self) {
         let mut state = self.shared.state();
         state.has_stopped_receiving = true;
-        if let Some(key) = state.receiving.filter(|_| !state.stopping) {
-            state.stopping = true;
+        if let Some(key) = state.receiving.filter(|_| !state.is_cancelling_receive) {
+            state.is_cancelling_receive = true;
             drop(state);
             self.shared.remote_queue.run(RemoteOperation::Cancel(key));
         }
     }
 
-    /// Have the ring's own thread run this operation for the socket.
-    fn run(&self, operation: fn(Arc<ConnectedSocket>) -> RemoteOperation) {
+    /// Ask the ring's thread to run an operation on this socket. `operation` is its enum variant.
+    fn request(&self, operation: fn(Arc<ConnectedSocket>) -> RemoteOperation) {
         self.shared.remote_queue.run(operation(Arc::clone(&self.shared)));
     }
 
@@ -87,27 +88,30 @@ impl Socket {
         self.shared.state().received.len() > 0
     }
 
-    /// Lend received bytes to `write`, which saves a copy; the bytes that `write` takes count as
-    /// read. Returns `None` if no bytes wait: call [`Socket::poll_receive`] then, which waits or
-    /// reports the end. `write` must not use this socket.
+    /// Pass received bytes directly to `write`, so that the caller need not copy them first. The
+    /// bytes that `write` accepts count as read. `write` must not use this socket.
+    ///
+    /// Returns `None` if no bytes are queued. Call [`Socket::poll_receive`] then, which waits for
+    /// bytes or reports end of file.
     pub fn write_received(
         &self,
         write: impl FnOnce(&[u8]) -> Poll<io::Result<usize>>,
     ) -> Option<Poll<io::Result<usize>>> {
-        self.lend(|queue| Some(queue.first()).filter(|bytes| !bytes.is_empty()).map(write))
+        self.lend_received(|queue| Some(queue.first()).filter(|bytes| !bytes.is_empty()).map(write))
     }
 
     /// Like [`Socket::write_received`], for a writer that may keep references to the bytes. Also
-    /// returns `None` if only a few bytes wait.
+    /// returns `None` if only a few bytes are queued.
     #[doc(hidden)]
     pub fn share_received(
         &self,
         write: impl FnOnce(&Bytes) -> Poll<io::Result<usize>>,
     ) -> Option<Poll<io::Result<usize>>> {
-        self.lend(|queue| queue.share_first().map(write))
+        self.lend_received(|queue| queue.share_first().map(write))
     }
 
-    fn lend(
+    /// Call `write` with the queue of received bytes, and remove the bytes that it has accepted.
+    fn lend_received(
         &self,
         write: impl FnOnce(&mut ByteQueue) -> Option<Poll<io::Result<usize>>>,
     ) -> Option<Poll<io::Result<usize>>> {
@@ -116,23 +120,24 @@ impl Socket {
         if let Poll::Ready(Ok(length)) = written {
             state.received.consume(length);
             self.shared.note_read(length);
-            let ask = state.ask_to_receive();
+            let must_request = state.ask_to_receive();
             drop(state);
-            if ask {
-                self.run(RemoteOperation::Receive);
+            if must_request {
+                self.request(RemoteOperation::Receive);
             }
         }
         Some(written)
     }
 
-    /// Read received bytes. Returns 0 at end of file.
-    pub fn poll_receive(&self, cx: &mut Context<'_>, wanted: &mut [u8]) -> Poll<io::Result<usize>> {
+    /// Copy received bytes into `buffer`, and return their number. Returns 0 at end of file.
+    pub fn poll_receive(&self, cx: &mut Context<'_>, buffer: &mut [u8]) -> Poll<io::Result<usize>> {
         self.poll_read_with(cx, |state| {
-            Some(state.received.read(wanted)).filter(|length| *length > 0 || wanted.is_empty())
+            Some(state.received.read(buffer)).filter(|length| *length > 0 || buffer.is_empty())
         })
     }
 
-    /// Take the next received piece, without a copy. The piece is empty at end of file.
+    /// Take the next *piece*, a whole vector of received bytes, out of the queue without a copy.
+    /// The piece is empty at end of file.
     #[doc(hidden)]
     pub fn poll_take(&self, cx: &mut Context<'_>) -> Poll<io::Result<Vec<u8>>> {
         let mut piece = Vec::new();
@@ -144,8 +149,8 @@ impl Socket {
         taken.map_ok(|_| piece)
     }
 
-    /// Polls with `read`, which removes received bytes and returns their number, or returns `None`
-    /// to wait for bytes.
+    /// The common part of all reads. `read` removes bytes from the queue and returns their number.
+    /// If it returns `None`, this reports end of file or an error, or waits for more bytes.
     fn poll_read_with(
         &self,
         cx: &mut Context<'_>,
@@ -154,18 +159,18 @@ impl Socket {
         let mut state = self.shared.state();
         let length = read(&mut state);
         let needs_receive = state.should_receive();
-        let ask = state.ask_to_receive();
+        let must_request = state.ask_to_receive();
         if let Some(length) = length {
             self.shared.note_read(length);
             drop(state);
-            if ask {
-                self.run(RemoteOperation::Receive);
+            if must_request {
+                self.request(RemoteOperation::Receive);
             }
             return Poll::Ready(Ok(length));
         }
-        match state.end {
-            Some(ReceiveEnd::Done) => return Poll::Ready(Ok(0)),
-            Some(ReceiveEnd::Failed(number)) => return Poll::Ready(Err(error(number))),
+        match state.receive_end {
+            Some(ReceiveEnd::Eof) => return Poll::Ready(Ok(0)),
+            Some(ReceiveEnd::Failed(errno)) => return Poll::Ready(Err(error(errno))),
             None if self.shared.remote_queue.has_ended() => {
                 return Poll::Ready(Err(io::ErrorKind::NotConnected.into()));
             }
@@ -175,8 +180,8 @@ impl Socket {
             None => store_waker(&mut state.reader, cx),
         }
         drop(state);
-        if ask {
-            self.run(RemoteOperation::Receive);
+        if must_request {
+            self.request(RemoteOperation::Receive);
         }
         // If the ring has ended meanwhile, nothing would wake the reader.
         if needs_receive && self.shared.remote_queue.has_ended() {
@@ -185,7 +190,8 @@ impl Socket {
         Poll::Pending
     }
 
-    /// Write as many bytes as there is room for; they are sent at the end of the core's batch.
+    /// Copy as many bytes as fit into the outgoing queue. The ring sends them once the core has
+    /// run its current batch of tasks.
     pub fn poll_send(
         &self,
         cx: &mut Context<'_>,
@@ -214,14 +220,14 @@ impl Socket {
         self.lock_for_send().is_ok_and(|state| state.room() > 0)
     }
 
-    /// Wait until [`Socket::has_room`].
+    /// Wait until [`Socket::has_room`] is true.
     #[doc(hidden)]
     pub fn poll_room(&self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         self.poll_send(cx, &[]).map_ok(drop)
     }
 
-    /// Send these parts of a vector without a copy. The caller must check [`Socket::has_room`]
-    /// first. The next write reports a failure.
+    /// Send the ranges `parts` of `vector`, in this order, without a copy. The caller must check
+    /// [`Socket::has_room`] first. If sending fails, the next write returns the error.
     #[doc(hidden)]
     pub fn send_parts(&self, vector: Vec<u8>, parts: &[Range<usize>]) {
         if let Ok(mut state) = self.lock_for_send() {
@@ -234,7 +240,7 @@ impl Socket {
     fn lock_for_send(&self) -> io::Result<MutexGuard<'_, SocketState>> {
         let state = self.shared.state();
         match state.send_failed {
-            Some(number) => Err(error(number)),
+            Some(errno) => Err(error(errno)),
             None if self.shared.remote_queue.has_ended() => Err(io::ErrorKind::NotConnected.into()),
             None => Ok(state),
         }
@@ -242,17 +248,17 @@ impl Socket {
 
     /// Ask the ring to send the outgoing bytes, unless it was already asked or is sending.
     fn ask_to_send(&self, mut state: MutexGuard<'_, SocketState>) {
-        if !state.dirty && state.sending.is_none() && state.outgoing.is_some() {
-            state.dirty = true;
+        if !state.is_send_requested && state.sending.is_none() && state.outgoing.is_some() {
+            state.is_send_requested = true;
             drop(state);
-            self.run(RemoteOperation::Send);
+            self.request(RemoteOperation::Send);
         }
     }
 
     /// Wait until the kernel has taken everything that was written.
     pub fn poll_sent(&self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         let mut state = self.lock_for_send()?;
-        if state.is_sent() {
+        if state.has_sent_all() {
             return Poll::Ready(Ok(()));
         }
         store_waker(&mut state.writer, cx);
@@ -285,18 +291,18 @@ fn store_waker(slot: &mut Option<Waker>, cx: &Context<'_>) {
 
 impl Drop for Socket {
     fn drop(&mut self) {
-        let in_flight = {
+        let has_operations = {
             let mut state = self.shared.state();
             state.closed = true;
             state.reader = None;
             state.writer = None;
             self.shared.note_read(std::mem::take(&mut state.received).len());
-            state.receiving.is_some() || state.sending.is_some() || state.dirty
+            state.receiving.is_some() || state.sending.is_some() || state.is_send_requested
         };
-        // Closing a descriptor does not end its operations, so the ring must end them. The last
-        // operation to end closes the descriptor.
-        if in_flight {
-            self.run(RemoteOperation::Close);
+        // Closing a file descriptor does not end its operations, so the ring must end them. The
+        // descriptor is closed when the last of them has ended.
+        if has_operations {
+            self.request(RemoteOperation::Close);
         }
     }
 }
@@ -305,9 +311,9 @@ impl AsyncRead for Socket {
     fn poll_read(
         self: Pin<&mut Self>,
         cx: &mut Context<'_>,
-        wanted: &mut [u8],
+        buffer: &mut [u8],
     ) -> Poll<io::Result<usize>> {
-        self.poll_receive(cx, wanted)
+        self.poll_receive(cx, buffer)
     }
 }
 

@@ -1,4 +1,5 @@
-//! The lists to which operations add work while the ring processes their completions.
+//! [`Tick`], the context that the ring (a core's io_uring or epoll driver) passes to an operation
+//! with each completion.
 
 use std::task::Waker;
 
@@ -6,18 +7,18 @@ use super::buffers::BufferPools;
 use super::remote::RemoteOperation;
 use super::slots::OpKey;
 
-/// The context in which an operation handles a completion: the ring's buffers, and the work to do
-/// after all completions of the turn are processed.
+/// Gives an operation the ring's receive buffers, and lists in which to leave follow-up work. That
+/// work is done after all pending completions are processed.
 pub(super) struct Tick<'a> {
     pub(super) buffers: &'a mut BufferPools,
     /// The tasks to wake.
-    pub(super) wake: &'a mut Vec<Waker>,
+    pub(super) to_wake: &'a mut Vec<Waker>,
     /// The operations to cancel.
-    pub(super) cancel: &'a mut Vec<OpKey>,
-    /// The requests to run first: receives that found no buffer.
-    pub(super) starved: &'a mut Vec<RemoteOperation>,
-    /// The requests to run after `starved`.
-    pub(super) later: &'a mut Vec<RemoteOperation>,
-    /// Whether the ring has ended: no operation is submitted again.
-    pub(super) ended: bool,
+    pub(super) to_cancel: &'a mut Vec<OpKey>,
+    /// Requests to restart the receives that found no free buffer. The ring runs these first.
+    pub(super) starved_receives: &'a mut Vec<RemoteOperation>,
+    /// Other requests to start an operation. The ring runs these after `starved_receives`.
+    pub(super) next_requests: &'a mut Vec<RemoteOperation>,
+    /// Whether the ring is shutting down. If so, an operation must not be submitted again.
+    pub(super) has_ring_ended: bool,
 }

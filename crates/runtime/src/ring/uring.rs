@@ -1,4 +1,5 @@
-//! The io_uring poller of a ring: its queues, and the call of `io_uring_enter(2)`.
+//! The io_uring of one core: its submission and completion queues, and the call of
+//! `io_uring_enter(2)`. `ring.rs`, which owns the operations in flight, calls this module.
 
 use std::collections::VecDeque;
 use std::io;
@@ -15,11 +16,13 @@ use super::slots::OpKey;
 
 /// An io_uring's queues, and the entries that wait for room in them.
 pub(super) struct Uring {
-    /// The only submitter, kept so that the registered ring descriptor is used. Borrows `queues`.
+    /// The only submitter. It is stored because the registration of the ring's file descriptor is
+    /// recorded in it, and a new submitter would not use that. Borrows `queues`.
     submitter: ManuallyDrop<Submitter<'static>>,
-    /// The queues; from a `Box`, freed in `drop`.
+    /// The submission and completion queues: a leaked `Box`, which `drop` frees.
     queues: NonNull<IoUring>,
-    entries: VecDeque<squeue::Entry>,
+    /// The entries that are not in the submission queue yet.
+    backlog: VecDeque<squeue::Entry>,
 }
 
 impl Uring {
@@ -36,10 +39,10 @@ impl Uring {
         // A failure does no harm: the ring works without the registered descriptor.
         let _ = submitter.register_ring_fd();
         let submitter = ManuallyDrop::new(submitter);
-        Ok(Uring { submitter, queues, entries: VecDeque::new() })
+        Ok(Uring { submitter, queues, backlog: VecDeque::new() })
     }
 
-    /// Have the kernel receive into `buffers`.
+    /// Register `buffers` with the kernel, as the provided buffers into which it receives.
     ///
     /// # Errors
     /// The error of `io_uring_register(2)`.
@@ -47,52 +50,53 @@ impl Uring {
         buffers.register(&self.submitter)
     }
 
-    /// Queue an entry for the next turn. The memory that it points to must belong to an operation
-    /// in a slot.
+    /// Add an entry to the backlog. The memory that it points to must belong to an operation in a
+    /// slot of the ring's `OpSlots`, the table that keeps operations alive until they end.
     pub(super) fn push(&mut self, entry: squeue::Entry) {
-        self.entries.push_back(entry);
+        self.backlog.push_back(entry);
     }
 
     /// Cancel an operation. The operation still gets a final completion.
     pub(super) fn cancel(&mut self, key: OpKey) {
         let entry = opcode::AsyncCancel::new(key.user_data()).build();
-        self.entries.push_back(entry.user_data(OpKey::NONE));
+        self.backlog.push_back(entry.user_data(OpKey::NONE));
     }
 
     pub(super) fn cancel_all(&mut self) {
         let entry = opcode::AsyncCancel2::new(types::CancelBuilder::any()).build();
-        self.entries.push_back(entry.user_data(OpKey::NONE));
+        self.backlog.push_back(entry.user_data(OpKey::NONE));
     }
 
-    /// Entries that are not in the submission queue yet.
-    pub(super) fn waiting(&self) -> usize {
-        self.entries.len()
+    /// Returns the number of entries that are not in the submission queue yet.
+    pub(super) fn backlog_len(&self) -> usize {
+        self.backlog.len()
     }
 
-    /// Move the waiting entries to the submission queue. Returns `false` if not all of them fit.
+    /// Move the backlog to the submission queue. Returns `false` if not all entries fit.
     pub(super) fn fill_queue(&mut self) -> bool {
-        if self.entries.is_empty() {
+        if self.backlog.is_empty() {
             return true;
         }
         // SAFETY: this is the only submission queue at this time, on the ring's own thread.
         let mut queue = unsafe { self.queues.as_ref().submission_shared() };
-        while let Some(entry) = self.entries.front() {
+        while let Some(entry) = self.backlog.front() {
             // SAFETY: the memory that the entry points to belongs to an operation in a slot, which
             // stays in the slot until its last completion.
             if unsafe { queue.push(entry) }.is_err() {
                 return false;
             }
-            self.entries.pop_front();
+            self.backlog.pop_front();
         }
         true
     }
 
-    /// Call `io_uring_enter(2)`, if there is something to submit, to collect or to wait for.
+    /// Call `io_uring_enter(2)`, if there is something to submit, to collect or to wait for. Waits
+    /// for a completion for at most `wait_max`, and not at all if that is `None`.
     ///
     /// # Errors
     /// When the kernel accepts no more submissions.
     pub(super) fn enter(&mut self, wait_max: Option<Duration>) -> io::Result<()> {
-        let (idle, has_completions) = {
+        let (is_idle, has_completions) = {
             // SAFETY: these are the only submission and completion queues at this time, on the
             // ring's own thread.
             let (queue, completions) = unsafe {
@@ -103,7 +107,7 @@ impl Uring {
             (queue.is_empty() && !has_kernel_work, !completions.is_empty())
         };
         let entered = match wait_max.filter(|wait_max| !has_completions && !wait_max.is_zero()) {
-            None if idle => return Ok(()),
+            None if is_idle => return Ok(()),
             None => self.submitter.submit(),
             Some(wait_max) => {
                 let wait_max = Timespec::from(wait_max);
@@ -121,10 +125,11 @@ impl Uring {
         }
     }
 
-    pub(super) fn completions(&mut self, seen: &mut Vec<(u64, Completion)>) {
+    /// Empty the completion queue into `collected`, each completion with its `user_data`.
+    pub(super) fn collect_completions(&mut self, collected: &mut Vec<(u64, Completion)>) {
         // SAFETY: the only completion queue at this time, on the ring's own thread.
         let completions = unsafe { self.queues.as_ref().completion_shared() };
-        seen.extend(completions.map(|entry| (entry.user_data(), Completion::new(&entry))));
+        collected.extend(completions.map(|entry| (entry.user_data(), Completion::new(&entry))));
     }
 }
 
@@ -139,7 +144,7 @@ impl Drop for Uring {
     }
 }
 
-/// Creates an io_uring with as many of the wanted flags as the kernel supports.
+/// Creates an io_uring. All setup flags are required, except `IORING_SETUP_NO_SQARRAY`.
 fn set_up(entries: u32) -> io::Result<IoUring> {
     let mut builder = IoUring::builder();
     builder

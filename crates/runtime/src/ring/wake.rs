@@ -1,7 +1,9 @@
-//! Wake: a multishot poll of an eventfd, through which other threads wake the ring's thread.
+//! How other threads wake a core that sleeps in its *ring*, its io_uring or epoll driver. They
+//! write to an eventfd ([`WakeFd`]), which the ring watches with a multishot poll ([`Wake`]).
 //!
-//! The poll is edge-triggered: each write to the eventfd makes a completion, whether or not the
-//! counter was read in between. So the counter is never read, and the poll is not submitted again.
+//! The poll is edge-triggered: each write to the eventfd produces a completion, even if the
+//! eventfd's counter was not read in between. So the counter is never read, and one poll serves for
+//! all wake-ups.
 
 use std::io;
 use std::os::fd::{AsFd, AsRawFd, OwnedFd, RawFd};
@@ -19,7 +21,7 @@ impl WakeFd {
     /// Creates the eventfd.
     ///
     /// # Errors
-    /// When there is no descriptor left.
+    /// When no file descriptor is available.
     pub(super) fn new() -> io::Result<Arc<WakeFd>> {
         let flags = nix::sys::eventfd::EfdFlags::EFD_CLOEXEC;
         let fd = nix::sys::eventfd::EventFd::from_value_and_flags(0, flags)?;
@@ -43,6 +45,7 @@ impl std::task::Wake for WakeFd {
     }
 }
 
+/// The operation that polls the eventfd.
 #[derive(Debug)]
 pub(super) struct Wake {
     wake_fd: Arc<WakeFd>,
@@ -53,6 +56,7 @@ impl Wake {
         Wake { wake_fd: Arc::clone(wake_fd) }
     }
 
+    /// Returns the entry for io_uring's submission queue.
     pub(super) fn entry(&self) -> squeue::Entry {
         let wake_fd = types::Fd(self.wake_fd.0.as_raw_fd());
         opcode::PollAdd::new(wake_fd, libc::POLLIN as u32).multi(true).build()
@@ -62,17 +66,18 @@ impl Wake {
         self.wake_fd.0.as_raw_fd()
     }
 
-    /// With epoll: the `first` attempt only starts the wait, and each later attempt is a wake-up.
-    pub(super) fn attempt(&self, first: bool) -> OpAttempt {
-        if first {
+    /// The epoll form of the poll. The first call only starts the wait. Each later call means that
+    /// epoll has reported a write to the eventfd.
+    pub(super) fn attempt(&self, is_first: bool) -> OpAttempt {
+        if is_first {
             OpAttempt::WouldBlock
         } else {
             OpAttempt::Continues { result: 1, is_drained: true }
         }
     }
 
-    /// Keeps the poll running. A wake-up needs no other action: the core checks its queues in every
-    /// turn.
+    /// Handle a completion: keep the poll running, unless it was cancelled. A wake-up needs no
+    /// other action, because the core checks its queues in every iteration of its event loop.
     pub(super) fn complete(self, completion: Completion) -> Next<Wake> {
         match completion.result {
             _ if completion.more => Next::Wait(self),

@@ -1,9 +1,10 @@
-//! Watch: reports when a socket can be read or written, for code that makes the system calls
-//! itself.
+//! The operation that reports when a socket is readable or writable. It serves code that makes the
+//! socket's system calls itself, through the handle in `watched.rs`.
 //!
-//! One operation lasts for the life of a socket (multishot poll, edge-triggered). Forwarding
-//! between two kernel sockets with `splice(2)` and `recv(2)` needs no other operation, and an idle
-//! socket needs no buffer. Each readiness bit stays set until a system call returns `EAGAIN`.
+//! It is a multishot, edge-triggered poll that lasts for the life of the socket. Forwarding between
+//! two kernel sockets with `splice(2)` and `recv(2)` needs no other operation, and an idle socket
+//! needs no buffer. This operation only sets the socket's readiness bits; the handle clears a bit
+//! when a system call returns `EAGAIN`.
 
 use std::os::fd::{AsRawFd, RawFd};
 use std::sync::Arc;
@@ -13,8 +14,10 @@ use io_uring::{opcode, squeue, types};
 use super::RemoteOperation;
 use super::completion::{Completion, Next};
 use super::tick::Tick;
-use super::watched_socket::{BROKEN, WatchedSocket, bits};
-const WATCHED: u32 = bits(libc::POLLIN | libc::POLLOUT | libc::POLLRDHUP);
+use super::watched_socket::{ERROR_EVENTS, WatchedSocket, event_bits};
+
+/// The `poll(2)` events that the operation asks for.
+const WATCHED_EVENTS: u32 = event_bits(libc::POLLIN | libc::POLLOUT | libc::POLLRDHUP);
 
 #[derive(Debug)]
 pub(super) struct Watch {
@@ -22,35 +25,39 @@ pub(super) struct Watch {
 }
 
 impl Watch {
+    /// Returns the entry for io_uring's submission queue.
     pub(super) fn entry(&self) -> squeue::Entry {
-        opcode::PollAdd::new(types::Fd(self.fd()), WATCHED).multi(true).build()
+        opcode::PollAdd::new(types::Fd(self.fd()), WATCHED_EVENTS).multi(true).build()
     }
 
     pub(super) fn fd(&self) -> RawFd {
         self.socket.fd.as_raw_fd()
     }
 
+    /// Handle a completion: record its events, and wake the task that waits for one of them. If the
+    /// poll has ended but is still needed, request a new one. `tick` collects the wakers and
+    /// requests, which the core's I/O driver (the ring) handles afterwards.
     pub(super) fn complete(self, completion: Completion, tick: &mut Tick<'_>) -> Next<Watch> {
         let mut state = self.socket.state();
         match completion.result {
-            Ok(events) => state.ready |= events & (WATCHED | BROKEN),
+            Ok(events) => state.ready_events |= events & (WATCHED_EVENTS | ERROR_EVENTS),
             Err(libc::ECANCELED | libc::EINTR) => {}
-            // No memory, for example: the waiting task gets the error.
-            Err(number) => state.failed = Some(number),
+            // Any other error, such as `ENOMEM`, is passed on to the waiting task.
+            Err(errno) => state.errno = Some(errno),
         }
-        if state.failed.is_some() || state.ready & state.wanted != 0 {
-            state.wanted = 0;
-            tick.wake.extend(state.waker.take());
+        if state.errno.is_some() || state.ready_events & state.awaited_events != 0 {
+            state.awaited_events = 0;
+            tick.to_wake.extend(state.waker.take());
         }
         if completion.more {
             drop(state);
             return Next::Wait(self);
         }
-        state.key = None;
-        let again = !state.closed && state.failed.is_none() && !tick.ended;
+        state.operation_key = None;
+        let must_restart = !state.closed && state.errno.is_none() && !tick.has_ring_ended;
         drop(state);
-        if again {
-            tick.later.push(RemoteOperation::Watch(self.socket));
+        if must_restart {
+            tick.next_requests.push(RemoteOperation::Watch(self.socket));
         }
         Next::Done
     }

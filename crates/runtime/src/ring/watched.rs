@@ -1,5 +1,5 @@
-//! The handle of a socket whose readiness the ring reports, for code that makes the system calls
-//! itself.
+//! The handle of a socket whose user makes the system calls itself. The core's *ring* (its io_uring
+//! or epoll driver) moves no bytes for such a socket; it only reports when the socket is ready.
 
 use std::io;
 use std::os::fd::{AsFd, AsRawFd, BorrowedFd, OwnedFd};
@@ -9,7 +9,7 @@ use std::task::{Context, Poll};
 use super::RemoteQueue;
 use super::completion::error;
 use super::remote::RemoteOperation;
-use super::watched_socket::{BROKEN, WatchState, WatchedSocket, bits};
+use super::watched_socket::{ERROR_EVENTS, WatchState, WatchedSocket, event_bits};
 
 /// The direction in which a socket may be ready.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -27,33 +27,35 @@ impl Interest {
             Interest::Read => libc::POLLIN | libc::POLLRDHUP,
             Interest::Write => libc::POLLOUT,
         };
-        bits(events) | BROKEN
+        event_bits(events) | ERROR_EVENTS
     }
 }
 
 /// A non-blocking socket whose readiness a ring reports. Dropping the handle closes the socket.
 #[derive(Debug)]
 pub struct Watched {
+    /// The socket and its readiness, shared with the ring's poll operation.
     shared: Arc<WatchedSocket>,
+    /// Carries requests to the ring, from any thread.
     remote_queue: Arc<RemoteQueue>,
 }
 
 impl Watched {
-    /// Take over a socket in non-blocking mode, on the calling thread's ring. The kernel watches it
-    /// from the first time that a task has to wait.
+    /// Take ownership of a socket that is in non-blocking mode. The calling thread's ring starts to
+    /// watch it when a task first has to wait for it.
     ///
     /// # Errors
     /// `ENOTCONN` on a thread without a ring.
     pub fn adopt(fd: OwnedFd) -> io::Result<Watched> {
         let remote_queue = super::current_remote_queue().ok_or(io::ErrorKind::NotConnected)?;
-        // Until the first event, the socket counts as ready and is tried.
+        // The socket starts out as ready, so that the caller tries a system call before it waits.
         let state = WatchState {
-            ready: bits(libc::POLLIN | libc::POLLOUT),
-            wanted: 0,
+            ready_events: event_bits(libc::POLLIN | libc::POLLOUT),
+            awaited_events: 0,
             waker: None,
-            asked: false,
-            key: None,
-            failed: None,
+            is_start_requested: false,
+            operation_key: None,
+            errno: None,
             closed: false,
         };
         Ok(Watched {
@@ -62,31 +64,31 @@ impl Watched {
         })
     }
 
-    /// Ready if the socket may be ready for `interest`; otherwise wakes the task later. Only one
-    /// task may wait at a time.
+    /// Wait until the socket is believed to be ready for `interest`. A system call may still return
+    /// `EAGAIN` then. Only one task may wait at a time.
     ///
     /// # Errors
     /// When the socket cannot be watched: out of memory, or the ring has ended.
     pub fn poll_ready(&self, cx: &mut Context<'_>, interest: Interest) -> Poll<io::Result<()>> {
         let mut state = self.shared.state();
-        if state.ready & interest.events() != 0 {
+        if state.ready_events & interest.events() != 0 {
             return Poll::Ready(Ok(()));
         }
-        if let Some(number) = state.failed {
-            return Poll::Ready(Err(error(number)));
+        if let Some(errno) = state.errno {
+            return Poll::Ready(Err(error(errno)));
         }
         if self.remote_queue.has_ended() {
             return Poll::Ready(Err(io::ErrorKind::NotConnected.into()));
         }
-        state.wanted |= interest.events();
+        state.awaited_events |= interest.events();
         match &mut state.waker {
             Some(waker) => waker.clone_from(cx.waker()),
             slot => *slot = Some(cx.waker().clone()),
         }
-        let ask = state.key.is_none() && !state.asked;
-        state.asked |= ask;
+        let must_request = state.operation_key.is_none() && !state.is_start_requested;
+        state.is_start_requested |= must_request;
         drop(state);
-        if ask {
+        if must_request {
             self.remote_queue.run(RemoteOperation::Watch(Arc::clone(&self.shared)));
         }
         Poll::Pending
@@ -94,22 +96,22 @@ impl Watched {
 
     /// Whether the kernel has reported that no more bytes will arrive.
     pub fn has_end(&self) -> bool {
-        self.shared.state().ready & END_EVENTS != 0
+        self.shared.state().ready_events & END_EVENTS != 0
     }
 
-    /// Clear the readiness until the next event, after a system call returned `EAGAIN` or a short
-    /// count. A socket whose end was reported stays readable, because the end is reported only
-    /// once.
+    /// Mark the socket as not ready for `interest` until the next event. Call this after a system
+    /// call has returned `EAGAIN` or a short count. If [`Watched::has_end`] is true, the socket
+    /// stays readable, because the kernel reports the end of input only once.
     pub fn drained(&self, interest: Interest) {
         let mut state = self.shared.state();
-        if interest == Interest::Write || state.ready & END_EVENTS == 0 {
-            state.ready &= !(interest.events() & !END_EVENTS);
+        if interest == Interest::Write || state.ready_events & END_EVENTS == 0 {
+            state.ready_events &= !(interest.events() & !END_EVENTS);
         }
     }
 
-    /// Returns the written bytes that have not reached the peer (`SIOCOUTQ`, tcp(7)). For TCP these
-    /// are the unacknowledged bytes. For a unix socket this is the memory of the unread bytes,
-    /// which exceeds their number. 0 if the ioctl fails.
+    /// Returns how many written bytes have not reached the peer (`SIOCOUTQ`, tcp(7)), or 0 if the
+    /// ioctl fails. For TCP these are the unacknowledged bytes. For a unix socket the result is the
+    /// kernel memory that the unread bytes occupy, which is more than their number.
     pub fn unsent(&self) -> usize {
         let mut bytes: libc::c_int = 0;
         // SAFETY: the descriptor is open for as long as `self` lives; this request writes one `int`
@@ -120,10 +122,10 @@ impl Watched {
         if result == 0 { usize::try_from(bytes).unwrap_or_default() } else { 0 }
     }
 
-    /// Clear the readiness, including a reported end, after a system call returned `EAGAIN` despite
-    /// that end.
+    /// Mark the socket as not ready for `interest`, after a system call has returned `EAGAIN`.
+    /// Unlike [`Watched::drained`], this also forgets a reported end of input or error.
     pub fn would_block(&self, interest: Interest) {
-        self.shared.state().ready &= !interest.events();
+        self.shared.state().ready_events &= !interest.events();
     }
 }
 
@@ -139,9 +141,9 @@ impl Drop for Watched {
             let mut state = self.shared.state();
             state.closed = true;
             state.waker = None;
-            state.key
+            state.operation_key
         };
-        // The operation holds the socket until it has ended.
+        // The poll operation keeps the socket open, so it has to be cancelled.
         if let Some(key) = key {
             self.remote_queue.run(RemoteOperation::Cancel(key));
         }
@@ -149,4 +151,4 @@ impl Drop for Watched {
 }
 
 /// The events which mean that no more bytes will arrive. They are reported only once.
-const END_EVENTS: u32 = bits(libc::POLLRDHUP) | BROKEN;
+const END_EVENTS: u32 = event_bits(libc::POLLRDHUP) | ERROR_EVENTS;

@@ -1,4 +1,6 @@
-//! The state that a watched socket's handle (`watched`) shares with its operation (`watch`).
+//! The state of a *watched* socket: one whose user makes the system calls itself, and only waits
+//! for readiness. Two sides share the state: the handle that a task polls (`watched.rs`), and the
+//! poll operation (`watch.rs`) that runs on the core's *ring*, its io_uring or epoll driver.
 
 use std::os::fd::OwnedFd;
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -6,15 +8,15 @@ use std::task::Waker;
 
 use super::slots::OpKey;
 
-/// Converts `poll(2)` events to the ring's representation.
-pub(super) const fn bits(events: libc::c_short) -> u32 {
+/// Converts `poll(2)` events to the `u32` bit mask that io_uring uses.
+pub(super) const fn event_bits(events: libc::c_short) -> u32 {
     events.cast_unsigned() as u32
 }
 
-/// The socket has an error, or both directions are closed.
-pub(super) const BROKEN: u32 = bits(libc::POLLERR | libc::POLLHUP);
+/// The events which mean that the socket has an error, or that both directions are closed.
+pub(super) const ERROR_EVENTS: u32 = event_bits(libc::POLLERR | libc::POLLHUP);
 
-/// The part of a watched socket that its handle and its operation share.
+/// A watched socket, shared by its handle and its poll operation.
 #[derive(Debug)]
 pub(super) struct WatchedSocket {
     pub(super) fd: OwnedFd,
@@ -24,17 +26,18 @@ pub(super) struct WatchedSocket {
 #[derive(Debug)]
 pub(super) struct WatchState {
     /// The events for which the socket is believed to be ready.
-    pub(super) ready: u32,
-    /// The events that the waiting task needs.
-    pub(super) wanted: u32,
+    pub(super) ready_events: u32,
+    /// The events for which a task waits.
+    pub(super) awaited_events: u32,
+    /// Wakes that task.
     pub(super) waker: Option<Waker>,
-    /// Whether the ring was asked for the operation and has not begun it yet.
-    pub(super) asked: bool,
-    /// The operation, while it is in flight.
-    pub(super) key: Option<OpKey>,
-    /// The errno value, if the kernel cannot watch the socket.
-    pub(super) failed: Option<i32>,
-    /// Whether the handle is gone.
+    /// Whether the handle has asked for a poll operation that the ring has not started yet.
+    pub(super) is_start_requested: bool,
+    /// The key of the poll operation, while one is in flight.
+    pub(super) operation_key: Option<OpKey>,
+    /// The error with which the poll operation has failed, if it has.
+    pub(super) errno: Option<i32>,
+    /// Whether the handle was dropped.
     pub(super) closed: bool,
 }
 
@@ -43,15 +46,15 @@ impl WatchedSocket {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Record the key of a new operation. Returns `false` if an operation is already in flight, the
-    /// handle is gone, or watching has failed.
-    pub(super) fn starts(&self, key: OpKey) -> bool {
+    /// Record that a poll operation with this key starts. Returns `false` if it must not start,
+    /// because another is in flight, an earlier one has failed, or the handle was dropped.
+    pub(super) fn try_start(&self, key: OpKey) -> bool {
         let mut state = self.state();
-        state.asked = false;
-        if state.closed || state.key.is_some() || state.failed.is_some() {
+        state.is_start_requested = false;
+        if state.closed || state.operation_key.is_some() || state.errno.is_some() {
             return false;
         }
-        state.key = Some(key);
+        state.operation_key = Some(key);
         true
     }
 }

@@ -53,7 +53,7 @@ fn timers_are_woken_once_in_their_millisecond_and_never_when_cancelled() {
                 }
                 _ => {
                     let next = known.iter().map(|one| one.due).min();
-                    let wait = wheel.wait(epoch + Duration::from_millis(now));
+                    let wait = wheel.time_to_next_slot(epoch + Duration::from_millis(now));
                     assert_eq!(wait.is_some(), next.is_some(), "seed {seed}");
                     // A coarse slot may come up before its timers, but never after.
                     if let (Some(wait), Some(next)) = (wait, next) {

@@ -1,4 +1,5 @@
-//! One directory request to one HSDir, over a circuit of its own.
+//! Sends one request to one HSDir, over a circuit that carries nothing else. `rustbalance_onion`
+//! uploads and downloads descriptors this way.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -20,23 +21,23 @@ use crate::stack::CircuitPool;
 /// The kind of circuit that carries a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum DirCircuit {
-    /// A service's circuit: for uploads. tor-proto closes it after more than a few incoming cells
-    /// (`n_incoming_cells_permitted`).
+    /// A service-side circuit, for uploads. It cannot carry a download: tor-proto closes it after
+    /// more than a few incoming cells (`n_incoming_cells_permitted`).
     Service,
-    /// A client's circuit: for downloads.
+    /// A client-side circuit, for downloads.
     Client,
 }
 
-/// Why an HSDir has not answered.
+/// Why a request to an HSDir has failed.
 #[derive(Debug, thiserror::Error)]
 pub enum RequestError {
-    /// There is no usable directory.
+    /// There is no usable network directory (consensus) to build a circuit with.
     #[error("no usable directory: {0}")]
     Directory(#[source] tor_netdir::Error),
     /// No circuit to the HSDir could be built.
     #[error("cannot reach the HSDir: {0}")]
     Circuit(#[from] CircuitLaunchError),
-    /// The circuit closed before the request.
+    /// The circuit closed before the request was sent.
     #[error("the request failed: {0}")]
     Closed(#[source] tor_proto::Error),
     /// The request was sent, and the exchange failed.
@@ -60,6 +61,7 @@ impl RequestError {
     }
 }
 
+/// A built circuit of either kind; arti's word for it is *tunnel*.
 enum Tunnel {
     Service(ServiceOnionServiceDirTunnel),
     Client(ClientOnionServiceDirTunnel),
@@ -75,8 +77,8 @@ impl AsRef<ClientTunnel> for Tunnel {
 }
 
 impl Tunnel {
-    /// Begin a stream to the HSDir's directory.
-    async fn begin(&self) -> tor_circmgr::Result<DataStream> {
+    /// Open a directory stream (BEGIN_DIR) to the HSDir.
+    async fn begin_dir_stream(&self) -> tor_circmgr::Result<DataStream> {
         match self {
             Tunnel::Service(tunnel) => tunnel.begin_dir_stream().await,
             Tunnel::Client(tunnel) => tunnel.begin_dir_stream().await,
@@ -85,8 +87,8 @@ impl Tunnel {
 }
 
 impl CircuitPool {
-    /// Send `request` to `hsdir` once, and wait for the answer. The caller must first wait for the
-    /// rate limit, with [`Self::turn`].
+    /// Send `request` to `hsdir` once, and wait for the answer. The caller must first await
+    /// [`Self::turn`], which waits until the rate limit allows a new circuit.
     ///
     /// # Errors
     /// [`RequestError`].
@@ -96,16 +98,17 @@ impl CircuitPool {
         circuit: DirCircuit,
         request: &R,
     ) -> Result<DirResponse, RequestError> {
-        let deadline = Duration::from_millis(limits::UPLOAD_ATTEMPT_MS_MAX);
+        let time_limit = Duration::from_millis(limits::UPLOAD_ATTEMPT_MS_MAX);
         let sent = AtomicBool::new(false);
-        match runtime::timeout(deadline, self.request(hsdir, circuit, request, &sent)).await {
+        let exchange = self.ask_without_timeout(hsdir, circuit, request, &sent);
+        match runtime::timeout(time_limit, exchange).await {
             Ok(result) => result,
             Err(_) => Err(RequestError::Timeout { sent: sent.load(Ordering::Relaxed) }),
         }
     }
 
     /// [`Self::ask_hsdir`] without its timeout. Sets `sent` once the HSDir may have the request.
-    async fn request<R: Requestable>(
+    async fn ask_without_timeout<R: Requestable>(
         &self,
         hsdir: OwnedCircTarget,
         circuit: DirCircuit,
@@ -125,10 +128,11 @@ impl CircuitPool {
                 Tunnel::Client(self.build(Box::pin(tunnel)).await?)
             }
         };
-        let _open = self.count_open(&tunnel.as_ref().unique_id());
+        // The circuit counts towards its link's load until `_counted` is dropped.
+        let _counted = self.count_open(&tunnel.as_ref().unique_id());
         drop(netdir);
         let source = SourceInfo::from_tunnel(&tunnel).map_err(RequestError::Closed)?;
-        let mut stream = tunnel.begin().await.map_err(CircuitLaunchError::from)?;
+        let mut stream = tunnel.begin_dir_stream().await.map_err(CircuitLaunchError::from)?;
         sent.store(true, Ordering::Relaxed);
         send_request(&CoreRuntime, request, &mut stream, source)
             .await

@@ -1,8 +1,8 @@
-//! The circuit of an introduction point: sends ESTABLISH_INTRO, and receives INTRODUCE2 messages.
+//! Builds the circuit of an introduction point, sends ESTABLISH_INTRO on it, and receives its
+//! INTRODUCE2 messages (rend-spec-v3, sections 3.1 and 3.2). `rustbalance_onion` calls this module.
 //!
-//! The circuit runs on the core's engine ([`native`]), or on [`arti`] if the core has no engine.
-//! Each INTRODUCE2 is passed to a closure, which must not block. See rend-spec-v3, sections 3.1 and
-//! 3.2.
+//! The circuit runs on RustBalance's own circuit engine ([`native`]) if the calling core has one,
+//! and otherwise on [`arti`]. Each INTRODUCE2 is passed to a closure, which must not block.
 
 mod arti;
 mod native;
@@ -28,30 +28,32 @@ use crate::stack::CircuitPool;
 use crate::turns::Purpose;
 
 /// The circuit of an established introduction point. Dropping it closes the circuit.
-pub struct PointCircuit(PointCarrier);
+pub struct PointCircuit(AnyPointCircuit);
 
 /// A circuit to a relay that is not an introduction point yet. Dropping it closes the circuit.
-pub struct BuiltPointCircuit(PointCarrier);
+pub struct BuiltPointCircuit(AnyPointCircuit);
 
-enum PointCarrier {
+/// A point's circuit, on either implementation. `_counted` makes an arti circuit count towards its
+/// link's load until it is dropped.
+enum AnyPointCircuit {
     Native(NativePoint),
-    Arti { tunnel: ServiceOnionServiceIntroTunnel, _open: CountedCircuit },
+    Arti { tunnel: ServiceOnionServiceIntroTunnel, _counted: CountedCircuit },
 }
 
 impl PointCircuit {
     /// Whether the circuit has closed.
     pub fn is_closed(&self) -> bool {
         match &self.0 {
-            PointCarrier::Native(point) => !point.circuit.is_open(),
-            PointCarrier::Arti { tunnel, .. } => tunnel.is_closed(),
+            AnyPointCircuit::Native(point) => !point.circuit.is_open(),
+            AnyPointCircuit::Arti { tunnel, .. } => tunnel.is_closed(),
         }
     }
 
-    /// Record the circuit's path in `slot`. Called after a reload, when the new form of the service
-    /// takes the point over.
+    /// Record the circuit's relays in `slot`, so that the instance's other points prefer other
+    /// vanguards. Called after a reload, when the reconfigured service takes the point over.
     #[doc(hidden)]
     pub fn record_path(&self, slot: PathSlot<'_>) {
-        if let PointCarrier::Native(point) = &self.0 {
+        if let AnyPointCircuit::Native(point) = &self.0 {
             slot.record(&point.path);
         }
     }
@@ -59,15 +61,16 @@ impl PointCircuit {
     /// Wait until the circuit has closed.
     pub fn wait_for_close(&self) -> impl Future<Output = ()> + Send + 'static + use<> {
         match &self.0 {
-            PointCarrier::Native(point) => point.circuit.closed().map(drop).left_future(),
-            PointCarrier::Arti { tunnel, .. } => tunnel.wait_for_close().right_future(),
+            AnyPointCircuit::Native(point) => point.circuit.closed().map(drop).left_future(),
+            AnyPointCircuit::Arti { tunnel, .. } => tunnel.wait_for_close().right_future(),
         }
     }
 }
 
 impl BuiltPointCircuit {
-    /// Make the last hop of the circuit an introduction point. `on_introduce` is called with each
-    /// INTRODUCE2. `dos` is sent only if `relay` supports it.
+    /// Make `relay`, the circuit's last hop, an introduction point. `session_id` is the point's
+    /// authentication key. `on_introduce` is called with each INTRODUCE2. The rate limits in `dos`
+    /// are sent only if `relay` supports that extension.
     ///
     /// # Errors
     /// [`CircuitError`]; the circuit is closed then.
@@ -92,23 +95,26 @@ impl BuiltPointCircuit {
         };
         let established = async {
             match &self.0 {
-                PointCarrier::Native(point) => point.establish(encode, on_introduce).await,
-                PointCarrier::Arti { tunnel, .. } => {
+                AnyPointCircuit::Native(point) => point.establish(encode, on_introduce).await,
+                AnyPointCircuit::Arti { tunnel, .. } => {
                     arti::establish(tunnel, encode, on_introduce).await
                 }
             }
         };
-        let wait = Duration::from_millis(limits::POINT_ESTABLISH_MS_MAX);
-        let established = runtime::timeout(wait, established).await;
+        let time_limit = Duration::from_millis(limits::POINT_ESTABLISH_MS_MAX);
+        let established = runtime::timeout(time_limit, established).await;
         established.map_err(|_| CircuitError::NoAnswer("INTRO_ESTABLISHED"))??;
         Ok(PointCircuit(self.0))
     }
 }
 
 impl CircuitPool {
-    /// Build a circuit to `relay` for an introduction point, rate-limited as `purpose`. With
-    /// `is_direct` (single onion mode) the circuit has one hop, or three if the one-hop build
-    /// fails.
+    /// Build a circuit to `relay` for an introduction point.
+    ///
+    /// While new circuits are rate-limited, `purpose` sets this one's priority. With `is_direct`
+    /// (single onion mode) the circuit has one hop, or three if the one-hop build fails. `slot` is
+    /// the point's entry in the list of its instance's paths, which spreads the points over
+    /// different vanguards.
     ///
     /// # Errors
     /// [`CircuitError`].
@@ -122,48 +128,56 @@ impl CircuitPool {
     ) -> Result<BuiltPointCircuit, CircuitError> {
         let netdir = self.netdir()?;
         if is_direct {
-            let wait = Duration::from_millis(limits::DIRECT_POINT_MS_MAX);
-            let direct = runtime::timeout(wait, Box::pin(self.one_hop_to_point(&netdir, relay)));
+            let time_limit = Duration::from_millis(limits::DIRECT_POINT_MS_MAX);
+            let direct =
+                runtime::timeout(time_limit, Box::pin(self.one_hop_to_point(&netdir, relay)));
             if let Ok(Some(circuit)) = direct.await {
                 return Ok(BuiltPointCircuit(circuit));
             }
         }
+        // Wait until the rate limit allows a new circuit.
         self.turn(purpose).await?;
-        let wait = Duration::from_millis(limits::POINT_BUILD_MS_MAX);
+        let time_limit = Duration::from_millis(limits::POINT_BUILD_MS_MAX);
         let circuit = Box::pin(self.circuit_to_point(&netdir, relay, slot));
-        let circuit = runtime::timeout(wait, circuit).await;
+        let circuit = runtime::timeout(time_limit, circuit).await;
         circuit.map_err(|_| CircuitError::NoAnswer("circuit"))?.map(BuiltPointCircuit)
     }
 
+    /// Build a circuit to `relay` through a guard.
     async fn circuit_to_point(
         &self,
         netdir: &NetDir,
         relay: &OwnedCircTarget,
         slot: PathSlot<'_>,
-    ) -> Result<PointCarrier, CircuitError> {
+    ) -> Result<AnyPointCircuit, CircuitError> {
         if let Some(engine) = &self.engine {
-            return NativePoint::build(engine, netdir, relay, slot).await.map(PointCarrier::Native);
+            let built = NativePoint::build(engine, netdir, relay, slot).await;
+            return built.map(AnyPointCircuit::Native);
         }
         let tunnel = self.circuits().get_or_launch_svc_intro(netdir, relay.clone());
-        Ok(self.on_arti(self.build(Box::pin(tunnel)).await?))
+        Ok(self.wrap_tunnel(self.build(Box::pin(tunnel)).await?))
     }
 
+    /// Build a circuit with `relay` as its only hop, and keep it open while it is idle. Returns
+    /// `None` if that fails.
     async fn one_hop_to_point(
         &self,
         netdir: &NetDir,
         relay: &OwnedCircTarget,
-    ) -> Option<PointCarrier> {
+    ) -> Option<AnyPointCircuit> {
         let links = self.direct.as_ref()?;
         let Some(engine) = &self.engine else {
-            return Some(self.on_arti(links.tunnel(netdir, &netdir.by_ids(relay)?).await?.into()));
+            let tunnel = links.one_hop_tunnel(netdir, &netdir.by_ids(relay)?).await?;
+            return Some(self.wrap_tunnel(tunnel.into()));
         };
         let mut circuit = engine.direct_circuit_to(netdir, relay).await?.ok()?;
-        circuit.counted = Some(self.load.open_on(circuit.channel()));
+        circuit.counted = Some(self.load.count_open_on(circuit.channel()));
         links.keep_alive(netdir, circuit.channel(), circuit.closed().map(drop))?;
-        Some(PointCarrier::Native(NativePoint { circuit: circuit.into(), path: [].into() }))
+        Some(AnyPointCircuit::Native(NativePoint { circuit: circuit.into(), path: [].into() }))
     }
 
-    fn on_arti(&self, tunnel: ServiceOnionServiceIntroTunnel) -> PointCarrier {
-        PointCarrier::Arti { _open: self.count_open(&tunnel.unique_id()), tunnel }
+    /// Wrap a circuit that arti has built, and count it as open.
+    fn wrap_tunnel(&self, tunnel: ServiceOnionServiceIntroTunnel) -> AnyPointCircuit {
+        AnyPointCircuit::Arti { _counted: self.count_open(&tunnel.unique_id()), tunnel }
     }
 }

@@ -1,6 +1,6 @@
-//! INTRODUCE1 over a circuit of its own, as a client sends it, and the relay's answer.
-//!
-//! The answer comes to a handler inside the circuit's reactor. See rend-spec-v3, section 3.3.
+//! Probes an introduction point: builds a circuit to its relay, sends INTRODUCE1 as a client would,
+//! and returns the status of the INTRODUCE_ACK (rend-spec-v3, section 3.3). `rustbalance_onion`
+//! learns from that status whether another instance's point still exists.
 
 use tokio::sync::oneshot;
 use tor_cell::relaycell::RelayMsg as _;
@@ -13,14 +13,14 @@ use tor_proto::{MetaCellDisposition, MsgHandler, TargetHop};
 use super::CircuitError;
 use crate::stack::CircuitPool;
 
-/// Waits for the answer, inside the circuit's reactor.
+/// Passes on the status of the INTRODUCE_ACK. It runs inside arti's reactor of the circuit.
 struct AckHandler(Option<oneshot::Sender<IntroduceAckStatus>>);
 
 impl MsgHandler for AckHandler {
     fn handle_msg(&mut self, message: AnyRelayMsg) -> tor_proto::Result<MetaCellDisposition> {
         match (message, self.0.take()) {
             (AnyRelayMsg::IntroduceAck(ack), Some(answer)) => {
-                // The receiver may be gone.
+                // The caller may have stopped waiting.
                 let _ = answer.send(ack.status());
                 Ok(MetaCellDisposition::ConversationFinished)
             }
@@ -33,8 +33,9 @@ impl MsgHandler for AckHandler {
 }
 
 impl CircuitPool {
-    /// Send INTRODUCE1 with this encrypted `body` to `point`, when its turn has come, and wait for
-    /// the relay's answer, however long it takes.
+    /// Send INTRODUCE1 with this encrypted `body` to `point`, and wait for the relay's answer,
+    /// without a timeout. The caller must first await [`Self::turn`], which waits until the rate
+    /// limit allows a new circuit.
     ///
     /// # Errors
     /// [`CircuitError`].
@@ -48,7 +49,8 @@ impl CircuitPool {
             .circ_target_from_verbatim_linkspecs(point.link_specifiers(), point.ipt_ntor_key())?;
         let tunnel = self.circuits().get_or_launch_client_intro(&netdir, target);
         let tunnel = self.build(Box::pin(tunnel)).await?;
-        let _open = self.count_open(&tunnel.unique_id());
+        // The circuit counts towards its link's load until `_counted` is dropped.
+        let _counted = self.count_open(&tunnel.unique_id());
         drop(netdir);
         let key: &ed25519::PublicKey = point.ipt_sid_key().as_ref();
         let message = Introduce1::new(AuthKeyType::ED25519_SHA3_256, key.as_bytes().to_vec(), body);

@@ -1,11 +1,12 @@
-//! The public network's directory authorities: arti's, without those whose keys the Tor Project
-//! has withdrawn since that version of arti. The lists are values of `[arti.tor_network]`.
+//! The default directory authorities and fallback directories, which `config.rs` puts into
+//! `[arti.tor_network]`. The lists are arti's built-in ones, without the authorities whose keys the
+//! Tor Project has withdrawn since that version of arti was released.
 
 use arti_client::config::dir::{FallbackDir, NetworkConfig};
 use tor_linkspec::{HasAddrs as _, HasRelayIdsLegacy as _};
 
-/// Identities whose signatures on a consensus do not count: that of `bastet`, which tor 0.4.9.17
-/// has removed after a possible compromise.
+/// The identities of the authorities whose signatures on a consensus do not count. The only entry
+/// is `bastet`, which tor 0.4.9.17 removed after a possible compromise.
 const WITHDRAWN: [&str; 1] = ["27102BC123E7AF1D4741AE047E160C91ADC76B21"];
 
 /// Returns the value of `authorities.v3idents`.

@@ -1,9 +1,10 @@
 //! Keeps the idle one-hop circuits of introduction points open, in single onion mode.
 //!
-//! A relay mistakes such a circuit for that of a finished directory request, and closes it once the
-//! relay has sent no cell on the link for a minute (C tor,
-//! `circuit_expire_old_circuits_serverside`). Padding does not count. So the link gets a
-//! CREATE_FAST at intervals, which the relay answers, and that circuit is closed at once.
+//! A relay mistakes an idle one-hop circuit for a leftover of a directory request. It closes the
+//! circuit once it has sent no cell on the link for a minute (C tor,
+//! `circuit_expire_old_circuits_serverside`). Padding does not count. So this module makes the
+//! relay send a cell at intervals. A *keepalive* is a CREATE_FAST on the same link, which the relay
+//! answers; the circuit that it creates is closed at once.
 //!
 //! Each point's circuit has a keepalive task on the circuit's core. The tasks of one link share the
 //! time of the next keepalive, so the number of keepalives does not grow with the number of points.
@@ -30,7 +31,7 @@ struct Schedule(Mutex<Instant>);
 
 impl Keepalives {
     /// Returns a task that sends keepalives on `channel` until `closed` resolves.
-    pub(super) fn until<Closed: Future<Output = ()>>(
+    pub(super) fn send_until<Closed: Future<Output = ()>>(
         &self,
         closed: Closed,
         channel: Arc<Channel>,
@@ -45,6 +46,7 @@ impl Keepalives {
         }
     }
 
+    /// Returns the schedule of `link`, and creates it if the link has none.
     fn schedule(&self, link: UniqId) -> Arc<Schedule> {
         let mut schedules = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         schedules.get(&link).and_then(Weak::upgrade).unwrap_or_else(|| {
@@ -57,15 +59,15 @@ impl Keepalives {
 }
 
 impl Schedule {
-    /// Send each keepalive that no other task sends first. A task waits for the relay's answer, so
-    /// a silent relay holds one unanswered circuit for each task at most.
+    /// Send a keepalive whenever one is due, unless another task of the link has claimed it. The
+    /// task then waits for the answer, so it leaves at most one circuit pending at a silent relay.
     async fn run(&self, channel: &Arc<Channel>, params: &CircParameters) {
         loop {
-            match self.take(time::now()) {
+            match self.claim(time::now()) {
                 Err(due) => runtime::sleep_until(due).await,
                 Ok(()) => {
                     let Some(pending) = pending_tunnel(channel).await else { continue };
-                    // A refusal serves as well: the relay has sent a cell.
+                    // Ignore the result: a refusal is also a cell from the relay.
                     drop(Box::pin(pending.create_firsthop_fast(params.clone())).await);
                 }
             }
@@ -74,7 +76,7 @@ impl Schedule {
 
     /// Claim the keepalive that is due at `now`. If none is due, the error is the time of the next
     /// one.
-    fn take(&self, now: Instant) -> Result<(), Instant> {
+    fn claim(&self, now: Instant) -> Result<(), Instant> {
         let mut due = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         if now < *due {
             return Err(*due);

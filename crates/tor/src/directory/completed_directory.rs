@@ -1,10 +1,11 @@
-//! arti's directory, with the microdescriptors that arrived after it came into use.
+//! Completes arti's network directory with the microdescriptors that arti has fetched too late to
+//! include. `directory.rs` serves the completed copy in place of arti's.
 //!
-//! tor-dirmgr 0.47 uses a consensus as soon as most microdescriptors are present. With each hourly
-//! consensus that is before it has fetched any new microdescriptor. It writes the late ones to its
-//! cache, and never adds them to the directory in use (`get_netdir_change` in its `state.rs` passes
-//! them on only when there are none). Their relays would be missing from the HSDir ring until the
-//! next consensus.
+//! tor-dirmgr 0.47 starts to use a consensus as soon as most of its microdescriptors are present.
+//! For an hourly update that is at once, before any new microdescriptor is fetched. tor-dirmgr
+//! writes the late ones to its cache, but never adds them to the directory in use:
+//! `get_netdir_change` in its `state.rs` passes their list on only when that list is empty. Without
+//! this module, their relays would be missing from the HSDir ring until the next consensus.
 
 use std::sync::{Arc, PoisonError, RwLock};
 
@@ -16,28 +17,28 @@ use super::Manager;
 
 /// A copy of arti's directory that has more microdescriptors. Written by the control core.
 #[derive(Default)]
-pub(super) struct Completed(RwLock<Option<Arc<NetDir>>>);
+pub(super) struct CompletedDirectory(RwLock<Option<Arc<NetDir>>>);
 
-impl Completed {
+impl CompletedDirectory {
     /// Returns the copy if it has the same consensus as `netdir` and more microdescriptors;
     /// otherwise `netdir`.
-    pub(super) fn or(&self, netdir: Arc<NetDir>) -> Arc<NetDir> {
-        let has_more = |copy: &&Arc<NetDir>| {
+    pub(super) fn most_complete(&self, netdir: Arc<NetDir>) -> Arc<NetDir> {
+        let is_more_complete = |copy: &&Arc<NetDir>| {
             copy.lifetime().valid_after() == netdir.lifetime().valid_after()
                 && copy.n_missing() < netdir.n_missing()
         };
         let copy = self.0.read().unwrap_or_else(PoisonError::into_inner);
-        copy.as_ref().filter(has_more).cloned().unwrap_or(netdir)
+        copy.as_ref().filter(is_more_complete).cloned().unwrap_or(netdir)
     }
 
-    /// Add the missing microdescriptors that the manager's cache has; returns whether any were
-    /// added.
+    /// Look up the missing microdescriptors in the cache of arti's directory manager, and add those
+    /// that are there to the copy. Returns whether any were added.
     pub(super) fn add_cached(&self, manager: &Manager) -> bool {
         let Ok(original) = manager.netdir(Timeliness::Unchecked) else { return false };
-        let mut netdir = self.or(Arc::clone(&original));
+        let mut netdir = self.most_complete(Arc::clone(&original));
         let missing_before = netdir.n_missing();
         let missing = netdir.missing_microdescs().map(|digest| DocId::Microdesc(*digest));
-        // The manager reports a cache that cannot be read.
+        // Ignore an error: the manager itself reports a cache that cannot be read.
         for text in manager.texts(missing).unwrap_or_default().values() {
             let text = std::str::from_utf8(text.as_ref()).ok();
             if let Some(microdesc) = text.and_then(|text| MicrodescAndHash::parse(text).ok()) {

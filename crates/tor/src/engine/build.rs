@@ -1,7 +1,9 @@
-//! Builds one stem: chooses a guard, opens its link, and extends the circuit hop by hop.
+//! Builds one *stem*: a circuit up to the hop before its rendezvous or introduction point. The
+//! builder chooses a guard, opens the link to it, and extends the circuit hop by hop. `stems.rs`
+//! calls it, and adds the last hop. The one-hop circuits of single onion mode are built here too.
 //!
-//! A guard has failed only if no link to it opens. Failures that clients can cause do not count
-//! against it.
+//! A guard is reported to arti as failed only if no link to it opens. Failures that clients can
+//! cause, such as late or refused circuits, do not count against it.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, Weak};
@@ -26,44 +28,49 @@ use super::mutex::lock;
 use super::paths::StemKind;
 use super::point_paths::{PathSlot, PointPath};
 use super::{NativeCircuit, StackPaths, relays};
-use crate::direct::NoTimeouts;
+use crate::direct::FixedTimeout;
 use crate::guards::GuardAccess;
 use crate::limits;
 
-/// How often to poll for a link whose task has not sent arti's NETINFO yet.
-const LINK_POLL: Duration = Duration::from_millis(2);
+/// How often to check whether a new link is available to the engine. That is the case once the
+/// link's task has sent arti's NETINFO cell.
+const LINK_POLL_INTERVAL: Duration = Duration::from_millis(2);
 /// How long a relay may take to answer.
-const ANSWER_TIME: Duration = Duration::from_millis(limits::GUARD_ANSWER_MS_MAX);
+const ANSWER_TIME_MAX: Duration = Duration::from_millis(limits::GUARD_ANSWER_MS_MAX);
 
 /// A circuit up to the hop before its rendezvous or introduction point.
 pub(super) struct Stem {
     pub(super) circuit: NativeCircuit,
+    /// The identities of the stem's relays, the guard first.
     pub(super) relays: PointPath,
-    /// The time from its CREATE2 to its last hop.
+    /// The time from sending CREATE2 until the stem's last relay answered.
     pub(super) build_time: Duration,
 }
 
 /// The relays chosen for a stem, before it is built.
 struct StemPlan {
     guard: OwnedChanTarget,
-    /// Reports a primary guard's success or failure to arti. The guard probe reports on other
-    /// guards.
+    /// Reports the guard's success or failure to arti, if this stem has to do that. Only primary
+    /// guards are reported here; the probe in `crate::guards` tests and reports the others.
     monitor: Option<GuardMonitor>,
     relays: PointPath,
+    /// What the engine needs for the handshake with each of `relays`.
     hops: Vec<Hop>,
+    /// The minimum and maximum idle time before the link is padded.
     padding: (Duration, Duration),
 }
 
 /// Builds the stems of one core.
 pub(super) struct StemBuilder {
-    /// The state that the stack's engines share.
+    /// The guards, vanguards, link manager and counters that this core shares with other cores.
     pub(super) paths: Arc<StackPaths>,
     pub(super) driver: Arc<EngineDriver>,
+    /// This core's cache of the guards that arti has in use.
     guards: Mutex<GuardChoice>,
-    /// The links on which this core has circuits.
+    /// The links on which this core has circuits, by relay. Each circuit holds its link open.
     links: Mutex<BTreeMap<Ed25519Identity, Weak<HeldLink>>>,
     /// For each relay: the number of failed or late extensions in a row, and the time of the last.
-    failures: Mutex<BTreeMap<Ed25519Identity, (u32, Instant)>>,
+    extension_failures: Mutex<BTreeMap<Ed25519Identity, (u32, Instant)>>,
 }
 
 impl StemBuilder {
@@ -73,28 +80,35 @@ impl StemBuilder {
             driver,
             guards: Mutex::default(),
             links: Mutex::default(),
-            failures: Mutex::default(),
+            extension_failures: Mutex::default(),
         }
     }
 
-    /// Build a stem that can be extended to `point`, if that is given. A relay that has not
-    /// answered after `late_after` counts as failing until it answers. `slot` is given for the stem
-    /// of an introduction point: it records the path, so that the instance's other points prefer
-    /// other vanguards.
+    /// Build a stem.
+    ///
+    /// * `slot` is given for the stem of an introduction point. The path is recorded there, so that
+    ///   the instance's other points prefer other vanguards.
+    /// * `point` is the relay to which the stem will be extended, if that is already known.
+    /// * If a relay has not answered within `late_after`, a failure is recorded, but the build goes
+    ///   on waiting.
     pub(super) async fn build(
         &self,
         slot: Option<PathSlot<'_>>,
         point: Option<&RelayIds>,
         late_after: Duration,
     ) -> Result<Stem, NativeError> {
+        // `access` says whether to use a primary guard, or one other guard while those are down.
         let access = self.paths.guards.access().await.ok_or(NativeError::Guard)?;
-        let plan = self.paths.guards.choosing(async { self.plan(access, slot, point) }).await?;
+        // Plan under a lock, so that the plan never skips a guard that arti has marked as down by
+        // mistake and that is about to be restored.
+        let plan =
+            self.paths.guards.with_choice_lock(async { self.plan(access, slot, point) }).await?;
         let StemPlan { guard, mut monitor, relays, hops, padding } = plan;
-        let link = Box::pin(self.link(&guard, monitor.as_mut(), padding)).await?;
+        let link = Box::pin(self.guard_link(&guard, monitor.as_mut(), padding)).await?;
         let circuit = NativeCircuit::create(&self.driver, link, &hops[0])?;
-        let begun = time::now();
+        let started_at = time::now();
         note_circuit_started();
-        let created = answer(&circuit, late_after, || lock(&self.guards).note_failed()).await;
+        let created = await_hop(&circuit, late_after, || lock(&self.guards).note_failed()).await;
         if created == Err(NativeError::Stem(CloseCause::Refused)) {
             self.paths.load.note_refused_on(&circuit.link.channel);
         }
@@ -106,7 +120,8 @@ impl StemBuilder {
         extended?;
         monitor.into_iter().for_each(GuardMonitor::succeeded);
         self.paths.load.note_built();
-        Ok(Stem { circuit, relays, build_time: time::now().saturating_duration_since(begun) })
+        let build_time = time::now().saturating_duration_since(started_at);
+        Ok(Stem { circuit, relays, build_time })
     }
 
     /// Extend a circuit from its guard over these hops.
@@ -119,14 +134,14 @@ impl StemBuilder {
     ) -> Result<(), NativeError> {
         for (relay, hop) in relays.iter().zip(hops) {
             circuit.extend(hop)?;
-            answer(circuit, late_after, || self.note_extension(*relay, false)).await?;
+            await_hop(circuit, late_after, || self.note_extension(*relay, false)).await?;
             self.note_extension(*relay, true);
         }
         Ok(())
     }
 
     /// Build a circuit with this relay as its only hop. No failure counts against a guard.
-    pub(super) async fn direct(
+    pub(super) async fn build_direct(
         &self,
         netdir: &NetDir,
         relay: &Relay<'_>,
@@ -134,15 +149,15 @@ impl StemBuilder {
         let hop = relays::hop(relay, netdir.params()).ok_or(NativeError::NoRelay("point"))?;
         let open = async {
             let channel = self.paths.direct.as_ref()?.channel(relay).await?;
-            self.hold(channel, *relay.id(), self.paths.padding(netdir.params())).await
+            self.attach_link(channel, *relay.id(), self.paths.padding(netdir.params())).await
         };
-        let link = match self.held(relay.id()) {
+        let link = match self.existing_link(relay.id()) {
             Some(link) => link,
             None => Box::pin(open).await.ok_or(NativeError::NoLink)?,
         };
         let mut circuit = NativeCircuit::create(&self.driver, link, &hop)?;
         circuit.is_direct = true;
-        circuit.answered().await.map_err(NativeError::Closed)?;
+        circuit.wait_for_answer().await.map_err(NativeError::Closed)?;
         Ok(circuit)
     }
 
@@ -171,14 +186,15 @@ impl StemBuilder {
             (GuardAccess::Only(guard), _) => (guard, None),
         };
         let Some(relay) = netdir.by_id(&guard) else {
-            lock(&self.guards).forget();
+            lock(&self.guards).clear_cache();
             return Err(NO_GUARD);
         };
         let guard = OwnedChanTarget::from_chan_target(&relay);
+        // Lower is better: prefer relays that do not fail, then those that fewer points use.
         let rank = |relay: &_| (self.is_failing(relay), slot.map(|slot| slot.uses_of(relay)));
-        let stem = chooser.stem(&netdir, relay, kind, point, rank)?;
+        let stem = chooser.choose_stem(&netdir, relay, kind, point, rank)?;
         let relays = stem.iter().map(|relay| *relay.id()).collect();
-        // Record the path before the first await: the other slots choose their paths concurrently.
+        // Record the path before the first await: other points choose their paths concurrently.
         slot.inspect(|slot| slot.record(&relays));
         let hops = stem.iter().map(|relay| relays::hop(relay, netdir.params()));
         let hops = hops.collect::<Option<_>>().ok_or(NativeError::NoRelay("next hop"))?;
@@ -186,16 +202,17 @@ impl StemBuilder {
     }
 
     /// Returns the link to a guard; arti opens and verifies it if necessary.
-    async fn link(
+    async fn guard_link(
         &self,
         guard: &OwnedChanTarget,
         monitor: Option<&mut GuardMonitor>,
         padding: (Duration, Duration),
     ) -> Result<Arc<HeldLink>, NativeError> {
         let identity = *guard.ed_identity().ok_or(NativeError::Guard)?;
-        // In single onion mode always ask arti: the link may have been opened as a direct link,
-        // which arti pads only once it has been requested for user traffic.
-        if let (Some(link), None) = (self.held(&identity), &self.paths.direct) {
+        // Reuse a link that this core has, except in single onion mode (`paths.direct`). There the
+        // link may have been opened for a one-hop circuit, without padding. arti starts to pad it
+        // only when it is requested for user traffic, as below.
+        if let (Some(link), None) = (self.existing_link(&identity), &self.paths.direct) {
             return Ok(link);
         }
         let open = self.paths.links.get_or_launch(guard, ChannelUsage::UserTraffic);
@@ -211,36 +228,40 @@ impl StemBuilder {
             _ => {}
         }
         let (channel, _) = opened.map_err(|_| NativeError::Guard)?;
-        self.hold(channel, identity, padding).await.ok_or(NativeError::Guard)
+        self.attach_link(channel, identity, padding).await.ok_or(NativeError::Guard)
     }
 
     /// Returns the open link to `relay`, if this core has circuits on it.
-    fn held(&self, relay: &Ed25519Identity) -> Option<Arc<HeldLink>> {
+    fn existing_link(&self, relay: &Ed25519Identity) -> Option<Arc<HeldLink>> {
         let link = lock(&self.links).get(relay)?.upgrade();
         link.filter(|link| !link.channel.is_closing())
     }
 
-    /// Attach the core's engine to an arti channel, unless it is already attached.
-    async fn hold(
+    /// Attach the core's engine to a link that arti has opened, unless it is already attached.
+    /// Returns `None` if the link closes, or does not become available in time.
+    async fn attach_link(
         &self,
         channel: Arc<Channel>,
         relay: Ed25519Identity,
         padding: (Duration, Duration),
     ) -> Option<Arc<HeldLink>> {
-        let held = || self.held(&relay).filter(|link| Arc::ptr_eq(&link.channel, &channel));
-        if let Some(link) = held() {
+        let attached =
+            || self.existing_link(&relay).filter(|link| Arc::ptr_eq(&link.channel, &channel));
+        if let Some(link) = attached() {
             return Some(link);
         }
-        let reserved = channel.new_tunnel(Arc::new(NoTimeouts)).await.ok()?;
-        let until = time::now() + ANSWER_TIME;
+        // arti does not see the engine's circuits. This placeholder circuit, for which no CREATE is
+        // sent, stops arti from closing the link as unused.
+        let reserved = channel.new_tunnel(Arc::new(FixedTimeout)).await.ok()?;
+        let deadline = time::now() + ANSWER_TIME_MAX;
         let shared = loop {
             match SharedLink::find(self.paths.stack, &relay.into()) {
                 Some(shared) => break shared,
-                None if channel.is_closing() || time::now() > until => return None,
-                None => runtime::sleep(LINK_POLL).await,
+                None if channel.is_closing() || time::now() > deadline => return None,
+                None => runtime::sleep(LINK_POLL_INTERVAL).await,
             }
         };
-        if let Some(link) = held() {
+        if let Some(link) = attached() {
             return Some(link);
         }
         let key = self.driver.attach(&shared, padding)?;
@@ -251,9 +272,10 @@ impl StemBuilder {
         Some(link)
     }
 
-    /// Forget the links that no circuit holds, and free the engine's spare memory.
+    /// Forget the cached guards and the links that no circuit uses. Also set the engine's memory
+    /// limit, and free its spare memory.
     pub(super) fn trim(&self, memory_bytes_max: usize) {
-        lock(&self.guards).forget();
+        lock(&self.guards).clear_cache();
         lock(&self.links).retain(|_, link| link.strong_count() > 0);
         self.driver.with(|state| {
             state.engine.set_memory_bytes_max(memory_bytes_max);
@@ -263,7 +285,7 @@ impl StemBuilder {
 
     /// Record whether a circuit was extended to `relay` in time.
     fn note_extension(&self, relay: Ed25519Identity, is_extended: bool) {
-        let mut failures = lock(&self.failures);
+        let mut failures = lock(&self.extension_failures);
         let now = time::now();
         if is_extended {
             failures.remove(&relay);
@@ -278,29 +300,31 @@ impl StemBuilder {
 
     /// Whether `relay` has recently failed so often that other vanguards are preferred.
     pub(super) fn is_failing(&self, relay: &Ed25519Identity) -> bool {
-        let failures = lock(&self.failures).get(relay).copied();
+        let failures = lock(&self.extension_failures).get(relay).copied();
         failures.is_some_and(|(count, at)| count >= limits::VANGUARD_FAILURES_MAX && is_recent(at))
     }
 }
 
-/// Wait for a relay's answer to a CREATE2 or EXTEND2. `note_failed` is called as soon as the answer
-/// is late, or the circuit has closed while its link is open.
-async fn answer(
+/// Wait for a relay's answer to a CREATE2 or EXTEND2. Calls `note_failed` if no answer has come
+/// within `late_after`, or if the circuit closes in that time for another reason than a lost link.
+/// A late answer is still accepted, up to [`ANSWER_TIME_MAX`].
+async fn await_hop(
     circuit: &NativeCircuit,
     late_after: Duration,
     note_failed: impl FnOnce(),
 ) -> Result<(), NativeError> {
-    let mut answer = runtime::timeout(late_after, circuit.answered()).await;
+    let mut answer = runtime::timeout(late_after, circuit.wait_for_answer()).await;
     if !matches!(answer, Ok(Ok(()) | Err(CloseCause::LinkLost))) {
         note_failed();
     }
     if answer.is_err() {
-        answer = runtime::timeout(ANSWER_TIME.saturating_sub(late_after), circuit.answered()).await;
+        let time_left = ANSWER_TIME_MAX.saturating_sub(late_after);
+        answer = runtime::timeout(time_left, circuit.wait_for_answer()).await;
     }
     answer.map_err(|_| NativeError::Timeout)?.map_err(NativeError::Stem)
 }
 
-/// Whether a failure at this time still counts.
+/// Whether a failure at the time `at` is recent enough to count against its relay.
 fn is_recent(at: Instant) -> bool {
     time::now() < at + Duration::from_secs(limits::VANGUARD_SKIPPED_SECONDS)
 }

@@ -1,4 +1,8 @@
-//! A circuit of the engine and its streams, for tasks on the engine's core.
+//! The handles through which tasks use a circuit of RustBalance's own (*native*) circuit engine,
+//! and the streams on that circuit. The tasks run on the engine's core.
+//!
+//! A handle calls the engine through the core's [`EngineDriver`]. The driver puts the engine's
+//! events for a circuit into that circuit's [`CircuitInbox`], where the tasks wait for them.
 
 use std::collections::VecDeque;
 use std::io;
@@ -36,35 +40,38 @@ pub(super) struct CircuitInbox {
 
 #[derive(Default)]
 struct CircuitEvents {
-    /// Whether the last CREATE2, EXTEND2 or ESTABLISH_INTRO has its answer.
+    /// Whether the relay has answered the last CREATE2, EXTEND2 or ESTABLISH_INTRO. The task that
+    /// waits for the answer resets this.
     is_answered: bool,
-    /// The body of each INTRODUCE2 from the engine's last poll. The point's task takes them all.
+    /// The bodies of the INTRODUCE2 messages that the introduction point's task has not taken yet.
     introductions: Vec<Vec<u8>>,
-    /// Streams that no task has taken, with their ports.
-    begun: VecDeque<(StreamKey, u16)>,
+    /// The streams that the client has begun and no task has taken yet, each with its port.
+    new_streams: VecDeque<(StreamKey, u16)>,
+    /// Why the circuit has closed; `None` while it is open.
     closed: Option<CloseCause>,
 }
 
-/// A circuit. Dropping it closes it.
+/// A handle to a circuit of the engine. Dropping the handle closes the circuit.
 pub struct NativeCircuit {
     driver: Arc<EngineDriver>,
     key: CircuitKey,
     inbox: Arc<CircuitInbox>,
-    /// Keeps its link open.
+    /// The link to the circuit's first hop, which stays open while this reference exists.
     pub(super) link: Arc<HeldLink>,
-    /// Counts the circuit as open, once it has its last relay.
+    /// Makes the circuit count towards its link's load. Set once the last hop is built.
     pub(crate) counted: Option<CountedCircuit>,
     /// Whether the circuit has only one hop.
     pub(super) is_direct: bool,
 }
 
-/// A client's stream. Dropping it aborts it, unless it was closed.
+/// A handle to a client's stream. Dropping it sends END with the reason MISC, unless the stream
+/// was already ended.
 pub struct NativeStream {
     /// The stream keeps its circuit open.
     circuit: Arc<NativeCircuit>,
     key: StreamKey,
     port: u16,
-    /// Whether its END is queued.
+    /// Whether our END for this stream is queued.
     is_ended: bool,
 }
 
@@ -73,13 +80,14 @@ impl CircuitInbox {
         self.events.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
+    /// Record an event. The driver wakes the inbox afterwards.
     pub(super) fn note(&self, event: Event) {
         let mut events = self.events();
         match event {
             Event::Extended(_) | Event::Established(_) => events.is_answered = true,
-            Event::Begin { stream, port, .. } => events.begun.push_back((stream, port)),
+            Event::Begin { stream, port, .. } => events.new_streams.push_back((stream, port)),
             Event::Closed(_, cause) => events.closed = Some(cause),
-            Event::Refused(_) | Event::Readable(_) | Event::Writable(_) => {}
+            Event::StreamRefused(_) | Event::Readable(_) | Event::Writable(_) => {}
         }
     }
 
@@ -87,12 +95,12 @@ impl CircuitInbox {
         self.events().introductions.push(data);
     }
 
-    /// Wait until `found` returns `Some` for the events.
-    async fn until<T>(&self, found: impl Fn(&mut CircuitEvents) -> Option<T>) -> T {
+    /// Wait until `check` returns `Some`, and return that value. `check` runs after each change.
+    async fn wait_for<T>(&self, check: impl Fn(&mut CircuitEvents) -> Option<T>) -> T {
         loop {
             let changed = self.changed.notified();
-            if let Some(found) = found(&mut self.events()) {
-                return found;
+            if let Some(value) = check(&mut self.events()) {
+                return value;
             }
             changed.await;
         }
@@ -106,7 +114,7 @@ impl Wake for CircuitInbox {
 }
 
 impl NativeCircuit {
-    /// Send a CREATE2 to the relay of a link.
+    /// Start a circuit: send a CREATE2 to `hop`, the relay at the other end of `link`.
     pub(super) fn create(
         driver: &Arc<EngineDriver>,
         link: Arc<HeldLink>,
@@ -127,24 +135,25 @@ impl NativeCircuit {
         })
     }
 
+    /// Send an EXTEND2 that adds `hop` to the circuit.
     pub(super) fn extend(&self, hop: &Hop) -> Result<(), BuildError> {
         self.driver.with(|state| state.engine.extend(self.key, hop))
     }
 
     /// Wait for the answer to the last CREATE2, EXTEND2 or ESTABLISH_INTRO.
-    pub(super) async fn answered(&self) -> Result<(), CloseCause> {
+    pub(super) async fn wait_for_answer(&self) -> Result<(), CloseCause> {
         let answer = |events: &mut CircuitEvents| match events.closed {
             Some(cause) => Some(Err(cause)),
             None => std::mem::take(&mut events.is_answered).then_some(Ok(())),
         };
-        self.inbox.until(answer).await
+        self.inbox.wait_for(answer).await
     }
 
     pub(crate) fn is_open(&self) -> bool {
         self.inbox.events().closed.is_none()
     }
 
-    /// Returns arti's end of the circuit's link.
+    /// Returns arti's handle to the circuit's link.
     pub(crate) fn channel(&self) -> &Arc<Channel> {
         &self.link.channel
     }
@@ -158,7 +167,7 @@ impl NativeCircuit {
     /// Send the last relay an ESTABLISH_INTRO with this data, and wait for INTRO_ESTABLISHED.
     pub(crate) async fn establish(&self, data: &[u8]) -> Result<(), NativeError> {
         self.driver.with(|state| state.engine.establish(self.key, data))?;
-        self.answered().await.map_err(NativeError::Closed)
+        self.wait_for_answer().await.map_err(NativeError::Closed)
     }
 
     /// Wait for the bodies of the next INTRODUCE2 messages; `None` once the circuit has closed.
@@ -167,15 +176,15 @@ impl NativeCircuit {
             true => events.closed.map(|_| None),
             false => Some(Some(std::mem::take(&mut events.introductions))),
         };
-        self.inbox.until(next).await
+        self.inbox.wait_for(next).await
     }
 
     /// Add the virtual hop with the `keys` of the client's handshake, and send RENDEZVOUS1 with the
-    /// client's `cookie` and our handshake `answer`.
+    /// client's `cookie` and our handshake `answer`. `streams_max` limits the client's streams.
     ///
     /// # Errors
     /// If the circuit has closed.
-    pub fn meet(
+    pub fn join_client(
         &self,
         (cookie, answer, keys): (&[u8; 20], &[u8; 64], &[u8; 128]),
         params: &NetParameters,
@@ -191,13 +200,14 @@ impl NativeCircuit {
     pub async fn next_stream(self: &Arc<Self>) -> Option<NativeStream> {
         let next = |events: &mut CircuitEvents| match events.closed {
             Some(_) => Some(None),
-            None => events.begun.pop_front().map(Some),
+            None => events.new_streams.pop_front().map(Some),
         };
-        let (key, port) = self.inbox.until(next).await?;
+        let (key, port) = self.inbox.wait_for(next).await?;
         Some(NativeStream { circuit: Arc::clone(self), key, port, is_ended: false })
     }
 
-    /// Returns the counts of acknowledged and waiting cells for the client.
+    /// Returns how many of our cells the client has acknowledged with SENDMEs, and how many are
+    /// still unacknowledged.
     pub fn delivery(&self) -> super::Delivery {
         self.driver.with(|state| state.engine.delivery(self.key))
     }
@@ -205,7 +215,7 @@ impl NativeCircuit {
     /// Wait until the circuit has closed. The future does not keep it open.
     pub fn closed(&self) -> impl Future<Output = CloseCause> + Send + use<> {
         let inbox = Arc::clone(&self.inbox);
-        async move { inbox.until(|events| events.closed).await }
+        async move { inbox.wait_for(|events| events.closed).await }
     }
 
     /// Close the circuit, with its streams.
@@ -216,10 +226,10 @@ impl NativeCircuit {
 
 impl Drop for NativeCircuit {
     fn drop(&mut self) {
-        let begun = std::mem::take(&mut self.inbox.events().begun);
+        let new_streams = std::mem::take(&mut self.inbox.events().new_streams);
         self.driver.with(|state| {
             state.engine.close(self.key);
-            for (stream, _) in begun {
+            for (stream, _) in new_streams {
                 state.engine.end(stream, reason::MISC, time::now());
             }
         });
@@ -242,7 +252,8 @@ impl NativeStream {
     /// # Errors
     /// If the circuit has closed.
     pub fn accept(&self) -> io::Result<()> {
-        self.circuit.driver.with(|state| state.engine.accept(self.key, time::now())).map_err(error)
+        let accepted = self.circuit.driver.with(|state| state.engine.accept(self.key, time::now()));
+        accepted.map_err(to_io_error)
     }
 
     /// Queue an END with this `reason` behind the bytes already written.
@@ -262,7 +273,7 @@ impl NativeStream {
         cx: &mut Context<'_>,
         bytes: &Bytes,
     ) -> Poll<io::Result<usize>> {
-        self.poll(StreamSide::Writer, cx, |state| {
+        self.poll_io(StreamSide::Writer, cx, |state| {
             state.engine.write_shared(self.key, bytes, time::now())
         })
     }
@@ -272,8 +283,9 @@ impl NativeStream {
         self.circuit.driver.with(|state| state.engine.take_unread(self.key, time::now()))
     }
 
-    /// Read or write; if the stream has to wait, the task is woken when it can go on.
-    fn poll(
+    /// Run `call`, which reads or writes the stream. If the stream is blocked, register the task as
+    /// the waiter of this `side`, and return `Pending`.
+    fn poll_io(
         &self,
         side: StreamSide,
         cx: &mut Context<'_>,
@@ -287,13 +299,13 @@ impl NativeStream {
                 }
                 Poll::Pending
             }
-            done => Poll::Ready(done.map_err(error)),
+            done => Poll::Ready(done.map_err(to_io_error)),
         })
     }
 }
 
 /// Convert the error of an ended stream to an `io::Error` that wraps it.
-fn error(end: StreamError) -> io::Error {
+fn to_io_error(end: StreamError) -> io::Error {
     let kind = match end {
         StreamError::Ended(_) => io::ErrorKind::ConnectionReset,
         StreamError::Closed(_) | StreamError::Blocked => io::ErrorKind::NotConnected,
@@ -311,9 +323,11 @@ impl AsyncRead for NativeStream {
     fn poll_read(
         self: Pin<&mut Self>,
         cx: &mut Context<'_>,
-        room: &mut [u8],
+        buffer: &mut [u8],
     ) -> Poll<io::Result<usize>> {
-        self.poll(StreamSide::Reader, cx, |state| state.engine.read(self.key, room, time::now()))
+        self.poll_io(StreamSide::Reader, cx, |state| {
+            state.engine.read(self.key, buffer, time::now())
+        })
     }
 }
 
@@ -323,16 +337,18 @@ impl AsyncWrite for NativeStream {
         cx: &mut Context<'_>,
         bytes: &[u8],
     ) -> Poll<io::Result<usize>> {
-        self.poll(StreamSide::Writer, cx, |state| state.engine.write(self.key, bytes, time::now()))
+        self.poll_io(StreamSide::Writer, cx, |state| {
+            state.engine.write(self.key, bytes, time::now())
+        })
     }
 
-    /// Does nothing: written bytes are sent with the next batch.
+    /// Does nothing: the engine sends written bytes with the link's next batch of cells.
     fn poll_flush(self: Pin<&mut Self>, _: &mut Context<'_>) -> Poll<io::Result<()>> {
         Poll::Ready(Ok(()))
     }
 
-    /// Fails if the client has ended the stream first; the client's last bytes can then still be
-    /// read.
+    /// Queues an END with the reason DONE. Fails instead if the client has ended the stream first;
+    /// the client's last bytes can then still be read.
     fn poll_close(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         if !self.is_ended {
             std::task::ready!(self.as_mut().poll_write(cx, &[]))?;

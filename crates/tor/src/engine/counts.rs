@@ -1,5 +1,5 @@
-//! The counters that the engines of one stack share. Data cores write them, and the status reads
-//! them.
+//! The counters that all circuit engines of one Tor stack share. Each data core runs one engine,
+//! which writes the counters. The status report reads them.
 
 use std::sync::atomic::AtomicU64;
 
@@ -13,5 +13,6 @@ pub(crate) struct EngineCounts {
     pub(crate) closed: [AtomicU64; CloseCause::ALL.len()],
     /// BEGINs refused because a circuit had reached its limit of streams.
     pub(crate) begins_refused: AtomicU64,
+    /// For each guard, how many circuits through it have failed at a later hop.
     pub(crate) path_bias: PathBias,
 }

@@ -1,8 +1,10 @@
-//! Connects a core's engine to links, timers and wakers.
+//! Runs the circuit engine of one core. The engine does no I/O itself, so this driver connects it
+//! to links, timers and wakers.
 //!
 //! Circuits and streams call the engine directly, under a lock that no other core takes. The engine
-//! has a *port* (`LinkPort`) on each link that it uses. One task moves batches of cells between the
-//! engine and its ports; it runs after the streams that were woken together have written.
+//! sends and receives a link's cells through a *port* (`LinkPort`). One task, *the driver's task*,
+//! moves batches of cells between the engine and its ports. When several streams are woken
+//! together, that task runs after all of them have written.
 
 use std::cell::Cell;
 use std::collections::{BTreeMap, VecDeque};
@@ -30,39 +32,42 @@ use crate::limits;
 
 thread_local! {
     /// A reusable buffer for the wakers that one call collects.
-    static WOKEN: Cell<Vec<Waker>> = const { Cell::new(Vec::new()) };
+    static WAKER_BUFFER: Cell<Vec<Waker>> = const { Cell::new(Vec::new()) };
 }
 
-/// The engine of one core. Its task ends, and its circuits are destroyed, when the last reference
-/// is dropped.
+/// The engine of one core. When the last reference is dropped, the driver's task ends and the
+/// engine's circuits are destroyed.
 pub(super) struct EngineDriver(Mutex<DrivenEngine>);
 
+/// The engine together with its ports, and the tasks that wait for it.
 pub(super) struct DrivenEngine {
     pub(super) engine: Engine,
     /// The port of each link. Waking a port adds it to `ready`.
     ports: BTreeMap<LinkKey, LinkPort>,
     ready: Arc<ReadyPorts>,
-    /// Links that may have cells to send and room for them. A link stays here between two polls of
-    /// the task only if it holds cells back to gather a larger batch.
+    /// Links that may have cells to send, and room for them. Between two polls of the driver's
+    /// task, a link stays here only if its cells are delayed to gather a larger batch.
     sendable: VecDeque<LinkKey>,
-    /// The time until which links may hold cells back.
+    /// Until this time, sending may be delayed to gather larger batches.
     gathers_until: Instant,
     /// The batches that are being filled.
     batches: Vec<(LinkKey, Vec<u8>)>,
-    /// Runs of cells received from the links.
+    /// Received cells that have not been passed to the engine yet; each entry holds consecutive
+    /// cells of one link.
     received: Vec<(LinkKey, Bytes)>,
     /// The inbox of each open circuit, by the circuit's index.
     circuits: Vec<Option<Arc<CircuitInbox>>>,
-    /// The tasks that wait to read and to write each stream, by the stream's index.
+    /// For each stream, by its index: the wakers of its reader and of its writer.
     streams: Vec<[Option<Waker>; 2]>,
-    /// The engine's task, while it sleeps.
+    /// The waker of the driver's task, while that task sleeps.
     task: Option<Waker>,
-    /// The deadline for which the task has set its timer.
+    /// The deadline for which the driver's task has set its timer.
     deadline: Option<Instant>,
     counts: Arc<EngineCounts>,
 }
 
-/// The ports that their links have woken. Only these are read, however many there are.
+/// The ports that have been woken by their links. The driver's task reads only these ports, so idle
+/// ports cost no time.
 #[derive(Default)]
 struct ReadyPorts {
     /// Holds each port at most once.
@@ -70,6 +75,7 @@ struct ReadyPorts {
     task: AtomicWaker,
 }
 
+/// The waker of one port. Waking it queues the port in [`ReadyPorts`], and wakes the driver's task.
 struct PortWaker {
     link: LinkKey,
     is_queued: AtomicBool,
@@ -117,23 +123,24 @@ impl EngineDriver {
 
     /// Call the engine, then wake the tasks that have work as a result.
     pub(super) fn with<T>(&self, call: impl FnOnce(&mut DrivenEngine) -> T) -> T {
-        self.locked(|state, woken| {
+        self.with_lock(|state, to_wake| {
             let returned = call(state);
-            state.dispatch(woken);
+            state.dispatch_events(to_wake);
             if state.engine.has_links_to_poll() || state.next_deadline() != state.deadline {
-                woken.extend(state.task.take());
+                to_wake.extend(state.task.take());
             }
             returned
         })
     }
 
-    /// Attach a link, until [`Self::detach`]; `None` if the link accepts no further engine.
+    /// Attach the engine to a link, until [`Self::detach`]. `padding` is the minimum and maximum
+    /// idle time before the link is padded. Returns `None` if the link accepts no further engine.
     pub(super) fn attach(
         &self,
         shared: &Arc<SharedLink>,
         padding: (Duration, Duration),
     ) -> Option<LinkKey> {
-        self.locked(|state, _| {
+        self.with_lock(|state, _| {
             let link = state.engine.add_link();
             let is_queued = AtomicBool::new(false);
             let ready = Arc::downgrade(&state.ready);
@@ -156,26 +163,28 @@ impl EngineDriver {
         drop(port);
     }
 
-    /// Run `call` under the lock, and wake the collected wakers after unlocking: on a core that
-    /// shuts down, waking a task drops it, and its streams then take this lock.
-    fn locked<T>(&self, call: impl FnOnce(&mut DrivenEngine, &mut Vec<Waker>) -> T) -> T {
-        let mut woken = WOKEN.try_with(Cell::take).unwrap_or_default();
-        let returned = call(&mut self.0.lock().unwrap_or_else(PoisonError::into_inner), &mut woken);
-        woken.drain(..).for_each(Waker::wake);
-        let _ = WOKEN.try_with(|spare| spare.set(woken));
+    /// Run `call` under the lock. `call` collects wakers in its second argument, and they are woken
+    /// after unlocking. Waking under the lock could deadlock: on a core that shuts down, waking a
+    /// task drops it, and the task's streams then take this lock.
+    fn with_lock<T>(&self, call: impl FnOnce(&mut DrivenEngine, &mut Vec<Waker>) -> T) -> T {
+        let mut to_wake = WAKER_BUFFER.try_with(Cell::take).unwrap_or_default();
+        let returned =
+            call(&mut self.0.lock().unwrap_or_else(PoisonError::into_inner), &mut to_wake);
+        to_wake.drain(..).for_each(Waker::wake);
+        let _ = WAKER_BUFFER.try_with(|buffer| buffer.set(to_wake));
         returned
     }
 
-    /// Poll the engine's task once.
+    /// Poll the driver's task once.
     fn poll(
         driver: &Weak<EngineDriver>,
         timer: &mut Option<(Instant, Sleep)>,
         cx: &mut Context<'_>,
     ) -> Poll<()> {
         let Some(driver) = driver.upgrade() else { return Poll::Ready(()) };
-        let deadline = driver.locked(|state, woken| {
-            state.exchange(cx.waker(), time::now());
-            state.dispatch(woken);
+        let deadline = driver.with_lock(|state, to_wake| {
+            state.exchange_cells(cx.waker(), time::now());
+            state.dispatch_events(to_wake);
             (state.task, state.deadline) = (Some(cx.waker().clone()), state.next_deadline());
             state.deadline
         });
@@ -214,7 +223,7 @@ impl DrivenEngine {
     }
 
     /// Pass received cells to the engine, and send batches on the links that have room.
-    fn exchange(&mut self, task: &Waker, now: Instant) {
+    fn exchange_cells(&mut self, task: &Waker, now: Instant) {
         self.engine.handle_timeout(now);
         self.ready.task.register(task);
         self.receive(now);
@@ -225,7 +234,7 @@ impl DrivenEngine {
         if now < self.gathers_until && self.may_gather() {
             return;
         }
-        while self.take_batches() {
+        while self.allocate_batches() {
             self.gathers_until = now + Duration::from_millis(GATHER_MS);
             self.engine.transmit_together(&mut self.batches, BATCH_CELLS_MAX, now);
             for (link, batch) in self.batches.drain(..) {
@@ -235,15 +244,16 @@ impl DrivenEngine {
         }
     }
 
-    /// Pass the cells of the woken ports to the engine, several links in one call.
+    /// Pass the cells that the woken ports have received to the engine. The engine gets the cells
+    /// of several links in one call.
     fn receive(&mut self, now: Instant) {
         let mut closed = Vec::new();
         let mut cells = 0;
-        // A port that is woken again meanwhile wakes the task, and is read in the next poll.
+        // A port that is woken again during this loop wakes the task, and is read in the next poll.
         for _ in 0..self.ready.queue.len() {
-            let Some(woken) = self.ready.queue.pop() else { break };
-            woken.is_queued.swap(false, Ordering::AcqRel);
-            let link = woken.link;
+            let Some(port_waker) = self.ready.queue.pop() else { break };
+            port_waker.is_queued.swap(false, Ordering::AcqRel);
+            let link = port_waker.link;
             let Some(port) = self.ports.get(&link) else { continue };
             let is_open = port.receive(|run| {
                 if cells >= RECEIVED_TOGETHER_CELLS {
@@ -270,22 +280,23 @@ impl DrivenEngine {
     fn may_gather(&mut self) -> bool {
         self.sendable.extend(std::iter::from_fn(|| self.engine.poll_link()));
         self.sendable.make_contiguous().sort_unstable();
-        let mut last = None;
+        let mut previous = None;
         self.sendable
-            .retain(|link| last.replace(*link) != Some(*link) && self.engine.has_cells(*link));
+            .retain(|link| previous.replace(*link) != Some(*link) && self.engine.has_cells(*link));
         self.engine.may_gather(self.sendable.iter().copied())
     }
 
     /// Returns the next time at which the task must run even if nothing wakes it.
     fn next_deadline(&self) -> Option<Instant> {
-        let gathered = (!self.sendable.is_empty()).then_some(self.gathers_until);
-        gathered.into_iter().chain(self.engine.next_deadline()).min()
+        let gather_deadline = (!self.sendable.is_empty()).then_some(self.gathers_until);
+        gather_deadline.into_iter().chain(self.engine.next_deadline()).min()
     }
 
-    /// Allocate a batch for each link that has cells and room, until there are enough circuits for
-    /// one pass of the SIMD code. Returns whether there is any batch. The port of a link without
-    /// room is woken later.
-    fn take_batches(&mut self) -> bool {
+    /// Allocate an empty batch for each link that has cells to send and room for them. Stops once
+    /// these links have enough circuits to fill one pass of the SIMD encryption. A link without
+    /// room is skipped: its port is woken when it has room again. Returns whether there is any
+    /// batch.
+    fn allocate_batches(&mut self) -> bool {
         self.sendable.extend(std::iter::from_fn(|| self.engine.poll_link()));
         let mut circuits = 0;
         while circuits < CIRCUITS_TOGETHER_MAX
@@ -303,27 +314,27 @@ impl DrivenEngine {
         !self.batches.is_empty()
     }
 
-    /// Deliver the engine's events, and collect the wakers of the affected tasks in `woken`.
-    fn dispatch(&mut self, woken: &mut Vec<Waker>) {
-        let mut last = None;
+    /// Deliver the engine's events, and collect the wakers of the affected tasks in `to_wake`.
+    fn dispatch_events(&mut self, to_wake: &mut Vec<Waker>) {
+        let mut previous = None;
         while let Some((circuit, data)) = self.engine.poll_introduction() {
             let Some(inbox) = &self.circuits[circuit.index()] else { continue };
             inbox.note_introduction(data);
-            if last.replace(circuit) != Some(circuit) {
-                woken.push(Arc::clone(inbox).into());
+            if previous.replace(circuit) != Some(circuit) {
+                to_wake.push(Arc::clone(inbox).into());
             }
         }
         while let Some(event) = self.engine.poll_event() {
             let inbox = match event {
                 Event::Readable(stream) => {
-                    woken.extend(self.waiter(stream, StreamSide::Reader).take());
+                    to_wake.extend(self.waiter(stream, StreamSide::Reader).take());
                     continue;
                 }
                 Event::Writable(stream) => {
-                    woken.extend(self.waiter(stream, StreamSide::Writer).take());
+                    to_wake.extend(self.waiter(stream, StreamSide::Writer).take());
                     continue;
                 }
-                Event::Refused(_) => {
+                Event::StreamRefused(_) => {
                     self.counts.begins_refused.fetch_add(1, Ordering::Relaxed);
                     continue;
                 }
@@ -337,7 +348,7 @@ impl DrivenEngine {
             };
             if let Some(inbox) = inbox {
                 inbox.note(event);
-                woken.push(inbox.into());
+                to_wake.push(inbox.into());
             }
         }
     }

@@ -1,20 +1,24 @@
-//! The ways in which the engine fails to build a circuit.
+//! The ways in which the circuit engine fails to build a circuit.
+//!
+//! The engine builds a circuit in two steps. First it builds a *stem*: the circuit up to the hop
+//! before the rendezvous or introduction point. Then it extends the stem to that point.
 
 use rustbalance_circuit::{BuildError, CloseCause};
 
-/// Why there is no circuit to a rendezvous or introduction point.
+/// Why the native circuit engine (ours, not arti's) could not build a circuit to a rendezvous or
+/// introduction point.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum NativeError {
-    /// The core already builds its maximum of stems.
+    /// The core is already building as many stems at a time as it may.
     #[error("too many circuits are being built")]
     TooManyBuilds,
-    /// No relay qualifies for the named hop.
+    /// No relay qualifies for a hop; the string names that hop.
     #[error("no relay can be the {0}")]
     NoRelay(&'static str),
     /// No link to a guard could be opened.
     #[error("the guard cannot be used")]
     Guard,
-    /// No direct link to the rendezvous point could be opened.
+    /// In single onion mode, no direct link to the rendezvous point could be opened.
     #[error("no link to the rendezvous point")]
     NoLink,
     /// A relay of the stem has not answered.
@@ -23,7 +27,7 @@ pub enum NativeError {
     /// The stem has closed before it was complete.
     #[error("the stem has closed: {0}")]
     Stem(CloseCause),
-    /// The circuit has closed on the way to the rendezvous point.
+    /// The circuit has closed while it was being extended to the point.
     #[error("the circuit has closed: {0}")]
     Closed(CloseCause),
     /// The engine could not send a CREATE2 or EXTEND2.
@@ -32,8 +36,8 @@ pub enum NativeError {
 }
 
 impl NativeError {
-    /// Whether the failure was in the stem: the rendezvous point has seen nothing, and another stem
-    /// may succeed.
+    /// Whether the failure happened while the stem was being built. The rendezvous point has then
+    /// not been contacted, and an attempt with another stem may succeed.
     pub fn is_stem_failure(self) -> bool {
         matches!(self, NativeError::Stem(_) | NativeError::Guard)
     }

@@ -1,13 +1,15 @@
-//! Chooses the guard of each of a core's stems, among the primary guards that arti has in use.
+//! Chooses the guard for each stem that a core builds, among the primary guards that arti has in
+//! use. A *stem* is a circuit up to the hop before its rendezvous or introduction point.
 //!
-//! Each guard selection in arti takes a lock that all cores share, and each status report wakes the
-//! control core. So a core asks arti for a guard repeatedly (a *draw*), until it has seen all
-//! guards in use. It caches them for [`limits::GUARDS_DRAWN_MS`] or until one fails, and reports
-//! each guard's status to arti once.
+//! Asking arti for every stem would be slow: each guard selection takes a lock that all cores
+//! share, and each report of a guard's status wakes the control core. So a core asks arti several
+//! times in a row, until it has seen all guards in use, and caches them. The cache lasts for
+//! [`limits::GUARD_CACHE_MS`], or until a guard fails. Only the first stem through each cached
+//! guard reports that guard's status to arti.
 //!
-//! A client's stem prefers a guard whose link is on the same core, so that its cells stay on that
-//! core. The choice is still random: the client was handed to the core of a randomly drawn guard,
-//! unless that core was busy (ADR 0028).
+//! A stem for a client prefers a *local* guard: one whose link runs on the same core. The client's
+//! cells then stay on that core. The client's guard is still random, because the client was handed
+//! to the core of a randomly drawn guard, unless that core was busy (ADR 0028).
 
 use std::time::{Duration, Instant};
 
@@ -28,19 +30,20 @@ use crate::limits::guards as limits;
 
 pub(crate) const NO_GUARD: NativeError = NativeError::NoRelay("guard");
 
-/// A guard, with arti's monitor if this stem has to report the guard's status.
+/// A guard's identity, and the monitor through which its status is reported to arti. The monitor is
+/// `None` if an earlier stem has taken it.
 pub(super) type ChosenGuard = (Ed25519Identity, Option<GuardMonitor>);
 
-/// The guards that one core has drawn.
+/// One core's cache of guards, and whether the core currently prefers local guards.
 #[derive(Default)]
 pub(super) struct GuardChoice {
-    drawn: Vec<ChosenGuard>,
-    drawn_until: Option<Instant>,
-    /// Until this time the core does not prefer its own guards, because a guard has failed to
-    /// create a circuit.
+    cached: Vec<ChosenGuard>,
+    cached_until: Option<Instant>,
+    /// Until this time the core does not prefer local guards, because a guard has failed to create
+    /// a circuit.
     no_preference_until: Option<Instant>,
-    /// How many more stems do not prefer the core's own guards, because a stem has failed at a hop
-    /// after its guard.
+    /// The number of further stems that do not prefer local guards, because a stem has failed at a
+    /// hop after its guard.
     no_preference_stems: u8,
 }
 
@@ -53,23 +56,24 @@ impl GuardChoice {
         kind: StemKind,
     ) -> Result<ChosenGuard, NativeError> {
         let now = time::now();
-        let mut owners = self.link_owners(paths);
-        // The stem that dials a guard has to report its status, so it needs a new monitor.
-        if self.drawn_until <= Some(now) || owners.contains(&None) {
-            self.draw(&paths.guards, netdir)?;
-            self.drawn_until = Some(now + Duration::from_millis(limits::GUARDS_DRAWN_MS));
-            owners = self.link_owners(paths);
+        let mut link_cores = self.link_cores(paths);
+        // A guard without an open link will be dialled. The stem that dials it must report the
+        // result to arti, which takes a new monitor: so refill the cache in that case too.
+        if self.cached_until <= Some(now) || link_cores.contains(&None) {
+            self.refill_cache(&paths.guards, netdir)?;
+            self.cached_until = Some(now + Duration::from_millis(limits::GUARD_CACHE_MS));
+            link_cores = self.link_cores(paths);
         }
-        let prefers_own = kind == StemKind::Rendezvous && self.prefers_own(now);
-        let preferred = current_core().filter(|_| prefers_own);
-        let at = candidates(&owners, preferred, is_serving).choose(&mut rand::rng());
-        let (guard, monitor) = &mut self.drawn[at.ok_or(NO_GUARD)?];
+        let prefers_local = kind == StemKind::Rendezvous && self.may_prefer_local(now);
+        let preferred = current_core().filter(|_| prefers_local);
+        let index = candidates(&link_cores, preferred, is_serving).choose(&mut rand::rng());
+        let (guard, monitor) = &mut self.cached[index.ok_or(NO_GUARD)?];
         Ok((*guard, monitor.take()))
     }
 
     /// Record that a guard has refused a circuit, or is late with its answer.
     pub(super) fn note_failed(&mut self) {
-        self.forget();
+        self.clear_cache();
         self.no_preference_until =
             Some(time::now() + Duration::from_secs(limits::NO_PREFERENCE_SECONDS));
     }
@@ -80,44 +84,50 @@ impl GuardChoice {
             self.no_preference_stems.saturating_add(limits::NO_PREFERENCE_STEMS);
     }
 
-    /// Drop the cached guards, so that the next stem draws again. arti treats the monitors that
-    /// have not reported as unused.
-    pub(super) fn forget(&mut self) {
-        self.drawn.clear();
-        self.drawn_until = None;
+    /// Drop the cached guards, so that the next stem asks arti again. A monitor that is dropped
+    /// without a report counts in arti as neither success nor failure.
+    pub(super) fn clear_cache(&mut self) {
+        self.cached.clear();
+        self.cached_until = None;
     }
 
-    /// Whether the next stem of a client may prefer the core's own guard.
-    fn prefers_own(&mut self, now: Instant) -> bool {
-        let left = self.no_preference_stems.checked_sub(1);
-        self.no_preference_stems = left.unwrap_or(0);
-        left.is_none() && self.no_preference_until <= Some(now)
+    /// Whether the next stem for a client may prefer a local guard. Each call also counts
+    /// `no_preference_stems` down by one.
+    fn may_prefer_local(&mut self, now: Instant) -> bool {
+        let remaining = self.no_preference_stems.checked_sub(1);
+        self.no_preference_stems = remaining.unwrap_or(0);
+        remaining.is_none() && self.no_preference_until <= Some(now)
     }
 
-    fn draw(&mut self, guards: &GuardSupervisor, netdir: &NetDir) -> Result<(), NativeError> {
-        self.forget();
+    /// Replace the cache with the guards that arti has in use now.
+    fn refill_cache(
+        &mut self,
+        guards: &GuardSupervisor,
+        netdir: &NetDir,
+    ) -> Result<(), NativeError> {
+        self.clear_cache();
         for _ in 0..limits::GUARD_DRAWS_MAX {
             let (guard, monitor) = primary_guard(guards, None)?;
-            if self.drawn.iter().all(|(known, _)| *known != guard) {
-                self.drawn.push((guard, monitor));
+            if self.cached.iter().all(|(known, _)| *known != guard) {
+                self.cached.push((guard, monitor));
             }
-            if self.drawn.len() >= netdir.params().guard_use_parallelism.get_u32() as usize {
+            if self.cached.len() >= netdir.params().guard_use_parallelism.get_u32() as usize {
                 break;
             }
         }
         Ok(())
     }
 
-    /// Returns the core of each drawn guard's link, if that is open.
-    fn link_owners(&self, paths: &StackPaths) -> Vec<Option<CoreId>> {
+    /// Returns, for each cached guard, the core that runs its link; `None` if no link is open.
+    fn link_cores(&self, paths: &StackPaths) -> Vec<Option<CoreId>> {
         let links =
-            self.drawn.iter().map(|(guard, _)| SharedLink::find(paths.stack, &(*guard).into()));
+            self.cached.iter().map(|(guard, _)| SharedLink::find(paths.stack, &(*guard).into()));
         links.map(|link| Some(link?.owner())).collect()
     }
 }
 
-/// Ask arti for a primary guard that is not `avoided`. Fails if arti offers a non-primary guard:
-/// only the guard probe dials those.
+/// Ask arti for a primary guard that is not in `avoided`. Fails if arti offers a non-primary guard:
+/// such guards are dialled only by the task that probes for a reachable guard.
 pub(super) fn primary_guard(
     guards: &GuardSupervisor,
     avoided: Option<RelayIdSet>,
@@ -137,18 +147,20 @@ pub(super) fn primary_guard(
     Ok((*guard.ed_identity().ok_or(NO_GUARD)?, Some(monitor)))
 }
 
-/// Returns the indices in `owners` of the guards to choose from. These are the guards of the
-/// `preferred` core, if it has any and every guard's link is on a core that serves clients;
-/// otherwise all guards.
+/// Returns the guards to choose from, as indices into `link_cores`, which has the core of each
+/// guard's link.
+///
+/// Normally these are all guards. They are only the guards on the `preferred` core if that core has
+/// a guard's link, and if every guard's link is on a core that serves clients.
 fn candidates(
-    owners: &[Option<CoreId>],
+    link_cores: &[Option<CoreId>],
     preferred: Option<CoreId>,
-    serves: impl Fn(u16) -> bool,
+    serves_clients: impl Fn(u16) -> bool,
 ) -> impl Iterator<Item = usize> {
     let has_clients =
-        |owner: &Option<CoreId>| owner.and_then(CoreId::data_index).is_some_and(&serves);
-    let prefers_own = owners.iter().all(has_clients) && owners.contains(&preferred);
-    (0..owners.len()).filter(move |at| !prefers_own || owners[*at] == preferred)
+        |owner: &Option<CoreId>| owner.and_then(CoreId::data_index).is_some_and(&serves_clients);
+    let prefers_local = link_cores.iter().all(has_clients) && link_cores.contains(&preferred);
+    (0..link_cores.len()).filter(move |index| !prefers_local || link_cores[*index] == preferred)
 }
 
 #[cfg(test)]
@@ -159,28 +171,30 @@ mod tests {
     fn a_failure_ends_the_preference_for_some_stems_or_for_some_time() {
         let mut choice = GuardChoice::default();
         choice.note_extension_failed();
-        let impartial = (0..100).position(|_| choice.prefers_own(Instant::now()));
+        let impartial = (0..100).position(|_| choice.may_prefer_local(Instant::now()));
         assert_eq!(impartial, Some(limits::NO_PREFERENCE_STEMS.into()));
         let before = Instant::now();
         choice.note_failed();
-        assert!((0..1000).all(|_| !choice.prefers_own(before)));
+        assert!((0..1000).all(|_| !choice.may_prefer_local(before)));
         let later = Instant::now() + Duration::from_secs(limits::NO_PREFERENCE_SECONDS);
-        assert!(choice.prefers_own(later));
+        assert!(choice.may_prefer_local(later));
     }
 
     #[test]
     fn a_core_keeps_to_its_own_guards_only_while_every_guard_gets_clients() {
         let [first, second, third, resting] = [0, 1, 2, 3].map(|core| Some(CoreId::data(core)));
-        let of = |owners: [_; 2], core| Vec::from_iter(candidates(&owners, core, |core| core < 3));
+        let of = |link_cores: [_; 2], core| {
+            Vec::from_iter(candidates(&link_cores, core, |core| core < 3))
+        };
         assert_eq!([first, second].map(|core| of([first, second], core)), [[0], [1]]);
-        for (owners, core) in [
+        for (link_cores, core) in [
             ([first, first], first),
             ([first, second], third),
             ([first, second], None),
             ([first, None], first),
             ([first, resting], first),
         ] {
-            assert_eq!(of(owners, core), [0, 1], "{owners:?} on {core:?}");
+            assert_eq!(of(link_cores, core), [0, 1], "{link_cores:?} on {core:?}");
         }
     }
 }

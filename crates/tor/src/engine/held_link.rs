@@ -1,4 +1,5 @@
-//! A core's handle to a link, shared by the core's circuits on that link.
+//! A core's handle to a link (a TLS connection to a relay). All circuits that the core's circuit
+//! engine has on the link share one handle. Dropping it detaches the engine from the link.
 
 use std::sync::{Arc, Mutex};
 
@@ -14,8 +15,9 @@ pub(super) struct HeldLink {
     pub(super) driver: Arc<EngineDriver>,
     /// arti's handle to the link.
     pub(super) channel: Arc<Channel>,
-    /// A placeholder circuit in arti, for which no CREATE is sent. arti does not see the engine's
-    /// circuits, and would close the link as unused after some minutes.
+    /// A placeholder circuit in arti, for which no CREATE is sent. It keeps the link open: arti
+    /// does not see the engine's circuits, and would otherwise close the link as unused after some
+    /// minutes.
     pub(super) _reserved: Mutex<Box<dyn Send>>,
 }
 

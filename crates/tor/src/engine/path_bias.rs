@@ -1,10 +1,11 @@
-//! Counts, for each guard, the stems that fail at a later hop (path-spec, "Detecting route
-//! manipulation").
+//! Detects path bias (path-spec, "Detecting route manipulation"): counts, for each guard, how many
+//! stems fail at a hop after the guard. A *stem* is a circuit up to the hop before its rendezvous
+//! or introduction point.
 //!
 //! A malicious guard can fail every circuit that does not lead over its operator's other relays.
-//! Relays that are down or overloaded look the same, and clients can overload them: so the log
-//! warns, and the guard is kept. The last hop of a client's circuit is the client's choice, and
-//! does not count.
+//! But relays that are down or overloaded cause the same failures, and clients can overload relays.
+//! So a low success rate only causes a warning in the log, and the guard is kept. Failures at the
+//! rendezvous point are not counted, because the client chooses that relay.
 
 use std::collections::BTreeMap;
 use std::sync::Mutex;
@@ -15,7 +16,7 @@ use tor_llcrypto::pk::ed25519::Ed25519Identity;
 use super::mutex::lock;
 use crate::limits;
 
-/// The counts of one stack. Every core writes them, once for each stem.
+/// The counts for the guards of one Tor stack. Every core updates them, once for each stem.
 #[derive(Debug, Default)]
 pub(crate) struct PathBias {
     guards: Mutex<BTreeMap<Ed25519Identity, StemOutcomes>>,
@@ -26,12 +27,15 @@ pub(crate) struct PathBias {
 /// The stems through one guard since its success rate was last checked.
 #[derive(Debug, Default)]
 struct StemOutcomes {
+    /// Stems that were built or have failed.
     ended: u32,
+    /// Stems that were built.
     built: u32,
 }
 
 impl PathBias {
-    /// Record a stem through `guard` that was built, or has failed at a later hop.
+    /// Record the outcome of a stem through `guard`: it was built, or it has failed at a later hop.
+    /// Once the guard has enough outcomes, check its success rate and reset its counts.
     pub(super) fn note(&self, guard: Ed25519Identity, is_built: bool) {
         let mut guards = lock(&self.guards);
         if guards.len() >= limits::guards::PATH_BIAS_GUARDS_MAX && !guards.contains_key(&guard) {

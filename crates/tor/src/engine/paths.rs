@@ -1,14 +1,16 @@
-//! Chooses the relays of a stem, by arti's rules (vanguards-spec, "Path construction").
+//! Chooses the relays of a stem, by arti's rules (vanguards-spec, "Path construction"). A *stem* is
+//! a circuit up to the hop before its rendezvous or introduction point. The code that builds stems
+//! (`engine::build`) chooses the guard, and calls this module for the other hops.
 //!
-//! | vanguards | stem | a hop differs from |
+//! | vanguard mode | hops of the stem | rule for each hop |
 //! |---|---|---|
-//! | full | guard, L2, L3; for a rendezvous also a middle | the two hops before it |
-//! | lite | guard, L2, middle | the two hops before it |
-//! | disabled | guard, middle, middle | the families and subnets of all other hops |
+//! | full | guard, L2, L3; for a rendezvous also a middle | is not one of the two hops before it |
+//! | lite | guard, L2, middle | is not one of the two hops before it |
+//! | disabled | guard, middle, middle | shares no family or subnet with any other hop |
 //!
-//! L2 and L3 are vanguards of the second and third layer. The last column also applies to the
-//! rendezvous or introduction point. arti scans all relays for each middle hop; this module scans
-//! them once for each directory.
+//! L2 and L3 are vanguards of the second and third layer. The rule in the last column also applies
+//! to the rendezvous or introduction point. arti scans all relays each time it needs a middle hop;
+//! this module scans them only once for each new directory.
 
 use std::sync::{Arc, Mutex, PoisonError, Weak};
 use std::time::Duration;
@@ -38,16 +40,20 @@ use crate::guards::GuardSupervisor;
 use crate::limits;
 use crate::load::Load;
 
-/// Random draws for a middle hop, before all relays are searched for a suitable one.
-const DRAWS_MAX: usize = 64;
+/// How often a middle hop is drawn at random. If no draw gives a suitable relay, all relays are
+/// searched.
+const MIDDLE_DRAWS_MAX: usize = 64;
 
-/// The state that the engines of one stack need to build circuits.
+/// The state that the circuit engines of one Tor stack (one engine on each data core) need to build
+/// circuits.
 pub(crate) struct StackPaths {
+    /// The number of the stack.
     pub(super) stack: u16,
     pub(super) guards: Arc<GuardSupervisor>,
     pub(super) links: Arc<ChanMgr<CoreRuntime>>,
-    /// The stack's direct links, in single onion mode.
+    /// In single onion mode, the stack's direct links to rendezvous and introduction points.
     pub(crate) direct: Option<Arc<DirectLinks>>,
+    /// Counts the circuits on each link, and limits the rate of new circuits.
     pub(super) load: Arc<Load>,
     pub(super) directory: Arc<dyn NetDirProvider>,
     pub(crate) counts: Arc<EngineCounts>,
@@ -55,14 +61,16 @@ pub(crate) struct StackPaths {
     pub(super) memory_bytes_max: u64,
     has_reduced_padding: bool,
     pub(super) chooser: RelayChooser,
-    /// With vanguards lite, the manager of the engine's own vanguard set; kept so that it runs.
+    /// In the vanguard mode `lite`, the manager that rotates the engine's own vanguards. It is
+    /// never read, but would stop if it were dropped.
     _vanguards: Option<Arc<VanguardMgr<CoreRuntime>>>,
 }
 
 /// The kind of relay that a stem leads to.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum StemKind {
-    /// A rendezvous point: a relay that a client has chosen, and that must not see a vanguard.
+    /// A rendezvous point. A client has chosen this relay, so the hop before it must not be a
+    /// vanguard.
     Rendezvous,
     /// The relay of an introduction point.
     Introduction,
@@ -72,10 +80,11 @@ pub(super) enum StemKind {
 pub(super) struct RelayChooser {
     pub(super) mode: VanguardMode,
     vanguards: StoredVanguards,
+    /// The relays that stand in for vanguards that have lost the flag Fast or Stable.
     substitutes: Mutex<Substitutes>,
     /// Defines when two addresses count as the same subnet.
     subnets: SubnetConfig,
-    /// The middle relays of the last directory.
+    /// A cache: the directory that was used last, and its middle relays.
     middles: Mutex<(Weak<NetDir>, Arc<Middles>)>,
 }
 
@@ -83,8 +92,9 @@ pub(super) struct RelayChooser {
 type Middles = Vec<(f64, Ed25519Identity)>;
 
 impl StackPaths {
-    /// Create the state for a stack. `vanguards` receives the stack's vanguard sets if arti stores
-    /// them.
+    /// Create the state for a stack. `vanguards` is where the current vanguard sets are read from.
+    /// In the mode `full` arti's vanguard manager fills it; in the mode `lite` this function starts
+    /// a manager that does.
     pub(crate) fn new(
         settings: &ArtiSettings,
         stack: u16,
@@ -95,8 +105,9 @@ impl StackPaths {
         vanguards: StoredVanguards,
     ) -> Result<StackPaths, StackError> {
         let mode = AsRef::<VanguardConfig>::as_ref(settings.config()).mode();
-        let vanguard_manager =
-            (mode == VanguardMode::Lite).then(|| vanguards.manage(&directory)).transpose()?;
+        let vanguard_manager = (mode == VanguardMode::Lite)
+            .then(|| vanguards.start_manager(&directory))
+            .transpose()?;
         let subnets = settings.config().path_rules().subnet_config();
         let direct = || Arc::new(DirectLinks::new(Arc::clone(&links), settings.reachable().into()));
         Ok(StackPaths {
@@ -138,9 +149,10 @@ impl RelayChooser {
         self.mode != VanguardMode::Disabled && self.vanguards.sets().l2_vanguards.is_empty()
     }
 
-    /// Choose a stem from `guard` that [fits](Self::fits) `point`, if that is given. Each vanguard
-    /// is drawn from the suitable vanguards with the lowest `rank`.
-    pub(super) fn stem<'a, Rank: Ord>(
+    /// Choose the relays of a stem that starts at `guard`. If `point` is given, the stem [can lead
+    /// to](Self::can_lead_to) that relay. For a vanguard hop, the suitable vanguard with the lowest
+    /// `rank` is chosen; ties are broken at random.
+    pub(super) fn choose_stem<'a, Rank: Ord>(
         &self,
         netdir: &'a Arc<NetDir>,
         guard: Relay<'a>,
@@ -151,6 +163,7 @@ impl RelayChooser {
         let sets = self.vanguards.sets();
         let l2 = Some(&sets.l2_vanguards[..]);
         let l3 = Some(&sets.l3_vanguards[..]);
+        // One entry for each hop after the guard: a vanguard set, or `None` for a middle relay.
         let layers: &[Option<&[StoredVanguard]>] = match self.mode {
             VanguardMode::Disabled => &[None, None],
             VanguardMode::Lite => &[l2, None],
@@ -158,19 +171,22 @@ impl RelayChooser {
             _ => &[l2, l3, None],
         };
         let mut hops = vec![guard];
-        for (at, layer) in layers.iter().enumerate() {
-            let point = point.filter(|_| at + 2 >= layers.len());
+        for (index, layer) in layers.iter().enumerate() {
+            // Only the last two hops must keep their distance from the point.
+            let point = point.filter(|_| index + 2 >= layers.len());
             let is_usable = |relay: &Relay<'_>| {
-                !hops.iter().rev().take(2).any(|hop| self.are_close(netdir, hop, relay))
-                    && !point.is_some_and(|point| self.is_close_to_point(netdir, relay, point))
+                !hops.iter().rev().take(2).any(|hop| self.are_too_close(netdir, hop, relay))
+                    && !point.is_some_and(|point| self.is_too_close_to_point(netdir, relay, point))
             };
             let hop = match layer {
-                None => self.middle(netdir, is_usable).ok_or(NativeError::NoRelay("middle hop"))?,
+                None => self
+                    .choose_middle(netdir, is_usable)
+                    .ok_or(NativeError::NoRelay("middle hop"))?,
                 Some(set) => {
-                    let fit = self.layer(netdir, set).into_iter().filter(|relay| is_usable(relay));
-                    let mut fit: Vec<_> = fit.collect();
-                    fit.shuffle(&mut rand::rng());
-                    let chosen = fit.into_iter().min_by_key(|relay| rank(relay.id()));
+                    let relays = self.layer_relays(netdir, set).into_iter();
+                    let mut usable: Vec<_> = relays.filter(|relay| is_usable(relay)).collect();
+                    usable.shuffle(&mut rand::rng());
+                    let chosen = usable.into_iter().min_by_key(|relay| rank(relay.id()));
                     chosen.ok_or(NativeError::NoRelay("vanguard"))?
                 }
             };
@@ -181,21 +197,22 @@ impl RelayChooser {
 
     /// Returns the relays of a vanguard set, with a substitute for each relay that has lost the
     /// flag Fast or Stable. arti itself replaces a vanguard that is no longer listed.
-    fn layer<'a>(&self, netdir: &'a Arc<NetDir>, set: &[StoredVanguard]) -> Vec<Relay<'a>> {
+    fn layer_relays<'a>(&self, netdir: &'a Arc<NetDir>, set: &[StoredVanguard]) -> Vec<Relay<'a>> {
         let usage = middle_usage();
-        let is_fit = |relay: &Relay<'_>| usage.low_level_predicate_permits_relay(relay);
+        let has_flags = |relay: &Relay<'_>| usage.low_level_predicate_permits_relay(relay);
         let listed =
             set.iter().filter_map(|stored| Some((netdir.by_ids(&stored.id)?, stored.when)));
-        let (fit, unfit): (Vec<_>, Vec<_>) = listed.partition(|(relay, _)| is_fit(relay));
-        let mut layer: Vec<_> = fit.into_iter().map(|(relay, _)| relay).collect();
-        for (_, expires) in unfit {
+        let (with_flags, without_flags): (Vec<_>, Vec<_>) =
+            listed.partition(|(relay, _)| has_flags(relay));
+        let mut layer: Vec<_> = with_flags.into_iter().map(|(relay, _)| relay).collect();
+        for (_, expires) in without_flags {
             let middles = self.middles(netdir);
-            let weighted = middles.iter().scan(0.0, |before, (sum, relay)| {
-                Some((sum - std::mem::replace(before, *sum), *relay))
+            let weighted = middles.iter().scan(0.0, |previous_sum, (sum, relay)| {
+                Some((sum - std::mem::replace(previous_sum, *sum), *relay))
             });
             let is_usable = |identity: &Ed25519Identity| {
                 layer.iter().all(|relay| relay.id() != identity)
-                    && netdir.by_id(identity).is_some_and(|relay| is_fit(&relay))
+                    && netdir.by_id(identity).is_some_and(|relay| has_flags(&relay))
             };
             let substitute = lock(&self.substitutes).choose(expires, weighted, is_usable);
             layer.extend(substitute.and_then(|identity| netdir.by_id(&identity)));
@@ -203,17 +220,26 @@ impl RelayChooser {
         layer
     }
 
-    /// Whether the directory lists all relays of a stem, and the stem may lead to this point.
-    pub(super) fn fits(&self, netdir: &NetDir, stem: &[Ed25519Identity], point: &RelayIds) -> bool {
-        stem.iter().rev().enumerate().all(|(before, identity)| {
-            let is_far = before >= 2 && self.mode != VanguardMode::Disabled;
+    /// Whether `stem` may be extended to `point`: the directory still lists all its relays, and
+    /// none of them is too close to the point.
+    pub(super) fn can_lead_to(
+        &self,
+        netdir: &NetDir,
+        stem: &[Ed25519Identity],
+        point: &RelayIds,
+    ) -> bool {
+        stem.iter().rev().enumerate().all(|(hops_from_end, identity)| {
+            let is_far_from_point = hops_from_end >= 2 && self.mode != VanguardMode::Disabled;
             let relay = netdir.by_id(identity);
-            relay.is_some_and(|relay| is_far || !self.is_close_to_point(netdir, &relay, point))
+            relay.is_some_and(|relay| {
+                is_far_from_point || !self.is_too_close_to_point(netdir, &relay, point)
+            })
         })
     }
 
-    /// Whether two relays may not be near each other in a path.
-    fn are_close(&self, netdir: &NetDir, first: &Relay<'_>, second: &Relay<'_>) -> bool {
+    /// Whether two relays are too closely related to be within two hops of each other. They are if
+    /// they are the same relay or, without vanguards, if they share a subnet or a family.
+    fn are_too_close(&self, netdir: &NetDir, first: &Relay<'_>, second: &Relay<'_>) -> bool {
         let details = first.low_level_details();
         first.id().as_bytes() == second.id().as_bytes()
             || self.mode == VanguardMode::Disabled
@@ -221,15 +247,17 @@ impl RelayChooser {
                     || details.in_same_family(second, FamilyRules::from(netdir.params())))
     }
 
-    /// Like [`Self::are_close`], for a rendezvous point, which the directory may not list.
-    fn is_close_to_point(&self, netdir: &NetDir, relay: &Relay<'_>, point: &RelayIds) -> bool {
+    /// Like [`Self::are_too_close`], for a relay and a point. The directory may not list the point.
+    fn is_too_close_to_point(&self, netdir: &NetDir, relay: &Relay<'_>, point: &RelayIds) -> bool {
         relay.has_any_relay_id_from(point)
             || self.mode == VanguardMode::Disabled
-                && netdir.by_ids(point).is_some_and(|point| self.are_close(netdir, relay, &point))
+                && netdir
+                    .by_ids(point)
+                    .is_some_and(|point| self.are_too_close(netdir, relay, &point))
     }
 
     /// Draw a middle relay, weighted by bandwidth.
-    fn middle<'a>(
+    fn choose_middle<'a>(
         &self,
         netdir: &'a Arc<NetDir>,
         is_usable: impl Fn(&Relay<'_>) -> bool,
@@ -238,32 +266,33 @@ impl RelayChooser {
         let mut rng = rand::rng();
         let total = middles.last()?.0;
         let draw = |_| {
-            let at = rng.random_range(0.0..total);
-            netdir.by_id(&middles.get(middles.partition_point(|(sum, _)| *sum <= at))?.1)
+            let offset = rng.random_range(0.0..total);
+            netdir.by_id(&middles.get(middles.partition_point(|(sum, _)| *sum <= offset))?.1)
         };
-        let drawn = (0..DRAWS_MAX).filter_map(draw).find(|relay| is_usable(relay));
+        let drawn = (0..MIDDLE_DRAWS_MAX).filter_map(draw).find(|relay| is_usable(relay));
         drawn.or_else(|| {
             let relays = middles.iter().filter_map(|(_, identity)| netdir.by_id(identity));
             relays.filter(|relay| is_usable(relay)).choose(&mut rng)
         })
     }
 
+    /// Returns the middle relays of `netdir`, from the cache unless the directory has changed.
     fn middles(&self, netdir: &Arc<NetDir>) -> Arc<Middles> {
-        let mut last = self.middles.lock().unwrap_or_else(PoisonError::into_inner);
-        if !std::ptr::eq(last.0.as_ptr(), Arc::as_ptr(netdir)) {
+        let mut cache = self.middles.lock().unwrap_or_else(PoisonError::into_inner);
+        if !std::ptr::eq(cache.0.as_ptr(), Arc::as_ptr(netdir)) {
             let usage = middle_usage();
             let mut sum = 0.0;
-            let fit =
+            let with_flags =
                 netdir.relays().filter(|relay| usage.low_level_predicate_permits_relay(relay));
-            let weighted = fit.map(|relay| {
+            let weighted = with_flags.map(|relay| {
                 let weight = netdir.relay_weight(&relay, WeightRole::Middle).checked_div(1.into());
                 // If no relay has a weight, all are equally likely.
                 sum += weight.unwrap_or_default().max(1e-6);
                 (sum, *relay.id())
             });
-            *last = (Arc::downgrade(netdir), Arc::new(weighted.collect()));
+            *cache = (Arc::downgrade(netdir), Arc::new(weighted.collect()));
         }
-        Arc::clone(&last.1)
+        Arc::clone(&cache.1)
     }
 }
 
@@ -305,7 +334,7 @@ mod tests {
         for guard in [20, 21].repeat(100) {
             let guard = netdir.by_id(&identity(guard)).expect("the guard is listed");
             let stem = chooser
-                .stem(&netdir, guard, super::StemKind::Rendezvous, None, |_| false)
+                .choose_stem(&netdir, guard, super::StemKind::Rendezvous, None, |_| false)
                 .expect("there are relays");
             hops.insert(stem[1].id().as_bytes()[0]);
         }
@@ -332,7 +361,8 @@ mod tests {
             let slot = paths.slot(Some(slot));
             let guard = netdir.by_id(&identity(20)).expect("the guard is listed");
             let rank = |relay: &Ed25519Identity| slot.uses_of(relay);
-            let stem = chooser.stem(&netdir, guard, super::StemKind::Introduction, None, rank);
+            let stem =
+                chooser.choose_stem(&netdir, guard, super::StemKind::Introduction, None, rank);
             let path = stem.expect("there are relays")[1..].iter().map(|hop| *hop.id()).collect();
             slot.record(&path);
             built.push(path);

@@ -1,9 +1,11 @@
-//! Keeps the circuits of one instance's introduction points on different vanguards.
+//! Records which relays the circuits of one instance's introduction points use, so that each new
+//! circuit can prefer vanguards that the instance's other points do not use.
 //!
-//! A relay that hangs stops every circuit through it, while the points behind it still acknowledge
-//! introductions. If each circuit drew its second hop independently from four vanguards, one
-//! instance in sixteen would have all three points behind the same relay. Avoiding that changes
-//! neither the vanguard sets nor each vanguard's mean share of circuits.
+//! A relay that hangs stops every circuit through it, while the introduction points at the end of
+//! those circuits still acknowledge clients' introductions. If each circuit drew its second hop
+//! independently from four vanguards, one instance in sixteen would have all three of its points
+//! behind the same relay. Spreading the circuits changes neither the vanguard sets nor each
+//! vanguard's mean share of circuits.
 
 use std::sync::{Arc, Mutex, Weak};
 
@@ -11,11 +13,12 @@ use tor_llcrypto::pk::ed25519::Ed25519Identity;
 
 use super::mutex::lock;
 
-/// The relays of a stem. A point's circuit holds them while it lives.
+/// The relays of a circuit, up to the hop before its introduction point. The circuit holds this
+/// `Arc`, so the record of its path lapses when the circuit is dropped.
 pub(crate) type PointPath = Arc<[Ed25519Identity]>;
 
-/// A path, and the slot of its point: the point's number within its instance. A point that was
-/// replaced has no slot.
+/// The slot of an introduction point, and the path of its circuit. A *slot* is the point's number
+/// within its instance; it is `None` for a point that has been replaced.
 type RecordedPath = (Option<u8>, Weak<[Ed25519Identity]>);
 
 /// The paths of one instance's points.
@@ -30,28 +33,33 @@ pub struct PathSlot<'a> {
 }
 
 impl PointPaths {
-    /// Returns the handle for the point in `slot`; `None` stands for a replaced point that still
-    /// answers.
+    /// Returns the handle for the point in `slot`. Pass `None` for a point that has been replaced
+    /// but still accepts introductions.
     pub fn slot(&self, slot: Option<u8>) -> PathSlot<'_> {
         PathSlot { paths: self, slot }
     }
 }
 
 impl PathSlot<'_> {
-    /// Returns how many paths use `relay`: in the other slots, and in total. Lower is better.
+    /// Returns two counts of the paths through `relay`: those of the points in other slots, and all
+    /// paths. The caller prefers the vanguard with the lowest counts.
     pub(super) fn uses_of(self, relay: &Ed25519Identity) -> (usize, usize) {
         let paths = lock(&self.paths.0);
-        let through = paths
+        let paths_through_relay = paths
             .iter()
             .filter(|(_, path)| path.upgrade().is_some_and(|path| path.contains(relay)));
-        let other_slots = through.clone().filter(|(slot, _)| slot.is_some() && *slot != self.slot);
-        (other_slots.count(), through.count())
+        let other_slots =
+            paths_through_relay.clone().filter(|(slot, _)| slot.is_some() && *slot != self.slot);
+        (other_slots.count(), paths_through_relay.count())
     }
 
-    /// Records the path of the slot's circuit, in place of the slot's earlier one.
+    /// Records `path` as the path of this slot. The slot's earlier path stays recorded without a
+    /// slot, for as long as its circuit lives.
     pub(crate) fn record(self, path: &PointPath) {
         let mut paths = lock(&self.paths.0);
-        paths.retain(|(_, known)| known.upgrade().is_some_and(|known| !Arc::ptr_eq(&known, path)));
+        paths.retain(|(_, recorded)| {
+            recorded.upgrade().is_some_and(|recorded| !Arc::ptr_eq(&recorded, path))
+        });
         for (slot, _) in paths.iter_mut().filter(|(slot, _)| *slot == self.slot) {
             *slot = None;
         }

@@ -1,5 +1,6 @@
-//! Relays and parameters of the directory, in the engine's terms. The choices are arti's, so that a
-//! relay cannot tell the engine's circuits from those beside them.
+//! Converts the directory's relays and consensus parameters to the types of the circuit engine.
+//! Handshakes and parameters are chosen exactly as arti chooses them, so that a relay cannot tell
+//! the engine's circuits from arti's.
 
 use rustbalance_circuit::handshake::{HandshakeKind, RelayKeys};
 use rustbalance_circuit::{Hop, Parameters, VegasParameters};
@@ -8,17 +9,18 @@ use tor_linkspec::{CircTarget, LinkSpecType};
 use tor_netdir::params::NetParameters;
 use tor_protover::named;
 
-/// The value of `cc_alg` for Vegas.
+/// The value of the consensus parameter `cc_alg` that selects Vegas congestion control.
 const VEGAS: i32 = 2;
 
-/// A relay as a hop; `None` if no circuit can lead to it.
+/// Returns the keys, handshake and link specifiers with which a circuit is extended to `relay`;
+/// `None` if they are incomplete or cannot be encoded.
 pub(super) fn hop(relay: &impl CircTarget, params: &NetParameters) -> Option<Hop> {
-    let has = |protocol| relay.protovers().supports_named_subver(protocol);
-    let handshake = if !has(named::RELAY_NTORV3) || relay.ed_identity().is_none() {
+    let supports = |protocol| relay.protovers().supports_named_subver(protocol);
+    let handshake = if !supports(named::RELAY_NTORV3) || relay.ed_identity().is_none() {
         HandshakeKind::Ntor
-    } else if params.cc_alg.get() != VEGAS || !has(named::FLOWCTRL_CC) {
+    } else if params.cc_alg.get() != VEGAS || !supports(named::FLOWCTRL_CC) {
         HandshakeKind::NtorV3
-    } else if has(named::RELAY_NEGOTIATE_SUBPROTO) && has(named::RELAY_CRYPT_CGO) {
+    } else if supports(named::RELAY_NEGOTIATE_SUBPROTO) && supports(named::RELAY_CRYPT_CGO) {
         HandshakeKind::NtorV3Cgo
     } else {
         HandshakeKind::NtorV3Congestion
@@ -38,8 +40,12 @@ pub(super) fn hop(relay: &impl CircTarget, params: &NetParameters) -> Option<Hop
     Some(Hop { keys, handshake, link_specifiers, sendme_inc })
 }
 
-/// The flow control of a virtual hop, whose client has asked for congestion control or not. A
-/// circuit that `is_direct` is about as long as one to an exit, and C tor gives it the same queues.
+/// Returns the flow-control parameters for the virtual hop between service and client.
+/// `congestion_control` is whether the client has asked for congestion control.
+///
+/// `is_direct` means that the service's side of the circuit has only one hop (single onion mode).
+/// The whole circuit is then about as long as one to an exit, so it gets the Vegas parameters of
+/// exit circuits, as in C tor.
 pub(super) fn parameters(
     params: &NetParameters,
     congestion_control: bool,

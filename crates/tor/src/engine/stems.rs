@@ -1,14 +1,19 @@
-//! The stems of one core, built in advance so that a client waits only for the last hop.
+//! Builds the rendezvous and introduction circuits of one core, and keeps a pool of stems for them.
+//! A *stem* is a circuit up to the hop before its rendezvous or introduction point. Stems are built
+//! in advance, so that a client waits only for the last hop.
 //!
-//! A core keeps enough stems for the clients that arrive in twice the time of a build, at the
-//! recent peak rate. A client that finds no stem starts a build, and takes the first stem that is
-//! ready; if its own stem is ready later, that goes to the next client. Nothing is built in advance
-//! while circuits are rate-limited ([`crate::turns`]), nor in single onion mode, where only the
-//! second attempt at a rendezvous uses a stem.
+//! The pool's target size is the number of clients that arrive, at the recent peak rate, in the
+//! time of two builds. A client that finds no stem in the pool starts a build, and takes the first
+//! stem that becomes ready. If that is not the stem of its own build, its own stem later goes to
+//! another client.
 //!
-//! A build that takes too long is *late*, and no longer counts towards the stems that the core
-//! keeps, so a silent relay delays only its own stems. After a late or failed build, builds start
-//! one at a time until a stem is built: if all builds are slow, more of them would not help.
+//! Nothing is built in advance while circuits are rate-limited ([`crate::turns`]). Nor is it in
+//! single onion mode, where only the second attempt at a rendezvous uses a stem.
+//!
+//! A build that takes too long is *late*. A late build no longer counts towards the target size, so
+//! another build replaces it, and a silent relay delays only the stems that lead through it. After
+//! a late or failed build, the pool starts only one build at a time until a stem is built: if all
+//! builds are slow, more of them would not help.
 
 use std::pin::pin;
 use std::sync::{Arc, Mutex, Weak};
@@ -30,10 +35,11 @@ use super::point_paths::{PathSlot, PointPath};
 use super::{NativeCircuit, StackPaths, relays};
 use crate::limits;
 
-/// How often an introduction point checks whether the vanguards are chosen.
+/// How often the build of an introduction circuit checks whether arti has chosen the vanguards yet.
 const VANGUARDS_POLL: Duration = Duration::from_millis(20);
 
-/// Circuits for one core. Clones share the engine and its stems.
+/// A handle that builds circuits on one core's circuit engine. Clones share the engine and its pool
+/// of stems.
 #[derive(Clone)]
 pub struct CoreEngine(Arc<StemPool>);
 
@@ -42,14 +48,15 @@ struct StemPool {
     state: Mutex<Stems>,
 }
 
+/// The mutable state of a [`StemPool`].
 struct Stems {
     /// Unused stems, the oldest first.
     ready: Vec<ReadyStem>,
     /// Clients without a stem, the oldest first.
     waiting: Vec<StemRequest>,
     builds: StemBuilds,
-    /// The number of the last [`StemRequest`].
-    requests: u64,
+    /// The number given to the newest [`StemRequest`].
+    last_request_number: u64,
     /// Estimates how many stems clients need.
     demand: StemDemand,
 }
@@ -57,7 +64,9 @@ struct Stems {
 /// The builds that are under way.
 #[derive(Default)]
 struct StemBuilds {
+    /// The number of running builds that are not late.
     in_time: usize,
+    /// The number of running builds that are late.
     late: usize,
     /// Whether a build has failed or become late since the last stem was built.
     is_stalled: bool,
@@ -67,13 +76,15 @@ struct StemBuilds {
 struct ReadyStem {
     stem: Stem,
     built_at: Instant,
+    /// The stem is closed when it reaches this age unused.
     age_max: Duration,
 }
 
 /// A client that waits for a stem.
 struct StemRequest {
-    /// Identifies the request to the build that it has started.
+    /// The build that this request has started carries the same number.
     number: u64,
+    /// The client's rendezvous point.
     point: RelayIds,
     /// Receives a stem, or the error of the request's own build.
     answer: oneshot::Sender<Result<Stem, NativeError>>,
@@ -81,19 +92,19 @@ struct StemRequest {
 
 /// Estimates how many clients arrive while stems are being built.
 struct StemDemand {
-    /// Clients in about the time of two builds, as of `at`.
-    recent: f64,
-    /// The decaying maximum of `recent`, as of `at`.
-    peak: f64,
-    /// When the last client arrived.
-    at: Instant,
+    /// A decaying count of the clients that arrived within about two build times before
+    /// `last_client_at`.
+    recent_clients: f64,
+    /// The decaying maximum of `recent_clients`, as of `last_client_at`.
+    peak_clients: f64,
+    last_client_at: Instant,
     /// The moving average of a stem's build time.
     build_seconds: f64,
 }
 
 impl StemBuilds {
     /// Returns how many more builds may start.
-    fn room(&self) -> usize {
+    fn free_capacity(&self) -> usize {
         limits::STEMS_BUILDING_MAX.saturating_sub(self.in_time + self.late)
     }
 
@@ -108,34 +119,43 @@ impl StemBuilds {
         self.is_stalled = !is_built;
     }
 
-    /// Returns how many builds to start, given the numbers of `wanted` and `ready` stems and of
-    /// `waiting` clients.
-    fn to_begin(&self, wanted: usize, ready: usize, waiting: usize) -> usize {
-        let missing = wanted.saturating_sub(ready + self.in_time.saturating_sub(waiting));
+    /// Returns how many builds to start so that the pool reaches its `target` size. `ready` is the
+    /// number of stems in the pool. `waiting` is the number of waiting clients, each of which will
+    /// take the stem of a running build.
+    fn builds_to_start(&self, target: usize, ready: usize, waiting: usize) -> usize {
+        let missing = target.saturating_sub(ready + self.in_time.saturating_sub(waiting));
         let builds_max = match self.is_stalled {
             true => usize::from(self.in_time == 0),
-            false if missing < (wanted / 4).min(limits::STEMS_TOGETHER_MAX) => 0,
+            false if missing < (target / 4).min(limits::STEM_REFILL_THRESHOLD_MAX) => 0,
             false => missing,
         };
-        missing.min(builds_max).min(self.room())
+        missing.min(builds_max).min(self.free_capacity())
     }
 }
 
 impl StemDemand {
     fn new(now: Instant) -> StemDemand {
-        StemDemand { recent: 0.0, peak: 0.0, at: now, build_seconds: 1.0 }
+        StemDemand {
+            recent_clients: 0.0,
+            peak_clients: 0.0,
+            last_client_at: now,
+            build_seconds: 1.0,
+        }
     }
 
-    /// Returns `value` after exponential decay from `self.at` to `now`, with the time constant
-    /// `seconds`.
+    /// Returns `value` after exponential decay from `last_client_at` to `now`, with the time
+    /// constant `seconds`.
     fn decayed(&self, value: f64, seconds: f64, now: Instant) -> f64 {
-        value * (-now.saturating_duration_since(self.at).as_secs_f64() / seconds).exp()
+        value * (-now.saturating_duration_since(self.last_client_at).as_secs_f64() / seconds).exp()
     }
 
     fn note_client(&mut self, now: Instant) {
-        self.recent = self.decayed(self.recent, 2.0 * self.build_seconds, now) + 1.0;
-        self.peak = self.decayed(self.peak, limits::STEM_PEAK_SECONDS, now).max(self.recent);
-        self.at = now;
+        self.recent_clients =
+            self.decayed(self.recent_clients, 2.0 * self.build_seconds, now) + 1.0;
+        self.peak_clients = self
+            .decayed(self.peak_clients, limits::STEM_PEAK_SECONDS, now)
+            .max(self.recent_clients);
+        self.last_client_at = now;
     }
 
     fn note_built(&mut self, time: Duration) {
@@ -144,31 +164,31 @@ impl StemDemand {
 
     /// The time after which a build is late.
     fn late_after(&self) -> Duration {
-        let least = Duration::from_millis(limits::guards::STEM_LATE_MS_MIN);
-        Duration::from_secs_f64(2.0 * self.build_seconds).max(least)
+        let minimum = Duration::from_millis(limits::guards::STEM_LATE_MS_MIN);
+        Duration::from_secs_f64(2.0 * self.build_seconds).max(minimum)
     }
 
-    /// Returns how many stems should be ready or being built.
-    fn stems(&self, now: Instant) -> usize {
-        let peak = self.decayed(self.peak, limits::STEM_PEAK_SECONDS, now) as usize;
-        peak.saturating_add(limits::STEMS_MIN).min(limits::STEMS_MAX)
+    /// Returns the pool's target size: how many stems should be ready or being built.
+    fn target_size(&self, now: Instant) -> usize {
+        let peak_clients = self.decayed(self.peak_clients, limits::STEM_PEAK_SECONDS, now) as usize;
+        peak_clients.saturating_add(limits::STEMS_MIN).min(limits::STEMS_MAX)
     }
 }
 
 impl CoreEngine {
     pub(crate) fn start(paths: &Arc<StackPaths>) -> CoreEngine {
-        let driver = EngineDriver::start(Arc::clone(&paths.counts), memory_share(paths));
+        let driver = EngineDriver::start(Arc::clone(&paths.counts), core_memory_bytes_max(paths));
         let demand = StemDemand::new(time::now());
         let (ready, waiting, builds) = Default::default();
-        let state = Mutex::new(Stems { ready, waiting, builds, requests: 0, demand });
+        let state = Mutex::new(Stems { ready, waiting, builds, last_request_number: 0, demand });
         let pool =
             Arc::new(StemPool { builder: StemBuilder::new(Arc::clone(paths), driver), state });
         runtime::spawn(StemPool::maintain(Arc::downgrade(&pool)));
         CoreEngine(pool)
     }
 
-    /// Build a circuit to a rendezvous point, in one attempt. The caller must first wait for the
-    /// rate limit.
+    /// Build a circuit to a rendezvous point, in one attempt. The caller must first wait until the
+    /// rate limit on circuits allows a build.
     ///
     /// # Errors
     /// [`NativeError`].
@@ -180,11 +200,12 @@ impl CoreEngine {
         let hop = relays::hop(point, netdir.params()).ok_or(NativeError::NoRelay("point"))?;
         let stem = self.0.request(netdir, RelayIds::from_relay_ids(point));
         self.0.refill();
-        self.complete(stem.await.unwrap_or(Err(NativeError::TooManyBuilds))?, &hop).await
+        self.extend_to_point(stem.await.unwrap_or(Err(NativeError::TooManyBuilds))?, &hop).await
     }
 
-    /// Build a circuit to the relay of an introduction point, on a stem of its own. The caller must
-    /// first wait for the rate limit, and sets the timeout.
+    /// Build a circuit to the relay of an introduction point. Its stem is built for it, and not
+    /// taken from the pool. The caller must first wait until the rate limit on circuits allows a
+    /// build, and must apply a timeout.
     pub(crate) async fn introduction_circuit_to(
         &self,
         netdir: &NetDir,
@@ -200,33 +221,34 @@ impl CoreEngine {
         let relay = RelayIds::from_relay_ids(relay);
         let stem = builder.build(Some(slot), Some(&relay), late_after).await?;
         let path = Arc::clone(&stem.relays);
-        Ok((self.complete(stem, &hop).await?, path))
+        Ok((self.extend_to_point(stem, &hop).await?, path))
     }
 
-    /// Extend a stem to its last relay.
-    async fn complete(&self, stem: Stem, hop: &Hop) -> Result<NativeCircuit, NativeError> {
+    /// Extend a stem to `hop`, the rendezvous or introduction point.
+    async fn extend_to_point(&self, stem: Stem, hop: &Hop) -> Result<NativeCircuit, NativeError> {
         let mut circuit = stem.circuit;
         circuit.extend(hop)?;
-        circuit.answered().await.map_err(NativeError::Closed)?;
-        circuit.counted = Some(self.0.builder.paths.load.open_on(&circuit.link.channel));
+        circuit.wait_for_answer().await.map_err(NativeError::Closed)?;
+        circuit.counted = Some(self.0.builder.paths.load.count_open_on(&circuit.link.channel));
         Ok(circuit)
     }
 
-    /// Build a circuit with a point as its only hop; `None` unless the stack is in single onion
-    /// mode and the consensus lists the point. Addresses that the client has supplied are never
-    /// used.
+    /// Build a circuit whose only hop is `point`. Returns `None` unless the stack is in single
+    /// onion mode and the consensus lists the point. The point is dialled at the addresses in the
+    /// consensus, never at addresses that the client has supplied.
     pub async fn direct_circuit_to(
         &self,
         netdir: &NetDir,
         point: &impl CircTarget,
     ) -> Option<Result<NativeCircuit, NativeError>> {
         let relay = netdir.by_ids(point).filter(|_| self.0.builder.paths.direct.is_some())?;
-        Some(self.0.builder.direct(netdir, &relay).await)
+        Some(self.0.builder.build_direct(netdir, &relay).await)
     }
 }
 
 impl StemPool {
-    /// Request a stem that fits `point`. The receiver gets it at once, or when one is built.
+    /// Request a stem that can be extended to `point`. The returned receiver gets the stem at once,
+    /// or when one has been built. If too many builds are running, the receiver is closed instead.
     fn request(
         self: &Arc<Self>,
         netdir: &NetDir,
@@ -241,19 +263,20 @@ impl StemPool {
             state.ready.retain(|ready| ready.stem.circuit.is_open());
         }
         let fits = |ReadyStem { stem, .. }: &ReadyStem| {
-            stem.circuit.is_open() && chooser.fits(netdir, &stem.relays, &point)
+            stem.circuit.is_open() && chooser.can_lead_to(netdir, &stem.relays, &point)
         };
-        // A relay may have fallen silent since a stem was built through it.
+        // Prefer a stem without a failing relay: a relay may have fallen silent since the stem was
+        // built.
         let is_healthy =
             |stem: &Stem| !stem.relays.iter().any(|relay| self.builder.is_failing(relay));
         let healthy = state.ready.iter().position(|ready| is_healthy(&ready.stem) && fits(ready));
-        if let Some(at) = healthy.or_else(|| state.ready.iter().position(fits)) {
-            let _ = answer.send(Ok(state.ready.remove(at).stem));
-        } else if state.builds.room() > 0 {
-            state.requests += 1;
-            let number = state.requests;
+        if let Some(index) = healthy.or_else(|| state.ready.iter().position(fits)) {
+            let _ = answer.send(Ok(state.ready.remove(index).stem));
+        } else if state.builds.free_capacity() > 0 {
+            state.last_request_number += 1;
+            let number = state.last_request_number;
             state.waiting.push(StemRequest { number, point: point.clone(), answer });
-            self.launch(&mut state, Some((number, point)));
+            self.spawn_build(&mut state, Some((number, point)));
         }
         answered
     }
@@ -262,16 +285,17 @@ impl StemPool {
     fn refill(self: &Arc<Self>) {
         let mut state = lock(&self.state);
         state.waiting.retain(|request| !request.answer.is_canceled());
-        let wanted = state.demand.stems(time::now());
-        let missing = state.builds.to_begin(wanted, state.ready.len(), state.waiting.len());
+        let target = state.demand.target_size(time::now());
+        let missing = state.builds.builds_to_start(target, state.ready.len(), state.waiting.len());
         let paths = &self.builder.paths;
         if missing > 0 && paths.direct.is_none() && !paths.load.is_rate_limited() {
-            (0..missing).for_each(|_| self.launch(&mut state, None));
+            (0..missing).for_each(|_| self.spawn_build(&mut state, None));
         }
     }
 
-    /// Build a stem in a task of its own, which continues even if its client leaves.
-    fn launch(self: &Arc<Self>, state: &mut Stems, request: Option<(u64, RelayIds)>) {
+    /// Build a stem in a task of its own. `request` has the number and the rendezvous point of the
+    /// client that needs the stem, if there is one. The build continues even if that client leaves.
+    fn spawn_build(self: &Arc<Self>, state: &mut Stems, request: Option<(u64, RelayIds)>) {
         state.builds.in_time += 1;
         let late_after = state.demand.late_after();
         let pool = Arc::clone(self);
@@ -291,38 +315,41 @@ impl StemPool {
             let is_built = built.is_ok();
             lock(&pool.state).builds.note_ended(was_late, is_built);
             pool.deliver(built, number);
-            // After a failure only the next client or check starts a build, so failures cannot
-            // loop.
+            // Do not refill after a failure, or failing builds would loop. The next client or the
+            // next periodic check starts another build.
             if is_built {
                 pool.refill();
             }
         });
     }
 
-    /// Give a stem to the client that started its build, else to the newest client whose point it
-    /// fits, else to the pool. An error goes only to the client that started the build.
+    /// Hand over the result of a build. `number` identifies the request that started the build, if
+    /// any.
+    ///
+    /// A stem goes to that request if it still waits. Otherwise it goes to the newest waiting
+    /// client whose rendezvous point it can lead to, or else into the pool. An error goes only to
+    /// the request that started the build.
     fn deliver(&self, built: Result<Stem, NativeError>, number: Option<u64>) {
         let (paths, mut state, now) = (&self.builder.paths, lock(&self.state), time::now());
         state.waiting.retain(|request| !request.answer.is_canceled());
-        let own = state.waiting.iter().position(|request| Some(request.number) == number);
+        let requester = state.waiting.iter().position(|request| Some(request.number) == number);
         let stem = match built {
             Ok(stem) => stem,
             Err(error) => {
                 tracing::debug!("no stem: {error}");
-                let _ = own.map(|at| state.waiting.remove(at).answer.send(Err(error)));
+                let _ = requester.map(|index| state.waiting.remove(index).answer.send(Err(error)));
                 return;
             }
         };
         state.demand.note_built(stem.build_time);
         let newest_fitting = || {
             let netdir = paths.directory.netdir(Timeliness::Timely).ok()?;
-            state
-                .waiting
-                .iter()
-                .rposition(|request| paths.chooser.fits(&netdir, &stem.relays, &request.point))
+            state.waiting.iter().rposition(|request| {
+                paths.chooser.can_lead_to(&netdir, &stem.relays, &request.point)
+            })
         };
-        if let Some(at) = own.or_else(newest_fitting) {
-            let _ = state.waiting.remove(at).answer.send(Ok(stem));
+        if let Some(index) = requester.or_else(newest_fitting) {
+            let _ = state.waiting.remove(index).answer.send(Ok(stem));
         } else if state.ready.len() < limits::STEMS_MAX {
             let age_max = Duration::from_secs(rand::rng().random_range(limits::STEM_AGE_SECONDS));
             state.ready.push(ReadyStem { stem, built_at: now, age_max });
@@ -330,36 +357,41 @@ impl StemPool {
         }
     }
 
-    /// Replace old or closed stems and close surplus ones, while the pool lives. The first checks
-    /// follow each other quickly, because the vanguards may not be chosen yet.
+    /// Periodically replace old or closed stems and close surplus ones, until the pool is dropped.
+    /// The first checks follow each other quickly, because just after the start builds fail until
+    /// arti has chosen the vanguards.
     async fn maintain(pool: Weak<StemPool>) {
         let mut wait_ms = limits::STEM_CHECK_MS.start;
         while let Some(pool) = pool.upgrade() {
-            pool.expire();
+            pool.drop_unneeded_stems();
             pool.refill();
-            pool.builder.trim(memory_share(&pool.builder.paths));
+            pool.builder.trim(core_memory_bytes_max(&pool.builder.paths));
             let guards = Arc::clone(&pool.builder.paths.guards);
             drop(pool);
-            // Stop waiting when a guard is reachable again: all stems were lost with the last link.
+            // Check early when a guard becomes reachable again: all stems were lost when the last
+            // link closed.
             let _ = runtime::timeout(Duration::from_millis(wait_ms), guards.wait_for_guard()).await;
             wait_ms = (2 * wait_ms).min(limits::STEM_CHECK_MS.end);
         }
     }
 
-    fn expire(&self) {
+    /// Drop the stems that have closed or are too old. Also drop stems beyond the target size, once
+    /// they are [`limits::STEM_SURPLUS_SECONDS`] old.
+    fn drop_unneeded_stems(&self) {
         let (mut state, now) = (lock(&self.state), time::now());
-        let mut spare = state.ready.len().saturating_sub(state.demand.stems(now));
+        let mut surplus = state.ready.len().saturating_sub(state.demand.target_size(now));
         state.ready.retain(|ready| {
             let age = now.saturating_duration_since(ready.built_at);
-            let is_spare = spare > 0 && age >= Duration::from_secs(limits::STEM_SPARE_SECONDS);
-            spare -= usize::from(is_spare);
-            !is_spare && age < ready.age_max && ready.stem.circuit.is_open()
+            let is_surplus =
+                surplus > 0 && age >= Duration::from_secs(limits::STEM_SURPLUS_SECONDS);
+            surplus -= usize::from(is_surplus);
+            !is_surplus && age < ready.age_max && ready.stem.circuit.is_open()
         });
     }
 }
 
-/// The bytes that one core's engine may hold.
-fn memory_share(paths: &StackPaths) -> usize {
+/// Returns the bytes that one core's engine may hold: an equal part of the process's limit.
+fn core_memory_bytes_max(paths: &StackPaths) -> usize {
     usize::try_from(paths.memory_bytes_max).unwrap_or(usize::MAX) / data_core_count().max(1)
 }
 
@@ -373,24 +405,24 @@ mod tests {
     #[test]
     fn late_builds_are_replaced_by_one_and_by_all_once_a_stem_is_built() {
         let mut builds = StemBuilds { in_time: 10, ..StemBuilds::default() };
-        assert_eq!((builds.to_begin(10, 0, 0), builds.to_begin(10, 0, 3)), (0, 3));
+        assert_eq!((builds.builds_to_start(10, 0, 0), builds.builds_to_start(10, 0, 3)), (0, 3));
         (0..10).for_each(|_| builds.note_late());
-        assert_eq!(builds.to_begin(10, 0, 0), 1);
+        assert_eq!(builds.builds_to_start(10, 0, 0), 1);
         builds.in_time += 1;
-        assert_eq!(builds.to_begin(10, 0, 0), 0);
+        assert_eq!(builds.builds_to_start(10, 0, 0), 0);
         builds.note_ended(false, true);
-        assert_eq!(builds.to_begin(9, 0, 0), 9);
+        assert_eq!(builds.builds_to_start(9, 0, 0), 9);
         builds.note_ended(true, false);
-        assert_eq!(builds.to_begin(9, 0, 0), 1, "after a failure");
+        assert_eq!(builds.builds_to_start(9, 0, 0), 1, "after a failure");
         builds.late = STEMS_BUILDING_MAX;
-        assert_eq!(builds.to_begin(9, 0, 0), 0);
+        assert_eq!(builds.builds_to_start(9, 0, 0), 0);
     }
 
     #[test]
     fn many_stems_are_replaced_in_groups_and_few_at_once() {
-        let to_begin = |(wanted, ready)| StemBuilds::default().to_begin(wanted, ready, 0);
+        let to_start = |(target, ready)| StemBuilds::default().builds_to_start(target, ready, 0);
         let pools = [(2, 1), (20, 16), (20, 15), (128, 113), (128, 112)];
-        assert_eq!(pools.map(to_begin), [1, 0, 5, 0, 16]);
+        assert_eq!(pools.map(to_start), [1, 0, 5, 0, 16]);
     }
 
     #[test]
@@ -398,13 +430,13 @@ mod tests {
         let start = Instant::now();
         let at = |ms| start + Duration::from_millis(ms);
         let mut demand = StemDemand::new(start);
-        assert_eq!(demand.stems(start), STEMS_MIN);
+        assert_eq!(demand.target_size(start), STEMS_MIN);
         (0..2000).for_each(|client| demand.note_client(at(50 * client)));
-        assert_eq!(demand.stems(at(99_950)), STEMS_MIN + 40, "20 a second, for two builds");
+        assert_eq!(demand.target_size(at(99_950)), STEMS_MIN + 40, "20 a second, for two builds");
         (0..100).for_each(|_| demand.note_built(Duration::from_secs(10)));
         (2000..3000).for_each(|client| demand.note_client(at(50 * client)));
-        assert_eq!(demand.stems(at(150_000)), STEMS_MAX);
-        assert_eq!(demand.stems(at(3_600_000)), STEMS_MIN);
+        assert_eq!(demand.target_size(at(150_000)), STEMS_MAX);
+        assert_eq!(demand.target_size(at(3_600_000)), STEMS_MIN);
     }
 
     #[test]
@@ -413,6 +445,6 @@ mod tests {
         let mut demand = StemDemand::new(start);
         (0..24).for_each(|_| demand.note_client(start));
         demand.note_client(start + Duration::from_secs(10));
-        assert_eq!(demand.stems(start + Duration::from_secs(30)), STEMS_MIN + 21);
+        assert_eq!(demand.target_size(start + Duration::from_secs(30)), STEMS_MIN + 21);
     }
 }

@@ -1,13 +1,14 @@
-//! Substitutes for vanguards that have lost the flag Fast or Stable (vanguards-spec).
+//! Chooses a substitute for a vanguard that has lost the flag Fast or Stable (vanguards-spec). The
+//! circuit engine's path selection calls this module.
 //!
-//! arti keeps such a vanguard in its set until it expires, and builds no circuit over it: the set
-//! shrinks, and the others get its circuits. The engine uses a substitute for as long as the flag
-//! is missing.
+//! arti keeps such a vanguard in its set until the vanguard expires, but builds no circuit through
+//! it. In effect the set shrinks, and the remaining vanguards carry more circuits. Our engine
+//! instead uses a substitute for as long as the flag is missing.
 //!
-//! A substitute is chosen by weight, from a hash of each relay's identity and the vanguard's secret
-//! expiry time (highest-random-weight hashing). So after a restart or an upgrade the same relay is
-//! chosen without any stored state, unless the weights have changed much. The substitute expires
-//! with its vanguard.
+//! The choice is weighted by bandwidth, but deterministic (highest-random-weight hashing): it
+//! depends on a hash of each relay's identity and of the vanguard's expiry time, which is secret.
+//! So after a restart or an upgrade the same relay is chosen without any stored state, unless the
+//! weights have changed much. The substitute expires with its vanguard.
 
 use std::collections::BTreeMap;
 use std::time::{SystemTime, UNIX_EPOCH};
@@ -16,33 +17,36 @@ use digest::Digest as _;
 use tor_llcrypto::d::Sha3_256;
 use tor_llcrypto::pk::ed25519::Ed25519Identity;
 
-/// The substitute of each vanguard that has had one, by the vanguard's expiry.
+/// The substitutes chosen so far. The key is the expiry time of the replaced vanguard, which
+/// identifies that vanguard.
 #[derive(Default)]
 pub(super) struct Substitutes(BTreeMap<SystemTime, Ed25519Identity>);
 
 impl Substitutes {
-    /// Returns the substitute of the vanguard that expires at `expires`: the previous substitute
-    /// while `is_suitable` accepts it, else one of the weighted `candidates`.
+    /// Returns the substitute of the vanguard that expires at `expires`. The previous substitute is
+    /// kept as long as `is_suitable` accepts it. Otherwise a new one is chosen from `candidates`,
+    /// which are pairs of weight and relay.
     pub(super) fn choose(
         &mut self,
         expires: SystemTime,
         candidates: impl Iterator<Item = (f64, Ed25519Identity)>,
         is_suitable: impl Fn(&Ed25519Identity) -> bool,
     ) -> Option<Ed25519Identity> {
-        if let Some(last) = self.0.get(&expires).filter(|last| is_suitable(last)) {
-            return Some(*last);
+        if let Some(previous) = self.0.get(&expires).filter(|previous| is_suitable(previous)) {
+            return Some(*previous);
         }
         let ranked = candidates.map(|(weight, relay)| (rank(expires, &relay) / weight, relay));
         let ranked = ranked.filter(|(_, relay)| is_suitable(relay));
-        let (_, first) = ranked.min_by(|left, right| left.0.total_cmp(&right.0))?;
+        let (_, chosen) = ranked.min_by(|left, right| left.0.total_cmp(&right.0))?;
         let now = SystemTime::now();
         self.0.retain(|expires, _| *expires > now);
-        self.0.insert(expires, first);
-        Some(first)
+        self.0.insert(expires, chosen);
+        Some(chosen)
     }
 }
 
-/// Returns an exponentially distributed number for a vanguard and a relay.
+/// Returns a pseudo-random, exponentially distributed number that depends only on the vanguard's
+/// expiry time and the relay. The relay with the lowest ratio of this number to its weight wins.
 fn rank(expires: SystemTime, relay: &Ed25519Identity) -> f64 {
     let secret = expires.duration_since(UNIX_EPOCH).unwrap_or_default().as_nanos().to_be_bytes();
     let hash = Sha3_256::new().chain_update(b"vanguard substitute").chain_update(secret);

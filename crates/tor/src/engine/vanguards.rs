@@ -1,8 +1,10 @@
-//! The vanguards of the engine's circuits (vanguards-spec).
+//! Gives our circuit engine access to the vanguard sets that arti chooses (vanguards-spec).
 //!
-//! arti exposes its vanguard sets only by storing them, and stores them only in the mode `full`. In
-//! that mode the engine and arti use the same sets. In the mode `lite` a second vanguard manager
-//! keeps a separate set for the engine, in memory.
+//! arti has no call that returns its vanguard sets. They can be seen only when its vanguard manager
+//! writes them to storage, and it does so only in the mode `full`. In that mode the engine copies
+//! the sets at each write, so the engine and arti use the same vanguards. In the mode `lite` this
+//! module starts a second vanguard manager, in the mode `full`, whose storage is in memory. The
+//! engine then has other vanguards than arti.
 
 use std::sync::{Arc, PoisonError, RwLock};
 use std::time::SystemTime;
@@ -19,23 +21,24 @@ use tor_persist::{Error, LockStatus, StateMgr};
 
 use crate::error::{StackError, cannot};
 
+/// The vanguard sets, in the format in which arti stores them.
 #[derive(Debug, Default, Deserialize)]
 pub(super) struct VanguardSets {
-    /// The second hops.
+    /// The vanguards of the second layer.
     pub(super) l2_vanguards: Vec<StoredVanguard>,
-    /// The third hops.
+    /// The vanguards of the third layer.
     pub(super) l3_vanguards: Vec<StoredVanguard>,
 }
 
 #[derive(Debug, Deserialize)]
 pub(super) struct StoredVanguard {
     pub(super) id: RelayIds,
-    /// When the vanguard expires, to the nanosecond: drawn at random, and known only to this
-    /// machine.
+    /// When the vanguard expires. This time is random, exact to the nanosecond, and known only to
+    /// this machine, so it can serve as a secret.
     pub(super) when: SystemTime,
 }
 
-/// The sets that a manager has stored last. Clones share them.
+/// The sets that a vanguard manager has stored most recently. Clones share them.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct StoredVanguards(Arc<RwLock<Arc<VanguardSets>>>);
 
@@ -53,8 +56,9 @@ impl StoredVanguards {
         Arc::clone(&self.0.read().unwrap_or_else(PoisonError::into_inner))
     }
 
-    /// Start a manager that stores its sets only in `self`. It runs until it is dropped.
-    pub(super) fn manage(
+    /// Start a vanguard manager that stores its sets in `self`, and not on disk. The manager runs
+    /// until it is dropped.
+    pub(super) fn start_manager(
         &self,
         directory: &Arc<dyn NetDirProvider>,
     ) -> Result<Arc<VanguardMgr<CoreRuntime>>, StackError> {

@@ -1,8 +1,12 @@
-//! Keeps arti's pools from building circuits in advance that would do harm or never be used.
+//! Keeps arti's circuit pools from building circuits in advance, in two cases:
 //!
-//! While no primary guard has a link, each pool would dial another guard. A core with an engine
-//! needs arti's circuits only for onion backends. A pool's task asks for the directory before each
-//! circuit, and builds nothing without one; so in both cases this module withholds the directory.
+//! * No link to a primary guard is open. Each pool would then dial a different guard.
+//! * The pool's circuits would never be used. A core that runs our own circuit engine needs arti's
+//!   circuits only to reach backends that are onion services.
+//!
+//! A pool's background task asks for the Tor directory before it builds a circuit, and builds
+//! nothing if it gets none. So the task is given a wrapper that withholds the directory in both
+//! cases.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -15,17 +19,18 @@ use tor_netdoc::doc::netstatus::ProtoStatuses;
 
 use super::GuardSupervisor;
 
-/// The directory for the background tasks of a pool, which hold it weakly.
+/// The wrapper around the Tor directory that a pool's background tasks get. The tasks hold only a
+/// weak reference to it.
 pub(crate) struct PoolTaskDirectory {
     pub(crate) directory: Arc<dyn NetDirProvider>,
     pub(crate) guards: Arc<GuardSupervisor>,
-    /// Whether the pool's circuits are needed.
+    /// Whether the pool's circuits are needed. If not, the directory is withheld.
     pub(crate) is_used: AtomicBool,
 }
 
 impl NetDirProvider for PoolTaskDirectory {
     fn netdir(&self, timeliness: Timeliness) -> tor_netdir::Result<Arc<NetDir>> {
-        if !self.is_used.load(Ordering::Relaxed) || !self.guards.has_primary() {
+        if !self.is_used.load(Ordering::Relaxed) || !self.guards.has_primary_link() {
             return Err(tor_netdir::Error::NoInfo);
         }
         self.directory.netdir(timeliness)

@@ -2,22 +2,22 @@
 //! open.
 //!
 //! When its primary guards are down, arti gives each request another guard of the sample, and does
-//! not retry a failed guard for 30 s or more. So after an outage this machine would connect to many
-//! relays before it tried its primary guards again. To prevent that, requests wait here, and the
-//! first one starts a probe.
+//! not retry a failed guard for 30 s or more. So after an outage of its own network, this machine
+//! would connect to many relays before it tried its primary guards again. To prevent that, requests
+//! for circuits wait here. The first request starts a *probe*: a task that dials guards in rounds.
 //!
-//! | state | a request for a circuit | next state |
+//! | [`Reachability`] | a request for a circuit | next state |
 //! |---|---|---|
 //! | `Unknown` | starts a probe | `Probing` |
-//! | `Probing` | waits | `Primary` or `Other` if the round finds a guard, else `Down` |
-//! | `Down` | fails at once | `Primary` or `Other`, when a later round finds a guard |
-//! | `Primary` | goes ahead | `Unknown`, when the guard's link has closed |
-//! | `Other` | uses the non-primary guard found | `Primary`, or `Probing` if its link closes |
+//! | `Probing` | waits | `Primary` or `NonPrimary` if the round finds a guard, else `Down` |
+//! | `Down` | fails at once | `Primary` or `NonPrimary`, when a later round finds a guard |
+//! | `Primary` | uses a primary guard | `Unknown`, when the guard's link has closed |
+//! | `NonPrimary` | uses the guard that was found | `Primary`; or `Probing` if the link closes |
 //!
-//! Each round of the probe dials the primary guards, and then one other guard, a different one in
-//! each round. No failure counts against a guard until a link proves that the network is up. If
-//! that link leads to a non-primary guard, all better guards are dialled once more before that
-//! guard gets a circuit.
+//! Each round dials the primary guards, and then one non-primary guard, a different one in each
+//! round. No failure counts against a guard until a newly opened link proves that our network is
+//! up. If that link leads to a non-primary guard, all guards that arti ranks higher are dialled
+//! once more before that guard gets a circuit.
 
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Weak};
@@ -38,14 +38,15 @@ use super::{GuardSupervisor, first_hops};
 use crate::limits;
 
 /// The timeout of one dial, and of a request's wait for the probe.
-const PROBE_TIME: Duration = Duration::from_millis(limits::guards::GUARD_PROBE_MS_MAX);
+const PROBE_TIMEOUT: Duration = Duration::from_millis(limits::guards::GUARD_PROBE_MS_MAX);
 /// The minimum time between two rounds; also the wait for one primary guard before the next is
 /// dialled.
 const PROBE_PAUSE: Duration = Duration::from_millis(limits::guards::GUARD_PROBE_PAUSE_MS);
-/// How long an arti circuit build waits for earlier builds, at most.
+/// While arti may build only one circuit at a time, a build waits at most this long for earlier
+/// builds.
 const SINGLE_BUILD_WAIT: Duration = Duration::from_millis(limits::GUARD_ANSWER_MS_MAX);
 
-/// Whether a stack can reach its guards. A probe runs in `Probing`, `Down` and `Other`.
+/// Whether a stack can reach its guards. A probe runs in `Probing`, `Down` and `NonPrimary`.
 pub(super) enum Reachability {
     Unknown,
     Probing,
@@ -53,7 +54,7 @@ pub(super) enum Reachability {
     /// Holds a link to a primary guard. Once the link has closed, equivalent to `Unknown`.
     Primary(Weak<Channel>),
     /// Holds the link to the best non-primary guard that is up.
-    Other(Weak<Channel>, Ed25519Identity),
+    NonPrimary(Weak<Channel>, Ed25519Identity),
 }
 
 /// The guards that a circuit may use now.
@@ -71,20 +72,22 @@ struct SelectedGuard {
     identity: Ed25519Identity,
     is_primary: bool,
     monitor: GuardMonitor,
+    /// Resolves when arti has decided whether a circuit through this guard may be used.
     usable: GuardUsable,
 }
 
-/// The task that probes. If its core ends, the next request starts another.
+/// The state of a running probe. If the probe's core shuts down, the next request starts another
+/// probe.
 struct Probe {
     guards: Arc<GuardSupervisor>,
     /// The start of the first failed round.
     down_since: Option<Instant>,
-    /// The link to a primary guard with which the probe ends.
-    found: Option<Weak<Channel>>,
+    /// The link to a primary guard, once one is open. The probe then ends.
+    primary_link: Option<Weak<Channel>>,
 }
 
-/// Whether the guard that arti has just chosen is primary. Only for a primary guard is `usable`
-/// ready at once.
+/// Whether the guard that arti has just chosen is primary. arti does not say so directly, but
+/// `usable` resolves at once only for a primary guard.
 pub(crate) fn is_primary(usable: &mut GuardUsable) -> bool {
     usable.now_or_never() == Some(Ok(true))
 }
@@ -97,7 +100,9 @@ impl Reachability {
     fn access(&self) -> Option<GuardAccess> {
         match self {
             Reachability::Primary(link) if is_open(link) => Some(GuardAccess::Primary),
-            Reachability::Other(link, guard) if is_open(link) => Some(GuardAccess::Only(*guard)),
+            Reachability::NonPrimary(link, guard) if is_open(link) => {
+                Some(GuardAccess::Only(*guard))
+            }
             _ => None,
         }
     }
@@ -112,8 +117,8 @@ impl Reachability {
 }
 
 impl GuardSupervisor {
-    /// Wait until a guard has a link, for at most [`PROBE_TIME`]. Returns `None` after that time,
-    /// and at once while the network is down.
+    /// Wait until a link to a guard is open, and return which guards may be used. Returns `None`
+    /// after [`PROBE_TIMEOUT`], or at once while the network is down.
     pub(crate) async fn access(self: &Arc<Self>) -> Option<GuardAccess> {
         if let Some(access) = self.reachability.borrow().access() {
             return Some(access);
@@ -131,11 +136,12 @@ impl GuardSupervisor {
                 changes.changed().await.ok()?;
             }
         };
-        runtime::timeout(PROBE_TIME, probed).await.ok()?
+        runtime::timeout(PROBE_TIMEOUT, probed).await.ok()?
     }
 
-    /// Run arti's `build` once a guard has a link; `None` if `build` was never started. Without a
-    /// primary guard one build runs at a time, since arti would give a second build another guard.
+    /// Wait until a link to a guard is open, and then run `build`, a circuit build of arti. Returns
+    /// `None` if `build` was never started. While no primary guard is reachable only one build runs
+    /// at a time, because arti would give a second build yet another guard.
     pub(crate) async fn run_build<F: Future>(self: &Arc<Self>, build: F) -> Option<F::Output> {
         let _single = match self.access().await? {
             GuardAccess::Primary => None,
@@ -146,11 +152,11 @@ impl GuardSupervisor {
                 Some(single)
             }
         };
-        Some(self.choosing(build).await)
+        Some(self.with_choice_lock(build).await)
     }
 
     /// Whether a link to a primary guard is open.
-    pub(super) fn has_primary(&self) -> bool {
+    pub(super) fn has_primary_link(&self) -> bool {
         self.reachability.borrow().access() == Some(GuardAccess::Primary)
     }
 
@@ -160,8 +166,8 @@ impl GuardSupervisor {
         while changes.changed().await.is_ok() && changes.borrow().access().is_none() {}
     }
 
-    /// Make the next request start a probe. Called when arti offers no primary guard although one
-    /// has a link.
+    /// Make the next request start a probe. Called when arti offers a non-primary guard, although
+    /// the state here is still `Primary`.
     pub(crate) fn request_probe(&self) {
         self.reachability.send_if_modified(|state| {
             let is_primary = matches!(state, Reachability::Primary(_));
@@ -182,20 +188,22 @@ impl GuardSupervisor {
             is_needed
         });
         if is_needed {
-            runtime::spawn(Probe { guards: Arc::clone(self), down_since: None, found: None }.run());
+            runtime::spawn(
+                Probe { guards: Arc::clone(self), down_since: None, primary_link: None }.run(),
+            );
         }
     }
 }
 
 impl Probe {
-    /// Run rounds until a primary guard has a link, or the directory has expired. To fetch a new
-    /// directory arti must be able to mark guards as down, so that it reaches the fallback
-    /// directories.
+    /// Run rounds until a link to a primary guard is open, or the directory has expired. The probe
+    /// must end in the second case because it keeps arti from marking guards as down. To fetch a
+    /// new directory, arti may have to give up on its guards and use the fallback directories.
     async fn run(mut self) {
         let mut others_tried = RelayIdSet::new();
-        while self.found.is_none() && self.guards.netdir(Timeliness::Timely).is_some() {
+        while self.primary_link.is_none() && self.guards.netdir(Timeliness::Timely).is_some() {
             let begun = time::now();
-            let Some((link, guard)) = self.round(&mut others_tried).await else {
+            let Some((link, guard)) = self.run_round(&mut others_tried).await else {
                 if self.down_since.is_none() {
                     self.down_since = Some(begun);
                     tracing::warn!("no guard is reachable; probing, the primary guards first");
@@ -208,17 +216,20 @@ impl Probe {
                 let seconds = time::now().saturating_duration_since(since).as_secs();
                 tracing::info!("a guard is reachable again, after {seconds} s");
             }
-            self.found = match guard.is_primary {
+            self.primary_link = match guard.is_primary {
                 true => Some(link),
-                false => self.use_other(link, guard).await,
+                false => self.use_non_primary(link, guard).await,
             };
             others_tried = RelayIdSet::new();
         }
     }
 
-    /// Dial the primary guards, and the best other one that is not among `others_tried`. Returns
-    /// the best guard that is up.
-    async fn round(&self, others_tried: &mut RelayIdSet) -> Option<(Weak<Channel>, SelectedGuard)> {
+    /// Run one round: dial the primary guards, and then the best non-primary guard that is not in
+    /// `others_tried`. Returns the best guard that is up, with its link.
+    async fn run_round(
+        &self,
+        others_tried: &mut RelayIdSet,
+    ) -> Option<(Weak<Channel>, SelectedGuard)> {
         self.guards.is_network_in_doubt.store(true, Ordering::Relaxed);
         self.guards.manager.mark_all_guards_retriable();
         let mut avoided = others_tried.clone();
@@ -232,8 +243,9 @@ impl Probe {
                 other => break other,
             }
         };
+        // Guards that already have a link come first.
         primaries.sort_by_cached_key(|guard| !self.has_link(guard));
-        if let Some(found) = self.first_up(&mut primaries).await {
+        if let Some(found) = self.dial_until_one_is_up(&mut primaries).await {
             return Some(found);
         }
         let Some(mut other) = other else {
@@ -241,19 +253,21 @@ impl Probe {
             return None;
         };
         others_tried.insert(other.identity);
-        // A link from before an outage stays open while packets are dropped, and proves nothing.
+        // Only a new link proves that the network is up: a link from before an outage stays open
+        // while packets are dropped.
         let had_link = self.has_link(&other);
         self.dial(&mut other).await.filter(|_| !had_link)?;
         other.report(GuardStatus::AttemptAbandoned).await;
-        if let Some(found) = self.first_up(&mut primaries).await {
+        if let Some(found) = self.dial_until_one_is_up(&mut primaries).await {
             return Some(found);
         }
-        self.best_other(primaries, others_tried.len()).await
+        self.find_non_primary(primaries, others_tried.len()).await
     }
 
-    /// Dial `guards` in order, and remove and return the first that is up. A guard that is silent
-    /// delays the next dial by [`PROBE_PAUSE`] only.
-    async fn first_up(
+    /// Dial `guards` in order. Removes the first guard that is up from `guards`, and returns it
+    /// with its link. If a guard does not answer within [`PROBE_PAUSE`], the next one is dialled in
+    /// parallel.
+    async fn dial_until_one_is_up(
         &self,
         guards: &mut Vec<SelectedGuard>,
     ) -> Option<(Weak<Channel>, SelectedGuard)> {
@@ -263,7 +277,7 @@ impl Probe {
             let dial = |(index, guard)| self.dial(guard).map(move |link| Some((index, link?)));
             dials.extend(waiting.next().map(dial));
             match runtime::timeout(PROBE_PAUSE, dials.next()).await {
-                Ok(Some(Some(found))) => break found,
+                Ok(Some(Some(reached))) => break reached,
                 Ok(Some(None)) | Err(_) => {}
                 Ok(None) => return None,
             }
@@ -272,10 +286,10 @@ impl Probe {
         Some((link, guards.swap_remove(index)))
     }
 
-    /// Report the `primaries` as down; call only when the network is known to be up. Then dial up
-    /// to `others_max` other guards in arti's order, and report each failure to arti. Returns the
-    /// first that is up.
-    async fn best_other(
+    /// Report the `primaries` to arti as down. Then dial up to `others_max` non-primary guards in
+    /// arti's order, and report each failure to arti. Returns the first guard that is up. Call only
+    /// when our network is known to be up.
+    async fn find_non_primary(
         &self,
         primaries: Vec<SelectedGuard>,
         others_max: usize,
@@ -297,15 +311,21 @@ impl Probe {
         None
     }
 
-    /// Use a non-primary guard for circuits, until its `link` closes, the consensus drops it, or a
-    /// primary guard has a link. Returns the link to that primary guard. arti decides when a
-    /// primary guard is tried again; unless all primary guards have carried circuits before, arti
-    /// makes the guard used here a primary one.
-    async fn use_other(&self, link: Weak<Channel>, guard: SelectedGuard) -> Option<Weak<Channel>> {
+    /// Let circuits use a non-primary `guard`, and retry the primary guards whenever arti says that
+    /// one is due. Returns the link to a primary guard as soon as one opens. Returns `None` if
+    /// `link` closes first, or the consensus no longer lists `guard`.
+    ///
+    /// arti makes `guard` a primary guard, unless all its primary guards have carried circuits
+    /// before.
+    async fn use_non_primary(
+        &self,
+        link: Weak<Channel>,
+        guard: SelectedGuard,
+    ) -> Option<Weak<Channel>> {
         tracing::warn!("all primary guards are down, and the network is up: using another guard");
         let identity = guard.identity;
         guard.report(GuardStatus::Success).await;
-        self.guards.reachability.send_replace(Reachability::Other(link.clone(), identity));
+        self.guards.reachability.send_replace(Reachability::NonPrimary(link.clone(), identity));
         let is_listed = || {
             let netdir = self.guards.netdir(Timeliness::Timely);
             netdir.is_some_and(|netdir| netdir.by_id(&identity).is_some())
@@ -325,8 +345,8 @@ impl Probe {
 
     /// Returns the primary guard that is due for a retry, if any.
     async fn primary_to_retry(&self) -> Option<SelectedGuard> {
-        // While this function has the non-primary guard selected, arti would give a build yet
-        // another guard.
+        // Keep builds out: if arti selects the non-primary guard here, it would give a concurrent
+        // build yet another guard.
         let _single = self.guards.single_build.lock().await;
         let best = self.select(&RelayIdSet::new()).await?;
         if best.is_primary {
@@ -341,7 +361,8 @@ impl Probe {
         let mut usage = GuardUsageBuilder::default();
         usage.restrictions().push(GuardRestriction::AvoidAllIds(avoided.clone()));
         let usage = usage.build().ok()?;
-        let chosen = self.guards.choosing(async { self.guards.manager.select_guard(usage) });
+        let chosen =
+            self.guards.with_choice_lock(async { self.guards.manager.select_guard(usage) });
         let (guard, monitor, mut usable) = chosen.await.ok()?;
         Some(SelectedGuard {
             target: OwnedChanTarget::from_chan_target(&guard),
@@ -356,15 +377,15 @@ impl Probe {
         first_hops(self.guards.stack).any(|hop| hop.relay == Some(guard.identity.into()))
     }
 
-    /// Find or open the link to a guard. The attempt outlives this future: a handshake that is cut
-    /// off would be recorded as the guard's failure.
+    /// Find or open the link to a guard. The attempt runs in a task of its own, so it continues if
+    /// this future is dropped: arti would record an aborted handshake as a failure of the guard.
     async fn dial(&self, guard: &mut SelectedGuard) -> Option<Weak<Channel>> {
         let links = Arc::clone(&self.guards.links);
         let target = guard.target.clone();
         let (sender, opened) = oneshot::channel();
         runtime::spawn(async move {
             let open = links.get_or_launch(&target, ChannelUsage::UserTraffic);
-            let _ = sender.send(runtime::timeout(PROBE_TIME, Box::pin(open)).await);
+            let _ = sender.send(runtime::timeout(PROBE_TIMEOUT, Box::pin(open)).await);
         });
         match opened.await.ok()?.ok()? {
             Ok((channel, provenance)) => {
@@ -384,14 +405,14 @@ impl Probe {
 impl Drop for Probe {
     fn drop(&mut self) {
         self.guards.is_network_in_doubt.store(false, Ordering::Relaxed);
-        let state = self.found.take().map_or(Reachability::Unknown, Reachability::Primary);
+        let state = self.primary_link.take().map_or(Reachability::Unknown, Reachability::Primary);
         self.guards.reachability.send_replace(state);
     }
 }
 
 impl SelectedGuard {
-    /// Report the guard's status, and wait until arti has processed it: until then arti does not
-    /// offer this guard to other requests, unless it is primary.
+    /// Report the guard's status, and wait until arti has processed the report. Until then arti
+    /// does not offer a non-primary guard to other requests.
     async fn report(self, status: GuardStatus) {
         self.monitor.report(status);
         let _ = runtime::timeout(PROBE_PAUSE, self.usable).await;

@@ -1,8 +1,10 @@
-//! The bounds on probes and draws of guards, on late stems, and on failures at the hops after a
-//! guard.
+//! The limits and timeouts for choosing and dialling guards, and for judging failed circuits.
+//!
+//! A *probe* is the task that dials guards in rounds while no link to a primary guard is open. A
+//! *stem* is a circuit up to the hop before its rendezvous or introduction point.
 
-/// How long a probe waits for one link: as long as arti gives one attempt. A request waits as long
-/// for the probe, and then fails.
+/// How long a probe waits for one link to open; arti allows one connection attempt the same time. A
+/// request for a circuit also waits this long for the probe, and then fails.
 pub(crate) const GUARD_PROBE_MS_MAX: u64 = 5_000;
 
 /// Time between two rounds of a probe, and so the longest delay in noticing that the network is
@@ -10,31 +12,33 @@ pub(crate) const GUARD_PROBE_MS_MAX: u64 = 5_000;
 pub(crate) const GUARD_PROBE_PAUSE_MS: u64 = 2_000;
 
 /// How long a core caches the guards that arti has selected.
-pub(crate) const GUARDS_DRAWN_MS: u64 = 5_000;
+pub(crate) const GUARD_CACHE_MS: u64 = 5_000;
 
-/// Guard selections that a core makes to find the guards in use. With two guards, one is missed
-/// once in 32,768 times.
+/// The most times in a row that a core asks arti for a guard, in order to learn all guards in use.
+/// With two guards in use, the chance of missing one is 1 in 32,768.
 pub(crate) const GUARD_DRAWS_MAX: usize = 16;
 
-/// A core prefers the guards whose links it owns. It stops that for this long after a guard has
-/// failed to create a circuit.
+/// A core normally prefers the guards whose links run on that core. It suspends this preference for
+/// this long after a guard has failed to create a circuit.
 pub(crate) const NO_PREFERENCE_SECONDS: u64 = 60;
 
-/// A core also stops that preference for this many stems after a failure at a later hop, which the
-/// guard may have caused. Such failures are too common to end the preference for a minute.
+/// A core also suspends its preference for its own guards for this many stems after a stem has
+/// failed at a later hop, because the guard may have caused that. Such failures are too common to
+/// suspend the preference for [`NO_PREFERENCE_SECONDS`].
 pub(crate) const NO_PREFERENCE_STEMS: u8 = 8;
 
-/// A stem is late after twice the usual time of a build, and no sooner than this. A replacement is
-/// started, and the late build continues.
+/// The build of a stem counts as late after twice the usual build time, but no sooner than this.
+/// Another build is then started, and the late build continues too.
 pub(crate) const STEM_LATE_MS_MIN: u64 = 1_000;
 
-/// Stems through one guard over which its success rate is computed (C tor's `pb_mincircs`).
+/// A guard's success rate is computed each time this many stems through it have been built or have
+/// failed (C tor's `pb_mincircs`).
 pub(crate) const PATH_BIAS_STEMS: u32 = 150;
 
-/// The log warns if a lower percentage of a guard's stems reach their last hop (C tor's
-/// `pb_warnpct`).
+/// A warning is logged if less than this percentage of the stems through a guard reach their last
+/// hop (C tor's `pb_warnpct`).
 pub(crate) const PATH_BIAS_BUILT_PERCENT_MIN: u32 = 50;
 
-/// The most guards whose stems are counted; arti's sample is smaller. Beyond this limit all counts
-/// are reset.
+/// The most guards for which success rates are kept; arti's guard sample is smaller than this. If
+/// one more guard appears, all counts are reset.
 pub(crate) const PATH_BIAS_GUARDS_MAX: usize = 64;

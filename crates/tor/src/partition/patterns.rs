@@ -1,68 +1,78 @@
-//! Address patterns that let a share's relays pass and stop the guards of other shares.
+//! Builds the address filter that restricts a Tor stack to its own *share* of the relays, so that
+//! several stacks choose different guards. The filter passes the relays of that share, and rejects
+//! the guards of all other shares.
 //!
-//! arti's filter is a list of lists: a relay passes if each list has a pattern for one of its
-//! addresses. arti tries the patterns in order, for every guard of the network, while it holds the
-//! guard manager's lock. One list of all own addresses would cost thousands of comparisons for each
-//! guard. So each list here stops only a few other guards, neighbours by address, and lets the rest
-//! pass by short prefixes that stand first: about two comparisons for a list.
+//! arti's filter consists of several lists of patterns. A relay passes if, in every list, some
+//! pattern matches one of its addresses. arti tries the patterns in order, for every guard of the
+//! network, while it holds the guard manager's lock. A single list of all addresses in the share
+//! would cost thousands of comparisons for each guard.
+//!
+//! So the filter has many lists, and each list rejects only a few guards of other shares, whose
+//! addresses are close together. The list starts with short prefixes that match most other
+//! addresses. A relay then takes about two comparisons for each list.
 
 use std::cmp::Reverse;
 use std::net::{IpAddr, SocketAddr};
 
 use tor_netdoc::types::policy::{AddrPortPattern, IpPattern, PortRange};
 
-/// Lists of which each matches every address of `own`. For each guard of `others`, given by its
-/// addresses, one list matches none of them, unless one is in `own` as well. Any other address may
-/// pass or not.
+/// Returns the lists of the filter. `own_addresses` are the addresses of the share's relays.
+/// `other_guards` has the addresses of each guard of the other shares.
+///
+/// Every list matches all of `own_addresses`. Each of `other_guards` is rejected by one list,
+/// unless one of its addresses is also in `own_addresses`. Any other address may or may not pass.
 pub(super) fn lists(
-    mut own: Vec<SocketAddr>,
-    mut others: Vec<Vec<SocketAddr>>,
+    mut own_addresses: Vec<SocketAddr>,
+    mut other_guards: Vec<Vec<SocketAddr>>,
 ) -> Vec<Vec<AddrPortPattern>> {
-    own.sort_unstable();
-    others.sort_unstable();
-    // More lists are shorter, and every own relay has to pass them all.
-    let guards_in_a_list = others.len().div_ceil(own.len().isqrt().max(1)).max(1);
-    let (own_v4, own_v6) = by_family(&own);
+    own_addresses.sort_unstable();
+    other_guards.sort_unstable();
+    // A trade-off: with more lists each list is shorter, but a relay of the share is checked
+    // against every list.
+    let guards_per_list = other_guards.len().div_ceil(own_addresses.len().isqrt().max(1)).max(1);
+    let (own_v4, own_v6) = by_family(&own_addresses);
     let list = |guards: &[Vec<SocketAddr>]| {
         let mut denied = guards.concat();
         denied.sort_unstable();
         let (denied_v4, denied_v6) = by_family(&denied);
         // Every relay has an IPv4 address, so these come first.
-        [cover(own_v4, denied_v4), cover(own_v6, denied_v6)].concat()
+        [covering_patterns(own_v4, denied_v4), covering_patterns(own_v6, denied_v6)].concat()
     };
-    others.chunks(guards_in_a_list).map(list).collect()
+    other_guards.chunks(guards_per_list).map(list).collect()
 }
 
-/// The IPv4 and the IPv6 addresses of a sorted slice.
+/// Splits a sorted slice into its IPv4 and its IPv6 addresses.
 fn by_family(sorted: &[SocketAddr]) -> (&[SocketAddr], &[SocketAddr]) {
     sorted.split_at(sorted.partition_point(SocketAddr::is_ipv4))
 }
 
-/// Patterns that match all of `allowed` and no other address of `denied`; both are sorted, and of
-/// one family. A pattern that matches more of `allowed` stands earlier.
-fn cover(allowed: &[SocketAddr], denied: &[SocketAddr]) -> Vec<AddrPortPattern> {
-    let mut found: Vec<(usize, Option<AddrPortPattern>)> = Vec::new();
-    // The addresses of each entry have their first `length` bits in common.
+/// Returns patterns that match every address in `allowed`, and no address that is only in `denied`.
+/// Both slices must be sorted, and of the same address family. The patterns that match the most
+/// allowed addresses come first.
+fn covering_patterns(allowed: &[SocketAddr], denied: &[SocketAddr]) -> Vec<AddrPortPattern> {
+    let mut patterns: Vec<(usize, Option<AddrPortPattern>)> = Vec::new();
+    // Split the address space bit by bit, until a prefix contains no denied address. The addresses
+    // of each entry have their first `length` bits in common.
     let mut prefixes = vec![(allowed, denied, 0_u8)];
     while let Some((allowed, denied, length)) = prefixes.pop() {
         let Some(first) = allowed.first() else { continue };
         if denied.is_empty() {
-            found.push((allowed.len(), pattern(first.ip(), length, Some(PortRange::new_all()))));
+            patterns.push((allowed.len(), pattern(first.ip(), length, Some(PortRange::new_all()))));
         } else if length == if first.is_ipv4() { 32 } else { 128 } {
-            let exactly = |one: &SocketAddr| {
-                (1, pattern(one.ip(), length, PortRange::new(one.port(), one.port())))
+            let exact_pattern = |address: &SocketAddr| {
+                (1, pattern(address.ip(), length, PortRange::new(address.port(), address.port())))
             };
-            found.extend(allowed.iter().map(exactly));
+            patterns.extend(allowed.iter().map(exact_pattern));
         } else {
-            let is_low = |one: &SocketAddr| !has_bit(one.ip(), length);
+            let is_low = |address: &SocketAddr| !has_bit(address.ip(), length);
             let (allowed_low, allowed_high) = allowed.split_at(allowed.partition_point(is_low));
             let (denied_low, denied_high) = denied.split_at(denied.partition_point(is_low));
             prefixes.push((allowed_low, denied_low, length + 1));
             prefixes.push((allowed_high, denied_high, length + 1));
         }
     }
-    found.sort_by_key(|(matched, _)| Reverse(*matched));
-    found.into_iter().filter_map(|(_, pattern)| pattern).collect()
+    patterns.sort_by_key(|(matched, _)| Reverse(*matched));
+    patterns.into_iter().filter_map(|(_, pattern)| pattern).collect()
 }
 
 /// Whether this bit of an address is set, counted from the most significant one.
@@ -73,7 +83,8 @@ fn has_bit(address: IpAddr, bit: u8) -> bool {
     }
 }
 
-/// The pattern of a prefix; `None` without ports, as for the port 0.
+/// Returns the pattern for the first `length` bits of `address`. Returns `None` if `ports` is
+/// `None`, which is what `PortRange::new` gives for port 0.
 fn pattern(address: IpAddr, length: u8, ports: Option<PortRange>) -> Option<AddrPortPattern> {
     Some(AddrPortPattern::new(IpPattern::from_addr_and_prefix_len(address, length).ok()?, ports?))
 }

@@ -64,7 +64,7 @@ fn one_relay_that_lies_among_three_changes_nothing() {
 fn one_relay_that_lies_among_two_changes_nothing() {
     for lie in [ClockSkew::Slow(Duration::from_secs(900)), ClockSkew::Fast(Duration::MAX)] {
         let skews = told(&[lie, ClockSkew::None]);
-        skews.note_silent(3);
+        skews.note_no_report(3);
         assert_eq!(skews.median_ms_at(NOON), Some(0));
     }
 }
@@ -73,8 +73,8 @@ fn one_relay_that_lies_among_two_changes_nothing() {
 fn a_link_that_has_closed_does_not_count() {
     let skews = told(&[fast(10)]);
     assert_eq!(skews.median_ms_at(NOON), Some(-600_000));
-    skews.keep_only(&[2]);
-    assert!(!skews.knows(1));
+    skews.retain_links(&[2]);
+    assert!(!skews.has_link(1));
     assert_eq!(skews.median_ms(), None);
 }
 
@@ -86,51 +86,51 @@ fn one_or_two_relays_alone_never_stop_anything() {
         for skews in [told(&[lie]), told(&[lie, lie])] {
             // The consensus is live by our clock, or there is none.
             for consensus in [None, Some(consensus(0)), Some(consensus(90)), Some(consensus(179))] {
-                let proof = skews.proof_of_fast_at(consensus.as_ref(), NOON);
+                let proof = skews.proof_of_fast_clock_at(consensus.as_ref(), NOON);
                 assert_eq!(proof, None, "{lie:?}, {consensus:?}");
             }
         }
     }
     // Nor when the consensus is old, and the relays' time is outside of it as well.
     for lie in [fast(10), fast(60 * 24)] {
-        assert_eq!(told(&[lie]).proof_of_fast_at(Some(&consensus(10 * 60)), NOON), None);
+        assert_eq!(told(&[lie]).proof_of_fast_clock_at(Some(&consensus(10 * 60)), NOON), None);
     }
     // Two links to one relay count as one relay.
     let skews = told(&[fast(10)]);
     (2..9).for_each(|link| skews.note_at(link, relay(1), fast(10), NOON));
-    assert_eq!(skews.proof_of_fast_at(Some(&consensus(60)), NOON), None);
+    assert_eq!(skews.proof_of_fast_clock_at(Some(&consensus(60)), NOON), None);
 }
 
 #[test]
 fn a_relay_and_the_consensus_that_agree_are_a_proof_until_one_says_otherwise() {
     // Our clock is two hours fast: by it, the consensus has been over for half an hour.
     let (skews, old) = (told(&[fast(120)]), consensus(210));
-    assert_eq!(skews.proof_of_fast_at(Some(&old), NOON), Some(FastProof::Consensus));
+    assert_eq!(skews.proof_of_fast_clock_at(Some(&old), NOON), Some(FastProof::Consensus));
     // Time passes, and no other consensus comes.
     let hours = Duration::from_secs(3 * 3600);
     let later = Clocks { wall: NOON.wall + hours, boot: NOON.boot + hours };
-    assert_eq!(skews.proof_of_fast_at(Some(&old), later), Some(FastProof::Consensus));
+    assert_eq!(skews.proof_of_fast_clock_at(Some(&old), later), Some(FastProof::Consensus));
     // A consensus comes that is live by our clock: the relay lied.
-    assert_eq!(skews.proof_of_fast_at(Some(&consensus(0)), later), None);
-    assert_eq!(skews.proof_of_fast_at(Some(&old), later), None, "it has to be shown anew");
+    assert_eq!(skews.proof_of_fast_clock_at(Some(&consensus(0)), later), None);
+    assert_eq!(skews.proof_of_fast_clock_at(Some(&old), later), None, "it has to be shown anew");
     // The clock is set.
     let (skews, old) = (told(&[fast(120)]), consensus(210));
-    assert!(skews.proof_of_fast_at(Some(&old), NOON).is_some());
+    assert!(skews.proof_of_fast_clock_at(Some(&old), NOON).is_some());
     let set = Clocks { wall: NOON.wall - Duration::from_secs(7200), ..NOON };
-    assert_eq!(skews.proof_of_fast_at(Some(&old), set), None);
+    assert_eq!(skews.proof_of_fast_clock_at(Some(&old), set), None);
 }
 
 #[test]
 fn three_relays_are_a_proof_but_not_against_the_signatures_of_the_authorities() {
     let three = [fast(10), fast(11), ClockSkew::None];
     let proof = Some(FastProof::Relays(3));
-    assert_eq!(told(&three).proof_of_fast_at(Some(&consensus(60)), NOON), proof);
-    assert_eq!(told(&three).proof_of_fast_at(None, NOON), proof);
+    assert_eq!(told(&three).proof_of_fast_clock_at(Some(&consensus(60)), NOON), proof);
+    assert_eq!(told(&three).proof_of_fast_clock_at(None, NOON), proof);
     // Fast by ten minutes, of a consensus that began one minute ago by our clock.
-    assert_eq!(told(&three).proof_of_fast_at(Some(&consensus(1)), NOON), None);
+    assert_eq!(told(&three).proof_of_fast_clock_at(Some(&consensus(1)), NOON), None);
     // Four minutes are a warning.
     let four = [fast(4), fast(4), fast(4)];
-    assert_eq!(told(&four).proof_of_fast_at(Some(&consensus(60)), NOON), None);
+    assert_eq!(told(&four).proof_of_fast_clock_at(Some(&consensus(60)), NOON), None);
 }
 
 #[test]
@@ -139,7 +139,7 @@ fn a_slow_clock_never_stops_anything() {
         let slow = ClockSkew::Slow(Duration::from_secs(minutes * 60));
         for skews in [told(&[slow]), told(&[slow; 3])] {
             for consensus in [None, Some(consensus(60)), Some(consensus(600))] {
-                assert_eq!(skews.proof_of_fast_at(consensus.as_ref(), NOON), None);
+                assert_eq!(skews.proof_of_fast_clock_at(consensus.as_ref(), NOON), None);
             }
         }
     }

@@ -1,4 +1,6 @@
-//! Gives a stack's link manager the links that the process has inherited in an upgrade.
+//! In an upgrade the new process inherits the old process's open links to relays. This module gives
+//! those links to arti's link manager, and describes the settings that both processes must have in
+//! common.
 
 use std::net::Ipv4Addr;
 use std::sync::{Arc, Weak};
@@ -11,8 +13,9 @@ use tor_proto::channel::Channel;
 
 use crate::config::{ArtiSettings, report};
 
-/// Returns the settings that decide how links are opened, as text. Links pass only between
-/// processes whose texts are equal. `None` behind a proxy, whose handshake is not recorded.
+/// Returns the settings that decide how links are opened, as text. The old process hands its links
+/// to the new one only if both return the same text. Returns `None` if links go through a proxy:
+/// such links cannot be handed over, because the proxy's handshake is not recorded.
 pub fn link_settings(arti: &ArtiSettings, stacks: u16, sources: &[Ipv4Addr]) -> Option<String> {
     let reachable: Vec<String> = arti.reachable().iter().map(ToString::to_string).collect();
     let sources: Vec<String> = sources.iter().map(ToString::to_string).collect();
@@ -27,15 +30,17 @@ pub fn link_settings(arti: &ArtiSettings, stacks: u16, sources: &[Ipv4Addr]) -> 
     })
 }
 
-/// Have `manager` verify the inherited links of a stack, before any task can dial their relays.
-/// Returns the direct links among them.
+/// Make `manager` verify and adopt the inherited links of a stack, by replaying each link's
+/// recorded handshake to it. Call before any task can dial the same relays. Returns those links
+/// that single onion mode had opened directly to a rendezvous or introduction point.
 pub(super) fn verify(stack: u16, manager: &ChanMgr<CoreRuntime>) -> Vec<Weak<Channel>> {
     let mut direct = Vec::new();
     handover::verify_inherited(stack, |link| {
         let mut target = OwnedChanTarget::builder();
         target.ed_identity(link.relay.into()).addrs(vec![link.peer]);
         let target = target.build().expect("an identity and an address make a target");
-        // The usage decides only whether arti pads the link; the first stem switches padding on.
+        // `ChannelUsage` only decides whether arti pads the link. Padding is switched on later,
+        // when the first circuit for a client or an introduction point is built on it.
         let open = tokio::task::unconstrained(manager.get_or_launch(&target, ChannelUsage::Dir));
         match open.now_or_never() {
             Some(Ok((channel, _))) if link.is_direct => direct.push(Arc::downgrade(&channel)),

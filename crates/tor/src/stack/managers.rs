@@ -1,4 +1,4 @@
-//! Makes and starts arti's managers for one stack.
+//! Makes and starts arti's link, guard and circuit managers for one `TorStack`.
 
 use std::sync::{Arc, Weak};
 
@@ -34,18 +34,18 @@ pub(super) struct Managers {
     pub(super) chanmgr: Arc<ChanMgr<CoreRuntime>>,
     /// Where guards and vanguards are kept.
     state: StateFiles,
-    /// The direct links from the old process of an upgrade.
+    /// The direct links of single onion mode that this process has inherited in an upgrade.
     inherited: Vec<Weak<Channel>>,
 }
 
 impl Managers {
-    /// Make the managers of stack `number` of the plan. Their state directory is a sibling of the
-    /// directory cache.
+    /// Make the managers of stack `number`. They keep their state in the directory `state`
+    /// (`state-N` for stack N above 0), next to the cache of the Tor directory.
     pub(super) fn new(
         settings: &ArtiSettings,
         plan: GuardPlan,
         number: u16,
-        memory: &QueueQuota,
+        queue_quota: &QueueQuota,
     ) -> Result<Managers, StackError> {
         let runtime = CoreRuntime;
         let config = settings.config();
@@ -63,12 +63,15 @@ impl Managers {
             let files = FsStateMgr::from_path_and_mistrust(state_dir(stack), config.fs_mistrust());
             files.map_err(state_error)
         };
+        // If another stack chooses this stack's guards, they are read from that stack's files.
         let leader = Some(plan.leader(number)).filter(|leader| *leader != number);
         let leader = leader.map(files).transpose()?;
         let state = StateFiles::new(files(number)?, leader);
-        // arti's own task takes the lock when the other process has ended.
-        let locked = state.try_lock().map_err(state_error)?.held() || state.has_own();
-        if !locked && !settings.shares_state() {
+        // In an upgrade the old process still holds the lock, and the settings allow that. One of
+        // arti's tasks takes the lock once that process has ended.
+        let is_locked_by_us =
+            state.try_lock().map_err(state_error)?.held() || state.holds_own_lock();
+        if !is_locked_by_us && !settings.shares_state() {
             return Err(StackError::Locked { path: state_dir(number) });
         }
         let params = NetParameters::from_map(settings.override_net_params());
@@ -77,7 +80,7 @@ impl Managers {
             ChanMgrConfig::new(settings.channel().clone()),
             Dormancy::Active,
             &params,
-            Arc::clone(&memory.tracker),
+            Arc::clone(&queue_quota.tracker),
         )
         .map_err(cannot("start the link manager"))?;
         let inherited = inherited_links::verify(number, &chanmgr);
@@ -92,8 +95,10 @@ impl Managers {
         Ok(Managers { guards, circmgr: Arc::new(circmgr), chanmgr, state, inherited })
     }
 
-    /// Start the managers' tasks on the calling core. `share` is this process's part of the guards'
-    /// rate limit.
+    /// Start the managers' background tasks on the calling core. `share` is this process's part of
+    /// the guards' rate limit, if another process uses the same guards. Returns the handles of the
+    /// circuit manager's tasks, wrapped in [`AdvanceBuilds`], and those of the link manager's
+    /// tasks.
     pub(super) fn launch(
         &self,
         directory: &Arc<dyn NetDirProvider>,
@@ -111,8 +116,8 @@ impl Managers {
         Ok((AdvanceBuilds::new(circuits, share), links))
     }
 
-    /// Returns the shared state of the circuit engines of stack `number`; `None` if clients'
-    /// circuits run on arti.
+    /// Create the state that the circuit engines of stack `number` share. Returns `None` if
+    /// clients' circuits run on arti instead of on our own engine.
     pub(super) fn paths(
         &self,
         settings: &ArtiSettings,

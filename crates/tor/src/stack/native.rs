@@ -1,6 +1,6 @@
-//! Access to the circuit engine of a stack or a pool, for `onion` and `node`. These are functions
-//! and not methods, because [`TorStack`] and [`CircuitPool`] are part of the library's interface
-//! and the engine is not.
+//! Gives `rustbalance_onion` and `rustbalance_node` access to the native circuit engine (ours, not
+//! arti's) and its counters. These are free functions rather than methods, because [`TorStack`] and
+//! [`CircuitPool`] are part of the library's public interface and the engine is not.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;
@@ -10,12 +10,13 @@ use rustbalance_circuit::CloseCause;
 use super::{CircuitPool, TorStack};
 use crate::engine::CoreEngine;
 
-/// The engine of a pool's core, unless clients' circuits run on arti.
-pub fn of_pool(pool: &CircuitPool) -> Option<&CoreEngine> {
+/// Returns the circuit engine of the pool's core; `None` if arti carries that core's circuits.
+pub fn pool_engine(pool: &CircuitPool) -> Option<&CoreEngine> {
     pool.engine.as_ref()
 }
 
-/// Add a stack's counts to `closed` (closed circuits by cause) and to `begins_refused`.
+/// Add the counters of a stack's engines to two totals: `closed` counts closed circuits by cause,
+/// and `begins_refused` counts refused BEGIN messages.
 pub fn add_counts(stack: &TorStack, closed: &mut BTreeMap<String, u64>, begins_refused: &mut u64) {
     let Some(counts) = stack.paths.as_ref().map(|paths| &paths.counts) else { return };
     for (cause, name) in CloseCause::ALL {
@@ -25,7 +26,8 @@ pub fn add_counts(stack: &TorStack, closed: &mut BTreeMap<String, u64>, begins_r
     *begins_refused += counts.begins_refused.load(Ordering::Relaxed);
 }
 
-/// Returns how often path bias was found: most stems through one guard failed at a later hop.
+/// Returns how often path bias was detected: most of the circuits through one guard had failed at a
+/// later hop.
 pub fn path_bias_total(stack: &TorStack) -> u64 {
     stack.paths.as_ref().map_or(0, |paths| paths.counts.path_bias.findings_total())
 }

@@ -32,11 +32,11 @@ fn polls_come_last_and_one_has_its_turn_after_so_many_others() {
     let mut turns = backed_off(start);
     let mut poll = wait(&mut turns, Purpose::Look, start);
     let mut clients = vec![wait(&mut turns, Purpose::Rendezvous, start)];
-    assert!(!turns.is_behind(), "neither has its turn before clients");
+    assert!(!turns.has_waiting_point_or_upload(), "neither has its turn before clients");
     let pause = Duration::from_millis(limits::REFUSED_PAUSE_MS_MIN);
     let mut before = 0;
     for turn in 1.. {
-        turns.advance(start + pause * turn);
+        turns.grant_due_turns(start + pause * turn);
         clients.push(wait(&mut turns, Purpose::Rendezvous, start + pause * turn));
         if poll.try_recv().is_ok() {
             break;
@@ -62,9 +62,9 @@ fn points_come_first_then_uploads_each_in_order_then_the_newest_rendezvous() {
     let mut had = Vec::new();
     for turn in 1..=5 {
         let at = start + pause * turn;
-        turns.advance(at - Duration::from_millis(1));
+        turns.grant_due_turns(at - Duration::from_millis(1));
         assert!(waiting.iter_mut().all(|(_, told)| told.try_recv().is_err()), "too early");
-        turns.advance(at);
+        turns.grant_due_turns(at);
         let before = waiting.len();
         waiting.retain_mut(|(number, told)| {
             let told = told.try_recv().is_ok();
@@ -93,9 +93,9 @@ fn a_full_row_of_clients_drops_the_oldest_and_the_others_go_on() {
     // A request that is dropped costs no turn.
     waiting.pop();
     let pause = Duration::from_millis(limits::REFUSED_PAUSE_MS_MIN);
-    turns.advance(start + pause);
+    turns.grant_due_turns(start + pause);
     point.try_recv().expect("the point is first");
-    turns.advance(start + 2 * pause);
+    turns.grant_due_turns(start + 2 * pause);
     waiting.pop().expect("many wait").try_recv().expect("the newest is second");
 }
 
@@ -107,7 +107,7 @@ fn no_turn_goes_to_a_client_that_has_left() {
     let (mut waiting, mut waited) = (Vec::new(), Vec::new());
     for ms in (0..120_000).step_by(10) {
         let now = start + Duration::from_millis(ms);
-        turns.advance(now);
+        turns.grant_due_turns(now);
         if ms < 60_000 && ms % 200 == 0 {
             waiting.push((ms, wait(&mut turns, Purpose::Rendezvous, now)));
         }
@@ -127,8 +127,8 @@ fn a_client_every_three_seconds_is_served_between_the_uploads_of_an_upgrade() {
     let mut clients = Vec::new();
     for ms in (0..=3 * 32 * limits::SHARE_PAUSE_MS_NEW).step_by(100) {
         let now = start + Duration::from_millis(ms);
-        turns.advance(now);
-        if ms % 3_000 == 100 && turns.is_behind() {
+        turns.grant_due_turns(now);
+        if ms % 3_000 == 100 && turns.has_waiting_point_or_upload() {
             clients.push(wait(&mut turns, Purpose::Rendezvous, now));
         }
     }
@@ -142,13 +142,13 @@ fn clients_delay_the_uploads_of_many_services_by_a_bounded_number_of_turns() {
     turns.set_share(Some(GuardShare::New(0)), start);
     let _uploads: Vec<_> = (0..400).map(|_| wait(&mut turns, Purpose::Upload, start)).collect();
     let mut clients = Vec::new();
-    for turn in 1..=400 + limits::UPLOADS_BESIDE_CLIENTS_MAX as u64 {
-        assert!(turns.is_behind());
+    for turn in 1..=400 + limits::UPLOADS_YIELDING_TO_CLIENTS_MAX as u64 {
+        assert!(turns.has_waiting_point_or_upload());
         let now = start + Duration::from_millis(turn * limits::SHARE_PAUSE_MS_NEW);
         clients.push(wait(&mut turns, Purpose::Rendezvous, now - Duration::from_millis(1)));
-        turns.advance(now);
+        turns.grant_due_turns(now);
     }
-    assert!(!turns.is_behind());
+    assert!(!turns.has_waiting_point_or_upload());
 }
 
 #[test]
@@ -161,14 +161,17 @@ fn several_refusals_in_a_short_time_slow_down_and_it_passes() {
         assert!(!back_off.note_refused(at(turn * limits::REFUSED_WINDOW_MS)));
     }
     let begun = 6 * limits::REFUSED_WINDOW_MS;
-    assert_eq!(back_off.next(at(begun)), at(begun));
+    assert_eq!(back_off.next_turn_at(at(begun)), at(begun));
     let put_on: Vec<bool> =
         (0..limits::REFUSED_MAX).map(|_| back_off.note_refused(at(begun))).collect();
     assert!(put_on.last() == Some(&true) && put_on.iter().filter(|on| **on).count() == 1);
     // Circuits one after another, each after the pause.
     for turn in 0..20 {
-        assert_eq!(back_off.next(at(begun)), at(begun + turn * limits::REFUSED_PAUSE_MS_MIN));
-        back_off.take(at(begun));
+        assert_eq!(
+            back_off.next_turn_at(at(begun)),
+            at(begun + turn * limits::REFUSED_PAUSE_MS_MIN)
+        );
+        back_off.note_turn(at(begun));
     }
     // The pause grows with each refusal, up to a bound, and shrinks with each circuit that is
     // built.
@@ -178,10 +181,10 @@ fn several_refusals_in_a_short_time_slow_down_and_it_passes() {
     assert_eq!(back_off.pause, Duration::from_millis(limits::REFUSED_PAUSE_MS_MAX));
     (0..20).for_each(|_| back_off.note_built(at(begun)));
     assert_eq!(back_off.pause, Duration::from_millis(limits::REFUSED_PAUSE_MS_MIN));
-    assert!(back_off.refused.len() <= limits::REFUSED_MAX);
+    assert!(back_off.refusal_times.len() <= limits::REFUSED_MAX);
     let passed = begun + limits::REFUSED_SLOW_SECONDS * 1000;
     assert!(back_off.is_on(at(passed - 1)) && !back_off.is_on(at(passed)));
-    assert_eq!(back_off.next(at(passed)), at(passed));
+    assert_eq!(back_off.next_turn_at(at(passed)), at(passed));
 }
 
 /// Circuits that this share allows from `from` on, if each is asked for as soon as possible.
@@ -189,8 +192,8 @@ fn greedy(pace: &mut CircuitRate, from: Instant, seconds: u64) -> Vec<Instant> {
     let mut at = from;
     let end = from + Duration::from_secs(seconds);
     std::iter::from_fn(|| {
-        at = at.max(pace.next(at));
-        (at < end).then(|| pace.take(at))?;
+        at = at.max(pace.next_turn_at(at));
+        (at < end).then(|| pace.note_turn(at))?;
         Some(at)
     })
     .collect()
@@ -216,8 +219,8 @@ fn two_processes_that_share_a_guard_stay_below_what_it_allows() {
     asked.sort();
     let mut guard = GuardAllowance::new(start);
     let least = (1..).zip(&asked).map(|(number, at)| {
-        guard.note(number, *at);
-        guard.left()
+        guard.update(number, *at);
+        guard.circuits_left()
     });
     assert!(least.min() >= Some(limits::GUARD_CREATES_RESERVE - 1), "the guard has refused some");
     // Circuits are allowed up to the end.
@@ -230,16 +233,16 @@ fn what_a_guard_allows_comes_back_and_is_not_known_after_another_process() {
     let start = Instant::now();
     let at = |seconds| start + Duration::from_secs(seconds);
     let mut allowance = GuardAllowance::new(start);
-    allowance.note(50, start);
-    assert_eq!(allowance.left(), limits::GUARD_CREATES_BURST - 50);
-    allowance.note(50, at(5));
-    assert_eq!(allowance.left(), 20);
-    allowance.note(1_000, at(6));
-    assert_eq!(allowance.left(), 0);
-    allowance.note(1_000, at(600));
-    assert_eq!(allowance.left(), limits::GUARD_CREATES_BURST);
+    allowance.update(50, start);
+    assert_eq!(allowance.circuits_left(), limits::GUARD_CREATES_BURST - 50);
+    allowance.update(50, at(5));
+    assert_eq!(allowance.circuits_left(), 20);
+    allowance.update(1_000, at(6));
+    assert_eq!(allowance.circuits_left(), 0);
+    allowance.update(1_000, at(600));
+    assert_eq!(allowance.circuits_left(), limits::GUARD_CREATES_BURST);
     allowance.note_shared();
-    assert_eq!(allowance.left(), limits::GUARD_CREATES_RESERVE);
+    assert_eq!(allowance.circuits_left(), limits::GUARD_CREATES_RESERVE);
 }
 
 #[test]

@@ -1,4 +1,5 @@
-//! Secrets of any length or type, in pages like those of [`super::SecretMemory`].
+//! Containers for secrets of any length or type. Like [`super::SecretMemory`], each has pages of
+//! its own between two guard pages, hidden from core dumps and, where the kernel allows, from swap.
 
 use std::marker::PhantomData;
 use std::ops::{Deref, DerefMut};
@@ -30,8 +31,8 @@ impl SecretSlice {
         self.pages.protection
     }
 
-    fn place(&self) -> NonNull<[u8]> {
-        NonNull::slice_from_raw_parts(self.pages.end(self.length), self.length)
+    fn slice_ptr(&self) -> NonNull<[u8]> {
+        NonNull::slice_from_raw_parts(self.pages.last_bytes(self.length), self.length)
     }
 }
 
@@ -39,16 +40,16 @@ impl Deref for SecretSlice {
     type Target = [u8];
 
     fn deref(&self) -> &[u8] {
-        // SAFETY: the pages are mapped for as long as `self` lives, and were zero when they came.
-        // `&self` keeps writers away.
-        unsafe { self.place().as_ref() }
+        // SAFETY: the pages are mapped for as long as `self` lives, and were zeroed when they were
+        // mapped. `&self` keeps writers away.
+        unsafe { self.slice_ptr().as_ref() }
     }
 }
 
 impl DerefMut for SecretSlice {
     fn deref_mut(&mut self) -> &mut [u8] {
         // SAFETY: as for `deref`; `&mut self` excludes every other reference.
-        unsafe { self.place().as_mut() }
+        unsafe { self.slice_ptr().as_mut() }
     }
 }
 
@@ -58,21 +59,23 @@ impl Drop for SecretSlice {
     }
 }
 
-/// A secret value that wipes itself when it is dropped.
+/// A box for a secret value. The box does not wipe the value: `T` must wipe itself when it is
+/// dropped.
 pub(crate) struct SecretBox<T> {
-    /// The value is at their end.
+    /// The value is stored in the last bytes of these pages.
     pages: Pages,
     value: PhantomData<T>,
 }
 
 impl<T> SecretBox<T> {
-    /// Move a value there. That leaves copies on the stack: call this inside `stack::wiped`.
+    /// Move `value` into new pages. The move leaves copies on the stack: call this inside
+    /// `stack::wiped`.
     pub(crate) fn new(value: T) -> SecretBox<T> {
         const { assert!(align_of::<T>() <= PAGE_BYTES_MIN, "the end of a page has to be aligned") };
         let pages = Pages::new(Protection::Secret, size_of::<T>());
-        // SAFETY: the new pages have room for it. They end at a multiple of its alignment, of which
-        // its size is a multiple too.
-        unsafe { pages.end(size_of::<T>()).cast::<T>().write(value) };
+        // SAFETY: the new pages have room for a `T`. Their end address and the size of `T` are both
+        // multiples of the alignment of `T`.
+        unsafe { pages.last_bytes(size_of::<T>()).cast::<T>().write(value) };
         SecretBox { pages, value: PhantomData }
     }
 }
@@ -81,14 +84,14 @@ impl<T> Deref for SecretBox<T> {
     type Target = T;
 
     fn deref(&self) -> &T {
-        // SAFETY: `new` has written it there, and only `drop` changes it.
-        unsafe { self.pages.end(size_of::<T>()).cast::<T>().as_ref() }
+        // SAFETY: `new` has written the value at this address, and only `drop` changes it.
+        unsafe { self.pages.last_bytes(size_of::<T>()).cast::<T>().as_ref() }
     }
 }
 
 impl<T> Drop for SecretBox<T> {
     fn drop(&mut self) {
-        // SAFETY: `new` has written it there, and nothing reads it afterwards.
-        unsafe { self.pages.end(size_of::<T>()).cast::<T>().drop_in_place() };
+        // SAFETY: `new` has written the value at this address, and nothing reads it afterwards.
+        unsafe { self.pages.last_bytes(size_of::<T>()).cast::<T>().drop_in_place() };
     }
 }

@@ -1,4 +1,5 @@
-//! A file in memory that carries secrets to a child of this process.
+//! A file in memory that carries secrets to a child of this process. `Unlocker` uses it to hand
+//! decrypted keys to the new process of an upgrade.
 //!
 //! The file comes from memfd_secret(2). If the kernel refuses, it is an ordinary memfd_create(2)
 //! file, whose pages can be swapped unless some process has them mapped and locked. So the parent
@@ -33,7 +34,7 @@ unsafe impl Send for Mapping {}
 
 impl Mapping {
     /// Resize a new file to `length` zero bytes, and map it.
-    fn of_new(file: &OwnedFd, length: usize) -> Result<Mapping, Errno> {
+    fn resize_and_map(file: &OwnedFd, length: usize) -> Result<Mapping, Errno> {
         Ok(Mapping { start: map_new(file, length, 0..length)?, length })
     }
 
@@ -62,18 +63,18 @@ impl Drop for Mapping {
 /// The error of the system call that has failed.
 pub(crate) fn share(bytes: &[u8]) -> io::Result<(OwnedFd, Option<LockedMapping>)> {
     let secret = secret_file().and_then(|file| {
-        Mapping::of_new(&file, bytes.len())?.fill(bytes);
+        Mapping::resize_and_map(&file, bytes.len())?.fill(bytes);
         Ok((file, None))
     });
     Ok(secret.or_else(|_| share_in_plain_memfd(bytes))?)
 }
 
-/// [`share`] without memfd_secret(2). Warns where the pages cannot be locked.
+/// Like [`share`], but with memfd_create(2). Logs a warning if the pages cannot be locked.
 pub(super) fn share_in_plain_memfd(
     bytes: &[u8],
 ) -> Result<(OwnedFd, Option<LockedMapping>), Errno> {
     let file = memfd_create("keys", MFdFlags::MFD_CLOEXEC)?;
-    let mut mapping = Mapping::of_new(&file, bytes.len())?;
+    let mut mapping = Mapping::resize_and_map(&file, bytes.len())?;
     // SAFETY: the range is that of the mapping, and none of the calls changes its contents.
     let locked = unsafe {
         let _ = madvise(mapping.start, mapping.length, MmapAdvise::MADV_DONTDUMP);
@@ -90,7 +91,7 @@ pub(super) fn share_in_plain_memfd(
     Ok((file, locked.is_ok().then_some(LockedMapping { _mapping: mapping })))
 }
 
-/// Read a file that [`share`] has created, of at most [`SHARED_BYTES_MAX`].
+/// Read a file that [`share`] has created. A file larger than [`SHARED_BYTES_MAX`] is refused.
 ///
 /// # Errors
 /// The error of the system call that has failed.

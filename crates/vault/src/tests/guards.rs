@@ -7,7 +7,7 @@ use std::process::Command;
 
 use nix::sched::{CloneFlags, unshare};
 
-use crate::file::read_beside;
+use crate::file::read_with_credentials_dir;
 use crate::file_protection::{Facts, FileProtection, Inode, Volume, decide};
 use crate::limits::KEY_FILE_BYTES_MAX;
 use crate::{KeyError, MasterKey};
@@ -24,14 +24,14 @@ fn node(mode: u32) -> Inode {
 /// A file of root's on a tmpfs, read by an unprivileged user.
 fn facts(file: u32, directory: u32) -> Facts {
     Facts {
-        us: 1000,
+        our_user: 1000,
         our_group: 1000,
         file: Inode { is_file: true, ..node(file) },
         directory: node(directory),
         is_credential: false,
         run_device: None,
         volume: None,
-        way_is_ours: true,
+        ancestors_are_safe: true,
     }
 }
 
@@ -97,7 +97,7 @@ fn one_fact_less_and_it_is_refused() {
         refused(|facts| facts.file.owner = 4321);
         refused(|facts| facts.file.mode |= 0o020);
         refused(|facts| facts.file.mode |= 0o002);
-        refused(|facts| facts.way_is_ours = false);
+        refused(|facts| facts.ancestors_are_safe = false);
     }
     let refused = |facts: Facts| assert!(matches!(decide(&facts), Err(Some(_))), "{facts:?}");
     refused(with(credential(), |facts| facts.file.mode = 0o444));
@@ -138,7 +138,7 @@ fn key(path: &Path, mode: u32) {
 
 /// What protects the file.
 fn guard(path: &Path, credentials: Option<&Path>) -> Result<FileProtection, String> {
-    let read = read_beside(path, KEY_FILE_BYTES_MAX, credentials);
+    let read = read_with_credentials_dir(path, KEY_FILE_BYTES_MAX, credentials);
     read.map(|(_, guard)| guard).map_err(|error: KeyError| error.to_string())
 }
 

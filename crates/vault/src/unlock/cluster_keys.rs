@@ -1,4 +1,6 @@
-//! Sealed files whose contents another node of the cluster has opened.
+//! The methods of [`Unlocker`] for keys that nodes of a cluster hand to each other. A node with a
+//! *sealed* (encrypted) key file can get its decrypted contents from another node, and then needs
+//! no passphrase.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -7,14 +9,17 @@ use digest::Digest as _;
 use tor_llcrypto::d::Sha3_256;
 use zeroize::Zeroizing;
 
-use super::{IN_MEMORY, KeyError, KeySource, ServiceKeys, Unlocker, file, is_sealed, lock};
+use super::{
+    KeyError, KeySource, PLACEHOLDER_HEADER, ServiceKeys, Unlocker, file, is_sealed, lock,
+};
 
 impl Unlocker {
-    /// Accept `contents` as the decrypted contents of the sealed file of `source`. The caller has
-    /// checked that they are the keys of the right address.
+    /// Accept `contents` as the decrypted contents of the sealed file of `source`. This ends a lock
+    /// by the operator. The caller must have checked that the keys belong to the service's onion
+    /// address.
     ///
     /// # Errors
-    /// [`KeyError`], also where the file is not sealed.
+    /// [`KeyError`], also if the file is not sealed.
     pub fn adopt(
         &self,
         source: &KeySource,
@@ -30,18 +35,20 @@ impl Unlocker {
         Ok(keys)
     }
 
-    /// The sealed file of `source`, if it is still the one that these keys are from.
+    /// Returns the encrypted contents of the file of `source`, if it is still the file that `keys`
+    /// were decrypted from.
     pub fn sealed_file(&self, source: &KeySource, keys: &Arc<ServiceKeys>) -> Option<Vec<u8>> {
         let (sealed, _) = file::read(source.path(), source.bytes_max()).ok()?;
         let digest: [u8; 32] = Sha3_256::digest(&*sealed).into();
         let opened = lock(&self.opened);
-        let mut of_keys = opened.iter().filter(|(_, known)| known.as_ptr() == Arc::as_ptr(keys));
-        of_keys.any(|(known, _)| *known == digest).then(|| sealed.to_vec())
+        let mut entries = opened.iter().filter(|(_, open)| open.as_ptr() == Arc::as_ptr(keys));
+        entries.any(|(stored, _)| *stored == digest).then(|| sealed.to_vec())
     }
 }
 
-/// Returns a placeholder file for credentials that are kept in memory. It is treated as a sealed
-/// file that cannot be opened, and its digest is unique.
+/// Returns the contents of a placeholder file, which a node stores in place of credentials that it
+/// keeps in memory only. It is treated as a sealed file that cannot be decrypted. A random line
+/// makes its digest unique, because open keys are looked up by their file's digest.
 pub fn in_memory_file() -> Vec<u8> {
-    [IN_MEMORY, format!("{:032x}\n", rand::random::<u128>()).as_bytes()].concat()
+    [PLACEHOLDER_HEADER, format!("{:032x}\n", rand::random::<u128>()).as_bytes()].concat()
 }

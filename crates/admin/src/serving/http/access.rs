@@ -1,9 +1,12 @@
-//! Authorization: the token, a browser's login, and the CSRF token that a browser must send with
-//! each request that changes state.
+//! Checks that an HTTP request is authorized.
 //!
-//! Handlers get their credentials only through the extractors of this file, so no handler can
-//! forget the check: [`Operator`] for the API, [`Browser`] for pages, [`FormFields`] for the forms
-//! of pages, and [`LocalRequest`] for requests that only the admin socket accepts.
+//! A program sends the admin token as a bearer token. A browser presents the admin token once, to
+//! log in, and then sends a cookie with the random key of its login. With each request that changes
+//! state, a browser must also send the login's CSRF token.
+//!
+//! The checks are axum extractors, so a handler that takes one as an argument cannot forget its
+//! check: [`Operator`] for the API, [`Browser`] for pages, [`FormFields`] for the forms of pages,
+//! and [`LocalRequest`] for requests that only the admin socket accepts.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -21,6 +24,7 @@ use super::token::Token;
 /// The header with the CSRF token; a form sends [`CSRF_FIELD`] instead.
 const CSRF_HEADER: &str = "x-csrf-token";
 
+/// The form field with the CSRF token.
 const CSRF_FIELD: &str = "csrf";
 
 /// An authorized API request: it has the admin token, comes from a browser that has logged in, or
@@ -58,18 +62,18 @@ impl FromRequestParts<Arc<Site>> for Operator {
         if parts.extensions.get::<LocalRequest>().is_some() {
             return Ok(Operator { login: None });
         }
-        if let Some(presented) = bearer(&parts.headers) {
+        if let Some(presented) = bearer_token(&parts.headers) {
             return match Token::parse(presented).is_some_and(|token| token.is(&site.admin_token)) {
                 true => Ok(Operator { login: None }),
-                false => Err(site.guesses.refuse().await),
+                false => Err(site.guesses.refuse_after_delay().await),
             };
         }
         let now = Instant::now();
         let key = site.login_key(&parts.headers).ok_or_else(Refusal::unauthorized)?;
-        site.logins.use_csrf(&key, now).ok_or_else(Refusal::unauthorized)?;
+        site.logins.touch(&key, now).ok_or_else(Refusal::unauthorized)?;
         if !parts.method.is_safe() {
             let sent = parts.headers.get(CSRF_HEADER).and_then(|sent| sent.to_str().ok());
-            if !site.logins.is_from_page(&key, sent.unwrap_or_default(), now) {
+            if !site.logins.is_valid_csrf(&key, sent.unwrap_or_default(), now) {
                 return Err(csrf_refusal());
             }
         }
@@ -81,11 +85,11 @@ impl FromRequestParts<Arc<Site>> for Browser {
     type Rejection = Redirect;
 
     async fn from_request_parts(parts: &mut Parts, site: &Arc<Site>) -> Result<Self, Redirect> {
-        let found = site.login_key(&parts.headers).and_then(|key| {
-            let csrf = site.logins.use_csrf(&key, Instant::now())?;
+        let browser = site.login_key(&parts.headers).and_then(|key| {
+            let csrf = site.logins.touch(&key, Instant::now())?;
             Some(Browser { key, csrf })
         });
-        found.ok_or_else(|| Redirect::to("/login"))
+        browser.ok_or_else(|| Redirect::to("/login"))
     }
 }
 
@@ -98,10 +102,10 @@ impl FromRequest<Arc<Site>> for FormFields {
         let browser = browser.map_err(|redirect| redirect.into_response())?;
         let sent = parts.headers.get(CSRF_HEADER).and_then(|sent| sent.to_str().ok());
         let sent = sent.map(str::to_owned);
-        let fields = form(Request::from_parts(parts, body)).await;
+        let fields = parse_form(Request::from_parts(parts, body)).await;
         let fields = fields.map_err(|refusal| refusal.into_response())?;
         let sent = sent.as_ref().or_else(|| fields.get(CSRF_FIELD)).map_or("", String::as_str);
-        match site.logins.is_from_page(&browser.key, sent, Instant::now()) {
+        match site.logins.is_valid_csrf(&browser.key, sent, Instant::now()) {
             true => Ok(FormFields { browser, fields }),
             false => Err(csrf_refusal().into_response()),
         }
@@ -109,7 +113,7 @@ impl FromRequest<Arc<Site>> for FormFields {
 }
 
 /// Parse the request's body as form fields.
-pub(super) async fn form(request: Request) -> Result<HashMap<String, String>, Refusal> {
+pub(super) async fn parse_form(request: Request) -> Result<HashMap<String, String>, Refusal> {
     let Form(fields) = Form::<HashMap<String, String>>::from_request(request, &())
         .await
         .map_err(|error| Refusal::new(error.status(), error.body_text()))?;
@@ -123,8 +127,9 @@ fn csrf_refusal() -> Refusal {
     Refusal::new(StatusCode::FORBIDDEN, detail)
 }
 
-/// Returns the request's bearer token. Another scheme, such as Basic, is meant for a reverse proxy.
-fn bearer(headers: &HeaderMap) -> Option<&str> {
+/// Returns the request's bearer token. An `Authorization` header with another scheme, such as
+/// Basic, is ignored: it is meant for a reverse proxy.
+fn bearer_token(headers: &HeaderMap) -> Option<&str> {
     let value = headers.get(header::AUTHORIZATION)?;
     // A malformed header counts as a wrong token.
     let Some((scheme, token)) = value.to_str().ok().and_then(|text| text.split_once(' ')) else {
@@ -139,21 +144,21 @@ impl Site {
     /// # Errors
     /// The refusal, if the request has neither a valid token nor a login.
     pub(super) async fn authorize_metrics(&self, headers: &HeaderMap) -> Result<(), Refusal> {
-        if bearer(headers).is_none() {
+        if bearer_token(headers).is_none() {
             let key = self.login_key(headers);
-            let login = key.and_then(|key| self.logins.use_csrf(&key, Instant::now()));
+            let login = key.and_then(|key| self.logins.touch(&key, Instant::now()));
             return login.map(drop).ok_or_else(Refusal::unauthorized);
         }
         match self.has_token(headers) {
             true => Ok(()),
-            false => Err(self.guesses.refuse().await),
+            false => Err(self.guesses.refuse_after_delay().await),
         }
     }
 
     /// Whether a request carries the admin token or the metrics token.
     pub(super) fn has_token(&self, headers: &HeaderMap) -> bool {
         let is_valid = |token: Token| token.is(&self.metrics_token) | token.is(&self.admin_token);
-        bearer(headers).and_then(Token::parse).is_some_and(is_valid)
+        bearer_token(headers).and_then(Token::parse).is_some_and(is_valid)
     }
 
     /// Returns the login key from the browser's cookie.
@@ -167,10 +172,10 @@ impl Site {
         })
     }
 
-    /// The `Set-Cookie` value for a login's key; an empty key deletes the cookie.
-    pub(super) fn set_cookie_value(&self, value: &str) -> String {
-        let end = if value.is_empty() { "; Max-Age=0" } else { "" };
-        format!("{}={value}; HttpOnly; SameSite=Strict; Path=/{end}", self.cookie_name())
+    /// Returns the `Set-Cookie` value for a login's key; an empty key deletes the cookie.
+    pub(super) fn set_cookie_value(&self, key: &str) -> String {
+        let expiry = if key.is_empty() { "; Max-Age=0" } else { "" };
+        format!("{}={key}; HttpOnly; SameSite=Strict; Path=/{expiry}", self.cookie_name())
     }
 
     /// Returns the cookie's name. It includes the port, because browsers send a host's cookies to
@@ -182,7 +187,7 @@ impl Site {
 
 /// A request that came over the admin socket.
 ///
-/// A handler with this extractor refuses every other request, so that a stolen dashboard token
+/// A handler with this extractor refuses every other request, so that a stolen admin token
 /// gives no access to the keys.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct LocalRequest;

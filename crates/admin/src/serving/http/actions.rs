@@ -1,5 +1,8 @@
-//! The handlers of the dashboard's forms. Each redirects to the dashboard, so that reloading the
-//! page repeats no action. The dashboard shows the result once.
+//! The handlers of the dashboard's forms. The doc comment of each handler lists the form's fields.
+//!
+//! A handler runs the operator's command, and stores a notice of the result with the browser's
+//! login. Then it redirects to the dashboard, which shows the notice once. So reloading the page
+//! does not repeat the command.
 
 use std::sync::Arc;
 use std::time::Instant;
@@ -15,9 +18,12 @@ use crate::{
     BackendCommand, BackendRequest, ClusterCommand, SwapRequest, TurboCommand, TurboRefused,
 };
 
-/// `POST /actions/turbo`: `enabled` is `on` or missing, `instances` is a number. Without JavaScript
-/// the page does not copy the field `slider` to `instances`. So `slider` is used if the operator
-/// has not edited `instances`: it then equals the hidden field `shown`.
+/// `POST /actions/turbo` sets the number of in-process instances. The field `enabled` is `on` or
+/// missing.
+///
+/// The form has two inputs for the number, `slider` and `instances`, which can differ in a browser
+/// without JavaScript. The hidden field `shown` has the number that the page first showed. If
+/// `instances` still equals `shown`, the operator has not typed a number, and `slider` is used.
 pub(super) async fn turbo(State(site): State<Arc<Site>>, fields: FormFields) -> Response {
     let typed = fields.get("instances");
     let slider = fields.get("slider").filter(|_| typed == fields.get("shown"));
@@ -34,14 +40,15 @@ pub(super) async fn turbo(State(site): State<Arc<Site>>, fields: FormFields) -> 
     redirect(&site, &fields, turbo_notice(site.source.order_turbo(command)))
 }
 
-/// `POST /actions/turbo/reset`
+/// `POST /actions/turbo/reset` returns to the configured number of instances.
 pub(super) async fn turbo_reset(State(site): State<Arc<Site>>, fields: FormFields) -> Response {
     redirect(&site, &fields, turbo_notice(site.source.order_turbo(TurboCommand::Reset)))
 }
 
-/// `POST /actions/backend`: `address`, `order` (the command), and optionally `service` and `port`,
-/// which default to all. Draining and maintenance ask for confirmation, unless `confirmed` is
-/// `yes`.
+/// `POST /actions/backend` takes a backend out of service, or puts it back. The fields are
+/// `address` and `order` (the command). The optional fields `service` and `port` restrict the
+/// command to one service or port. Draining and maintenance ask for confirmation, unless
+/// `confirmed` is `yes`.
 pub(super) async fn backend(State(site): State<Arc<Site>>, fields: FormFields) -> Response {
     let command = match fields.get("order") {
         Some("ready") => Some(BackendCommand::Ready),
@@ -83,8 +90,8 @@ pub(super) async fn backend(State(site): State<Arc<Site>>, fields: FormFields) -
     redirect(&site, &fields, notice)
 }
 
-/// `POST /actions/swap`: `service` and `instance`. Asks for confirmation, unless `confirmed` is
-/// `yes`.
+/// `POST /actions/swap` replaces a published instance with an unpublished one, a standby. The
+/// fields are `service` and `instance`. Asks for confirmation, unless `confirmed` is `yes`.
 pub(super) async fn swap(State(site): State<Arc<Site>>, fields: FormFields) -> Response {
     let instance = fields.get("instance").and_then(|text| text.parse::<u16>().ok());
     let (Some(instance), Some(service)) = (instance, fields.get("service")) else {
@@ -106,7 +113,8 @@ pub(super) async fn swap(State(site): State<Arc<Site>>, fields: FormFields) -> R
     redirect(&site, &fields, notice)
 }
 
-/// `POST /actions/roulette`: `level`. Asks for confirmation, unless `confirmed` is `yes`.
+/// `POST /actions/roulette` sets how often the cluster changes its published nodes. The field is
+/// `level`. Asks for confirmation, unless `confirmed` is `yes`.
 pub(super) async fn roulette(State(site): State<Arc<Site>>, fields: FormFields) -> Response {
     let level = match fields.get("level") {
         Some("off") => RouletteLevel::Off,
@@ -134,7 +142,8 @@ pub(super) async fn roulette(State(site): State<Arc<Site>>, fields: FormFields) 
     redirect(&site, &fields, notice)
 }
 
-/// Returns the confirmation page, which posts the fields `names` of this form to `action` again.
+/// Returns a page that asks the question `text`. If the operator confirms, the page posts the
+/// fields listed in `names` to the path `action` again, with `confirmed=yes`.
 fn confirm(fields: &FormFields, text: &str, action: &str, names: &[&str]) -> Response {
     let mut resent: Vec<(&str, &str)> =
         names.iter().filter_map(|name| Some((*name, fields.get(name)?))).collect();
@@ -143,6 +152,7 @@ fn confirm(fields: &FormFields, text: &str, action: &str, names: &[&str]) -> Res
     Html(pages::confirm(&question, &fields.browser.csrf).into_string()).into_response()
 }
 
+/// Returns the notice that reports the result of a [`TurboCommand`].
 fn turbo_notice(answer: Result<TurboStatus, TurboRefused>) -> ActionNotice {
     match answer {
         Ok(TurboStatus { enabled: false, .. }) => {
@@ -160,6 +170,6 @@ fn turbo_notice(answer: Result<TurboStatus, TurboRefused>) -> ActionNotice {
 
 /// Store `notice` with the browser's login, and redirect to the dashboard, which shows it.
 fn redirect(site: &Site, fields: &FormFields, notice: ActionNotice) -> Response {
-    site.logins.tell(&fields.browser.key, notice, Instant::now());
+    site.logins.set_notice(&fields.browser.key, notice, Instant::now());
     Redirect::to("/").into_response()
 }

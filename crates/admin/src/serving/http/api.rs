@@ -1,8 +1,15 @@
-//! The HTTP API, with which programs can do what the dashboard and the `rustbalance` subcommands
-//! do. Errors are problem documents (RFC 9457). Changes are idempotent, except for cluster
-//! commands.
+//! The handlers of the HTTP API, with which programs can do what the dashboard and the
+//! `rustbalance` subcommands do. Errors are problem documents (RFC 9457). Requests that change
+//! state are idempotent, except for cluster commands.
 //!
-//! The OpenAPI document is made from this file; [`document`] adds the parts that cannot be derived.
+//! A handler's first argument checks the authorization. [`Operator`] accepts the admin token, a
+//! browser's login and the admin socket. [`LocalRequest`] accepts only the admin socket.
+//!
+//! In names, *order* means command, and *Turbo* is the running of several instances in one process.
+//! A *verdict* marks a client's circuit as normal, preferred or banned.
+//!
+//! The OpenAPI document is generated from the handlers and their doc comments; [`document`] adds
+//! the parts that cannot be derived.
 
 mod document;
 mod hydra;
@@ -32,6 +39,7 @@ use crate::{
     limits,
 };
 
+/// Extracts the state that all handlers share. Its field `source` is the running process.
 type SiteState = State<Arc<Site>>;
 
 /// The result of most handlers: JSON, or a refusal.
@@ -99,16 +107,16 @@ async fn verify(
     State(site): SiteState,
     JsonBody(VerifyRequest { service }): JsonBody<VerifyRequest>,
 ) -> JsonResult<Vec<VerifiedStatus>> {
-    let found = site.source.verify(service.clone()).await;
+    let results = site.source.verify(service.clone()).await;
     match service {
-        Some(name) if found.is_empty() => Err(not_found(format!("there is no service {name}"))),
-        _ => Ok(Json(found)),
+        Some(name) if results.is_empty() => Err(not_found(format!("there is no service {name}"))),
+        _ => Ok(Json(results)),
     }
 }
 
 #[derive(Deserialize, utoipa::IntoParams)]
 #[into_params(parameter_in = Query)]
-struct After {
+struct EventsQuery {
     /// Only events with a greater number.
     #[serde(default)]
     #[param(format = "uint64")]
@@ -116,14 +124,14 @@ struct After {
 }
 
 /// The newest events of the log, the oldest first.
-#[utoipa::path(get, path = "/api/v1/events", tag = "status", params(After),
+#[utoipa::path(get, path = "/api/v1/events", tag = "status", params(EventsQuery),
     responses((status = 200, description = "The events", body = Vec<EventStatus>), Refusals))]
 async fn events(
     _: Operator,
     State(site): SiteState,
-    after: Result<Query<After>, QueryRejection>,
+    query: Result<Query<EventsQuery>, QueryRejection>,
 ) -> JsonResult<Vec<EventStatus>> {
-    let Query(After { after }) = after.map_err(|error| bad_request(error.body_text()))?;
+    let Query(EventsQuery { after }) = query.map_err(|error| bad_request(error.body_text()))?;
     Ok(Json(site.source.events(after)))
 }
 
@@ -156,9 +164,9 @@ async fn log_level(_: Operator, State(site): SiteState) -> JsonResult<LogLevel> 
 async fn set_log_level(
     _: LocalRequest,
     State(site): SiteState,
-    JsonBody(wanted): JsonBody<LogLevel>,
+    JsonBody(body): JsonBody<LogLevel>,
 ) -> JsonResult<LogLevel> {
-    site.source.set_log_level(&wanted.level).map_err(|error| level_refusal(&error))?;
+    site.source.set_log_level(&body.level).map_err(|error| level_refusal(&error))?;
     current_level(&site)
 }
 
@@ -206,9 +214,9 @@ struct TurboRequest {
 async fn set_turbo(
     _: Operator,
     State(site): SiteState,
-    JsonBody(wanted): JsonBody<TurboRequest>,
+    JsonBody(body): JsonBody<TurboRequest>,
 ) -> JsonResult<TurboStatus> {
-    let command = match wanted {
+    let command = match body {
         // Zero is refused as out of bounds, whatever the value of `enabled`.
         TurboRequest { instances: Some(0), .. } => TurboCommand::Set(0),
         TurboRequest { enabled: Some(false), .. } => TurboCommand::Off,
@@ -298,6 +306,8 @@ fn parse_circuit(id: &str) -> Result<CircuitId, Refusal> {
     id.parse::<CircuitId>().map_err(|error| bad_request(error.to_string()))
 }
 
+/// Returns the refusal for a command about a circuit that could not be forwarded to the old process
+/// of an upgrade, which may still carry the circuit.
 fn unreached_refusal(error: Unreached) -> Refusal {
     Refusal::new(StatusCode::CONFLICT, format!("{error}; it may have this circuit until it ends"))
 }
@@ -316,9 +326,9 @@ async fn judge_circuit(
     State(site): SiteState,
     JsonBody(body): JsonBody<VerdictBody>,
 ) -> JsonResult<Done> {
-    let most = limits::VERDICT_SECONDS_MAX;
-    if body.seconds > most {
-        return Err(bad_request(format!("{} seconds are too long: at most {most}", body.seconds)));
+    let max = limits::VERDICT_SECONDS_MAX;
+    if body.seconds > max {
+        return Err(bad_request(format!("{} seconds are too long: at most {max}", body.seconds)));
     }
     let circuit = parse_circuit(&body.circuit)?;
     let verdict = body.verdict;

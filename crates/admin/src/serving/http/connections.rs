@@ -1,8 +1,8 @@
 //! Accepts HTTP connections, bounds their number and duration, and serves them with hyper.
 //!
-//! At the limit, a new connection evicts the one that has been idle for the longest time, so many
-//! silent connections cannot keep a health check out. A connection is idle from its beginning until
-//! the first request's head is complete, and from each answer to the next request.
+//! At the connection limit, a new connection evicts the connection that has been idle longest.
+//! Thus silent connections cannot lock out a health check. A connection is idle until the head of
+//! its first request is complete, and again between an answer and the next request.
 
 use std::convert::Infallible;
 use std::future::poll_fn;
@@ -32,7 +32,7 @@ use tokio_util::sync::CancellationToken;
 use super::paths::LOGIN;
 use crate::limits;
 
-/// Marks a streaming answer: its connection never counts as idle.
+/// A response extension that marks a streaming answer. Its connection never counts as idle.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct EndlessBody;
 
@@ -41,10 +41,11 @@ const BUSY_ANSWER: &[u8] =
     b"HTTP/1.1 503 Service Unavailable\r\nretry-after: 5\r\ncontent-length: 0\r\n\
     cache-control: no-store\r\nconnection: close\r\n\r\n";
 
+/// A listening socket of the HTTP server.
 pub(super) enum HttpListener {
-    /// At `[admin] listen`.
+    /// The TCP socket at the configured address `[admin] listen`.
     Network(TcpListener),
-    /// At a socket file, which is removed on drop.
+    /// A unix socket, whose file is removed on drop.
     File { listener: UnixListener, _file: SocketFile },
 }
 
@@ -64,16 +65,17 @@ impl HttpListener {
     }
 }
 
-/// Serve each accepted connection until the future is dropped, which closes all of them. All
-/// listeners share `open`.
+/// Serve each accepted connection until the future is dropped, which closes all of them. `open`
+/// lists the connections of all listeners, so that one limit applies to them together.
 pub(super) async fn serve(listener: &HttpListener, routes: Router, open: &Arc<OpenConnections>) {
-    let end = CancellationToken::new();
-    let _end = end.clone().drop_guard();
+    let close_all = CancellationToken::new();
+    let _close_all_on_drop = close_all.clone().drop_guard();
+    // Keeps repeated `accept` errors from flooding the log.
     let repeats = Repeats::new();
     loop {
         let stream =
             next_connection(|| listener.accept(), "the dashboard's address", &repeats).await;
-        match open.register(Instant::now(), &end) {
+        match open.register(Instant::now(), &close_all) {
             Some(guard) => {
                 runtime::spawn(serve_connection(stream, routes.clone(), guard));
             }
@@ -105,24 +107,26 @@ pub(super) struct OpenConnections(Mutex<Connections>);
 #[derive(Default)]
 struct Connections {
     list: Vec<Connection>,
-    /// Number of the next connection.
-    next: u64,
+    /// The `number` that the next connection gets.
+    next_number: u64,
 }
 
 struct Connection {
+    /// Identifies the connection in the list.
     number: u64,
     /// When the connection became idle; `None` while a request runs.
     idle_since: Option<Instant>,
     /// Cancelled to close the connection.
-    end: CancellationToken,
+    close: CancellationToken,
 }
 
 impl OpenConnections {
-    /// Register a new connection; `None` if the list is full and no connection is idle.
+    /// Register a new connection, which closes when `close_all` is cancelled. If the list is full,
+    /// the longest-idle connection is evicted. Returns `None` if it is full and none is idle.
     fn register(
         self: &Arc<OpenConnections>,
         now: Instant,
-        end: &CancellationToken,
+        close_all: &CancellationToken,
     ) -> Option<ConnectionGuard> {
         let mut connections = self.connections();
         if connections.list.len() >= limits::HTTP_CONNECTIONS_MAX {
@@ -130,13 +134,13 @@ impl OpenConnections {
             let idle =
                 idle.filter_map(|(index, open)| Some((open.idle_since?, open.number, index)));
             let (_, _, index) = idle.min()?;
-            connections.list.swap_remove(index).end.cancel();
+            connections.list.swap_remove(index).close.cancel();
         }
-        let number = connections.next;
-        let end = end.child_token();
-        connections.next += 1;
-        connections.list.push(Connection { number, idle_since: Some(now), end: end.clone() });
-        Some(ConnectionGuard { number, end, open: Arc::clone(self) })
+        let number = connections.next_number;
+        let close = close_all.child_token();
+        connections.next_number += 1;
+        connections.list.push(Connection { number, idle_since: Some(now), close: close.clone() });
+        Some(ConnectionGuard { number, close, open: Arc::clone(self) })
     }
 
     /// Locks the list. Poisoning is ignored: no code panics with the lock held, and the list is
@@ -146,10 +150,11 @@ impl OpenConnections {
     }
 }
 
-/// Keeps a connection in the list of open ones until it is dropped.
+/// Keeps a connection in [`OpenConnections`] until this guard is dropped.
 struct ConnectionGuard {
     number: u64,
-    end: CancellationToken,
+    /// Cancelled when the connection has to close.
+    close: CancellationToken,
     open: Arc<OpenConnections>,
 }
 
@@ -175,14 +180,15 @@ async fn serve_connection(stream: HttpSocket, routes: Router, guard: ConnectionG
     let guard = Arc::new(guard);
     let served = answer_requests(stream, routes, Arc::clone(&guard));
     tokio::select! {
-        () = guard.end.cancelled() => tracing::debug!("dashboard: a connection makes room"),
+        () = guard.close.cancelled() => tracing::debug!("dashboard: a connection makes room"),
         served = served => if let Err(error) = served {
             tracing::debug!("dashboard: {error}");
         },
     }
 }
 
-/// Answer requests until the client closes the connection, an error occurs or its lifetime ends.
+/// Answer requests until the client closes the connection, an error occurs, or the connection
+/// reaches its maximum age.
 async fn answer_requests(
     stream: HttpSocket,
     routes: Router,
@@ -190,7 +196,7 @@ async fn answer_requests(
 ) -> io::Result<()> {
     let routes = TowerToHyperService::new(routes);
     let answer = move |request: Request<Incoming>| {
-        // A client that logs in has presented no token yet: its connection stays evictable.
+        // A client at the login page is not authenticated yet, so its connection stays evictable.
         let is_login = request.uri().path() == LOGIN;
         let response_future = routes.call(request);
         let guard = Arc::clone(&guard);
@@ -241,12 +247,12 @@ pub(super) fn with_write_timeout<S: AsyncRead + AsyncWrite>(
 async fn linger(mut stream: impl AsyncRead + AsyncWrite + Unpin) -> io::Result<()> {
     stream.shutdown().await?;
     let mut buffer = vec![0; limits::HTTP_HEAD_BYTES_MAX];
-    let mut left = limits::HTTP_LINGER_BYTES_MAX;
+    let mut bytes_left = limits::HTTP_LINGER_BYTES_MAX;
     let discard = async {
-        while left > 0 {
+        while bytes_left > 0 {
             match stream.read(&mut buffer).await? {
                 0 => break,
-                length => left = left.saturating_sub(length as u64),
+                length => bytes_left = bytes_left.saturating_sub(length as u64),
             }
         }
         Ok(())
@@ -278,7 +284,7 @@ mod tests {
         connections[1].set_idle_since(Some(at(5000)));
         let one_more = enter(6000).expect("an idle connection is evicted");
         let ended: Vec<usize> =
-            (0..connections.len()).filter(|n| connections[*n].end.is_cancelled()).collect();
+            (0..connections.len()).filter(|n| connections[*n].close.is_cancelled()).collect();
         assert_eq!(ended, [2]);
         drop(one_more);
         connections.iter().for_each(|guard| guard.set_idle_since(None));

@@ -1,10 +1,12 @@
 //! Middleware: checks every request before its handler runs, and adds security headers to every
 //! answer.
 //!
-//! A page of another site can make a browser send requests to this server. With DNS rebinding the
-//! site's own name resolves to our address, but the browser still sends that name as `Host`, so
-//! only our own host names are answered. A request that changes state is refused if its headers
-//! show that it comes from such a page.
+//! A page of another web site can make a browser send requests to this server. Two checks guard
+//! against that:
+//!
+//! - `Host` must be one of this server's names. With DNS rebinding the other site's name resolves
+//!   to our address, but the browser still sends that name as `Host`.
+//! - A request that changes state is refused if its headers show that another site's page sent it.
 
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -38,9 +40,9 @@ const HEADERS: [(HeaderName, &str); 5] = [
 /// The listener on which a request arrived.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum ListenerKind {
-    /// At `[admin] listen`.
+    /// The TCP socket at the configured address `[admin] listen`.
     Network,
-    /// At the unix socket behind the dashboard's onion service.
+    /// The unix socket to which the dashboard's onion service forwards.
     Onion,
 }
 
@@ -75,6 +77,7 @@ pub(super) async fn run_with_timeout(request: Request, next: Next) -> Response {
     })
 }
 
+/// Check a request's host name, its origin and the length of its body.
 fn check(site: &Site, listener: ListenerKind, request: &Request) -> Result<(), Refusal> {
     let headers = request.headers();
     // Health probes are answered under any host name: they reveal little to a page that uses DNS
@@ -125,9 +128,10 @@ fn host(request: &Request) -> Option<Authority> {
 /// Whether a state-changing request comes from one of our pages, or from a client that is not a
 /// browser.
 ///
-/// Our pages forbid the `Referer`, so by the Fetch standard their forms send `Origin: null`. Pages
-/// of other sites can send that too, but browsers add `Sec-Fetch-Site` for loopback and onion
-/// addresses. The `SameSite` cookie and the CSRF token cover the remaining cases.
+/// Our pages have the policy `no-referrer`, so by the Fetch standard their forms send
+/// `Origin: null`. Pages of other sites can send that value too. For loopback and onion addresses,
+/// browsers add `Sec-Fetch-Site`, which tells the two apart. The `SameSite` cookie and the CSRF
+/// token cover the remaining cases.
 fn is_same_origin(headers: &HeaderMap, host: &Authority) -> bool {
     let text = |name| headers.get(name).map(|value: &HeaderValue| value.to_str().unwrap_or("?"));
     let fetch_site = text(HeaderName::from_static("sec-fetch-site"));
@@ -140,11 +144,14 @@ fn is_same_origin(headers: &HeaderMap, host: &Authority) -> bool {
 }
 
 impl Site {
-    /// Whether `host` is a name of this server. On the TCP listener these are the names in `hosts`
-    /// and, with our port: a loopback address, `localhost`, [`LOCAL_NAME`] and the listening
-    /// address (any IP address, if that is unspecified). Behind the onion service any onion address
-    /// is accepted, since only our own onion service forwards to that socket. The TCP listener
-    /// accepts no onion address by default: a client could learn which onion services run here.
+    /// Whether `host` is a name of this server.
+    ///
+    /// The TCP listener accepts the configured names in `self.hosts`. If `host` has our port, it
+    /// also accepts a loopback address, `localhost`, [`LOCAL_NAME`] and the listening address. If
+    /// it listens on all addresses, any IP address counts as the listening address. By default it
+    /// accepts no onion address, because a client could then learn which onion services run here.
+    ///
+    /// The unix socket accepts any onion address, since only our own onion service forwards to it.
     fn is_own_host(&self, host: &Authority, listener: ListenerKind) -> bool {
         // User information before an `@` is not part of a host name.
         if host.as_str().contains('@') {
@@ -154,8 +161,8 @@ impl Site {
         if listener == ListenerKind::Onion {
             return name.ends_with(".onion");
         }
-        let bound = self.address.ip();
-        let is_local = |ip: IpAddr| ip.is_loopback() || ip == bound || bound.is_unspecified();
+        let bound_ip = self.address.ip();
+        let is_local = |ip: IpAddr| ip.is_loopback() || ip == bound_ip || bound_ip.is_unspecified();
         let is_localhost = ["localhost", LOCAL_NAME].contains(&name.as_str());
         let is_our_port = host.port_u16().unwrap_or(80) == self.address.port();
         is_our_port && (is_localhost || name.parse().is_ok_and(is_local))

@@ -1,4 +1,5 @@
-//! Slows down the answers to wrong tokens.
+//! Delays the answers to HTTP requests that present a wrong access token. The login handler and the
+//! checks of bearer tokens call it.
 
 use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
@@ -8,18 +9,21 @@ use axum::http::StatusCode;
 use super::refusal::Refusal;
 use crate::limits;
 
-/// Rate limit for wrong tokens. A token cannot be guessed; the limit only keeps guesses from
-/// filling the log and costing time. It never delays the correct token.
+/// The rate limit for wrong tokens, shared by all clients. A token is too long to be guessed; the
+/// limit only keeps attempts from filling the log and costing time. It never delays a request with
+/// the correct token.
 #[derive(Default)]
 pub(super) struct Guesses {
-    /// The time by which all wrong tokens so far would be answered, at one for each interval and
-    /// without the burst; `None` before the first wrong token.
-    due: Mutex<Option<Instant>>,
+    /// When the backlog of wrong tokens ends; `None` before the first wrong token. Each wrong token
+    /// adds one interval to the backlog. Its answer is delayed by the part of the backlog that
+    /// exceeds [`limits::HTTP_GUESSES_BURST`] intervals.
+    backlog_end: Mutex<Option<Instant>>,
 }
 
 impl Guesses {
-    /// Returns the refusal of a wrong token, after its delay.
-    pub(super) async fn refuse(&self) -> Refusal {
+    /// Count a wrong token, wait for its delay, and return a 401 answer. If the delay would be too
+    /// long, return a 429 answer at once.
+    pub(super) async fn refuse_after_delay(&self) -> Refusal {
         match self.next_delay(Instant::now()) {
             Some(wait) => {
                 tokio::time::sleep(wait).await;
@@ -38,12 +42,12 @@ impl Guesses {
     pub(super) fn next_delay(&self, now: Instant) -> Option<Duration> {
         let interval = Duration::from_millis(limits::HTTP_GUESS_INTERVAL_MS);
         let burst = interval * limits::HTTP_GUESSES_BURST;
-        let mut due = self.due.lock().unwrap_or_else(PoisonError::into_inner);
-        let next = due.unwrap_or(now).max(now) + interval;
-        let wait = next.saturating_duration_since(now + burst);
+        let mut backlog_end = self.backlog_end.lock().unwrap_or_else(PoisonError::into_inner);
+        let new_end = backlog_end.unwrap_or(now).max(now) + interval;
+        let wait = new_end.saturating_duration_since(now + burst);
         let wait_max = Duration::from_millis(limits::HTTP_GUESS_WAIT_MS_MAX);
         (wait <= wait_max).then(|| {
-            *due = Some(next);
+            *backlog_end = Some(new_end);
             wait
         })
     }

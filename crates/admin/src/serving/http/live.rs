@@ -1,10 +1,11 @@
-//! The live view: open pages get the newest snapshot once a second, as server-sent events.
+//! Keeps the dashboard up to date in the browsers that have it open. Once a second each open page
+//! gets a *snapshot*, the newly rendered HTML of the dashboard's content, as a server-sent event.
 //!
 //! While a page is open, [`refresh`] renders the snapshots and puts them into a `watch` channel.
 //! The event stream of each page reads from that channel.
 //!
-//! All pages share one snapshot, so a further page costs only a write. A page that reads too slowly
-//! misses snapshots and gets the newest snapshot next.
+//! All pages share one snapshot, so each additional page costs only one write to its socket. A page
+//! that reads too slowly misses snapshots and gets the newest snapshot next.
 
 use std::convert::Infallible;
 use std::sync::{Arc, PoisonError};
@@ -39,15 +40,15 @@ pub(super) async fn refresh(site: &Site) {
             history.note(SystemTime::now(), &status);
             sampled_at = Some(now);
         }
-        if site.live.newest.receiver_count() > 0 {
-            site.live.newest.send_replace(event("live", &site.with_view(pages::live)));
+        if site.live.snapshot.receiver_count() > 0 {
+            site.live.snapshot.send_replace(encode_event("live", &site.with_view(pages::live)));
         }
     }
 }
 
 /// Encode a server-sent event. Carriage returns become spaces: they would end the line, and the
 /// text after them would be parsed as a field of the event.
-fn event(name: &str, text: &str) -> Bytes {
+fn encode_event(name: &str, text: &str) -> Bytes {
     let text = text.replace('\r', " ");
     let lines = text.split('\n').map(|line| format!("data: {line}\n"));
     Bytes::from(format!("event: {name}\n{}\n", lines.collect::<String>()))
@@ -59,32 +60,34 @@ struct PageFeed {
     /// The key of the page's login; `None` if the request carried the bearer token.
     login: Option<Token>,
     site: Arc<Site>,
+    /// Counts this stream against the limit on open pages.
     _slot: OwnedSemaphorePermit,
 }
 
 impl PageFeed {
-    /// Returns the next snapshot; `None` once the login, or the process, has ended.
+    /// Wait for the next snapshot. Returns `None` if the login has ended, or the process is
+    /// shutting down.
     async fn next(mut self) -> Option<(Result<Bytes, Infallible>, PageFeed)> {
-        self.site.live.end.run_until_cancelled(self.snapshots.changed()).await?.ok()?;
+        self.site.live.shutdown.run_until_cancelled(self.snapshots.changed()).await?.ok()?;
         if let Some(key) = &self.login {
             // Counts as a use of the login, and ends the stream if the login has ended.
-            self.site.logins.use_csrf(key, Instant::now())?;
+            self.site.logins.touch(key, Instant::now())?;
         }
         let snapshot = self.snapshots.borrow_and_update().clone();
         Some((Ok(snapshot), self))
     }
 }
 
-/// `GET /events`
+/// `GET /events`: the stream of snapshots for one page.
 pub(super) async fn events(
     operator: Operator,
     State(site): State<Arc<Site>>,
 ) -> Result<Response, Refusal> {
-    let slot = Arc::clone(&site.live.slots).try_acquire_owned().map_err(|_| {
+    let slot = Arc::clone(&site.live.stream_slots).try_acquire_owned().map_err(|_| {
         let detail = format!("{} pages are open already", limits::HTTP_EVENT_STREAMS_MAX);
         Refusal::new(StatusCode::SERVICE_UNAVAILABLE, detail)
     })?;
-    let snapshots = site.live.newest.subscribe();
+    let snapshots = site.live.snapshot.subscribe();
     let stream = PageFeed { snapshots, login: operator.login, site, _slot: slot };
     let body = Body::from_stream(futures::stream::unfold(stream, PageFeed::next));
     // Without the second header, nginx holds events back until its buffer is full.
@@ -96,11 +99,11 @@ pub(super) async fn events(
 
 #[cfg(test)]
 mod tests {
-    use super::event;
+    use super::encode_event;
 
     #[test]
     fn no_text_can_end_its_event_or_add_a_field_to_it() {
-        let bytes = event("live", "<p>a\nb\r\nc\revent: x\n\n</p>");
+        let bytes = encode_event("live", "<p>a\nb\r\nc\revent: x\n\n</p>");
         let text = std::str::from_utf8(&bytes).expect("an event is UTF-8");
         let expected =
             "event: live\ndata: <p>a\ndata: b \ndata: c event: x\ndata: \ndata: </p>\n\n";

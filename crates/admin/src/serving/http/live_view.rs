@@ -1,5 +1,6 @@
-//! The newest snapshot for open pages, and the limit on open pages. The module `live` writes and
-//! streams the snapshot.
+//! The state behind the dashboard's live updates. Each dashboard page that is open in a browser has
+//! a stream of server-sent events. On these streams the module `live` sends *snapshots*: the newly
+//! rendered HTML of the dashboard's content.
 
 use std::sync::Arc;
 
@@ -12,23 +13,27 @@ use crate::limits;
 /// The state that all open pages share.
 pub(super) struct LiveView {
     /// The newest snapshot, encoded as a server-sent event. `live::refresh` writes it.
-    pub(super) newest: watch::Sender<Bytes>,
+    pub(super) snapshot: watch::Sender<Bytes>,
     /// Bounds the number of event streams; each open page has one.
-    pub(super) slots: Arc<Semaphore>,
-    /// Ends all streams.
-    pub(super) end: CancellationToken,
+    pub(super) stream_slots: Arc<Semaphore>,
+    /// Cancelled to end all event streams.
+    pub(super) shutdown: CancellationToken,
 }
 
 impl LiveView {
-    /// End the streams of all pages; a later stream ends at once.
-    pub(super) fn end(&self) {
-        self.end.cancel();
+    /// End the event streams of all pages. A stream that is opened later ends at once.
+    pub(super) fn end_streams(&self) {
+        self.shutdown.cancel();
     }
 }
 
 impl Default for LiveView {
     fn default() -> LiveView {
-        let slots = Arc::new(Semaphore::new(limits::HTTP_EVENT_STREAMS_MAX));
-        LiveView { newest: watch::Sender::new(Bytes::new()), slots, end: CancellationToken::new() }
+        let stream_slots = Arc::new(Semaphore::new(limits::HTTP_EVENT_STREAMS_MAX));
+        LiveView {
+            snapshot: watch::Sender::new(Bytes::new()),
+            stream_slots,
+            shutdown: CancellationToken::new(),
+        }
     }
 }

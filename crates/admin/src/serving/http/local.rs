@@ -1,11 +1,12 @@
-//! The API on the admin socket: the same requests and answers as over TCP, for programs that may
-//! open the socket. They need no token: only our own user can open the socket.
+//! Serves the HTTP API on the admin socket, a unix socket. The requests and answers are the same as
+//! over TCP. No token is needed, because only the user who runs this process can open the socket.
 //!
 //! ```text
 //! curl --unix-socket /var/lib/rustbalance/admin.sock http://localhost/api/v1/status
 //! ```
 //!
-//! The commands of `rustbalance` use this API. Each connection carries one request.
+//! The `rustbalance` subcommands use this API. The socket's server calls [`is_http`] and then
+//! [`answer`]. Each connection carries one request.
 
 use std::io;
 use std::os::fd::AsRawFd as _;
@@ -48,19 +49,19 @@ static ROUTES: LazyLock<Router<Arc<Site>>> = LazyLock::new(|| {
         .layer(from_fn(mark_local))
 });
 
-/// Whether the client speaks HTTP: an HTTP request begins with a method name, a JSON line with a
-/// brace. Only peeks at the connection.
+/// Whether the client speaks HTTP, and not the socket's other protocol of JSON lines. An HTTP
+/// request begins with a capital letter, a JSON line with a brace. The byte is only peeked at.
 ///
 /// # Errors
 /// When the connection has failed, or the client sends nothing within the time limit.
 pub(crate) async fn is_http(stream: &UnixStream) -> io::Result<bool> {
-    let first = stream.async_io(Interest::READABLE, || {
+    let starts_with_capital = stream.async_io(Interest::READABLE, || {
         let mut byte = [0];
         let length = recv(stream.as_raw_fd(), &mut byte, MsgFlags::MSG_PEEK)?;
         Ok(length == 1 && byte[0].is_ascii_uppercase())
     });
     let timeout = Duration::from_secs(limits::ADMIN_SECONDS_MAX);
-    tokio::time::timeout(timeout, first).await?
+    tokio::time::timeout(timeout, starts_with_capital).await?
 }
 
 /// Answer one request of the API.

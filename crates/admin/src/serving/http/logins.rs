@@ -1,8 +1,10 @@
-//! Logins of browsers: from the moment when the token is shown until the logout, or until the login
-//! is too old. A browser shows a cookie with the login's key instead of the token.
+//! The table of browsers that are logged in to the dashboard.
 //!
-//! Times are arguments, so that a test needs no clock. The table is bounded: one more login ends
-//! the one that was not used for the longest time.
+//! A login begins when a browser presents the admin token. It ends with the logout, or when it
+//! expires. Meanwhile the browser sends a cookie with the login's random key instead of the token.
+//!
+//! The table is bounded: if it is full, a new login replaces the least recently used login. The
+//! current time is an argument, so that tests need no clock.
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
@@ -11,90 +13,99 @@ use super::pages::ActionNotice;
 use super::token::Token;
 use crate::limits;
 
+/// All current logins.
 #[derive(Default)]
 pub(super) struct Logins(Mutex<Vec<Login>>);
 
 struct Login {
     /// The cookie's value.
     key: Token,
-    /// Each change has to carry this too: another site can make a browser send the cookie, but
-    /// cannot read this token.
+    /// The CSRF token, which each request that changes state must carry besides the cookie. Another
+    /// site can make a browser send the cookie, but cannot read this token.
     csrf: Token,
-    begun: Instant,
-    used: Instant,
-    /// Shown once, on the next page.
+    begun_at: Instant,
+    last_used_at: Instant,
+    /// The result of the operator's last action, which the next page shows once.
     notice: Option<ActionNotice>,
 }
 
 impl Login {
-    /// Whether it is too old, or was not used for too long.
-    fn is_over(&self, now: Instant) -> bool {
-        let idle = Duration::from_secs(limits::HTTP_LOGIN_IDLE_SECONDS);
-        let longest = Duration::from_secs(limits::HTTP_LOGIN_SECONDS_MAX);
-        now.saturating_duration_since(self.used) > idle
-            || now.saturating_duration_since(self.begun) > longest
+    /// Whether the login is too old, or was not used for too long.
+    fn has_expired(&self, now: Instant) -> bool {
+        let idle_max = Duration::from_secs(limits::HTTP_LOGIN_IDLE_SECONDS);
+        let age_max = Duration::from_secs(limits::HTTP_LOGIN_SECONDS_MAX);
+        now.saturating_duration_since(self.last_used_at) > idle_max
+            || now.saturating_duration_since(self.begun_at) > age_max
     }
 }
 
 impl Logins {
-    /// A browser has shown the token; returns the text of the login's key.
+    /// Begin a login for a browser that has presented the admin token. Returns the login's key as
+    /// text, for the cookie.
     pub(super) fn begin(&self, now: Instant) -> String {
         let login = Login {
             key: Token::random(),
             csrf: Token::random(),
-            begun: now,
-            used: now,
+            begun_at: now,
+            last_used_at: now,
             notice: None,
         };
-        let text = login.key.text().to_string();
-        let mut logins = self.all();
-        logins.retain(|one| !one.is_over(now));
+        let key_text = login.key.text().to_string();
+        let mut logins = self.lock();
+        logins.retain(|login| !login.has_expired(now));
         if logins.len() >= limits::HTTP_LOGINS_MAX {
-            let oldest = (0..logins.len()).min_by_key(|index| logins[*index].used);
-            oldest.map(|index| logins.swap_remove(index));
+            let least_recent = (0..logins.len()).min_by_key(|index| logins[*index].last_used_at);
+            least_recent.map(|index| logins.swap_remove(index));
         }
         logins.push(login);
-        text
+        key_text
     }
 
     /// Mark a login as used and return its CSRF token; `None` if the login is unknown or has
     /// expired.
-    pub(super) fn use_csrf(&self, key: &Token, now: Instant) -> Option<String> {
+    pub(super) fn touch(&self, key: &Token, now: Instant) -> Option<String> {
         let csrf = |login: &mut Login| {
-            login.used = now;
+            login.last_used_at = now;
             login.csrf.text().to_string()
         };
-        self.with(key, now, csrf)
+        self.with_login(key, now, csrf)
     }
 
-    /// Whether `sent` is the CSRF token of this login.
-    pub(super) fn is_from_page(&self, key: &Token, sent: &str, now: Instant) -> bool {
+    /// Whether `sent` is the CSRF token of the login with this key.
+    pub(super) fn is_valid_csrf(&self, key: &Token, sent: &str, now: Instant) -> bool {
         let Some(sent) = Token::parse(sent) else { return false };
-        self.with(key, now, |login| login.csrf.is(&sent)).unwrap_or_default()
+        self.with_login(key, now, |login| login.csrf.is(&sent)).unwrap_or_default()
     }
 
     /// Store a notice for the login's next page.
-    pub(super) fn tell(&self, key: &Token, notice: ActionNotice, now: Instant) {
-        self.with(key, now, |login| login.notice = Some(notice));
+    pub(super) fn set_notice(&self, key: &Token, notice: ActionNotice, now: Instant) {
+        self.with_login(key, now, |login| login.notice = Some(notice));
     }
 
-    /// Take the notice for the login's page.
+    /// Remove and return the notice that is stored for the login's next page.
     pub(super) fn take_notice(&self, key: &Token, now: Instant) -> Option<ActionNotice> {
-        self.with(key, now, |login| login.notice.take()).flatten()
+        self.with_login(key, now, |login| login.notice.take()).flatten()
     }
 
+    /// End the login with this key.
     pub(super) fn end(&self, key: &Token) {
-        self.all().retain(|one| !one.key.is(key));
+        self.lock().retain(|login| !login.key.is(key));
     }
 
-    /// Do something with the login that has this key.
-    fn with<T>(&self, key: &Token, now: Instant, act: impl FnOnce(&mut Login) -> T) -> Option<T> {
-        let mut logins = self.all();
-        logins.iter_mut().find(|one| one.key.is(key) && !one.is_over(now)).map(act)
+    /// Call `act` on the login with this key; returns `None` if it is unknown or has expired.
+    fn with_login<T>(
+        &self,
+        key: &Token,
+        now: Instant,
+        act: impl FnOnce(&mut Login) -> T,
+    ) -> Option<T> {
+        let mut logins = self.lock();
+        logins.iter_mut().find(|login| login.key.is(key) && !login.has_expired(now)).map(act)
     }
 
-    /// No code panics with the lock held, and the list is consistent in any case.
-    fn all(&self) -> MutexGuard<'_, Vec<Login>> {
+    /// Lock the list. Poisoning is ignored: no code panics with the lock held, and the list is
+    /// consistent in any case.
+    fn lock(&self) -> MutexGuard<'_, Vec<Login>> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
@@ -119,12 +130,12 @@ mod tests {
         let at = |seconds| start + Duration::from_secs(seconds);
         let key = begin(&logins, start);
         let idle = limits::HTTP_LOGIN_IDLE_SECONDS;
-        assert!(logins.use_csrf(&key, at(idle)).is_some());
-        assert!(logins.use_csrf(&key, at(2 * idle + 1)).is_none(), "it was not used");
+        assert!(logins.touch(&key, at(idle)).is_some());
+        assert!(logins.touch(&key, at(2 * idle + 1)).is_none(), "it was not used");
         let key = begin(&logins, start);
         let uses = (0..).map(|n| n * idle).take_while(|at| *at <= limits::HTTP_LOGIN_SECONDS_MAX);
-        assert!(uses.into_iter().all(|seconds| logins.use_csrf(&key, at(seconds)).is_some()));
-        assert!(logins.use_csrf(&key, at(limits::HTTP_LOGIN_SECONDS_MAX + 1)).is_none());
+        assert!(uses.into_iter().all(|seconds| logins.touch(&key, at(seconds)).is_some()));
+        assert!(logins.touch(&key, at(limits::HTTP_LOGIN_SECONDS_MAX + 1)).is_none());
     }
 
     #[test]
@@ -135,11 +146,11 @@ mod tests {
         let second = begin(&logins, at(1));
         let others: Vec<Token> =
             (2..limits::HTTP_LOGINS_MAX).map(|n| begin(&logins, at(n as u64))).collect();
-        assert!(logins.use_csrf(&first, at(500)).is_some());
+        assert!(logins.touch(&first, at(500)).is_some());
         let newest = begin(&logins, at(501));
-        assert!(logins.use_csrf(&second, at(502)).is_none(), "it made room");
+        assert!(logins.touch(&second, at(502)).is_none(), "it made room");
         for key in others.iter().chain([&first, &newest]) {
-            assert!(logins.use_csrf(key, at(502)).is_some());
+            assert!(logins.touch(key, at(502)).is_some());
         }
     }
 
@@ -147,17 +158,17 @@ mod tests {
     fn each_login_has_a_csrf_token_and_notices_of_its_own_and_ends_alone() {
         let (logins, now) = (Logins::default(), Instant::now());
         let (one, other) = (begin(&logins, now), begin(&logins, now));
-        let csrf = logins.use_csrf(&one, now).expect("it has begun");
-        assert!(logins.is_from_page(&one, &csrf, now));
-        assert!(!logins.is_from_page(&other, &csrf, now));
-        assert!(!logins.is_from_page(&one, "", now));
-        logins.tell(&one, ActionNotice::Done("it is so".to_owned()), now);
+        let csrf = logins.touch(&one, now).expect("it has begun");
+        assert!(logins.is_valid_csrf(&one, &csrf, now));
+        assert!(!logins.is_valid_csrf(&other, &csrf, now));
+        assert!(!logins.is_valid_csrf(&one, "", now));
+        logins.set_notice(&one, ActionNotice::Done("it is so".to_owned()), now);
         assert!(logins.take_notice(&other, now).is_none());
         assert!(matches!(logins.take_notice(&one, now), Some(ActionNotice::Done(text))
                 if text == "it is so"));
         assert!(logins.take_notice(&one, now).is_none(), "only once");
         logins.end(&one);
-        assert!(logins.use_csrf(&one, now).is_none());
-        assert!(logins.use_csrf(&other, now).is_some());
+        assert!(logins.touch(&one, now).is_none());
+        assert!(logins.touch(&other, now).is_some());
     }
 }

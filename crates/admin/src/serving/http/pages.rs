@@ -1,4 +1,4 @@
-//! The dashboard's pages, as HTML that works without JavaScript.
+//! Renders the dashboard's pages, as HTML that works without JavaScript.
 //!
 //! The HTTP server calls [`dashboard`], [`live`], [`login`] and [`confirm`] and sends the result;
 //! [`History`] collects the charts' data. `maud` escapes all external text (names, addresses,
@@ -6,8 +6,9 @@
 //! host, since the Content-Security-Policy allows none.
 //!
 //! `script.js` is optional. It updates `<main id="live">` with the latest output of [`live`],
-//! element by element, so that focus, open details and half-filled forms are kept. It also keeps
-//! the Turbo slider and its number field equal, and fills in CSRF tokens.
+//! element by element, so that the focus, expanded `<details>` and half-filled forms are kept. It
+//! also fills in CSRF tokens, and keeps the slider and the number field of the Turbo form equal.
+//! That form sets the number of instances.
 
 mod charts;
 mod cluster;
@@ -54,22 +55,25 @@ pub enum ActionNotice {
 pub struct Confirmation<'a> {
     /// The question.
     pub text: &'a str,
-    /// The form's action.
+    /// The path to which the form is posted if the operator confirms.
     pub action: &'a str,
-    /// The form's fields, as names and values.
+    /// The form's hidden fields, as names and values.
     pub fields: &'a [(&'a str, &'a str)],
 }
 
-/// The dashboard. It never reloads itself, since that would discard the operator's input.
+/// Renders the dashboard. The page never reloads itself, since that would discard the operator's
+/// input. `csrf` is the CSRF token for its forms.
 pub fn dashboard(view: &PageView<'_>, csrf: &str, notice: Option<&ActionNotice>) -> Markup {
     dashboard_page(view, csrf, notice, false)
 }
 
-/// The dashboard at `/watch`: without JavaScript it reloads itself, and hides its input fields.
+/// Renders the dashboard for `/watch`. In a browser without JavaScript this page reloads itself,
+/// and hides its input fields.
 pub(super) fn watch(view: &PageView<'_>, csrf: &str) -> Markup {
     dashboard_page(view, csrf, None, true)
 }
 
+/// Renders either variant of the dashboard; `reloads` selects the variant of [`watch`].
 fn dashboard_page(
     view: &PageView<'_>,
     csrf: &str,
@@ -119,7 +123,8 @@ pub fn live(view: &PageView<'_>) -> String {
     content(view, "", SystemTime::now()).into_string()
 }
 
-/// The page that asks for the token.
+/// Renders the login page, which asks for the admin token. `problem` says why the last attempt
+/// failed.
 pub fn login(problem: Option<&str>) -> Markup {
     let body = html! {
         main .alone {
@@ -142,7 +147,7 @@ pub fn login(problem: Option<&str>) -> Markup {
     page("Log in", &html! {}, &body)
 }
 
-/// The confirmation page.
+/// Renders the page that asks the operator to confirm an action.
 pub fn confirm(question: &Confirmation<'_>, csrf: &str) -> Markup {
     let body = html! {
         main .alone {
@@ -163,6 +168,7 @@ pub fn confirm(question: &Confirmation<'_>, csrf: &str) -> Markup {
     page("Are you sure?", &html! {}, &body)
 }
 
+/// Renders a complete HTML document around `head` and `body`.
 fn page(title: &str, head: &Markup, body: &Markup) -> Markup {
     html! {
         (DOCTYPE)
@@ -187,12 +193,13 @@ fn brand() -> Markup {
     html! { h1 .brand { "RustBalance" } }
 }
 
+/// Renders all sections of the dashboard: the content of `<main id="live">`.
 fn content(view: &PageView<'_>, csrf: &str, now: SystemTime) -> Markup {
     html! {
         (process::health(view.status))
         (process::alarms(view.status, now))
         (turbo::section(view.status, csrf))
-        (charts::section(view.history.process()))
+        (charts::section(view.history.process_series()))
         (service::sections(view, csrf, now))
         div .columns {
             div { (process::events(view.events)) }

@@ -1,4 +1,5 @@
-//! What is wrong with a request, as `application/problem+json` (RFC 9457).
+//! The error answer that the HTTP handlers return. Its body is `application/problem+json`
+//! (RFC 9457).
 
 use axum::http::{HeaderValue, StatusCode, header};
 use axum::response::{IntoResponse, Response};
@@ -28,7 +29,7 @@ impl Refusal {
         }
     }
 
-    /// The request has neither a valid token nor a login.
+    /// Returns the 401 answer for a request that has neither a valid token nor a login.
     pub(super) fn unauthorized() -> Refusal {
         let detail = "the token is missing or wrong; send `Authorization: Bearer TOKEN` with the \
                       token that `rustbalance admin token` prints";
@@ -44,8 +45,8 @@ impl IntoResponse for Refusal {
         headers.insert(header::CONTENT_TYPE, HeaderValue::from_static(MEDIA_TYPE));
         match status {
             StatusCode::UNAUTHORIZED => {
-                let way = HeaderValue::from_static("Bearer realm=\"rustbalance\"");
-                headers.insert(header::WWW_AUTHENTICATE, way);
+                let challenge = HeaderValue::from_static("Bearer realm=\"rustbalance\"");
+                headers.insert(header::WWW_AUTHENTICATE, challenge);
             }
             StatusCode::TOO_MANY_REQUESTS | StatusCode::SERVICE_UNAVAILABLE => {
                 headers.insert(header::RETRY_AFTER, HeaderValue::from_static("5"));

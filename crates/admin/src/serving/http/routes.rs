@@ -12,7 +12,7 @@ use axum::response::{Html, IntoResponse, Redirect, Response};
 use axum::routing::{get, post};
 use futures::FutureExt as _;
 
-use super::access::{Browser, FormFields, form};
+use super::access::{Browser, FormFields, parse_form};
 use super::frame::{self, ListenerKind};
 use super::pages::{self, PageView};
 use super::paths::LOGIN;
@@ -22,10 +22,11 @@ use super::token::Token;
 use super::{actions, api, live};
 use crate::{limits, metrics};
 
+/// The error text of a 405 answer.
 pub(super) const WRONG_METHOD: &str = "this method is not allowed here";
 
-/// Returns all routes of one listener, behind the checks of [`frame`].
-pub(super) fn all(site: &Arc<Site>, listener: ListenerKind) -> Router {
+/// Returns the router for one listener. The middleware in [`frame`] checks each request first.
+pub(super) fn router(site: &Arc<Site>, listener: ListenerKind) -> Router {
     Router::new()
         .route("/", get(dashboard))
         .route("/watch", get(watch))
@@ -42,7 +43,7 @@ pub(super) fn all(site: &Arc<Site>, listener: ListenerKind) -> Router {
         .route("/icon.svg", get(|| file("image/svg+xml", pages::ICON)))
         .route("/healthz", get(|| file("text/plain; charset=utf-8", "alive\n")))
         .route("/readyz", get(ready))
-        .route("/metrics", get(scrape))
+        .route("/metrics", get(scrape_metrics))
         .merge(api::routes().0)
         .method_not_allowed_fallback(|| refuse(StatusCode::METHOD_NOT_ALLOWED, WRONG_METHOD))
         .fallback(|| refuse(StatusCode::NOT_FOUND, "there is no such page"))
@@ -52,6 +53,7 @@ pub(super) fn all(site: &Arc<Site>, listener: ListenerKind) -> Router {
         .with_state(Arc::clone(site))
 }
 
+/// Answer with a fixed text.
 async fn file(media_type: &'static str, text: &'static str) -> impl IntoResponse {
     ([(header::CONTENT_TYPE, media_type)], text)
 }
@@ -77,7 +79,7 @@ async fn dashboard(browser: Browser, State(site): State<Arc<Site>>) -> Html<Stri
     })
 }
 
-/// `GET /watch`
+/// `GET /watch`: the dashboard in a variant that reloads itself, for browsers without JavaScript.
 async fn watch(browser: Browser, State(site): State<Arc<Site>>) -> Html<String> {
     site.with_view(|view| Html(pages::watch(view, &browser.csrf).into_string()))
 }
@@ -92,7 +94,7 @@ async fn login_page(browser: Result<Browser, Redirect>) -> Response {
 
 /// `POST /login`
 async fn login(State(site): State<Arc<Site>>, request: Request) -> Response {
-    let fields = match form(request).await {
+    let fields = match parse_form(request).await {
         Ok(fields) => fields,
         Err(refusal) => return refusal.into_response(),
     };
@@ -101,7 +103,7 @@ async fn login(State(site): State<Arc<Site>>, request: Request) -> Response {
         let cookie = site.set_cookie_value(&site.logins.begin(Instant::now()));
         return ([(header::SET_COOKIE, cookie)], Redirect::to("/")).into_response();
     }
-    let refusal = site.guesses.refuse().await;
+    let refusal = site.guesses.refuse_after_delay().await;
     let (status, text) = match refusal.status {
         429 => {
             (StatusCode::TOO_MANY_REQUESTS, "Too many wrong tokens: try again in a few seconds.")
@@ -117,7 +119,7 @@ async fn logout(State(site): State<Arc<Site>>, fields: FormFields) -> impl IntoR
     ([(header::SET_COOKIE, site.set_cookie_value(""))], Redirect::to("/login"))
 }
 
-/// `GET /readyz`: whether clients find the descriptor of every service.
+/// `GET /readyz`: whether Tor clients find the descriptor of every service.
 async fn ready(State(site): State<Arc<Site>>) -> impl IntoResponse {
     match site.is_ready(Instant::now()) {
         true => (StatusCode::OK, "ready\n"),
@@ -126,7 +128,10 @@ async fn ready(State(site): State<Arc<Site>>) -> impl IntoResponse {
 }
 
 /// `GET /metrics`
-async fn scrape(State(site): State<Arc<Site>>, headers: HeaderMap) -> Result<Response, Refusal> {
+async fn scrape_metrics(
+    State(site): State<Arc<Site>>,
+    headers: HeaderMap,
+) -> Result<Response, Refusal> {
     site.authorize_metrics(&headers).await?;
     let accepts = headers.get_all(header::ACCEPT).iter().filter_map(|value| value.to_str().ok());
     let open_metrics =
@@ -139,13 +144,13 @@ async fn scrape(State(site): State<Arc<Site>>, headers: HeaderMap) -> Result<Res
 }
 
 impl Site {
-    /// Call `show` with a fresh snapshot of the dashboard's data.
-    pub(super) fn with_view<T>(&self, show: impl FnOnce(&PageView<'_>) -> T) -> T {
+    /// Call `render` with a fresh snapshot of the dashboard's data.
+    pub(super) fn with_view<T>(&self, render: impl FnOnce(&PageView<'_>) -> T) -> T {
         let status = self.source.status();
         let published = self.source.descriptors();
         let events = self.source.events(0);
         let history = self.history.lock().unwrap_or_else(PoisonError::into_inner);
-        show(&PageView {
+        render(&PageView {
             status: &status,
             published: &published,
             history: &history,
@@ -153,8 +158,8 @@ impl Site {
         })
     }
 
-    /// Whether clients find the descriptor of every service. Any client may ask, without a token,
-    /// so the result is cached for a second.
+    /// Whether Tor clients find the descriptor of every service. `/readyz` needs no token, so the
+    /// result is cached for a second.
     fn is_ready(&self, now: Instant) -> bool {
         let mut cached = self.ready.lock().unwrap_or_else(PoisonError::into_inner);
         let max_age = Duration::from_millis(limits::HTTP_GLANCE_MS);

@@ -1,4 +1,4 @@
-//! The state that the handlers of all requests share.
+//! The state that all handlers of the HTTP server (dashboard, API and metrics) share.
 
 use std::net::SocketAddr;
 use std::path::Path;
@@ -14,22 +14,25 @@ use crate::serving::StatusSource;
 
 /// The state that all requests share. Only the control core uses it.
 pub(super) struct Site {
+    /// The running process: it provides the status, and applies commands.
     pub(super) source: Arc<dyn StatusSource>,
-    /// The listening address, which a request's `Host` has to match.
+    /// The listening address, which a request's `Host` header has to match.
     pub(super) address: SocketAddr,
-    /// Additional names that `Host` may have.
+    /// Further names that are accepted in the `Host` header.
     pub(super) hosts: Vec<String>,
     /// Grants access to the dashboard, the API and the metrics.
     pub(super) admin_token: Token,
     /// Grants access to the metrics only.
     pub(super) metrics_token: Token,
+    /// The sessions of the browsers that are logged in.
     pub(super) logins: Logins,
-    /// The rate limit for wrong tokens.
+    /// The rate limit for requests with a wrong token.
     pub(super) guesses: Guesses,
+    /// The updates that are streamed to open dashboard pages.
     pub(super) live: LiveView,
-    /// The last hour's samples, for the charts.
+    /// Samples of the status from the last hour, for the dashboard's charts.
     pub(super) history: Mutex<History>,
-    /// Whether every service is ready, and when that was checked.
+    /// The cached readiness check: when it was made, and whether every service was ready.
     pub(super) ready: Mutex<Option<(Instant, bool)>>,
 }
 
@@ -51,7 +54,8 @@ impl Site {
         }
     }
 
-    /// Returns the state of a server at `address`, with the tokens in `state_dir`.
+    /// Returns the state of a server at `address`. The tokens are read from their files in
+    /// `state_dir`; a missing file is created.
     pub(super) fn new(
         address: SocketAddr,
         state_dir: &Path,

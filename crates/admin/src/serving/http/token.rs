@@ -1,8 +1,9 @@
 //! Tokens of 32 random bytes, and the files that hold the admin token and the metrics token.
 //!
-//! `admin.token` opens everything, `metrics.token` only `/metrics`. Both are made at the first
-//! start with `[admin] listen`, for our own user alone (mode 0600), and stay until they are
-//! removed. `rustbalance admin token` prints them.
+//! The HTTP server authenticates requests with these tokens. `admin.token` grants access to the
+//! dashboard, the API and the metrics; `metrics.token` grants access only to `/metrics`. Both files
+//! are created, with mode 0600, when the process first starts with `[admin] listen` set. A token
+//! stays the same until its file is removed. `rustbalance admin token` prints the tokens.
 
 use std::io::{self, Read as _};
 use std::net::SocketAddr;
@@ -17,14 +18,14 @@ use rustbalance_types::whole_file;
 use subtle::ConstantTimeEq as _;
 use zeroize::Zeroizing;
 
-/// The file of the token that opens everything, below the state directory.
+/// The name of the admin token's file in the state directory.
 pub const ADMIN_TOKEN: &str = "admin.token";
 
-/// The file of the token that opens only `/metrics`, below the state directory.
+/// The name of the metrics token's file in the state directory.
 pub const METRICS_TOKEN: &str = "metrics.token";
 
-/// Bytes of a token: more than can be guessed.
-const BYTES: usize = 32;
+/// The length of a token: too long to be guessed.
+const TOKEN_BYTES: usize = 32;
 
 /// Why a token's file cannot be used.
 #[derive(Debug, thiserror::Error)]
@@ -67,31 +68,32 @@ pub enum TokenError {
     },
 }
 
-/// A secret of 32 random bytes. Its text has 43 characters that need no quotes, in a URL either.
+/// A secret of 32 random bytes. Its text form is 43 characters of URL-safe base64, which need no
+/// quoting or escaping.
 #[derive(Debug)]
-pub struct Token(SecretBytes<BYTES>);
+pub struct Token(SecretBytes<TOKEN_BYTES>);
 
 impl Token {
-    /// A new random token.
+    /// Returns a new random token.
     pub fn random() -> Token {
         let mut bytes = SecretBytes::zeroed();
         rand::rng().fill(bytes.expose_mut().as_mut_slice());
         Token(bytes)
     }
 
-    /// Parse a token's text; `None` where the text is malformed.
+    /// Parse a token's text; returns `None` if the text is malformed.
     pub fn parse(text: &str) -> Option<Token> {
         let mut bytes = SecretBytes::zeroed();
         let length = URL_SAFE_NO_PAD.decode_slice(text, bytes.expose_mut()).ok()?;
-        (length == BYTES).then_some(Token(bytes))
+        (length == TOKEN_BYTES).then_some(Token(bytes))
     }
 
-    /// The token's text, which is just as secret.
+    /// Returns the token's text form, which must be kept secret too.
     pub fn text(&self) -> Zeroizing<String> {
         Zeroizing::new(URL_SAFE_NO_PAD.encode(self.0.expose()))
     }
 
-    /// Whether the tokens are equal, in constant time.
+    /// Whether the tokens are equal. The comparison takes constant time.
     pub fn is(&self, other: &Token) -> bool {
         self.0.expose().ct_eq(other.0.expose()).into()
     }
@@ -110,11 +112,11 @@ impl Token {
             return Err(TokenError::Open { path: path.to_owned(), mode });
         }
         let mut text = Zeroizing::new(String::new());
-        file.take(2 * BYTES as u64).read_to_string(&mut text).map_err(failed)?;
+        file.take(2 * TOKEN_BYTES as u64).read_to_string(&mut text).map_err(failed)?;
         Token::parse(text.trim()).ok_or_else(|| TokenError::Malformed { path: path.to_owned() })
     }
 
-    /// Read a token from its file, which is made first where it is missing.
+    /// Read a token from its file. If the file is missing, create it with a new random token.
     pub fn load_or_make(path: &Path) -> Result<Token, TokenError> {
         match Token::load(path) {
             Err(TokenError::Missing { .. }) => {}
@@ -130,11 +132,12 @@ impl Token {
     }
 }
 
-/// The dashboard's name on its own machine, which browsers take for a loopback address. Cookies
-/// know hosts and no ports: at `127.0.0.1` a browser would show the login to every application.
+/// The host name under which a browser on this machine opens the dashboard. Browsers resolve it to
+/// a loopback address. A cookie is bound to a host, not to a port: with the host `127.0.0.1`, the
+/// browser would send the login cookie to every other web application on that address.
 pub const LOCAL_NAME: &str = "rustbalance.localhost";
 
-/// The URL at which a browser on this machine logs in.
+/// Returns the login URL for a browser on this machine. `address` is the listening address.
 pub fn local_url(address: SocketAddr, token: &Token) -> Zeroizing<String> {
     let ip = address.ip();
     match ip.is_loopback() || ip.is_unspecified() {
@@ -143,8 +146,8 @@ pub fn local_url(address: SocketAddr, token: &Token) -> Zeroizing<String> {
     }
 }
 
-/// The URL that logs a browser in at a host. The token stands behind the `#`, which browsers do not
-/// send: it gets into no log and no `Referer`.
+/// Returns the URL that logs a browser in to the dashboard at `host`. The token is in the URL's
+/// fragment, which browsers do not send, so the token appears in no log and no `Referer` header.
 pub fn login_url(host: &str, token: &Token) -> Zeroizing<String> {
     Zeroizing::new(format!("http://{host}/#token={}", *token.text()))
 }

@@ -1,18 +1,19 @@
-//! Metrics of backends and listeners.
+//! Metrics of backends, the servers behind a service's ports, and of listeners, the sockets on
+//! which other programs such as C tor forward their clients' connections.
 
 use std::borrow::Cow;
 
 use rustbalance_proxy::status::{BackendState, BackendStatus, ListenStatus};
 
-use super::family::Measure::{Bytes, Unitless};
+use super::family::MetricUnit::{Bytes, Unitless};
 use super::family::{Family, MetricValue, Samples, counter, gauge};
 use crate::status::{ProcessStatus, ServiceStatus};
 
-const BACKEND: &[&str] = &["service", "port", "backend"];
-/// Labels of a port, whose backends share a queue.
-const PORT: &[&str] = &["service", "port"];
-const LISTENER: &[&str] = &["service", "listener"];
+const BACKEND_LABELS: &[&str] = &["service", "port", "backend"];
+const PORT_LABELS: &[&str] = &["service", "port"];
+const LISTENER_LABELS: &[&str] = &["service", "listener"];
 
+/// Each backend state, with its label value.
 const STATES: &[(BackendState, &str)] = &[
     (BackendState::Up, "up"),
     (BackendState::Down, "down"),
@@ -27,154 +28,168 @@ pub(super) static FAMILIES: &[Family] = &[
         &["service", "port", "backend", "state"],
         "The state of a backend: 1 for the current one.",
         |status, out| {
-            backends(status, |service, one, name| {
-                out.state(&[&service.name, &one.virtual_port, &name], STATES, &one.state);
+            visit_backends(status, |service, backend, name| {
+                let port = backend.virtual_port;
+                out.add_states(&[&service.name, &port, &name], STATES, &backend.state);
             });
         },
     ),
     gauge(
         "backend_check_ok",
         Unitless,
-        BACKEND,
+        BACKEND_LABELS,
         "Whether the last health check of a backend was good.",
         |status, out| {
-            each_backend(status, out, |one| one.check.as_ref().map(|check| check == "ok"));
+            add_per_backend(status, out, |backend| {
+                backend.check.as_ref().map(|check| check == "ok")
+            });
         },
     ),
     gauge(
         "backend_connections",
         Unitless,
-        BACKEND,
+        BACKEND_LABELS,
         "Connections to a backend that are open or being made.",
-        |status, out| each_backend(status, out, |one| Some(one.open)),
+        |status, out| add_per_backend(status, out, |backend| Some(backend.open)),
     ),
     counter(
         "backend_failures",
         Unitless,
-        BACKEND,
+        BACKEND_LABELS,
         "Connections that a backend refused, or did not accept in time.",
-        |status, out| each_backend(status, out, |one| Some(one.failed_total)),
+        |status, out| add_per_backend(status, out, |backend| Some(backend.failed_total)),
     ),
     gauge(
         "port_waiting_streams",
         Unitless,
-        PORT,
+        PORT_LABELS,
         "Streams that wait because every backend of a port has all the connections it may have.",
-        |status, out| each_port(status, out, |one| u64::from(one.queued)),
+        |status, out| add_per_port(status, out, |backend| u64::from(backend.queued)),
     ),
     counter(
         "port_refused_streams",
         Unitless,
-        PORT,
+        PORT_LABELS,
         "Streams that timed out in a port's queue, found the queue full, or were dropped from it.",
-        |status, out| each_port(status, out, |one| one.queue_refused_total),
+        |status, out| add_per_port(status, out, |backend| backend.queue_refused_total),
     ),
     counter(
         "listener_connections",
         Unitless,
-        LISTENER,
+        LISTENER_LABELS,
         "Connections that a listener accepted.",
-        |status, out| each_listener(status, out, |one| one.accepted_total),
+        |status, out| add_per_listener(status, out, |listener| listener.accepted_total),
     ),
     counter(
         "listener_refused_headers",
         Unitless,
-        LISTENER,
+        LISTENER_LABELS,
         "Connections that were reset because their PROXY header was wrong, or late.",
-        |status, out| each_listener(status, out, |one| one.headers_refused_total),
+        |status, out| add_per_listener(status, out, |listener| listener.headers_refused_total),
     ),
     counter(
         "listener_handed_off",
         Unitless,
-        LISTENER,
+        LISTENER_LABELS,
         "Connections that were given to a core with fewer streams.",
-        |status, out| each_listener(status, out, |one| one.handed_off_total),
+        |status, out| add_per_listener(status, out, |listener| listener.handed_off_total),
     ),
     counter(
         "listener_hand_off_full",
         Unitless,
-        LISTENER,
+        LISTENER_LABELS,
         "Connections that the accepting core kept because the queue of the other was full.",
-        |status, out| each_listener(status, out, |one| one.handoff_full_total),
+        |status, out| add_per_listener(status, out, |listener| listener.handoff_full_total),
     ),
     gauge(
         "listener_streams_open",
         Unitless,
-        LISTENER,
+        LISTENER_LABELS,
         "Streams of a listener that are open.",
-        |status, out| each_listener(status, out, |one| one.streams_open),
+        |status, out| add_per_listener(status, out, |listener| listener.streams_open),
     ),
     counter(
         "listener_streams",
         Unitless,
-        LISTENER,
+        LISTENER_LABELS,
         "Streams of a listener for which there was a backend.",
-        |status, out| each_listener(status, out, |one| one.streams_total),
+        |status, out| add_per_listener(status, out, |listener| listener.streams_total),
     ),
     counter(
         "listener_streams_refused",
         Unitless,
-        LISTENER,
+        LISTENER_LABELS,
         "Streams of a listener for a port that is not served, or for which there was no backend.",
-        |status, out| each_listener(status, out, |one| one.streams_refused_total),
+        |status, out| add_per_listener(status, out, |listener| listener.streams_refused_total),
     ),
     counter(
         "listener_received",
         Bytes,
-        LISTENER,
+        LISTENER_LABELS,
         "Payload from clients of a listener.",
-        |status, out| each_listener(status, out, |one| one.bytes_in_total),
+        |status, out| add_per_listener(status, out, |listener| listener.bytes_in_total),
     ),
     counter(
         "listener_sent",
         Bytes,
-        LISTENER,
+        LISTENER_LABELS,
         "Payload to clients of a listener.",
-        |status, out| each_listener(status, out, |one| one.bytes_out_total),
+        |status, out| add_per_listener(status, out, |listener| listener.bytes_out_total),
     ),
 ];
 
-/// Each backend of each service, with its name: its address as configured, or `onion-1`,
-/// `onion-2` ... for other onion services, in the order of the configuration.
-fn backends(status: &ProcessStatus, mut each: impl FnMut(&ServiceStatus, &BackendStatus, &str)) {
+/// Call `visit` for each backend of each service, with the backend's label value. That value is the
+/// configured address. No label may contain an onion address, so backends that are onion services
+/// get the values `onion-1`, `onion-2` and so on, in the order of the configuration.
+fn visit_backends(
+    status: &ProcessStatus,
+    mut visit: impl FnMut(&ServiceStatus, &BackendStatus, &str),
+) {
     for service in &status.services {
         let mut onions = 0;
-        for one in &service.backends {
-            let name = if one.address.contains(".onion") {
+        for backend in &service.backends {
+            let name = if backend.address.contains(".onion") {
                 onions += 1;
                 Cow::Owned(format!("onion-{onions}"))
             } else {
-                Cow::Borrowed(one.address.as_str())
+                Cow::Borrowed(backend.address.as_str())
             };
-            each(service, one, &name);
+            visit(service, backend, &name);
         }
     }
 }
 
-/// A value of each backend that has it.
-fn each_backend<V: Into<MetricValue>>(
+/// Add a sample for each backend for which `value` returns `Some`.
+fn add_per_backend<V: Into<MetricValue>>(
     status: &ProcessStatus,
     out: &mut Samples,
     value: impl Fn(&BackendStatus) -> Option<V>,
 ) {
-    backends(status, |service, one, name| {
-        out.known(&[&service.name, &one.virtual_port, &name], value(one));
+    visit_backends(status, |service, backend, name| {
+        out.add_if_known(&[&service.name, &backend.virtual_port, &name], value(backend));
     });
 }
 
-/// A value of each port, which every backend of the port has alike.
-fn each_port(status: &ProcessStatus, out: &mut Samples, value: impl Fn(&BackendStatus) -> u64) {
+/// Add a sample for each port. The backends of a port share one queue and all report its numbers,
+/// so `value` is called only for the port's first backend.
+fn add_per_port(status: &ProcessStatus, out: &mut Samples, value: impl Fn(&BackendStatus) -> u64) {
     for service in &status.services {
-        let mut last = None;
-        for one in &service.backends {
-            if last.replace(one.virtual_port) != Some(one.virtual_port) {
-                out.add(&[&service.name, &one.virtual_port], value(one));
+        let mut last_port = None;
+        for backend in &service.backends {
+            if last_port.replace(backend.virtual_port) != Some(backend.virtual_port) {
+                out.add(&[&service.name, &backend.virtual_port], value(backend));
             }
         }
     }
 }
 
-/// A value of each listener.
-fn each_listener(status: &ProcessStatus, out: &mut Samples, value: impl Fn(&ListenStatus) -> u64) {
-    status.listens.iter().for_each(|one| out.add(&[&one.service, &one.address], value(one)));
+/// Add a sample for each listener.
+fn add_per_listener(
+    status: &ProcessStatus,
+    out: &mut Samples,
+    value: impl Fn(&ListenStatus) -> u64,
+) {
+    for listener in &status.listens {
+        out.add(&[&listener.service, &listener.address], value(listener));
+    }
 }

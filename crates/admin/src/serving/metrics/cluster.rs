@@ -1,8 +1,11 @@
-//! Metrics of the cluster, as this node knows it. Without one they have no value.
+//! Metrics of the cluster, as this node knows it. A process that is not a node omits them.
+//!
+//! `cluster.member` is `None` while the node is not a member of a cluster. Hydra is the defence
+//! that replaces a flooded node with a standby node.
 
-use super::family::Measure::{Seconds, Unitless};
+use super::family::MetricUnit::{Seconds, Unitless};
 use super::family::{Family, counter, gauge};
-use super::services::{HYDRA_STATES, minute};
+use super::services::{HYDRA_STATES, coarse_timestamp};
 use crate::status::{ClusterStatus, HydraMode, KeysState, NodeState};
 
 pub(super) static FAMILIES: &[Family] = &[
@@ -11,7 +14,7 @@ pub(super) static FAMILIES: &[Family] = &[
         Unitless,
         &[],
         "Whether more than half of the cluster's nodes that vote answer this one.",
-        |status, out| out.known(&[], status.cluster.as_ref().map(|cluster| cluster.quorum)),
+        |status, out| out.add_if_known(&[], status.cluster.as_ref().map(|cluster| cluster.quorum)),
     ),
     gauge(
         "cluster_publisher",
@@ -22,7 +25,7 @@ pub(super) static FAMILIES: &[Family] = &[
             let publishes = status.cluster.as_ref().map(|cluster| {
                 cluster.publisher.as_ref().is_some_and(|publisher| *publisher == cluster.node)
             });
-            out.known(&[], publishes);
+            out.add_if_known(&[], publishes);
         },
     ),
     gauge(
@@ -50,7 +53,7 @@ pub(super) static FAMILIES: &[Family] = &[
         "Nodes of the cluster that do not answer, with those that are away and not evicted.",
         |status, out| {
             let counts = status.cluster.as_ref().map(ClusterStatus::nodes_heard);
-            out.known(&[], counts.map(|(heard, all)| (all - heard) as u64));
+            out.add_if_known(&[], counts.map(|(answering, total)| (total - answering) as u64));
         },
     ),
     gauge(
@@ -59,11 +62,12 @@ pub(super) static FAMILIES: &[Family] = &[
         &[],
         "Nodes of the cluster that answer and whose keys are open.",
         |status, out| {
-            let inside = status.cluster.as_ref().filter(|cluster| cluster.member.is_some());
-            let open = |all: &ClusterStatus| {
-                all.members.iter().filter(|one| one.keys == Some(KeysState::Open)).count() as u64
+            let joined = status.cluster.as_ref().filter(|cluster| cluster.member.is_some());
+            let count_open = |cluster: &ClusterStatus| {
+                let nodes = cluster.members.iter();
+                nodes.filter(|node| node.keys == Some(KeysState::Open)).count() as u64
             };
-            out.known(&[], inside.map(open));
+            out.add_if_known(&[], joined.map(count_open));
         },
     ),
     gauge(
@@ -73,7 +77,8 @@ pub(super) static FAMILIES: &[Family] = &[
         "Services that this node does not serve, because their keys have not come.",
         |status, out| {
             let cluster = status.cluster.as_ref();
-            out.known(&[], cluster.map(|cluster| cluster.services_without_keys.len() as u64));
+            let count = cluster.map(|cluster| cluster.services_without_keys.len() as u64);
+            out.add_if_known(&[], count);
         },
     ),
     gauge(
@@ -94,7 +99,7 @@ pub(super) static FAMILIES: &[Family] = &[
         "How long ago another node of the cluster was heard.",
         |status, out| {
             for node in status.cluster.iter().flat_map(|cluster| &cluster.members) {
-                out.known(&[&node.node], node.heard_ms.map(|ms| ms as f64 / 1000.0));
+                out.add_if_known(&[&node.node], node.heard_ms.map(|ms| ms as f64 / 1000.0));
             }
         },
     ),
@@ -105,8 +110,8 @@ pub(super) static FAMILIES: &[Family] = &[
         "How far the clock of another node is from this one's, at most.",
         |status, out| {
             let nodes = status.cluster.iter().flat_map(|cluster| &cluster.members);
-            let most = nodes.filter_map(|node| node.skew_ms).map(i64::unsigned_abs).max();
-            out.known(&[], most.map(|ms| ms as f64 / 1000.0));
+            let max_ms = nodes.filter_map(|node| node.skew_ms).map(i64::unsigned_abs).max();
+            out.add_if_known(&[], max_ms.map(|ms| ms as f64 / 1000.0));
         },
     ),
     gauge(
@@ -115,8 +120,8 @@ pub(super) static FAMILIES: &[Family] = &[
         &["state"],
         "Whether nodes of the cluster are flooded, and Hydra's response: 1 for the current state.",
         |status, out| {
-            let inside = status.cluster.iter().filter(|cluster| cluster.member.is_some());
-            inside.for_each(|cluster| out.state(&[], HYDRA_STATES, &cluster.hydra.state));
+            let joined = status.cluster.iter().filter(|cluster| cluster.member.is_some());
+            joined.for_each(|cluster| out.add_states(&[], HYDRA_STATES, &cluster.hydra.state));
         },
     ),
     gauge(
@@ -125,8 +130,8 @@ pub(super) static FAMILIES: &[Family] = &[
         &["mode"],
         "Whether a flooded node is replaced automatically: 1 for the current mode.",
         |status, out| {
-            let inside = status.cluster.iter().filter(|cluster| cluster.member.is_some());
-            inside.for_each(|cluster| out.state(&[], HydraMode::ALL, &cluster.hydra.mode));
+            let joined = status.cluster.iter().filter(|cluster| cluster.member.is_some());
+            joined.for_each(|cluster| out.add_states(&[], HydraMode::ALL, &cluster.hydra.mode));
         },
     ),
     gauge(
@@ -136,7 +141,8 @@ pub(super) static FAMILIES: &[Family] = &[
         "When this node last saw a node replaced, in seconds since 1970, to the minute.",
         |status, out| {
             let hydra = status.cluster.as_ref().map(|cluster| &cluster.hydra);
-            out.known(&[], hydra.and_then(|hydra| minute(hydra.last_swap_at.as_deref()?)));
+            let time = hydra.and_then(|hydra| coarse_timestamp(hydra.last_swap_at.as_deref()?));
+            out.add_if_known(&[], time);
         },
     ),
     counter(
@@ -146,8 +152,8 @@ pub(super) static FAMILIES: &[Family] = &[
         "How often a node took the place of another one in the descriptors.",
         |status, out| {
             // A node outside the cluster does not know the count.
-            let inside = status.cluster.as_ref().filter(|cluster| cluster.member.is_some());
-            out.known(&[], inside.map(|cluster| cluster.hydra.swaps_total));
+            let joined = status.cluster.as_ref().filter(|cluster| cluster.member.is_some());
+            out.add_if_known(&[], joined.map(|cluster| cluster.hydra.swaps_total));
         },
     ),
     counter(
@@ -156,7 +162,7 @@ pub(super) static FAMILIES: &[Family] = &[
         &[],
         "How often a node began to publish before the previous publisher's term was over.",
         |status, out| {
-            out.known(&[], status.cluster.as_ref().map(|cluster| cluster.takeovers_total));
+            out.add_if_known(&[], status.cluster.as_ref().map(|cluster| cluster.takeovers_total));
         },
     ),
     counter(
@@ -165,7 +171,7 @@ pub(super) static FAMILIES: &[Family] = &[
         &[],
         "How often this node has lost contact with more than half of the other nodes.",
         |status, out| {
-            out.known(&[], status.cluster.as_ref().map(|cluster| cluster.islands_total));
+            out.add_if_known(&[], status.cluster.as_ref().map(|cluster| cluster.islands_total));
         },
     ),
     counter(
@@ -174,7 +180,8 @@ pub(super) static FAMILIES: &[Family] = &[
         &[],
         "Frames from other machines that were not valid requests; each closed its link.",
         |status, out| {
-            out.known(&[], status.cluster.as_ref().map(|cluster| cluster.wrong_frames_total));
+            let cluster = status.cluster.as_ref();
+            out.add_if_known(&[], cluster.map(|cluster| cluster.wrong_frames_total));
         },
     ),
 ];

@@ -1,4 +1,6 @@
-//! One metric: its name, its help text, and how its values are read from the status document.
+//! One metric (a *family*, in Prometheus' terms): its name, its help text, and the function that
+//! reads its samples from the status document. The sibling modules list their metrics as
+//! [`Family`] values, and the parent module encodes them at each scrape.
 
 use std::fmt::{self, Display};
 
@@ -11,7 +13,7 @@ use crate::status::{FullStatus, InstanceStatus, ProcessStatus, ServiceStatus};
 
 /// The unit of a metric.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Measure {
+pub(super) enum MetricUnit {
     /// No unit: a count, or a flag that is 1 or 0.
     Unitless,
     Seconds,
@@ -22,19 +24,19 @@ pub(super) enum Measure {
 const NO_LABELS: [(&str, &str); 0] = [];
 
 /// Reads a metric's samples from the status document.
-type Read = fn(&FullStatus, &mut Samples);
+type ReadSamples = fn(&FullStatus, &mut Samples);
 
-/// One metric. Made by [`counter`], [`gauge`], [`durations`] and [`info`].
+/// One metric. Made by [`counter`], [`gauge`], [`histogram`] and [`info`].
 pub(super) struct Family {
     /// The name, without the common prefix, the unit and `_total`.
     name: &'static str,
     kind: MetricType,
-    /// The unit.
-    measure: Measure,
+    unit: MetricUnit,
+    /// The label names.
     labels: &'static [&'static str],
     /// The help text, one sentence.
     help: &'static str,
-    read: Read,
+    read: ReadSamples,
 }
 
 /// Defines the constructor for one type of metric.
@@ -43,12 +45,12 @@ macro_rules! constructor {
         $(#[$doc])*
         pub(super) const fn $name(
             name: &'static str,
-            measure: Measure,
+            unit: MetricUnit,
             labels: &'static [&'static str],
             help: &'static str,
-            read: Read,
+            read: ReadSamples,
         ) -> Family {
-            Family { name, kind: MetricType::$kind, measure, labels, help, read }
+            Family { name, kind: MetricType::$kind, unit, labels, help, read }
         }
     };
 }
@@ -65,7 +67,7 @@ constructor!(
 );
 constructor!(
     /// A histogram of durations.
-    durations,
+    histogram,
     Histogram
 );
 constructor!(
@@ -77,26 +79,26 @@ constructor!(
 /// The value of one sample.
 #[derive(Clone, Debug, PartialEq)]
 pub(super) enum MetricValue {
-    Whole(u64),
-    Number(f64),
+    Integer(u64),
+    Float(f64),
     Durations(Durations),
 }
 
 impl From<u64> for MetricValue {
     fn from(value: u64) -> MetricValue {
-        MetricValue::Whole(value)
+        MetricValue::Integer(value)
     }
 }
 
 impl From<f64> for MetricValue {
     fn from(value: f64) -> MetricValue {
-        MetricValue::Number(value)
+        MetricValue::Float(value)
     }
 }
 
 impl From<bool> for MetricValue {
     fn from(value: bool) -> MetricValue {
-        MetricValue::Whole(value.into())
+        MetricValue::Integer(value.into())
     }
 }
 
@@ -108,7 +110,7 @@ impl From<Durations> for MetricValue {
 
 /// Converts milliseconds to seconds.
 pub(super) fn seconds(ms: u64) -> f64 {
-    // Exact for the first 285,000 years.
+    // The conversion to `f64` is exact up to 285,000 years.
     ms as f64 / 1000.0
 }
 
@@ -123,62 +125,70 @@ impl Samples {
     }
 
     /// As [`Samples::add`], but adds nothing if `value` is `None`.
-    pub(super) fn known(&mut self, labels: &[&dyn Display], value: Option<impl Into<MetricValue>>) {
+    pub(super) fn add_if_known(
+        &mut self,
+        labels: &[&dyn Display],
+        value: Option<impl Into<MetricValue>>,
+    ) {
         if let Some(value) = value {
             self.add(labels, value);
         }
     }
 
-    /// Add a sample for each of `states`: 1 for `current`, 0 for the rest.
-    pub(super) fn state<S: PartialEq>(
+    /// Add a sample for each of `states`: 1 for `current`, 0 for the rest. `states` pairs each
+    /// state with its name, which becomes the value of the last label.
+    pub(super) fn add_states<S: PartialEq>(
         &mut self,
         labels: &[&dyn Display],
         states: &[(S, &str)],
         current: &S,
     ) {
-        for (state, word) in states {
-            let labels = [labels, &[word as &dyn Display]].concat();
+        for (state, name) in states {
+            let labels = [labels, &[name as &dyn Display]].concat();
             self.add(&labels, state == current);
         }
     }
 
     /// Add a sample for each service for which `value` returns `Some`.
-    pub(super) fn services<V: Into<MetricValue>>(
+    pub(super) fn add_per_service<V: Into<MetricValue>>(
         &mut self,
         status: &ProcessStatus,
         value: impl Fn(&ServiceStatus) -> Option<V>,
     ) {
-        status.services.iter().for_each(|service| self.known(&[&service.name], value(service)));
+        for service in &status.services {
+            self.add_if_known(&[&service.name], value(service));
+        }
     }
 
-    /// Call [`Samples::state`] for each service.
-    pub(super) fn service_states<S: PartialEq>(
+    /// Call [`Samples::add_states`] for each service; `current` returns the service's state.
+    pub(super) fn add_service_states<S: PartialEq>(
         &mut self,
         status: &ProcessStatus,
         states: &[(S, &str)],
         current: impl Fn(&ServiceStatus) -> &S,
     ) {
         for service in &status.services {
-            self.state(&[&service.name], states, current(service));
+            self.add_states(&[&service.name], states, current(service));
         }
     }
 
     /// Add a sample for each instance of each service for which `value` returns `Some`.
-    pub(super) fn instances<V: Into<MetricValue>>(
+    pub(super) fn add_per_instance<V: Into<MetricValue>>(
         &mut self,
         status: &ProcessStatus,
         value: impl Fn(&InstanceStatus) -> Option<V>,
     ) {
         for service in &status.services {
             for instance in &service.instances {
-                self.known(&[&service.name, &instance.id], value(instance));
+                self.add_if_known(&[&service.name, &instance.id], value(instance));
             }
         }
     }
 }
 
 impl Family {
-    /// Encode the metric, if it has a value.
+    /// Read the metric's samples from `status`, and encode them. A metric without samples is
+    /// omitted.
     pub(super) fn encode(
         &self,
         status: &FullStatus,
@@ -189,16 +199,16 @@ impl Family {
         if samples.0.is_empty() {
             return Ok(());
         }
-        let unit = match self.measure {
-            Measure::Unitless => None,
-            Measure::Seconds => Some(Unit::Seconds),
-            Measure::Bytes => Some(Unit::Bytes),
+        let unit = match self.unit {
+            MetricUnit::Unitless => None,
+            MetricUnit::Seconds => Some(Unit::Seconds),
+            MetricUnit::Bytes => Some(Unit::Bytes),
         };
         let mut metric =
             encoder.encode_descriptor(self.name, self.help, unit.as_ref(), self.kind)?;
-        for (values, value) in &samples.0 {
-            debug_assert_eq!(values.len(), self.labels.len(), "{}", self.name);
-            let values = values.iter().map(String::as_str);
+        for (label_values, value) in &samples.0 {
+            debug_assert_eq!(label_values.len(), self.labels.len(), "{}", self.name);
+            let values = label_values.iter().map(String::as_str);
             let labels: Vec<(&str, &str)> = self.labels.iter().copied().zip(values).collect();
             self.encode_value(value, metric.encode_family(&labels)?)?;
         }
@@ -212,14 +222,14 @@ impl Family {
     ) -> Result<(), fmt::Error> {
         match (self.kind, value) {
             (MetricType::Info, _) => encoder.encode_info(&NO_LABELS),
-            (MetricType::Counter, MetricValue::Whole(value)) => {
+            (MetricType::Counter, MetricValue::Integer(value)) => {
                 encoder.encode_counter::<NoLabelSet, _, u64>(value, None)
             }
-            (MetricType::Counter, MetricValue::Number(value)) => {
+            (MetricType::Counter, MetricValue::Float(value)) => {
                 encoder.encode_counter::<NoLabelSet, _, u64>(value, None)
             }
-            (_, MetricValue::Whole(value)) => encoder.encode_gauge(value),
-            (_, MetricValue::Number(value)) => encoder.encode_gauge(value),
+            (_, MetricValue::Integer(value)) => encoder.encode_gauge(value),
+            (_, MetricValue::Float(value)) => encoder.encode_gauge(value),
             (_, MetricValue::Durations(value)) => {
                 let bounds = value.bounds_ms.iter().map(|bound| seconds(*bound));
                 let bounds = bounds.chain([f64::INFINITY]);
@@ -234,17 +244,17 @@ impl Family {
     /// Returns the metric's full name, as Prometheus shows it.
     #[cfg(test)]
     pub(super) fn full_name(&self) -> String {
-        let unit = match self.measure {
-            Measure::Unitless => "",
-            Measure::Seconds => "_seconds",
-            Measure::Bytes => "_bytes",
+        let unit = match self.unit {
+            MetricUnit::Unitless => "",
+            MetricUnit::Seconds => "_seconds",
+            MetricUnit::Bytes => "_bytes",
         };
-        let end = match self.kind {
+        let suffix = match self.kind {
             MetricType::Counter => "_total",
             MetricType::Info => "_info",
             _ => "",
         };
-        format!("{}_{}{unit}{end}", super::PREFIX, self.name)
+        format!("{}_{}{unit}{suffix}", super::PREFIX, self.name)
     }
 
     /// Returns the metric's row in the table of `docs/reference/metrics.md`.

@@ -1,14 +1,16 @@
 //! Metrics of each instance of each service: introductions, rendezvous, streams.
 //!
-//! The label is `instance_id`: Prometheus itself puts a label `instance` on everything that it
-//! scrapes.
+//! An *instance* is a set of introduction points and circuits that carries part of a service's
+//! clients. Its label is `instance_id`, not `instance`, because Prometheus itself adds the label
+//! `instance` to every sample that it scrapes.
 
-use super::family::Measure::{Bytes, Seconds, Unitless};
-use super::family::{Family, counter, durations, gauge, info};
+use super::family::MetricUnit::{Bytes, Seconds, Unitless};
+use super::family::{Family, counter, gauge, histogram, info};
 use crate::status::{Engine, InstanceRole, InstanceState};
 
-const INSTANCE: &[&str] = &["service", "instance_id"];
+const INSTANCE_LABELS: &[&str] = &["service", "instance_id"];
 
+/// Each instance state, with its label value.
 const STATES: &[(InstanceState, &str)] = &[
     (InstanceState::Starting, "starting"),
     (InstanceState::Serving, "serving"),
@@ -16,6 +18,9 @@ const STATES: &[(InstanceState, &str)] = &[
     (InstanceState::Failed, "failed"),
 ];
 
+/// Each instance role, with its label value. `named`: its introduction points are published.
+/// `standby`: they are not published. `out`: the instance was replaced. `grace`: its node is no
+/// longer published, but its old points still answer.
 const ROLES: &[(InstanceRole, &str)] = &[
     (InstanceRole::Named, "named"),
     (InstanceRole::Standby, "standby"),
@@ -31,15 +36,15 @@ pub(super) static FAMILIES: &[Family] = &[
         "What carries an instance: arti on a core of this process, ctor or remote.",
         |status, out| {
             for service in &status.services {
-                for one in &service.instances {
-                    let engine = match one.engine {
+                for instance in &service.instances {
+                    let engine = match instance.engine {
                         Engine::Arti => "arti",
                         Engine::Ctor => "ctor",
                         Engine::Remote => "remote",
                         Engine::Node => "node",
                     };
-                    let core = one.core.map(|core| core.to_string()).unwrap_or_default();
-                    out.add(&[&service.name, &one.id, &engine, &core], true);
+                    let core = instance.core.map(|core| core.to_string()).unwrap_or_default();
+                    out.add(&[&service.name, &instance.id, &engine, &core], true);
                 }
             }
         },
@@ -51,8 +56,8 @@ pub(super) static FAMILIES: &[Family] = &[
         "The state of an instance: 1 for the current one.",
         |status, out| {
             for service in &status.services {
-                for one in &service.instances {
-                    out.state(&[&service.name, &one.id], STATES, &one.state);
+                for instance in &service.instances {
+                    out.add_states(&[&service.name, &instance.id], STATES, &instance.state);
                 }
             }
         },
@@ -60,30 +65,30 @@ pub(super) static FAMILIES: &[Family] = &[
     gauge(
         "intro_points",
         Unitless,
-        INSTANCE,
+        INSTANCE_LABELS,
         "Introduction points of an instance that are up.",
-        |status, out| out.instances(status, |one| Some(one.intro_points)),
+        |status, out| out.add_per_instance(status, |instance| Some(instance.intro_points)),
     ),
     counter(
         "introductions",
         Unitless,
-        INSTANCE,
+        INSTANCE_LABELS,
         "Introductions that arrived: requests of clients for a rendezvous.",
-        |status, out| out.instances(status, |one| one.introductions_total),
+        |status, out| out.add_per_instance(status, |instance| instance.introductions_total),
     ),
     counter(
         "unnamed_introductions",
         Unitless,
-        INSTANCE,
+        INSTANCE_LABELS,
         "Introductions at points that were never published: those points have leaked.",
-        |status, out| out.instances(status, |one| one.unnamed_introductions_total),
+        |status, out| out.add_per_instance(status, |instance| instance.unnamed_introductions_total),
     ),
     gauge(
         "introductions_usual",
         Unitless,
-        INSTANCE,
+        INSTANCE_LABELS,
         "Introductions a second that are usual for an instance.",
-        |status, out| out.instances(status, |one| one.baseline_per_second),
+        |status, out| out.add_per_instance(status, |instance| instance.baseline_per_second),
     ),
     gauge(
         "instance_role",
@@ -93,9 +98,9 @@ pub(super) static FAMILIES: &[Family] = &[
          current role. In a cluster, `named` holds only while the node is published.",
         |status, out| {
             for service in &status.services {
-                for one in &service.instances {
-                    if let Some(role) = one.role {
-                        out.state(&[&service.name, &one.id], ROLES, &role);
+                for instance in &service.instances {
+                    if let Some(role) = instance.role {
+                        out.add_states(&[&service.name, &instance.id], ROLES, &role);
                     }
                 }
             }
@@ -104,9 +109,9 @@ pub(super) static FAMILIES: &[Family] = &[
     gauge(
         "introductions_waiting",
         Unitless,
-        INSTANCE,
+        INSTANCE_LABELS,
         "Introductions that wait for their decryption.",
-        |status, out| out.instances(status, |one| one.introductions_waiting),
+        |status, out| out.add_per_instance(status, |instance| instance.introductions_waiting),
     ),
     counter(
         "introductions_failed",
@@ -116,15 +121,15 @@ pub(super) static FAMILIES: &[Family] = &[
          (full), no directory, or a fault of the program (panic).",
         |status, out| {
             for service in &status.services {
-                for one in &service.instances {
+                for instance in &service.instances {
                     for (reason, count) in [
-                        ("invalid", one.introductions_invalid_total),
-                        ("replay", one.replays_refused_total),
-                        ("full", one.queue_full_total),
-                        ("no_directory", one.introductions_no_directory_total),
-                        ("panic", one.introductions_panicked_total),
+                        ("invalid", instance.introductions_invalid_total),
+                        ("replay", instance.replays_refused_total),
+                        ("full", instance.queue_full_total),
+                        ("no_directory", instance.introductions_no_directory_total),
+                        ("panic", instance.introductions_panicked_total),
                     ] {
-                        out.known(&[&service.name, &one.id, &reason], count);
+                        out.add_if_known(&[&service.name, &instance.id, &reason], count);
                     }
                 }
             }
@@ -133,16 +138,16 @@ pub(super) static FAMILIES: &[Family] = &[
     counter(
         "introductions_handed_off",
         Unitless,
-        INSTANCE,
+        INSTANCE_LABELS,
         "Requests that an instance gave to a core with less to do.",
-        |status, out| out.instances(status, |one| one.handed_off_total),
+        |status, out| out.add_per_instance(status, |instance| instance.handed_off_total),
     ),
     counter(
         "introductions_handed_to_nodes",
         Unitless,
-        INSTANCE,
+        INSTANCE_LABELS,
         "Requests that another node of the cluster was asked to serve.",
-        |status, out| out.instances(status, |one| one.handed_to_nodes_total),
+        |status, out| out.add_per_instance(status, |instance| instance.handed_to_nodes_total),
     ),
     counter(
         "rendezvous",
@@ -151,9 +156,11 @@ pub(super) static FAMILIES: &[Family] = &[
         "Client circuits that were built or failed.",
         |status, out| {
             for service in &status.services {
-                for one in &service.instances {
-                    out.known(&[&service.name, &one.id, &"built"], one.rendezvous_total);
-                    out.known(&[&service.name, &one.id, &"failed"], one.rendezvous_failed_total);
+                for instance in &service.instances {
+                    let built = instance.rendezvous_total;
+                    let failed = instance.rendezvous_failed_total;
+                    out.add_if_known(&[&service.name, &instance.id, &"built"], built);
+                    out.add_if_known(&[&service.name, &instance.id, &"failed"], failed);
                 }
             }
         },
@@ -161,62 +168,62 @@ pub(super) static FAMILIES: &[Family] = &[
     counter(
         "rendezvous_braked",
         Unitless,
-        INSTANCE,
+        INSTANCE_LABELS,
         "Failed rendezvous that were never begun because circuit creation was backing off.",
-        |status, out| out.instances(status, |one| one.rendezvous_braked_total),
+        |status, out| out.add_per_instance(status, |instance| instance.rendezvous_braked_total),
     ),
     counter(
         "rendezvous_given_up",
         Unitless,
-        INSTANCE,
+        INSTANCE_LABELS,
         "Failed rendezvous that were given up because newer ones waited.",
-        |status, out| out.instances(status, |one| one.rendezvous_given_up_total),
+        |status, out| out.add_per_instance(status, |instance| instance.rendezvous_given_up_total),
     ),
-    durations(
+    histogram(
         "rendezvous_duration",
         Seconds,
-        INSTANCE,
+        INSTANCE_LABELS,
         "Time from the introduction to the open rendezvous, of those that were built.",
-        |status, out| out.instances(status, |one| one.rendezvous_times.clone()),
+        |status, out| out.add_per_instance(status, |instance| instance.rendezvous_times.clone()),
     ),
     gauge(
         "rendezvous_open",
         Unitless,
-        INSTANCE,
+        INSTANCE_LABELS,
         "Client circuits that are being built or open.",
-        |status, out| out.instances(status, |one| one.rendezvous_open),
+        |status, out| out.add_per_instance(status, |instance| instance.rendezvous_open),
     ),
     gauge(
         "rendezvous_building",
         Unitless,
-        INSTANCE,
+        INSTANCE_LABELS,
         "Client circuits that are being built.",
-        |status, out| out.instances(status, |one| one.rendezvous_building),
+        |status, out| out.add_per_instance(status, |instance| instance.rendezvous_building),
     ),
     gauge(
         "rendezvous_waiting",
         Unitless,
-        INSTANCE,
+        INSTANCE_LABELS,
         "Requests for a rendezvous in the queue of an instance's core.",
-        |status, out| out.instances(status, |one| one.rendezvous_waiting),
+        |status, out| out.add_per_instance(status, |instance| instance.rendezvous_waiting),
     ),
-    gauge("streams_open", Unitless, INSTANCE, "Streams that are open.", |status, out| {
-        out.instances(status, |one| one.streams_open);
+    gauge("streams_open", Unitless, INSTANCE_LABELS, "Streams that are open.", |status, out| {
+        out.add_per_instance(status, |instance| instance.streams_open);
     }),
-    counter("streams", Unitless, INSTANCE, "Streams that were accepted.", |status, out| {
-        out.instances(status, |one| one.streams_total);
+    counter("streams", Unitless, INSTANCE_LABELS, "Streams that were accepted.", |status, out| {
+        out.add_per_instance(status, |instance| instance.streams_total);
     }),
     counter(
         "streams_refused",
         Unitless,
-        INSTANCE,
+        INSTANCE_LABELS,
         "Streams for a port that is not served, or for which there was no backend.",
-        |status, out| out.instances(status, |one| one.streams_refused_total),
+        |status, out| out.add_per_instance(status, |instance| instance.streams_refused_total),
     ),
-    counter("received", Bytes, INSTANCE, "Payload from clients.", |status, out| {
-        out.instances(status, |one| one.bytes_in_total);
+    counter("received", Bytes, INSTANCE_LABELS, "Payload from clients.", |status, out| {
+        out.add_per_instance(status, |instance| instance.bytes_in_total);
     }),
-    counter("sent", Bytes, INSTANCE, "Payload to clients.", |status, out| {
-        out.instances(status, |one| one.bytes_out_total);
+    counter("sent", Bytes, INSTANCE_LABELS, "Payload to clients.", |status, out| {
+        out.add_per_instance(status, |instance| instance.bytes_out_total);
     }),
 ];

@@ -1,8 +1,8 @@
-//! Metrics of proof of work, for the services that have it.
+//! Metrics of the proof-of-work defence. A service that has not enabled it has no samples.
 
-use super::family::Measure::{Seconds, Unitless};
+use super::family::MetricUnit::{Seconds, Unitless};
 use super::family::{Family, counter, gauge};
-use super::services::minute;
+use super::services::coarse_timestamp;
 
 pub(super) const FAMILIES: &[Family] = &[
     gauge(
@@ -11,7 +11,9 @@ pub(super) const FAMILIES: &[Family] = &[
         &["service"],
         "The effort that descriptors suggest; above 0 during and after a flood.",
         |status, out| {
-            out.services(status, |one| Some(u64::from(one.pow.as_ref()?.suggested_effort)))
+            out.add_per_service(status, |service| {
+                Some(u64::from(service.pow.as_ref()?.suggested_effort))
+            });
         },
     ),
     gauge(
@@ -19,7 +21,7 @@ pub(super) const FAMILIES: &[Family] = &[
         Unitless,
         &["service"],
         "Introductions that wait in the queue by effort.",
-        |status, out| out.services(status, |one| Some(one.pow.as_ref()?.queue)),
+        |status, out| out.add_per_service(status, |service| Some(service.pow.as_ref()?.queue)),
     ),
     counter(
         "pow_solutions",
@@ -27,11 +29,11 @@ pub(super) const FAMILIES: &[Family] = &[
         &["service", "result"],
         "Solutions of the puzzle: verified, invalid or replayed.",
         |status, out| {
-            for one in &status.services {
-                let Some(pow) = &one.pow else { continue };
-                out.add(&[&one.name, &"verified"], pow.verified_total);
-                out.add(&[&one.name, &"invalid"], pow.invalid_total);
-                out.add(&[&one.name, &"replayed"], pow.replayed_total);
+            for service in &status.services {
+                let Some(pow) = &service.pow else { continue };
+                out.add(&[&service.name, &"verified"], pow.verified_total);
+                out.add(&[&service.name, &"invalid"], pow.invalid_total);
+                out.add(&[&service.name, &"replayed"], pow.replayed_total);
             }
         },
     ),
@@ -41,11 +43,11 @@ pub(super) const FAMILIES: &[Family] = &[
         &["service", "reason"],
         "Introductions that were queued and not served: trimmed, expired or dropped.",
         |status, out| {
-            for one in &status.services {
-                let Some(pow) = &one.pow else { continue };
-                out.add(&[&one.name, &"trimmed"], pow.trimmed_total);
-                out.add(&[&one.name, &"expired"], pow.expired_total);
-                out.add(&[&one.name, &"dropped"], pow.dropped_total);
+            for service in &status.services {
+                let Some(pow) = &service.pow else { continue };
+                out.add(&[&service.name, &"trimmed"], pow.trimmed_total);
+                out.add(&[&service.name, &"expired"], pow.expired_total);
+                out.add(&[&service.name, &"dropped"], pow.dropped_total);
             }
         },
     ),
@@ -54,6 +56,10 @@ pub(super) const FAMILIES: &[Family] = &[
         Seconds,
         &["service"],
         "When the first of the current seeds expires, to the minute.",
-        |status, out| out.services(status, |one| minute(one.pow.as_ref()?.seed_until.as_deref()?)),
+        |status, out| {
+            out.add_per_service(status, |service| {
+                coarse_timestamp(service.pow.as_ref()?.seed_until.as_deref()?)
+            });
+        },
     ),
 ];

@@ -1,10 +1,11 @@
-//! Metrics of the process as a whole: Turbo, the way into the Tor network, memory.
+//! Metrics of the process as a whole: the number of in-process instances (Turbo), the connections
+//! to the Tor network, name look-ups and memory.
 
 use std::collections::BTreeSet;
 
 use rustbalance_types::clock::unix_seconds;
 
-use super::family::Measure::{Bytes, Seconds, Unitless};
+use super::family::MetricUnit::{Bytes, Seconds, Unitless};
 use super::family::{Family, counter, gauge, info};
 use crate::status::TurboStatus;
 
@@ -17,14 +18,14 @@ pub(super) static FAMILIES: &[Family] = &[
         Seconds,
         &[],
         "When the process began, in seconds since 1970.",
-        |status, out| out.known(&[], status.started_at.as_deref().and_then(unix_seconds)),
+        |status, out| out.add_if_known(&[], status.started_at.as_deref().and_then(unix_seconds)),
     ),
     gauge(
         "clock_skew",
         Seconds,
         &[],
         "How far relays say that the machine's clock is off; positive when it is slow.",
-        |status, out| out.known(&[], status.clock_skew_ms.map(|ms| ms as f64 / 1000.0)),
+        |status, out| out.add_if_known(&[], status.clock_skew_ms.map(|ms| ms as f64 / 1000.0)),
     ),
     counter(
         "log_lines_lost",
@@ -34,7 +35,7 @@ pub(super) static FAMILIES: &[Family] = &[
         |status, out| out.add(&[], status.log_lines_lost_total),
     ),
     gauge("turbo_enabled", Unitless, &[], "Whether Turbo is on.", |status, out| {
-        out.known(&[], turbo(&status.turbo_status).map(|turbo| turbo.enabled));
+        out.add_if_known(&[], turbo_if_present(&status.turbo_status).map(|turbo| turbo.enabled));
     }),
     gauge(
         "turbo_instances",
@@ -42,9 +43,9 @@ pub(super) static FAMILIES: &[Family] = &[
         &["state"],
         "Instances in this process: how many shall serve (wanted), serve and leave.",
         |status, out| {
-            let Some(turbo) = turbo(&status.turbo_status) else { return };
-            let wanted = if turbo.enabled { turbo.instances } else { 1 };
-            out.add(&[&"wanted"], u64::from(wanted));
+            let Some(turbo) = turbo_if_present(&status.turbo_status) else { return };
+            let target = if turbo.enabled { turbo.instances } else { 1 };
+            out.add(&[&"wanted"], u64::from(target));
             out.add(&[&"serving"], u64::from(turbo.serving));
             out.add(&[&"leaving"], u64::from(turbo.leaving));
         },
@@ -167,14 +168,14 @@ pub(super) static FAMILIES: &[Family] = &[
         },
     ),
     gauge("memory_limit", Bytes, &[], "Memory that the process may hold.", |status, out| {
-        out.known(&[], status.memory.max_bytes);
+        out.add_if_known(&[], status.memory.max_bytes);
     }),
     gauge(
         "memory_held",
         Bytes,
         &[],
         "Memory that the process holds, without pages of files.",
-        |status, out| out.known(&[], status.memory.held_bytes),
+        |status, out| out.add_if_known(&[], status.memory.held_bytes),
     ),
     gauge(
         "memory_resident",
@@ -182,9 +183,9 @@ pub(super) static FAMILIES: &[Family] = &[
         &["kind"],
         "Resident memory by kind: the process's own, shared, and pages of files.",
         |status, out| {
-            out.known(&[&"own"], status.memory.own_bytes);
-            out.known(&[&"shared"], status.memory.shared_bytes);
-            out.known(&[&"files"], status.memory.files_bytes);
+            out.add_if_known(&[&"own"], status.memory.own_bytes);
+            out.add_if_known(&[&"shared"], status.memory.shared_bytes);
+            out.add_if_known(&[&"files"], status.memory.files_bytes);
         },
     ),
     gauge(
@@ -215,7 +216,8 @@ pub(super) static FAMILIES: &[Family] = &[
     ),
 ];
 
-/// The state of Turbo, where there is one: a process of C tor daemons alone has none.
-fn turbo(status: &TurboStatus) -> Option<&TurboStatus> {
+/// Returns `None` if `status` has only default values. That is the case in a process that runs only
+/// C tor daemons, and no in-process instance.
+fn turbo_if_present(status: &TurboStatus) -> Option<&TurboStatus> {
     (*status != TurboStatus::default()).then_some(status)
 }

@@ -1,14 +1,19 @@
-//! Metrics of each service: its state, its descriptors, what the HSDirs hold, limits of circuits.
+//! Metrics of each service: its state, its keys, its descriptors and their copies on the HSDirs,
+//! and the limits on its clients' circuits.
+//!
+//! Two defences have metrics here too. Hydra replaces a flooded instance with a standby instance.
+//! Roulette periodically draws which nodes of a cluster are published.
 
 use rustbalance_types::clock::unix_seconds;
 
-use super::family::Measure::{Bytes, Seconds, Unitless};
+use super::family::MetricUnit::{Bytes, Seconds, Unitless};
 use super::family::{Family, MetricValue, Samples, counter, gauge};
 use crate::status::{
     DescriptorStatus, HydraMode, HydraState, KeysState, ProcessStatus, RouletteLevel,
     RouletteState, ServiceState,
 };
 
+/// Each service state, with its label value. The three tables below have the same form.
 const STATES: &[(ServiceState, &str)] = &[
     (ServiceState::Starting, "starting"),
     (ServiceState::Publishing, "publishing"),
@@ -36,11 +41,11 @@ const ROULETTE_STATES: &[(RouletteState, &str)] = &[
 const ROULETTE_LEVELS: &[(RouletteLevel, &str)] =
     &[(RouletteLevel::Off, "off"), (RouletteLevel::Calm, "calm"), (RouletteLevel::Panic, "panic")];
 
-/// Names of the live time periods, of which there are two: their numbers would make new series
-/// every day.
+/// The values of the label `period`, for the two time periods that are published at once. With the
+/// periods' numbers as values, new time series would begin every day.
 const PERIODS: [&str; 2] = ["earlier", "later"];
 
-const DESCRIPTOR: &[&str] = &["service", "period"];
+const DESCRIPTOR_LABELS: &[&str] = &["service", "period"];
 
 pub(super) static FAMILIES: &[Family] = &[
     gauge(
@@ -48,45 +53,49 @@ pub(super) static FAMILIES: &[Family] = &[
         Unitless,
         &["service", "state"],
         "The state of a service: 1 for the current one.",
-        |status, out| out.service_states(status, STATES, |one| &one.state),
+        |status, out| out.add_service_states(status, STATES, |service| &service.state),
     ),
     gauge(
         "descriptor_hsdirs",
         Unitless,
-        DESCRIPTOR,
+        DESCRIPTOR_LABELS,
         "HSDirs that shall have a descriptor.",
-        |status, out| each(status, out, |one| Some(one.hsdirs_total)),
+        |status, out| add_per_descriptor(status, out, |descriptor| Some(descriptor.hsdirs_total)),
     ),
     gauge(
         "descriptor_hsdirs_ok",
         Unitless,
-        DESCRIPTOR,
+        DESCRIPTOR_LABELS,
         "HSDirs that have accepted the descriptor.",
-        |status, out| each(status, out, |one| Some(one.hsdirs_ok)),
+        |status, out| add_per_descriptor(status, out, |descriptor| Some(descriptor.hsdirs_ok)),
     ),
     gauge(
         "descriptor_published_timestamp",
         Seconds,
-        DESCRIPTOR,
+        DESCRIPTOR_LABELS,
         "When the uploads of a descriptor began, in seconds since 1970, to the minute.",
-        |status, out| each(status, out, |one| minute(&one.published_at)),
+        |status, out| {
+            add_per_descriptor(status, out, |descriptor| {
+                coarse_timestamp(&descriptor.published_at)
+            });
+        },
     ),
     gauge(
         "descriptor_intro_points",
         Unitless,
-        DESCRIPTOR,
+        DESCRIPTOR_LABELS,
         "Introduction points in a descriptor, of all instances together.",
-        |status, out| each(status, out, |one| Some(one.intro_points)),
+        |status, out| add_per_descriptor(status, out, |descriptor| Some(descriptor.intro_points)),
     ),
     gauge(
         "descriptor_variants",
         Unitless,
-        DESCRIPTOR,
+        DESCRIPTOR_LABELS,
         "Different descriptors with the same revision counter.",
-        |status, out| each(status, out, |one| Some(one.variants)),
+        |status, out| add_per_descriptor(status, out, |descriptor| Some(descriptor.variants)),
     ),
-    gauge("descriptor_size", Bytes, DESCRIPTOR, "Size of a descriptor.", |status, out| {
-        each(status, out, |one| Some(one.size_bytes));
+    gauge("descriptor_size", Bytes, DESCRIPTOR_LABELS, "Size of a descriptor.", |status, out| {
+        add_per_descriptor(status, out, |descriptor| Some(descriptor.size_bytes));
     }),
     gauge(
         "next_publication_timestamp",
@@ -95,7 +104,9 @@ pub(super) static FAMILIES: &[Family] = &[
         "When the next descriptor is published at the latest, in seconds since 1970, to the \
          minute.",
         |status, out| {
-            out.services(status, |one| one.next_publication_at.as_deref().and_then(minute));
+            out.add_per_service(status, |service| {
+                service.next_publication_at.as_deref().and_then(coarse_timestamp)
+            });
         },
     ),
     gauge(
@@ -104,7 +115,9 @@ pub(super) static FAMILIES: &[Family] = &[
         &["service"],
         "When the credentials of a service without a master key expire, in seconds since 1970.",
         |status, out| {
-            out.services(status, |one| one.vault.until.as_deref().and_then(unix_seconds));
+            out.add_per_service(status, |service| {
+                service.vault.until.as_deref().and_then(unix_seconds)
+            });
         },
     ),
     gauge(
@@ -112,7 +125,9 @@ pub(super) static FAMILIES: &[Family] = &[
         Unitless,
         &["service"],
         "Whether the sealed keys of a service are locked, so that new time periods wait.",
-        |status, out| out.services(status, |one| Some(one.vault.state == KeysState::Locked)),
+        |status, out| {
+            out.add_per_service(status, |service| Some(service.vault.state == KeysState::Locked));
+        },
     ),
     counter(
         "uploads",
@@ -120,11 +135,11 @@ pub(super) static FAMILIES: &[Family] = &[
         &["service", "outcome"],
         "Uploads of descriptors to HSDirs: taken, refused, without a receipt, or failed before.",
         |status, out| {
-            for one in &status.services {
-                out.add(&[&one.name, &"taken"], one.uploads.taken_total);
-                out.add(&[&one.name, &"refused"], one.uploads.refused_total);
-                out.add(&[&one.name, &"no_receipt"], one.uploads.no_receipt_total);
-                out.add(&[&one.name, &"failed"], one.uploads.failed_total);
+            for service in &status.services {
+                out.add(&[&service.name, &"taken"], service.uploads.taken_total);
+                out.add(&[&service.name, &"refused"], service.uploads.refused_total);
+                out.add(&[&service.name, &"no_receipt"], service.uploads.no_receipt_total);
+                out.add(&[&service.name, &"failed"], service.uploads.failed_total);
             }
         },
     ),
@@ -134,56 +149,68 @@ pub(super) static FAMILIES: &[Family] = &[
         &["service", "state"],
         "Whether instances of a service are flooded, and Hydra's response: 1 for the current \
          state.",
-        |status, out| out.service_states(status, HYDRA_STATES, |one| &one.hydra.state),
+        |status, out| out.add_service_states(status, HYDRA_STATES, |service| &service.hydra.state),
     ),
     counter(
         "hydra_swaps",
         Unitless,
         &["service"],
         "How often a standby took the place of another instance in the descriptors.",
-        |status, out| out.services(status, |one| Some(one.hydra.swaps_total)),
+        |status, out| out.add_per_service(status, |service| Some(service.hydra.swaps_total)),
     ),
     gauge(
         "hydra_mode",
         Unitless,
         &["service", "mode"],
         "Whether a flooded instance is replaced automatically: 1 for the current mode.",
-        |status, out| out.service_states(status, HydraMode::ALL, |one| &one.hydra.mode),
+        |status, out| out.add_service_states(status, HydraMode::ALL, |service| &service.hydra.mode),
     ),
     gauge(
         "hydra_last_swap_timestamp",
         Seconds,
         &["service"],
         "When an instance was last replaced, in seconds since 1970, to the minute.",
-        |status, out| out.services(status, |one| minute(one.hydra.last_swap_at.as_deref()?)),
+        |status, out| {
+            out.add_per_service(status, |service| {
+                coarse_timestamp(service.hydra.last_swap_at.as_deref()?)
+            });
+        },
     ),
     gauge(
         "roulette_next_draw_timestamp",
         Seconds,
         &["service"],
         "When other nodes are drawn at the latest, in seconds since 1970, to the minute.",
-        |status, out| out.services(status, |one| minute(one.roulette.next_at.as_deref()?)),
+        |status, out| {
+            out.add_per_service(status, |service| {
+                coarse_timestamp(service.roulette.next_at.as_deref()?)
+            });
+        },
     ),
     gauge(
         "roulette_state",
         Unitless,
         &["service", "state"],
         "Whether other nodes are drawn every few minutes: 1 for the current state.",
-        |status, out| out.service_states(status, ROULETTE_STATES, |one| &one.roulette.state),
+        |status, out| {
+            out.add_service_states(status, ROULETTE_STATES, |service| &service.roulette.state);
+        },
     ),
     gauge(
         "roulette_level",
         Unitless,
         &["service", "level"],
         "How often nodes are drawn: 1 for the current level.",
-        |status, out| out.service_states(status, ROULETTE_LEVELS, |one| &one.roulette.level),
+        |status, out| {
+            out.add_service_states(status, ROULETTE_LEVELS, |service| &service.roulette.level);
+        },
     ),
     counter(
         "roulette_epochs",
         Unitless,
         &["service"],
         "Draws of the published nodes so far.",
-        |status, out| out.services(status, |one| Some(one.roulette.epoch)),
+        |status, out| out.add_per_service(status, |service| Some(service.roulette.epoch)),
     ),
     gauge(
         "introduction_relays_today",
@@ -191,21 +218,23 @@ pub(super) static FAMILIES: &[Family] = &[
         &["service"],
         "Relays at which the service had introduction points since midnight (UTC), or the start of \
          the process.",
-        |status, out| out.services(status, |one| Some(one.roulette.relays_today)),
+        |status, out| out.add_per_service(status, |service| Some(service.roulette.relays_today)),
     ),
     gauge(
         "key_alarm",
         Unitless,
         &["service"],
         "Whether another publisher seems to have the service's key.",
-        |status, out| out.services(status, |one| Some(one.verification.alarm)),
+        |status, out| out.add_per_service(status, |service| Some(service.verification.alarm)),
     ),
     counter(
         "foreign_descriptors",
         Unitless,
         &["service"],
         "Descriptors on HSDirs that were signed with the service's key and not published here.",
-        |status, out| out.services(status, |one| Some(one.verification.foreign_total)),
+        |status, out| {
+            out.add_per_service(status, |service| Some(service.verification.foreign_total));
+        },
     ),
     gauge(
         "verified_hsdirs",
@@ -213,14 +242,15 @@ pub(super) static FAMILIES: &[Family] = &[
         &["service", "held"],
         "HSDirs by what they held when all were last asked.",
         |status, out| {
-            for one in status.services.iter().filter(|one| one.verification.checks_total > 0) {
-                let found = &one.verification;
-                out.add(&[&one.name, &"newest"], found.newest);
-                out.add(&[&one.name, &"older"], found.older);
-                out.add(&[&one.name, &"foreign"], found.foreign);
-                out.add(&[&one.name, &"unclaimed"], found.unclaimed);
-                out.add(&[&one.name, &"nothing"], found.nothing);
-                out.add(&[&one.name, &"unreachable"], found.unreachable);
+            let services = status.services.iter();
+            for service in services.filter(|service| service.verification.checks_total > 0) {
+                let verification = &service.verification;
+                out.add(&[&service.name, &"newest"], verification.newest);
+                out.add(&[&service.name, &"older"], verification.older);
+                out.add(&[&service.name, &"foreign"], verification.foreign);
+                out.add(&[&service.name, &"unclaimed"], verification.unclaimed);
+                out.add(&[&service.name, &"nothing"], verification.nothing);
+                out.add(&[&service.name, &"unreachable"], verification.unreachable);
             }
         },
     ),
@@ -230,9 +260,10 @@ pub(super) static FAMILIES: &[Family] = &[
         &["service", "kind"],
         "Checks of what HSDirs hold: of all of them, or of some.",
         |status, out| {
-            for one in &status.services {
-                out.add(&[&one.name, &"all"], one.verification.checks_total);
-                out.add(&[&one.name, &"some"], one.verification.looks_total);
+            for service in &status.services {
+                out.add(&[&service.name, &"all"], service.verification.checks_total);
+                // A "look" is a check of a single HSDir.
+                out.add(&[&service.name, &"some"], service.verification.looks_total);
             }
         },
     ),
@@ -242,9 +273,9 @@ pub(super) static FAMILIES: &[Family] = &[
         &["service", "verdict"],
         "Circuits of clients with a verdict now.",
         |status, out| {
-            for one in &status.services {
-                out.add(&[&one.name, &"preferred"], one.circuits.preferred);
-                out.add(&[&one.name, &"banned"], one.circuits.banned);
+            for service in &status.services {
+                out.add(&[&service.name, &"preferred"], service.circuits.preferred);
+                out.add(&[&service.name, &"banned"], service.circuits.banned);
             }
         },
     ),
@@ -255,11 +286,11 @@ pub(super) static FAMILIES: &[Family] = &[
         "Streams that were refused because their circuit had too many (streams), began too many a \
          second (rate) or is banned, or that were ended for its bytes a second (bytes).",
         |status, out| {
-            for one in &status.services {
-                out.add(&[&one.name, &"streams"], one.circuits.refused_streams_total);
-                out.add(&[&one.name, &"rate"], one.circuits.refused_rate_total);
-                out.add(&[&one.name, &"banned"], one.circuits.refused_banned_total);
-                out.add(&[&one.name, &"bytes"], one.circuits.ended_bytes_total);
+            for service in &status.services {
+                out.add(&[&service.name, &"streams"], service.circuits.refused_streams_total);
+                out.add(&[&service.name, &"rate"], service.circuits.refused_rate_total);
+                out.add(&[&service.name, &"banned"], service.circuits.refused_banned_total);
+                out.add(&[&service.name, &"bytes"], service.circuits.ended_bytes_total);
             }
         },
     ),
@@ -268,7 +299,9 @@ pub(super) static FAMILIES: &[Family] = &[
         Unitless,
         &["service"],
         "Streams that asked for a port that is not served.",
-        |status, out| out.services(status, |one| Some(one.circuits.unknown_ports_total)),
+        |status, out| {
+            out.add_per_service(status, |service| Some(service.circuits.unknown_ports_total));
+        },
     ),
     counter(
         "forgotten_circuits",
@@ -277,31 +310,33 @@ pub(super) static FAMILIES: &[Family] = &[
         "Circuits whose limits were forgotten to remember others (replaced), and streams or \
          verdicts that could not be remembered because only bans are (full).",
         |status, out| {
-            for one in &status.services {
-                out.add(&[&one.name, &"replaced"], one.circuits.forgotten_total);
-                out.add(&[&one.name, &"full"], one.circuits.not_remembered_total);
+            for service in &status.services {
+                out.add(&[&service.name, &"replaced"], service.circuits.forgotten_total);
+                out.add(&[&service.name, &"full"], service.circuits.not_remembered_total);
             }
         },
     ),
 ];
 
-/// The minute of a time. HSDirs see when a descriptor comes, to the second, and its revision
-/// counter: with either of these the metrics would tell which onion address they belong to.
-pub(super) fn minute(text: &str) -> Option<u64> {
+/// Converts an RFC 3339 time to Unix seconds, rounded down to the minute.
+///
+/// An HSDir sees the exact time of an upload, and the descriptor's revision counter. If the metrics
+/// showed either value, they could be matched with the service's onion address.
+pub(super) fn coarse_timestamp(text: &str) -> Option<u64> {
     unix_seconds(text).map(|seconds| seconds / 60 * 60)
 }
 
-/// A value of each descriptor of each service.
-fn each<V: Into<MetricValue>>(
+/// Add a sample for each descriptor of each service for which `value` returns `Some`.
+fn add_per_descriptor<V: Into<MetricValue>>(
     status: &ProcessStatus,
     out: &mut Samples,
     value: impl Fn(&DescriptorStatus) -> Option<V>,
 ) {
     for service in &status.services {
         let mut descriptors: Vec<&DescriptorStatus> = service.descriptors.iter().collect();
-        descriptors.sort_by_key(|one| one.period);
-        for (period, one) in PERIODS.iter().zip(descriptors) {
-            out.known(&[&service.name, period], value(one));
+        descriptors.sort_by_key(|descriptor| descriptor.period);
+        for (period, descriptor) in PERIODS.iter().zip(descriptors) {
+            out.add_if_known(&[&service.name, period], value(descriptor));
         }
     }
 }

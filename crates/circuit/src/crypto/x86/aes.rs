@@ -1,22 +1,25 @@
-//! AES (FIPS 197) on vectors, with the same key for each block.
+//! AES (FIPS 197) on vectors, with the same key for each block of a vector.
+//!
+//! The argument `v` provides the vector operations for one instruction set.
 
 use super::vectors::Vectors;
 use crate::crypto::{BLOCK_BYTES, Block, bytes_at};
 
-/// Vectors that are encrypted side by side: enough for two AES units with a latency of four cycles.
+/// The number of vectors that are encrypted side by side: enough to keep two AES units busy, if
+/// each has a latency of four cycles.
 pub(super) const PARALLEL: usize = 8;
 
-/// Round keys of AES-256.
+/// The number of round keys of AES-256.
 const ROUND_KEYS_MAX: usize = 15;
 
-/// Shuffles that put a round key's last word into all four, with RotWord and without.
+/// Byte shuffles that copy a round key's last word into all four words, with RotWord and without.
 const LAST_WORD_ROTATED: Block = [13, 14, 15, 12, 13, 14, 15, 12, 13, 14, 15, 12, 13, 14, 15, 12];
 const LAST_WORD: Block = [12, 13, 14, 15, 12, 13, 14, 15, 12, 13, 14, 15, 12, 13, 14, 15];
-/// Shuffles that move the words up by one place and by two.
+/// Byte shuffles that move a block's words up by one position and by two. Index 128 gives a zero.
 const UP_ONE_WORD: Block = [128, 128, 128, 128, 0, 1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11];
 const UP_TWO_WORDS: Block = [128, 128, 128, 128, 128, 128, 128, 128, 0, 1, 2, 3, 4, 5, 6, 7];
 
-/// Rcon, in each word.
+/// The round constants (Rcon), each repeated in all four words of a block.
 const ROUND_CONSTANTS: [Block; 10] = {
     let (mut constants, mut power, mut index) = ([[0; BLOCK_BYTES]; 10], 1_u8, 0);
     while index < constants.len() {
@@ -33,11 +36,11 @@ pub(super) struct Encryptor<V: Vectors, const KEY: usize>([V::Vector; ROUND_KEYS
 pub(super) struct Decryptor<V: Vectors>([V::Vector; 11]);
 
 /// Unrelated work, in numbered steps, that the processor's other execution units do while AES runs.
-pub(super) trait Steps {
+pub(super) trait InterleavedWork {
     fn step(&mut self, number: usize);
 }
 
-impl Steps for () {
+impl InterleavedWork for () {
     #[inline(always)]
     fn step(&mut self, _: usize) {}
 }
@@ -45,7 +48,7 @@ impl Steps for () {
 impl<V: Vectors, const KEY: usize> Encryptor<V, KEY> {
     const ROUNDS: usize = KEY / 4 + 6;
 
-    /// KeyExpansion, four words at a time.
+    /// Computes the round keys (KeyExpansion in FIPS 197), four words at a time.
     #[inline(always)]
     pub(super) fn new(v: V, key: &[u8; KEY]) -> Self {
         let key_blocks = KEY / BLOCK_BYTES;
@@ -56,7 +59,8 @@ impl<V: Vectors, const KEY: usize> Encryptor<V, KEY> {
                 0 => (&LAST_WORD_ROTATED, &ROUND_CONSTANTS[round / key_blocks - 1]),
                 _ => (&LAST_WORD, &[0; BLOCK_BYTES]),
             };
-            // With four equal columns ShiftRows does nothing, and the last round is SubWord.
+            // With four equal columns ShiftRows does nothing, so AES's last round computes SubWord
+            // and adds the constant.
             let word = v.encrypt_last(v.shuffle(keys[round - 1], v.splat(word)), v.splat(constant));
             let mut sums = keys[round - key_blocks];
             sums = v.xor(sums, v.shuffle(sums, v.splat(&UP_ONE_WORD)));
@@ -71,15 +75,15 @@ impl<V: Vectors, const KEY: usize> Encryptor<V, KEY> {
         self.encrypt_interleaved(v, vectors, &mut (), 0);
     }
 
-    /// [`Self::encrypt`], with [`PARALLEL`] steps of `work` interleaved between its rounds,
-    /// starting at step `first`.
+    /// Encrypts `vectors`, and runs [`PARALLEL`] steps of `work` between the rounds. The steps are
+    /// numbered from `first_step` on.
     #[inline(always)]
     pub(super) fn encrypt_interleaved<const N: usize>(
         &self,
         v: V,
         vectors: &mut [V::Vector; N],
-        work: &mut impl Steps,
-        first: usize,
+        work: &mut impl InterleavedWork,
+        first_step: usize,
     ) {
         for vector in &mut *vectors {
             *vector = v.xor(*vector, self.0[0]);
@@ -87,7 +91,7 @@ impl<V: Vectors, const KEY: usize> Encryptor<V, KEY> {
         macro_rules! rounds {
             ($($round:literal)+) => {$(
                 self.round(v, vectors, $round);
-                work.step(first + $round - 1);
+                work.step(first_step + $round - 1);
             )+};
         }
         rounds!(1 2 3 4 5 6 7 8);
@@ -102,7 +106,7 @@ impl<V: Vectors, const KEY: usize> Encryptor<V, KEY> {
     #[inline(always)]
     fn round<const N: usize>(&self, v: V, vectors: &mut [V::Vector; N], round: usize) {
         for vector in vectors {
-            *vector = v.pin(v.encrypt_round(*vector, self.0[round]));
+            *vector = v.barrier(v.encrypt_round(*vector, self.0[round]));
         }
     }
 }

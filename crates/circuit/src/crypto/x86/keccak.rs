@@ -1,4 +1,5 @@
-//! Four or eight Keccak states side by side, with the same lane of all states in one vector.
+//! Permutes four or eight Keccak states at once. A *lane* is one of a state's 25 words, and one
+//! vector holds the same lane of all states. A *slot* is the position of one state in the vectors.
 //!
 //! A *proof* is a value, such as [`Avx2`], that exists only if the CPU has those instructions.
 
@@ -22,11 +23,12 @@ pub(super) trait SlotVectors<const SLOTS: usize>: Lanes {
 #[derive(Clone, Copy)]
 pub(super) struct Wide(pub Avx512F);
 
-/// [`Lanes`] on 256 bits, implemented by a proof type that includes AVX2.
-pub(super) trait FourLanes: Lanes<Lane = __m256i> {}
+/// Marks the proofs whose vectors have 256 bits, and so hold four states. Each of them includes
+/// AVX2.
+pub(super) trait FourSlots: Lanes<Lane = __m256i> {}
 
-impl FourLanes for Avx2 {}
-impl FourLanes for Avx512F {}
+impl FourSlots for Avx2 {}
+impl FourSlots for Avx512F {}
 
 /// Implements [`Lanes`] for a proof, from expressions that touch no memory.
 macro_rules! lanes {
@@ -76,7 +78,7 @@ lanes! {
     rotate(a: __m512i, bits: u32) = _mm512_rolv_epi64(a, _mm512_set1_epi64(bits.into()));
 }
 
-impl<L: FourLanes> SlotVectors<4> for L {
+impl<L: FourSlots> SlotVectors<4> for L {
     #[inline(always)]
     fn load(self, words: &[u64; 4]) -> __m256i {
         // SAFETY: `self` proves AVX; `words` has the 32 bytes that are read.
@@ -91,7 +93,7 @@ impl<L: FourLanes> SlotVectors<4> for L {
 
     #[inline(always)]
     fn select(self, lane: __m256i, sources: [u8; 4]) -> __m256i {
-        // The instruction moves halves of words: slot s has halves 2s and 2s + 1.
+        // The instruction moves 32-bit elements: slot s consists of elements 2s and 2s + 1.
         let [a, b, c, d] = sources.map(|slot| i64::from(slot) * 0x2_0000_0002 + (1 << 32));
         // SAFETY: `self` proves AVX2; the instructions touch no memory.
         unsafe { _mm256_permutevar8x32_epi32(lane, _mm256_setr_epi64x(a, b, c, d)) }
@@ -142,14 +144,15 @@ impl SlotVectors<8> for Wide {
     }
 }
 
-/// Runs a step for all slots at once.
+/// XORs each slot's block of `step` into its state, and permutes all states at once.
 #[inline(always)]
 pub(super) fn absorb<const SLOTS: usize>(
     lanes: impl SlotVectors<SLOTS>,
     states: &mut States<SLOTS>,
     step: &Step<'_, SLOTS>,
 ) {
-    // A vector on the stack aligns the frame. Otherwise spilled lanes can straddle cache lines.
+    // Putting a vector on the stack makes the compiler align the stack frame. Otherwise lanes that
+    // are spilled to the stack can straddle cache lines.
     hint::black_box(&mut lanes.splat(0));
     let mut state = [lanes.splat(0); LANES];
     for (lane, words) in state.iter_mut().zip(&states.0) {
@@ -177,7 +180,7 @@ pub(super) fn absorb<const SLOTS: usize>(
 /// Returns the two words at byte `at` of `low`, followed by the same two words of `high`.
 #[inline(always)]
 fn word_pairs(
-    _: impl FourLanes,
+    _: impl FourSlots,
     low: &[u8; RATE_BYTES],
     high: &[u8; RATE_BYTES],
     at: usize,

@@ -1,9 +1,12 @@
 //! POLYVAL (RFC 8452, section 3) on vectors. A product here is the RFC's `dot`: `a * b * x^-128`.
+//!
+//! A vector holds one, two or four blocks, and a *half* is 64 bits of a block. The argument `v`
+//! provides the vector operations for one instruction set.
 
 use super::vectors::Vectors;
 use crate::crypto::{BLOCK_BYTES, Block};
 
-/// Blocks of the message that CGO hashes for each cell.
+/// The number of blocks that Counter Galois Onion (proposal 359) hashes for each cell.
 pub(super) const MESSAGE_BLOCKS: usize = 32;
 
 /// The terms of the field's polynomial from x^64 to x^127, in the low half.
@@ -51,6 +54,7 @@ impl<V: Vectors> Factor<V> {
 }
 
 impl<V: Vectors> Products<V> {
+    /// Returns the product of `a` and `b`, not reduced.
     #[inline(always)]
     pub(super) fn of(v: V, a: Factor<V>, b: V::Vector) -> Self {
         Self {
@@ -60,6 +64,7 @@ impl<V: Vectors> Products<V> {
         }
     }
 
+    /// Adds the product of `a` and `b` to the sum.
     #[inline(always)]
     pub(super) fn add(&mut self, v: V, a: Factor<V>, b: V::Vector) {
         let product = Self::of(v, a, b);
@@ -77,11 +82,16 @@ impl<V: Vectors> Products<V> {
     /// An optimization barrier: keeps the compiler from delaying the earlier additions past this
     /// point.
     #[inline(always)]
-    pub(super) fn pin(&mut self, v: V) {
-        *self = Self { low: v.pin(self.low), middle: v.pin(self.middle), high: v.pin(self.high) };
+    pub(super) fn barrier(&mut self, v: V) {
+        *self = Self {
+            low: v.barrier(self.low),
+            middle: v.barrier(self.middle),
+            high: v.barrier(self.high),
+        };
     }
 
-    /// Montgomery's reduction: twice, a multiple of the polynomial clears the lowest 64 bits.
+    /// Reduces the sum to a field element by Montgomery's method. Each of two steps adds a multiple
+    /// of the polynomial that clears the lowest 64 bits.
     #[inline(always)]
     pub(super) fn reduce(self, v: V) -> V::Vector {
         let middle = v.xor(self.middle, v.xor(self.low, self.high));
@@ -98,6 +108,8 @@ impl<V: Vectors> Products<V> {
 /// multiplied by `key`, the block before it by `key` squared, and so on. `N` is a power of two.
 #[inline(always)]
 pub(super) fn powers<V: Vectors, const N: usize>(v: V, key: &Block) -> [Factor<V>; N] {
+    // First compute the powers for the last vector. `step` is squared along the way, and ends as
+    // the factor between the powers of one vector and those of the vector before it.
     let mut last = v.splat(key);
     let mut step = Factor::new(v, last);
     for mask in &DISTANCE_BITS[..V::BLOCKS.ilog2() as usize] {

@@ -1,37 +1,44 @@
-//! UIV+ decryption (proposal 359) of a batch of cells.
+//! Decrypts a batch of cells with UIV+, the cipher of Counter Galois Onion (proposal 359).
+//!
+//! A cell's body has a *left part* of 16 bytes, and a *right part* with the rest. The right part is
+//! decrypted with AES-CTR, whose *first counter* is a hash of the left part. The left part is then
+//! decrypted with AES, masked with a hash of the tweak, the command and the right part.
 //!
 //! A cell's first counter and its left part are one block each, so they are computed for several
-//! cells in one vector. The hash of a cell is interleaved with the key stream of the next cell, not
-//! of the same cell. The hash's loads are not aligned with the key stream's stores, so they would
-//! stall directly after those stores.
+//! cells in one vector. For speed, hashing one cell is interleaved with decrypting the right part
+//! of the next cell. It cannot be the same cell: the hash's loads are not aligned with the
+//! decryption's stores, and would stall directly after them.
+//!
+//! The argument `v` provides the vector operations for one instruction set.
 
-use super::aes::{Decryptor, Encryptor, PARALLEL, Steps};
+use super::aes::{Decryptor, Encryptor, InterleavedWork, PARALLEL};
 use super::polyval::{Factor, MESSAGE_BLOCKS, Products, powers};
 use super::vectors::Vectors;
 use crate::cell::{CELL_BYTES, COMMAND_AT, Cell};
 use crate::crypto::uiv_keys::{COUNTER_BITS, LEFT_AT, RIGHT_AT, UivKeys};
 use crate::crypto::{BLOCK_BYTES, Block, bytes_at};
 
-/// Cells whose first counters and left parts are computed together; a multiple of the number of
-/// blocks in every vector type.
+/// The number of cells whose first counters and left parts are computed together; a multiple of the
+/// number of blocks in every vector type.
 const GROUP_CELLS: usize = 32;
 
-/// The hashed message is `tweak | command | right part | two zeros`. This is its offset in a cell,
-/// if the right part stays in place.
+/// The hashed message is `tweak | command | right part | two zeros`. It is read directly from the
+/// cell, from this offset on, so that its right part is the cell's right part. The tweak and the
+/// zeros are substituted after loading.
 const MESSAGE_AT: usize = RIGHT_AT - 1 - BLOCK_BYTES;
 const _: () = assert!(MESSAGE_AT + MESSAGE_BLOCKS * BLOCK_BYTES == CELL_BYTES + 2);
 
 /// The bits of a first counter that come from the hash.
-const FIRST_COUNTER: Block = (!(COUNTER_BITS as u128)).to_be_bytes();
+const COUNTER_MASK: Block = (!(COUNTER_BITS as u128)).to_be_bytes();
 
 /// The offset that each block of a cell adds to the cell's first counter.
-static COUNTS: [Block; MESSAGE_BLOCKS] = {
-    let (mut counts, mut index) = ([[0; BLOCK_BYTES]; MESSAGE_BLOCKS], 0);
+static INCREMENTS: [Block; MESSAGE_BLOCKS] = {
+    let (mut increments, mut index) = ([[0; BLOCK_BYTES]; MESSAGE_BLOCKS], 0);
     while index < MESSAGE_BLOCKS {
-        counts[index] = (index as u128).to_be_bytes();
+        increments[index] = (index as u128).to_be_bytes();
         index += 1;
     }
-    counts
+    increments
 };
 
 /// Computes POLYVAL of one cell's message, step by step. The cell's command must have been copied
@@ -68,9 +75,9 @@ pub(super) fn decrypt<V: Vectors, const VECTORS: usize>(
         }
         for at in (0..vectors).map(|index| index * V::BYTES) {
             let hashes = counter_key.times(v, v.load(&lefts.as_flattened()[at..]));
-            v.store(&mut blocks.as_flattened_mut()[at..], v.and(hashes, v.splat(&FIRST_COUNTER)));
+            v.store(&mut blocks.as_flattened_mut()[at..], v.and(hashes, v.splat(&COUNTER_MASK)));
         }
-        add_key_stream(v, &right_cipher, &blocks[0], &mut cells[0], &mut ());
+        xor_key_stream(v, &right_cipher, &blocks[0], &mut cells[0], &mut ());
         for index in 0..cells.len() {
             let (done, later) = cells.split_at_mut(index + 1);
             let tweak = std::mem::replace(tweak, lefts[index]);
@@ -82,10 +89,10 @@ pub(super) fn decrypt<V: Vectors, const VECTORS: usize>(
                 sum: Products::zero(v),
             };
             match later.first_mut() {
-                Some(next) => add_key_stream(v, &right_cipher, &blocks[index + 1], next, &mut hash),
+                Some(next) => xor_key_stream(v, &right_cipher, &blocks[index + 1], next, &mut hash),
                 None => hash.all_steps(),
             }
-            blocks[index] = v.sum(hash.sum.reduce(v));
+            blocks[index] = v.xor_blocks(hash.sum.reduce(v));
         }
         for at in (0..vectors).map(|index| index * V::BYTES) {
             let bytes = &mut blocks.as_flattened_mut()[at..];
@@ -99,14 +106,15 @@ pub(super) fn decrypt<V: Vectors, const VECTORS: usize>(
     }
 }
 
-/// Decrypts the right part, interleaved with one step of `work` for each vector of a message.
+/// Decrypts the cell's right part. Meanwhile it runs one step of `work` for each vector of key
+/// stream.
 #[inline(always)]
-fn add_key_stream<V: Vectors>(
+fn xor_key_stream<V: Vectors>(
     v: V,
     cipher: &Encryptor<V, 16>,
     counter: &Block,
     cell: &mut Cell,
-    work: &mut impl Steps,
+    work: &mut impl InterleavedWork,
 ) {
     // The caller has saved the left part, so its last byte can be overwritten with the command.
     cell[RIGHT_AT - 1] = cell[COMMAND_AT];
@@ -114,38 +122,39 @@ fn add_key_stream<V: Vectors>(
     let group_bytes = PARALLEL * V::BYTES;
     let last_at = MESSAGE_BLOCKS * BLOCK_BYTES - group_bytes;
     for at in (0..last_at / group_bytes).map(|group| group * group_bytes) {
-        add_group(v, cipher, counter, at, &mut cell[RIGHT_AT + at..][..group_bytes], work);
+        xor_group(v, cipher, counter, at, &mut cell[RIGHT_AT + at..][..group_bytes], work);
     }
-    add_group(v, cipher, counter, last_at, &mut cell[RIGHT_AT + last_at..], work);
+    xor_group(v, cipher, counter, last_at, &mut cell[RIGHT_AT + last_at..], work);
 }
 
 /// XORs [`PARALLEL`] vectors of the key stream, starting at its byte `at`, into `bytes`, as far as
 /// `bytes` reaches.
 #[inline(always)]
-fn add_group<V: Vectors>(
+fn xor_group<V: Vectors>(
     v: V,
     cipher: &Encryptor<V, 16>,
     counter: V::Vector,
     at: usize,
     bytes: &mut [u8],
-    work: &mut impl Steps,
+    work: &mut impl InterleavedWork,
 ) {
     let mut stream = [counter; PARALLEL];
     for (index, vector) in stream.iter_mut().enumerate() {
-        *vector = v.xor(counter, v.load(&COUNTS.as_flattened()[at + index * V::BYTES..]));
+        *vector = v.xor(counter, v.load(&INCREMENTS.as_flattened()[at + index * V::BYTES..]));
     }
     cipher.encrypt_interleaved(v, &mut stream, work, at / V::BYTES);
-    let whole = bytes.len() / V::BYTES;
-    for (index, vector) in stream[..whole].iter().enumerate() {
+    let whole_vectors = bytes.len() / V::BYTES;
+    for (index, vector) in stream[..whole_vectors].iter().enumerate() {
         let bytes = &mut bytes[index * V::BYTES..];
         v.store(bytes, v.xor(v.load(bytes), *vector));
     }
-    if let Some(vector) = stream.get(whole) {
-        v.add_to_short(&mut bytes[whole * V::BYTES..], *vector);
+    if let Some(vector) = stream.get(whole_vectors) {
+        v.xor_into_short(&mut bytes[whole_vectors * V::BYTES..], *vector);
     }
 }
 
 impl<V: Vectors> MessageHash<'_, V> {
+    /// The index of the message's last vector.
     const LAST: usize = MESSAGE_BLOCKS / V::BLOCKS - 1;
 
     #[inline(always)]
@@ -158,8 +167,8 @@ impl<V: Vectors> MessageHash<'_, V> {
     }
 }
 
-impl<V: Vectors> Steps for MessageHash<'_, V> {
-    /// Adds one vector of the message.
+impl<V: Vectors> InterleavedWork for MessageHash<'_, V> {
+    /// Adds the message's vector number `index` to the hash.
     #[inline(always)]
     fn step(&mut self, index: usize) {
         const FIRST_BLOCK: [Block; 4] = [[0xff; _], [0; _], [0; _], [0; _]];
@@ -169,10 +178,11 @@ impl<V: Vectors> Steps for MessageHash<'_, V> {
             false => v.load(&self.cell[MESSAGE_AT + index * V::BYTES..]),
         };
         if index == 0 {
+            // Replace the first block with the tweak.
             let change = v.xor(vector, v.splat(&self.tweak));
             vector = v.xor(vector, v.and(change, v.load(FIRST_BLOCK.as_flattened())));
         }
         self.sum.add(v, self.powers[Self::LAST - index], vector);
-        self.sum.pin(v);
+        self.sum.barrier(v);
     }
 }

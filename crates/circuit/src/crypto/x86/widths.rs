@@ -1,4 +1,8 @@
-//! The operations of `Vectors` at each width: the instructions for one, two and four blocks.
+//! Implements [`Vectors`] for vectors of one block ([`Avx2`]), two blocks ([`Vaes`]) and four
+//! blocks ([`Avx512`]).
+//!
+//! These three types are *proofs*: a value exists only if the CPU has the type's instructions. That
+//! is what "`self` proves" means in the safety comments.
 
 use std::arch::x86_64::*;
 
@@ -70,7 +74,7 @@ impl Vectors for Avx2 {
     }
 
     #[inline(always)]
-    fn pin(self, mut a: __m128i) -> __m128i {
+    fn barrier(self, mut a: __m128i) -> __m128i {
         // SAFETY: the assembly is only a comment, and contains no instruction.
         unsafe {
             std::arch::asm!("/* {} */", inout(xmm_reg) a, options(nomem, nostack, preserves_flags))
@@ -79,7 +83,7 @@ impl Vectors for Avx2 {
     }
 
     #[inline(always)]
-    fn sum(self, a: __m128i) -> Block {
+    fn xor_blocks(self, a: __m128i) -> Block {
         let mut block = [0; BLOCK_BYTES];
         self.store(&mut block, a);
         block
@@ -120,10 +124,10 @@ impl Vectors for Vaes {
     }
 
     #[inline(always)]
-    fn sum(self, a: __m256i) -> Block {
+    fn xor_blocks(self, a: __m256i) -> Block {
         // SAFETY: `self` proves AVX2; the instructions touch no memory.
         let (low, high) = unsafe { (_mm256_castsi256_si128(a), _mm256_extracti128_si256::<1>(a)) };
-        self.half().sum(self.half().xor(low, high))
+        self.half().xor_blocks(self.half().xor(low, high))
     }
 }
 
@@ -162,14 +166,14 @@ impl Vectors for Avx512 {
     }
 
     #[inline(always)]
-    fn sum(self, a: __m512i) -> Block {
+    fn xor_blocks(self, a: __m512i) -> Block {
         // SAFETY: `self` proves AVX-512F; the instructions touch no memory.
         let (low, high) = unsafe { (_mm512_castsi512_si256(a), _mm512_extracti64x4_epi64::<1>(a)) };
-        self.half().sum(self.half().xor(low, high))
+        self.half().xor_blocks(self.half().xor(low, high))
     }
 
     #[inline(always)]
-    fn add_to_short(self, bytes: &mut [u8], a: __m512i) {
+    fn xor_into_short(self, bytes: &mut [u8], a: __m512i) {
         assert!(bytes.len() < Self::BYTES);
         let mask = (1 << bytes.len()) - 1;
         let start = bytes.as_mut_ptr().cast();

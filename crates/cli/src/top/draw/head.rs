@@ -1,4 +1,5 @@
-//! The lines at the top of the screen: how the services are, what all of them carry, what is wrong.
+//! Builds the summary at the top of the screen of `rustbalance top`: the state of each service, the
+//! total traffic, details of the process and its cluster, and current problems.
 
 use std::time::Instant;
 
@@ -13,96 +14,127 @@ use crate::limits;
 use crate::status::bytes;
 use crate::top::cells::Tone;
 use crate::top::palette::Palette;
-use crate::top::rows::{amount, frequency};
+use crate::top::rows::{format_bytes, format_rate};
 use crate::top::sample::StatusSamples;
-use crate::top::text::{facts, fit, fit_middle, width};
+use crate::top::text::{join_fitting, truncate, truncate_middle, width};
 
-/// Services take at most this part of the screen.
-pub(super) const SERVICES_PART: usize = 6;
-/// Lines besides those of services.
+/// The services' lines take at most the screen's height divided by this number.
+pub(super) const SERVICES_HEIGHT_DIVISOR: usize = 6;
+/// The most lines that the summary has in addition to the services' lines.
 pub(super) const OTHER_LINES_MAX: usize = 9;
-/// Smaller screens have only the lines that matter most.
-const LARGE: u16 = 15;
+/// A screen with fewer lines than this shows only the most important parts of the summary.
+const LARGE_SCREEN_LINES: u16 = 15;
 
+/// Returns the summary's lines. `poll_error` is the error of the last poll, if that has failed.
 pub(super) fn lines(
-    trouble: Option<&str>,
+    poll_error: Option<&str>,
     samples: &StatusSamples,
     palette: Palette,
     now: Instant,
     area: Rect,
 ) -> Vec<Line<'static>> {
     let columns = usize::from(area.width);
-    let is_large = area.height >= LARGE;
-    let status = &samples.now.status;
+    let is_large = area.height >= LARGE_SCREEN_LINES;
+    let status = &samples.latest.status;
     let mut lines = Vec::new();
-    if let Some(trouble) = trouble {
-        let age = now.saturating_duration_since(samples.now.at).as_secs();
+    if let Some(poll_error) = poll_error {
+        let age = now.saturating_duration_since(samples.latest.at).as_secs();
         let text = format!("Waiting for the service. This is how it was {age} s ago.");
-        lines.push(line(&text, columns, palette.selected(), palette));
+        lines.push(truncated_line(&text, columns, palette.selected(), palette));
         if is_large {
-            lines.push(line(trouble, columns, palette.tone(Tone::Bad), palette));
+            lines.push(truncated_line(poll_error, columns, palette.tone(Tone::Bad), palette));
         }
     }
-    lines.extend(services(status, palette, area));
-    lines.push(line(&facts(&traffic(samples), columns), columns, Style::new(), palette));
+    lines.extend(service_lines(status, palette, area));
+    lines.push(truncated_line(
+        &join_fitting(&traffic_items(samples), columns),
+        columns,
+        Style::new(),
+        palette,
+    ));
     if is_large {
-        lines.push(line(&facts(&process(status), columns), columns, palette.quiet(), palette));
-        if let Some(nodes) = &status.cluster {
-            lines.push(line(&facts(&cluster(nodes), columns), columns, palette.quiet(), palette));
+        lines.push(truncated_line(
+            &join_fitting(&process_items(status), columns),
+            columns,
+            palette.dim(),
+            palette,
+        ));
+        if let Some(cluster) = &status.cluster {
+            lines.push(truncated_line(
+                &join_fitting(&cluster_items(cluster), columns),
+                columns,
+                palette.dim(),
+                palette,
+            ));
         }
-        let wrong = problems(status);
+        let problem_texts = problems(status);
         let bad = palette.tone(Tone::Bad);
-        lines.extend(wrong.iter().map(|problem| line(problem, columns, bad, palette)));
+        lines.extend(
+            problem_texts.iter().map(|problem| truncated_line(problem, columns, bad, palette)),
+        );
         lines.push(Line::default());
     }
     lines
 }
 
-fn line(text: &str, columns: usize, style: Style, palette: Palette) -> Line<'static> {
-    Line::styled(fit(text, columns, palette.more()), style)
+fn truncated_line(text: &str, columns: usize, style: Style, palette: Palette) -> Line<'static> {
+    Line::styled(truncate(text, columns, palette.ellipsis()), style)
 }
 
-/// How the services are. Where there is no room for all, the worst ones come first, each in one
-/// line, which tells the reason of those that are not ready.
-fn services(status: &ProcessStatus, palette: Palette, area: Rect) -> Vec<Line<'static>> {
+/// Returns a line for each service, and a second line if the service reports a reason for its
+/// state. If these lines do not all fit, services that are not ready come first and each service
+/// gets one line. With several services, the reason then replaces the summary on that line.
+fn service_lines(status: &ProcessStatus, palette: Palette, area: Rect) -> Vec<Line<'static>> {
     let columns = usize::from(area.width);
-    let room = (usize::from(area.height) / SERVICES_PART).max(1);
-    let mut all: Vec<&ServiceStatus> = status.services.iter().collect();
-    let reasons = all.iter().filter(|one| one.reason.is_some()).count();
-    let is_tight = all.len() + reasons > room;
-    if is_tight {
-        all.sort_by_key(|service| service.state == ServiceState::Ready);
+    let lines_max = (usize::from(area.height) / SERVICES_HEIGHT_DIVISOR).max(1);
+    let mut services: Vec<&ServiceStatus> = status.services.iter().collect();
+    let reason_count = services.iter().filter(|service| service.reason.is_some()).count();
+    let is_short_of_lines = services.len() + reason_count > lines_max;
+    if is_short_of_lines {
+        services.sort_by_key(|service| service.state == ServiceState::Ready);
     }
-    let is_alone = all.len() == 1;
-    let names = all.iter().map(|one| width(&one.name)).max().unwrap_or_default();
-    let names = names.min(20).min(columns / 4);
+    let is_only_service = services.len() == 1;
+    let name_width = services.iter().map(|service| width(&service.name)).max().unwrap_or_default();
+    let name_width = name_width.min(20).min(columns / 4);
     let mut lines = Vec::new();
-    for one in all.iter().take(room) {
-        let (state, tone) = state(one);
-        let name = fit(&one.name, names, palette.more());
-        let (state, name) = match is_alone {
+    for service in services.iter().take(lines_max) {
+        let (state, tone) = state_label(service);
+        let name = truncate(&service.name, name_width, palette.ellipsis());
+        let (state, name) = match is_only_service {
             true => (format!("{state}  "), String::new()),
-            false => (format!("{state:<8}  "), format!("{name:<names$}  ")),
+            false => (format!("{state:<8}  "), format!("{name:<name_width$}  ")),
         };
-        let rest = columns.saturating_sub(width(&state) + width(&name));
-        let text = match &one.reason {
-            Some(reason) if is_tight && !is_alone => fit(reason, rest, palette.more()),
-            _ => summary(one, rest, palette),
+        let text_width = columns.saturating_sub(width(&state) + width(&name));
+        let text = match &service.reason {
+            Some(reason) if is_short_of_lines && !is_only_service => {
+                truncate(reason, text_width, palette.ellipsis())
+            }
+            _ => summary(service, text_width, palette),
         };
-        let state = Span::styled(state, palette.tone(tone).patch(palette.key()));
+        let state = Span::styled(state, palette.tone(tone).patch(palette.emphasis()));
         lines.push(Line::from(vec![state, Span::raw(name), Span::raw(text)]));
-        if let Some(reason) = one.reason.as_ref().filter(|_| !is_tight) {
-            lines.push(line(&format!("  {reason}"), columns, palette.tone(tone), palette));
+        if let Some(reason) = service.reason.as_ref().filter(|_| !is_short_of_lines) {
+            lines.push(truncated_line(
+                &format!("  {reason}"),
+                columns,
+                palette.tone(tone),
+                palette,
+            ));
         }
     }
-    let others = all.len().saturating_sub(room);
-    if others > 0 && area.height >= LARGE {
-        lines.push(line(&format!("and {others} more services"), columns, palette.quiet(), palette));
+    let hidden = services.len().saturating_sub(lines_max);
+    if hidden > 0 && area.height >= LARGE_SCREEN_LINES {
+        lines.push(truncated_line(
+            &format!("and {hidden} more services"),
+            columns,
+            palette.dim(),
+            palette,
+        ));
     }
     lines
 }
 
-fn state(service: &ServiceStatus) -> (&'static str, Tone) {
+fn state_label(service: &ServiceStatus) -> (&'static str, Tone) {
     match service.state {
         ServiceState::Starting => ("starting", Tone::Busy),
         ServiceState::Publishing => ("publishing", Tone::Busy),
@@ -112,66 +144,71 @@ fn state(service: &ServiceStatus) -> (&'static str, Tone) {
     }
 }
 
-/// A service's own line for people, with a shorter address where there is little room.
+/// Fits the service's one-line summary into `columns`, by shortening the onion address in it.
 fn summary(service: &ServiceStatus, columns: usize, palette: Palette) -> String {
     let ServiceStatus { summary, onion, .. } = service;
-    let other = width(summary).saturating_sub(width(onion));
-    let address = fit_middle(onion, columns.saturating_sub(other), palette.more());
+    let width_without_address = width(summary).saturating_sub(width(onion));
+    let address =
+        truncate_middle(onion, columns.saturating_sub(width_without_address), palette.ellipsis());
     match address.ends_with(".onion") || summary.len() <= columns {
         true => summary.replace(onion.as_str(), &address),
-        // The first sentence.
-        false => fit(summary.split(". ").next().unwrap_or_default(), columns, palette.more()),
+        // Even a shortened address does not fit, so show only the summary's first sentence.
+        false => {
+            truncate(summary.split(". ").next().unwrap_or_default(), columns, palette.ellipsis())
+        }
     }
 }
 
-fn traffic(samples: &StatusSamples) -> Vec<String> {
-    let speed = |rate: Option<f64>| rate.map_or("-".to_owned(), |rate| amount(rate) + "/s");
-    let clients = samples.of_all(|one| one.introductions_total);
+fn traffic_items(samples: &StatusSamples) -> Vec<String> {
+    let speed = |rate: Option<f64>| rate.map_or("-".to_owned(), |rate| format_bytes(rate) + "/s");
+    let clients = samples.total_rate(|instance| instance.introductions_total);
     vec![
-        format!("in {}", speed(samples.of_all(|one| one.bytes_in_total))),
-        format!("out {}", speed(samples.of_all(|one| one.bytes_out_total))),
-        format!("streams {}", samples.sum(|one| one.streams_open)),
-        format!("circuits {}", samples.sum(|one| one.rendezvous_open)),
-        format!("new clients {}", clients.map_or("-".to_owned(), |rate| frequency(rate) + "/s")),
+        format!("in {}", speed(samples.total_rate(|instance| instance.bytes_in_total))),
+        format!("out {}", speed(samples.total_rate(|instance| instance.bytes_out_total))),
+        format!("streams {}", samples.total_count(|instance| instance.streams_open)),
+        format!("circuits {}", samples.total_count(|instance| instance.rendezvous_open)),
+        format!("new clients {}", clients.map_or("-".to_owned(), |rate| format_rate(rate) + "/s")),
     ]
 }
 
-fn process(status: &ProcessStatus) -> Vec<String> {
+fn process_items(status: &ProcessStatus) -> Vec<String> {
     let turbo = &status.turbo_status;
-    let mut facts = Vec::new();
+    let mut items = Vec::new();
     if turbo.instances_max > 0 {
         let wanted = if turbo.enabled { turbo.instances } else { 1 };
-        let on = if turbo.enabled { "on" } else { "off" };
-        facts.push(format!("Turbo {on}, {}/{wanted} serve", turbo.serving));
+        let switch = if turbo.enabled { "on" } else { "off" };
+        items.push(format!("Turbo {switch}, {}/{wanted} serve", turbo.serving));
     }
     let memory = &status.memory;
-    facts.push(format!("memory {} of {}", bytes(memory.held_bytes), bytes(memory.max_bytes)));
-    facts.extend(pow(status));
-    facts.push(format!("io {}", status.io));
-    facts.extend(keys(status));
-    facts.push(format!("version {}", status.version));
-    facts
+    items.push(format!("memory {} of {}", bytes(memory.held_bytes), bytes(memory.max_bytes)));
+    items.extend(pow_item(status));
+    items.push(format!("io {}", status.io));
+    items.extend(keys_item(status));
+    items.push(format!("version {}", status.version));
+    items
 }
 
-/// Proof of work, if a service has it: the highest effort, and all introductions that wait.
-fn pow(status: &ProcessStatus) -> Option<String> {
-    let all = status.services.iter().filter_map(|service| service.pow.as_ref());
-    let effort = all.clone().map(|pow| pow.suggested_effort).max()?;
-    Some(format!("effort {effort}, {} queued", all.map(|pow| pow.queue).sum::<u64>()))
+/// Formats the highest suggested proof-of-work effort and the total of queued introductions.
+/// Returns `None` if no service uses proof of work.
+fn pow_item(status: &ProcessStatus) -> Option<String> {
+    let pow_statuses = status.services.iter().filter_map(|service| service.pow.as_ref());
+    let effort = pow_statuses.clone().map(|pow| pow.suggested_effort).max()?;
+    Some(format!("effort {effort}, {} queued", pow_statuses.map(|pow| pow.queue).sum::<u64>()))
 }
 
-fn cluster(cluster: &ClusterStatus) -> Vec<String> {
+fn cluster_items(cluster: &ClusterStatus) -> Vec<String> {
     let ClusterStatus { role, publisher, members, node, .. } = cluster;
     if *role == NodeRole::Outside {
         return vec![format!("{node} is in no cluster")];
     }
-    let serving = members.iter().filter(|one| one.state == NodeState::Serving).count();
-    let (_, all) = cluster.nodes_heard();
-    let published = members.iter().filter(|one| one.named).count();
+    let serving = members.iter().filter(|member| member.state == NodeState::Serving).count();
+    let (_, node_count) = cluster.nodes_heard();
+    // `named` means that the member's introduction points are published.
+    let published = members.iter().filter(|member| member.named).count();
     vec![
         match published == members.len() {
-            true => format!("cluster {serving}/{all} nodes serve"),
-            false => format!("cluster {serving}/{all} nodes serve, {published} published"),
+            true => format!("cluster {serving}/{node_count} nodes serve"),
+            false => format!("cluster {serving}/{node_count} nodes serve, {published} published"),
         },
         match publisher {
             Some(publisher) => format!("{publisher} publishes"),
@@ -181,8 +218,8 @@ fn cluster(cluster: &ClusterStatus) -> Vec<String> {
     ]
 }
 
-/// The keys of all services: the worst state, and the nearest end.
-fn keys(status: &ProcessStatus) -> Option<String> {
+/// Formats the worst state of any service's keys, and the days until the first of them expire.
+fn keys_item(status: &ProcessStatus) -> Option<String> {
     let vaults = status.services.iter().map(|service| &service.vault);
     let state = match vaults.clone().map(|vault| vault.state).max()? {
         KeysState::Open => "open",
@@ -196,13 +233,14 @@ fn keys(status: &ProcessStatus) -> Option<String> {
     })
 }
 
+/// Returns a line for each current problem, as many as the summary has room for.
 fn problems(status: &ProcessStatus) -> Vec<String> {
-    // Services that wait for the network say why themselves.
-    let is_told = |trouble: &String| {
+    // Leave out a network problem that a service already shows as the reason for its state.
+    let is_already_shown = |trouble: &String| {
         let mut reasons = status.services.iter().filter_map(|service| service.reason.as_ref());
         reasons.any(|reason| reason.contains(trouble))
     };
-    let trouble = status.network.trouble.clone().filter(|trouble| !is_told(trouble));
+    let trouble = status.network.trouble.clone().filter(|trouble| !is_already_shown(trouble));
     let mut problems: Vec<String> = trouble.into_iter().collect();
     problems.extend(status.cluster.iter().flat_map(ClusterStatus::problems));
     if status.memory.refusing {
@@ -215,12 +253,13 @@ fn problems(status: &ProcessStatus) -> Vec<String> {
         problems.push(format!("the clock is {} s {side}: set it", skew.unsigned_abs() / 1000));
     }
     let alarms = status.services.iter().filter(|service| service.verification.alarm);
-    let alarm =
-        |one: &ServiceStatus| format!("{}: another process seems to have its key", one.name);
+    let alarm = |service: &ServiceStatus| {
+        format!("{}: another process seems to have its key", service.name)
+    };
     problems.extend(alarms.map(alarm));
-    let nodes = status.cluster.iter().flat_map(|cluster| &cluster.members);
-    let silent = nodes.filter(|one| one.state == NodeState::Suspect);
-    problems.extend(silent.map(|one| format!("node {} does not answer", one.node)));
+    let members = status.cluster.iter().flat_map(|cluster| &cluster.members);
+    let silent = members.filter(|member| member.state == NodeState::Suspect);
+    problems.extend(silent.map(|member| format!("node {} does not answer", member.node)));
     problems.truncate(OTHER_LINES_MAX - 6);
     problems
 }

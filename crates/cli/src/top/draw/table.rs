@@ -1,72 +1,77 @@
-//! Draws one table: which columns there is room for, and which rows are on the screen.
+//! Draws one table of `rustbalance top`. Chooses the columns that fit the screen's width, and
+//! scrolls so that the selected row is visible.
 
 use ratatui_core::buffer::Buffer;
 use ratatui_core::layout::Rect;
 use ratatui_core::style::Style;
 
-use crate::top::cells::{Cell, Column, Row, Sort, arrange};
+use crate::top::cells::{Cell, Column, Row, Sort, filter_and_sort};
 use crate::top::palette::Palette;
 use crate::top::rows::TABLES;
 use crate::top::sample::StatusSamples;
-use crate::top::text::{fit, width};
+use crate::top::text::{truncate, width};
 use crate::top::view::View;
 
 /// Blanks between two columns.
 const GAP: usize = 2;
 
-/// Draw the table at this place of [`TABLES`]: its head, its rows, and in the last line how many
-/// there are above and below.
+/// Draws the table `TABLES[table_index]`: its header, its visible rows, and a last line that counts
+/// the rows hidden above and below.
 pub(super) fn draw(
     view: &mut View,
     samples: &StatusSamples,
-    place: usize,
+    table_index: usize,
     palette: Palette,
     area: Rect,
     buffer: &mut Buffer,
 ) {
-    let table = TABLES[place];
-    let all = table.rows(samples);
-    let sort = view.shown[place].sort;
-    let is_idle = |column: usize| table.is_idle(column, &all);
-    let natural = natural_widths(table.columns(), &all, sort);
-    let columns = choose(table.columns(), &natural, is_idle, area.width.into());
-    let rows = arrange(all, &view.filter, sort);
-    let selected = view.selected(place, &rows);
-    let room = usize::from(area.height).saturating_sub(2).max(1);
-    let above = first_row(view.shown[place].above, selected, rows.len(), room);
-    view.shown[place].above = above;
+    let table = TABLES[table_index];
+    let all_rows = table.rows(samples);
+    let sort = view.tables[table_index].sort;
+    let is_redundant = |column: usize| table.is_redundant(column, &all_rows);
+    let natural = natural_widths(table.columns(), &all_rows, sort);
+    let chosen = choose_columns(table.columns(), &natural, is_redundant, area.width.into());
+    let rows = filter_and_sort(all_rows, &view.filter, sort);
+    let selected = view.selected_index(table_index, &rows);
+    let visible_rows = usize::from(area.height).saturating_sub(2).max(1);
+    let rows_above =
+        first_visible_row(view.tables[table_index].rows_above, selected, rows.len(), visible_rows);
+    view.tables[table_index].rows_above = rows_above;
 
-    let is_active = view.active == place;
+    let is_active = view.active == table_index;
     let mut x = area.x;
-    for (column, columns) in &columns {
+    for (column, column_width) in &chosen {
         let title = title(table.columns(), *column, sort, palette);
-        let cell = aligned(&title, *columns, table.columns()[*column].is_number, palette);
-        buffer.set_stringn(x, area.y, cell, *columns, Style::new());
-        x += (*columns + GAP) as u16;
+        let cell = aligned(&title, *column_width, table.columns()[*column].is_number, palette);
+        buffer.set_stringn(x, area.y, cell, *column_width, Style::new());
+        x += (*column_width + GAP) as u16;
     }
-    buffer.set_style(Rect { height: 1, ..area }, palette.head(is_active));
-    for (line, row) in (area.y + 1..area.bottom()).zip(rows.iter().skip(above).take(room)) {
+    buffer.set_style(Rect { height: 1, ..area }, palette.header(is_active));
+    for (line, row) in
+        (area.y + 1..area.bottom()).zip(rows.iter().skip(rows_above).take(visible_rows))
+    {
         let mut x = area.x;
-        for (column, columns) in &columns {
+        for (column, column_width) in &chosen {
             let cell = row.cells.get(*column).cloned().unwrap_or_default();
-            let text = aligned(&cell.text, *columns, table.columns()[*column].is_number, palette);
-            buffer.set_stringn(x, line, text, *columns, palette.tone(cell.tone));
-            x += (*columns + GAP) as u16;
+            let text =
+                aligned(&cell.text, *column_width, table.columns()[*column].is_number, palette);
+            buffer.set_stringn(x, line, text, *column_width, palette.tone(cell.tone));
+            x += (*column_width + GAP) as u16;
         }
         if is_active && row.key == rows[selected].key {
             buffer.set_style(Rect { y: line, height: 1, ..area }, palette.selected());
         }
     }
-    let foot = foot(above, rows.len(), room, &view.filter);
+    let footer = footer_text(rows_above, rows.len(), visible_rows, &view.filter);
     let line = if rows.is_empty() { area.y + 1 } else { area.bottom().saturating_sub(1) };
-    if line > area.y + rows.len().min(room) as u16 && line < area.bottom() {
-        buffer.set_stringn(area.x, line, foot, area.width.into(), palette.quiet());
+    if line > area.y + rows.len().min(visible_rows) as u16 && line < area.bottom() {
+        buffer.set_stringn(area.x, line, footer, area.width.into(), palette.dim());
     }
 }
 
-/// What the last line says of rows that are not shown.
-fn foot(above: usize, rows: usize, room: usize, filter: &str) -> String {
-    let below = rows.saturating_sub(above + room);
+/// Returns the table's last line, which counts the hidden rows or says that the table is empty.
+fn footer_text(above: usize, rows: usize, visible_rows: usize, filter: &str) -> String {
+    let below = rows.saturating_sub(above + visible_rows);
     match (rows, above, below) {
         (0, ..) if filter.is_empty() => "none".to_owned(),
         (0, ..) => format!("none with {filter:?}"),
@@ -77,96 +82,109 @@ fn foot(above: usize, rows: usize, room: usize, filter: &str) -> String {
     }
 }
 
-/// The first row on the screen, so that the selected one is on it.
-fn first_row(before: usize, selected: usize, rows: usize, room: usize) -> usize {
-    let lowest = (selected + 1).saturating_sub(room);
-    before.clamp(lowest, selected.max(lowest)).min(rows.saturating_sub(room))
+/// Returns the index of the first visible row. Scrolls from `previous` only as far as needed to
+/// show the `selected` row and to fill the visible lines.
+fn first_visible_row(previous: usize, selected: usize, rows: usize, visible_rows: usize) -> usize {
+    let first_min = (selected + 1).saturating_sub(visible_rows);
+    previous.clamp(first_min, selected.max(first_min)).min(rows.saturating_sub(visible_rows))
 }
 
-/// A column's title, with a sign if rows are sorted by it.
+/// Returns a column's title, with a marker if the rows are sorted by that column.
 fn title(columns: &[Column], column: usize, sort: Sort, palette: Palette) -> String {
     match sort.column == Some(column) {
-        true => format!("{}{}", columns[column].title, palette.sorted(sort.reversed)),
+        true => format!("{}{}", columns[column].title, palette.sort_marker(sort.reversed)),
         false => columns[column].title.to_owned(),
     }
 }
 
-/// A text of exactly so many columns.
-fn aligned(text: &str, columns: usize, to_the_right: bool, palette: Palette) -> String {
-    let text = fit(text, columns, palette.more());
+/// Pads or truncates `text` to a width of exactly `columns`.
+fn aligned(text: &str, columns: usize, align_right: bool, palette: Palette) -> String {
+    let text = truncate(text, columns, palette.ellipsis());
     let blanks = " ".repeat(columns - width(&text).min(columns));
-    if to_the_right { blanks + &text } else { text + &blanks }
+    if align_right { blanks + &text } else { text + &blanks }
 }
 
+/// Returns the width that each column needs to show its title and all its cells in full.
 fn natural_widths(columns: &[Column], rows: &[Row], sort: Sort) -> Vec<usize> {
-    let of = |(at, column): (usize, &Column)| {
-        let title = column.title.len() + usize::from(sort.column == Some(at));
-        let cells = rows.iter().filter_map(|row| row.cells.get(at));
+    let natural_width = |(index, column): (usize, &Column)| {
+        let title = column.title.len() + usize::from(sort.column == Some(index));
+        let cells = rows.iter().filter_map(|row| row.cells.get(index));
         let widest = cells.map(|cell: &Cell| width(&cell.text)).max().unwrap_or_default();
-        title.max(column.width).max(widest)
+        title.max(column.min_width).max(widest)
     };
-    columns.iter().enumerate().map(of).collect()
+    columns.iter().enumerate().map(natural_width).collect()
 }
 
-/// Columns above this rank go before a name is cut to less than twice its column's width.
-const MINOR: u8 = 6;
+/// A column whose drop priority is above this value is minor. Minor columns are dropped before any
+/// long text is truncated to less than twice its column's minimum width.
+const MINOR_PRIORITY: u8 = 6;
 
-/// The columns that there is room for, each with its width.
-fn choose(
+/// Returns the index and width of each column that fits into the `available` width. Drops columns
+/// by their drop priority until the rest fit, and then widens the truncated ones with what is left.
+/// `natural` has each column's untruncated width.
+fn choose_columns(
     columns: &[Column],
     natural: &[usize],
-    is_idle: impl Fn(usize) -> bool,
-    room: usize,
+    is_redundant: impl Fn(usize) -> bool,
+    available: usize,
 ) -> Vec<(usize, usize)> {
-    let least = |at: usize| match columns[at].is_elastic {
-        true => natural[at].min(columns[at].width.max(columns[at].title.len() + 1)),
-        false => natural[at],
+    let narrowest = |index: usize| match columns[index].can_shrink {
+        true => natural[index].min(columns[index].min_width.max(columns[index].title.len() + 1)),
+        false => natural[index],
     };
-    let mut chosen: Vec<usize> = (0..columns.len()).filter(|at| !is_idle(*at)).collect();
-    let easy = |at: usize| natural[at].min((2 * columns[at].width).max(least(at)));
-    let taken = |chosen: &[usize], widths: &dyn Fn(usize) -> usize| -> usize {
-        chosen.iter().map(|at| widths(*at) + GAP).sum::<usize>().saturating_sub(GAP)
+    let mut chosen: Vec<usize> = (0..columns.len()).filter(|index| !is_redundant(*index)).collect();
+    let comfortable =
+        |index: usize| natural[index].min((2 * columns[index].min_width).max(narrowest(index)));
+    let total_width = |chosen: &[usize], widths: &dyn Fn(usize) -> usize| -> usize {
+        chosen.iter().map(|index| widths(*index) + GAP).sum::<usize>().saturating_sub(GAP)
     };
-    while let Some(last) = chosen.iter().copied().max_by_key(|at| columns[*at].rank) {
-        let is_minor = columns[last].rank > MINOR;
-        let wanted = if is_minor { taken(&chosen, &easy) } else { taken(&chosen, &least) };
-        if wanted <= room || chosen.len() == 1 {
+    while let Some(next_to_drop) =
+        chosen.iter().copied().max_by_key(|index| columns[*index].drop_priority)
+    {
+        let is_minor = columns[next_to_drop].drop_priority > MINOR_PRIORITY;
+        let needed = if is_minor {
+            total_width(&chosen, &comfortable)
+        } else {
+            total_width(&chosen, &narrowest)
+        };
+        if needed <= available || chosen.len() == 1 {
             break;
         }
-        chosen.retain(|at| *at != last);
+        chosen.retain(|index| *index != next_to_drop);
     }
-    let mut spare = room.saturating_sub(taken(&chosen, &least));
-    let grown = |at: usize| {
-        let more = (natural[at] - least(at)).min(spare);
-        spare -= more;
-        (at, (least(at) + more).min(room))
+    let mut unused = available.saturating_sub(total_width(&chosen, &narrowest));
+    let widen = |index: usize| {
+        let extra = (natural[index] - narrowest(index)).min(unused);
+        unused -= extra;
+        (index, (narrowest(index) + extra).min(available))
     };
-    chosen.into_iter().map(grown).collect()
+    chosen.into_iter().map(widen).collect()
 }
 
 #[cfg(test)]
 mod tests {
-    use super::{choose, first_row};
-    use crate::top::cells::{names, numbers};
+    use super::{choose_columns, first_visible_row};
+    use crate::top::cells::{long_text_column, number_column};
 
     #[test]
     fn columns_go_by_rank_and_names_take_what_is_left() {
-        let columns = [names("name", 6, 0), numbers("a", 3, 2), numbers("b", 3, 1)];
-        let widths = |room| choose(&columns, &[20, 3, 3], |_| false, room);
+        let columns =
+            [long_text_column("name", 6, 0), number_column("a", 3, 2), number_column("b", 3, 1)];
+        let widths = |room| choose_columns(&columns, &[20, 3, 3], |_| false, room);
         assert_eq!(widths(40), [(0, 20), (1, 3), (2, 3)]);
         assert_eq!(widths(20), [(0, 10), (1, 3), (2, 3)]);
         assert_eq!(widths(12), [(0, 7), (2, 3)], "the highest rank goes first");
         assert_eq!(widths(4), [(0, 4)]);
-        assert_eq!(choose(&columns, &[20, 3, 3], |at| at == 1, 40), [(0, 20), (2, 3)]);
+        assert_eq!(choose_columns(&columns, &[20, 3, 3], |at| at == 1, 40), [(0, 20), (2, 3)]);
     }
 
     #[test]
     fn the_selected_row_is_always_on_the_screen() {
-        assert_eq!(first_row(0, 0, 30, 5), 0);
-        assert_eq!(first_row(0, 7, 30, 5), 3);
-        assert_eq!(first_row(3, 4, 30, 5), 3, "it moves no further than it has to");
-        assert_eq!(first_row(3, 1, 30, 5), 1);
-        assert_eq!(first_row(25, 29, 30, 10), 20, "the screen has grown");
-        assert_eq!(first_row(3, 0, 0, 5), 0);
+        assert_eq!(first_visible_row(0, 0, 30, 5), 0);
+        assert_eq!(first_visible_row(0, 7, 30, 5), 3);
+        assert_eq!(first_visible_row(3, 4, 30, 5), 3, "it moves no further than it has to");
+        assert_eq!(first_visible_row(3, 1, 30, 5), 1);
+        assert_eq!(first_visible_row(25, 29, 30, 10), 20, "the screen has grown");
+        assert_eq!(first_visible_row(3, 0, 0, 5), 0);
     }
 }

@@ -1,8 +1,14 @@
-//! The operator's commands for the vaults of all nodes: lock, wipe, unlock and approve.
+//! The operator's commands for the service keys of all nodes of a cluster: lock, wipe, unlock, and
+//! the approval of a node's request for keys.
 //!
-//! A node obeys another node's lock if that node answers at its stored address, and has no grant
-//! for a different address. A wipe cannot be undone, so its sender also needs a grant of each
-//! master key for that address. An unlock has to be signed by the master key.
+//! A command spreads through the status *reports* that the nodes' vaults exchange. Whether a node
+//! obeys depends on the sender's *grants*. A grant is a statement, signed by a service's master
+//! key, that a machine at an address may have that service's keys.
+//!
+//! * A node obeys a lock if the sender answers at its stored address, and the sender's grant, if it
+//!   has one, names that address.
+//! * A wipe cannot be undone, so its sender must also have a grant for every service's master key.
+//! * An unlock must be signed by the master key.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -11,7 +17,7 @@ use std::time::Duration;
 use rustbalance_vault::KeysKind;
 use rustbalance_vault::grant::{MasterSigned, Unlocked};
 
-use super::exchange::is_credible;
+use super::exchange::is_plausible;
 use super::record::Applicant;
 use super::{ClusterVault, LocalService, VaultPeer, VaultState};
 use crate::command::Name32;
@@ -21,8 +27,9 @@ use crate::protocol::vault::{Commands, KeysRefusal, VaultReport};
 
 /// A command that makes keys unavailable: a lock or a wipe.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum ClosingCommand {
-    /// `vault lock`, and whether it has `--all`.
+pub enum LockOrWipe {
+    /// `vault lock`. The flag is `--all`: also erase the keys of the current time periods, which
+    /// stops publishing.
     Lock(bool),
     /// `vault wipe`.
     Wipe,
@@ -35,16 +42,16 @@ pub struct CommandResults {
     pub obeyed: Vec<String>,
     /// Nodes that have not carried out the command yet, and will when they receive it.
     pub unreached: Vec<String>,
-    /// Nodes with unsealed keys, which the command does not affect.
+    /// Nodes with keys that are not encrypted on disk. The command does not affect such keys.
     pub unsealed: Vec<String>,
-    /// Nodes that are locked, but could not remove a file.
+    /// Nodes that have locked their keys, but could not remove one of the files with keys.
     pub files_left: Vec<String>,
 }
 
 /// Why an approval has failed.
 #[derive(Debug, thiserror::Error)]
 pub enum ApprovalError {
-    /// No request has the code.
+    /// No node's request for keys has the given approval code.
     #[error(
         "no node asks with this code; `rustbalance status` on that node prints its current one"
     )]
@@ -55,24 +62,25 @@ pub enum ApprovalError {
     /// The request is refused for a reason that an approval cannot override.
     #[error("{0}; give the node a ticket of `cluster ticket --grant`")]
     Refused(String),
-    /// The node did not answer.
+    /// The requesting node has not taken the keys in time.
     #[error("the node has not taken the keys; check that this node reaches its address")]
     Silent,
 }
 
 impl Commands {
     /// Returns the time of the last command of this kind.
-    fn last(&self, command: ClosingCommand) -> Option<u64> {
+    fn last_ms(&self, command: LockOrWipe) -> Option<u64> {
         match command {
-            ClosingCommand::Lock(false) => self.lock,
-            ClosingCommand::Lock(true) => self.lock_all,
-            ClosingCommand::Wipe => self.wipe,
+            LockOrWipe::Lock(false) => self.lock,
+            LockOrWipe::Lock(true) => self.lock_all,
+            LockOrWipe::Wipe => self.wipe,
         }
     }
 }
 
 impl VaultState {
-    /// Whether a machine at this address holds a grant for the master key of each service.
+    /// Whether `machine` may order a wipe: it needs a grant for each service's master key, and the
+    /// grants must name `address`.
     fn may_wipe(&self, machine: Name32, address: SocketAddr, services: &[LocalService]) -> bool {
         let has_grant = |LocalService { onion, .. }: &LocalService| {
             let applicant = Applicant { machine, address, onion, kind: KeysKind::Master };
@@ -82,12 +90,12 @@ impl VaultState {
     }
 
     /// Records a command, so that this node's reports pass it on to the other nodes.
-    fn note_command(&mut self, command: ClosingCommand, at_ms: u64) {
+    fn note_command(&mut self, command: LockOrWipe, at_ms: u64) {
         let Commands { lock, lock_all, wipe, .. } = &mut self.record.commands;
         *match command {
-            ClosingCommand::Lock(false) => lock,
-            ClosingCommand::Lock(true) => lock_all,
-            ClosingCommand::Wipe => wipe,
+            LockOrWipe::Lock(false) => lock,
+            LockOrWipe::Lock(true) => lock_all,
+            LockOrWipe::Wipe => wipe,
         } = Some(at_ms);
     }
 
@@ -99,12 +107,12 @@ impl VaultState {
 }
 
 impl ClusterVault {
-    /// Records that the operator has locked only this node. With `wipes`, also voids the node's
-    /// grants, or else the other nodes would send it the keys again. Blocks.
-    pub fn note_lock(&self, wipes: bool) {
+    /// Records that the operator has locked or wiped the keys of this node alone. A wipe also voids
+    /// this node's grants, because otherwise the other nodes would send it the keys again. Blocks.
+    pub fn note_lock(&self, is_wipe: bool) {
         let mut state = self.state();
-        let at_ms = state.stamp();
-        if wipes {
+        let at_ms = state.timestamp();
+        if is_wipe {
             state.record.evict(self.me(), at_ms);
         }
         state.note_locked(at_ms);
@@ -123,7 +131,7 @@ impl ClusterVault {
     pub fn note_unlock(&self) -> bool {
         let (services, mut state) = (self.keys.local_services(), self.state());
         state.record.locked_ms = None;
-        let at_ms = state.stamp();
+        let at_ms = state.timestamp();
         for master in services.iter().filter_map(LocalService::master) {
             state.record.note_unlock(&MasterSigned::new(master, Unlocked { at_ms }));
         }
@@ -131,7 +139,8 @@ impl ClusterVault {
         state.peers.values().any(|peer| peer.report.as_ref().is_some_and(|report| report.is_locked))
     }
 
-    /// Carries out the commands in a machine's report that this node has not recorded yet.
+    /// Carries out the locks and wipes in a machine's report that are new to this node. A command
+    /// that a later unlock has overridden is only recorded. `answered_at` is the sender's address.
     pub(super) async fn obey_commands(
         self: &Arc<Self>,
         machine: Name32,
@@ -140,18 +149,18 @@ impl ClusterVault {
     ) {
         let services = self.keys.local_services();
         let may_wipe = self.state().may_wipe(machine, answered_at, &services);
-        let locks = [ClosingCommand::Lock(true), ClosingCommand::Lock(false)];
-        for command in may_wipe.then_some(ClosingCommand::Wipe).into_iter().chain(locks) {
+        let locks = [LockOrWipe::Lock(true), LockOrWipe::Lock(false)];
+        for command in may_wipe.then_some(LockOrWipe::Wipe).into_iter().chain(locks) {
             let (at_ms, is_outdated) = {
-                let (record, at_ms) = (&self.state().record, their_commands.last(command));
-                if at_ms <= record.commands.last(command).max(record.joined_ms) {
+                let (record, at_ms) = (&self.state().record, their_commands.last_ms(command));
+                if at_ms <= record.commands.last_ms(command).max(record.joined_ms) {
                     continue;
                 }
                 let is_unlocked =
                     |service: &LocalService| record.unlocked_ms(&service.onion) > at_ms;
                 (at_ms, !services.is_empty() && services.iter().all(is_unlocked))
             };
-            let Some(at_ms) = at_ms.filter(|at_ms| is_credible(*at_ms)) else { continue };
+            let Some(at_ms) = at_ms.filter(|at_ms| is_plausible(*at_ms)) else { continue };
             if is_outdated {
                 self.state().note_command(command, at_ms);
             } else if let Err(why) = self.obey(command, at_ms).await {
@@ -160,8 +169,9 @@ impl ClusterVault {
         }
     }
 
-    /// Carries out a command on this node. Only after that do this node's reports pass it on.
-    async fn obey(self: &Arc<Self>, command: ClosingCommand, at_ms: u64) -> Result<(), NotGiven> {
+    /// Locks or wipes this node's keys. Records the command only if that succeeds, so this node's
+    /// reports never pass on a command that it has not carried out.
+    async fn obey(self: &Arc<Self>, command: LockOrWipe, at_ms: u64) -> Result<(), NotGiven> {
         let locked_before = self.locked_ms();
         self.state().note_locked(at_ms);
         let vault = Arc::clone(self);
@@ -169,16 +179,16 @@ impl ClusterVault {
             let obeyed = vault.keys.obey(command);
             let mut state = vault.state();
             match obeyed {
-                Ok(is_complete) => {
-                    state.has_files_left = !is_complete;
-                    // Record the lock again: a concurrent attempt may have failed and undone it.
+                Ok(has_removed_all) => {
+                    state.has_files_left = !has_removed_all;
+                    // Record the lock again: a concurrent `obey` may have failed and reset it.
                     state.note_locked(at_ms);
                     state.note_command(command, at_ms);
                 }
                 // Nothing was locked: undo `note_locked`, so that the node may still ask for keys.
                 Err(_)
                     if state.record.locked_ms == Some(at_ms)
-                        && state.record.commands.last(command) < Some(at_ms) =>
+                        && state.record.commands.last_ms(command) < Some(at_ms) =>
                 {
                     state.record.locked_ms = locked_before;
                 }
@@ -198,7 +208,7 @@ impl ClusterVault {
     /// If this node cannot carry out the command; the other nodes then do not receive it.
     pub async fn command(
         self: &Arc<Self>,
-        command: ClosingCommand,
+        command: LockOrWipe,
     ) -> Result<CommandResults, NotGiven> {
         self.reload_membership();
         self.refresh_grants_and_request();
@@ -210,7 +220,7 @@ impl ClusterVault {
                 _ if state.record.known.is_empty() => {
                     "this node is in no cluster; leave --cluster out"
                 }
-                ClosingCommand::Wipe if !may_wipe => {
+                LockOrWipe::Wipe if !may_wipe => {
                     "only a node with a grant of the master key can wipe the others; run this on \
                      such a node, or `rustbalance vault wipe` on each"
                 }
@@ -219,19 +229,20 @@ impl ClusterVault {
             if !refusal.is_empty() {
                 return Err(NotGiven(refusal.to_owned()));
             }
-            state.stamp()
+            state.timestamp()
         };
         self.obey(command, at_ms).await?;
+        // A node has obeyed if it reports both this command and a lock that is at least as new.
         let has_obeyed = |report: &VaultReport| {
-            report.commands.last(command).min(report.locked_ms) >= Some(at_ms)
+            report.commands.last_ms(command).min(report.locked_ms) >= Some(at_ms)
         };
         let is_done = |peer: &VaultPeer| peer.report.as_ref().is_some_and(has_obeyed);
         self.wait_until(VAULT_REPORT_SECONDS, |state| state.peers.values().all(is_done)).await;
-        let ours = self.report(self.me());
+        let own_report = self.report(self.me());
         let state = self.state();
         let mut results = CommandResults::default();
         let others = state.peers.values().map(|peer| (&peer.name, peer.report.as_ref()));
-        for (name, report) in [(&ours.name, Some(&ours))].into_iter().chain(others) {
+        for (name, report) in [(&own_report.name, Some(&own_report))].into_iter().chain(others) {
             let list = match report.filter(|report| has_obeyed(report)) {
                 Some(report) if report.has_plain_keys => &mut results.unsealed,
                 Some(report) if report.has_files_left => &mut results.files_left,
@@ -243,53 +254,55 @@ impl ClusterVault {
         Ok(results)
     }
 
-    /// Approves the request for keys that has this code. Returns the name of the requesting node.
+    /// Approves another node's request for keys, and waits until that node has the keys. `code` is
+    /// the approval code that the requesting node shows. Returns that node's name.
     ///
     /// # Errors
     /// [`ApprovalError`].
     pub async fn approve(&self, code: &str) -> Result<String, ApprovalError> {
         let code = code.trim().to_lowercase();
         let services = self.keys.local_services();
-        let request_of = |machine: Name32, peer: &VaultPeer| {
+        let request_with_code = |machine: Name32, peer: &VaultPeer| {
             let report = peer.report.as_ref()?;
             report.request.clone().filter(|request| request.code(machine, report.address) == code)
         };
         let (machine, name) = {
             let mut state = self.state();
             let mut peers = state.peers.iter_mut();
-            let found = peers
-                .find_map(|(machine, peer)| Some((*machine, request_of(*machine, peer)?, peer)));
+            let found = peers.find_map(|(machine, peer)| {
+                Some((*machine, request_with_code(*machine, peer)?, peer))
+            });
             let (machine, request, peer) = found.ok_or(ApprovalError::Unknown)?;
             let mut open = services.iter().filter(|service| service.master().is_some());
             if !open.any(|service| request.wanted.contains_key(&service.onion)) {
                 return Err(ApprovalError::Closed);
             }
-            (peer.approved, peer.served) = (Some(code.clone()), None);
+            (peer.approved_code, peer.last_sent) = (Some(code.clone()), None);
             peer.call_now.notify_one();
             (machine, peer.name.clone())
         };
-        let refusal = |peer: &VaultPeer| {
-            peer.refusal.filter(|reason| !KeysRefusal::yields_to_approval(*reason))
+        let final_refusal = |peer: &VaultPeer| {
+            peer.refusal.filter(|reason| !KeysRefusal::is_lifted_by_approval(*reason))
         };
-        let is_over = |state: &VaultState| {
+        let is_decided = |state: &VaultState| {
             let peer = state.peers.get(&machine);
             peer.is_none_or(|peer| {
-                request_of(machine, peer).is_none()
-                    || peer.approved.is_none() && refusal(peer).is_some()
+                request_with_code(machine, peer).is_none()
+                    || peer.approved_code.is_none() && final_refusal(peer).is_some()
             })
         };
-        self.wait_until(2 * VAULT_CALL_SECONDS_MAX, is_over).await;
+        self.wait_until(2 * VAULT_CALL_SECONDS_MAX, is_decided).await;
         let mut state = self.state();
         let peer = state.peers.get_mut(&machine).ok_or(ApprovalError::Unknown)?;
-        peer.approved = None;
-        match refusal(peer) {
-            _ if peer.served.is_some() && request_of(machine, peer).is_none() => Ok(name),
+        peer.approved_code = None;
+        match final_refusal(peer) {
+            _ if peer.last_sent.is_some() && request_with_code(machine, peer).is_none() => Ok(name),
             Some(refusal) => Err(ApprovalError::Refused(refusal.to_string())),
             None => Err(ApprovalError::Silent),
         }
     }
 
-    /// Wait until the peers' reports make `condition` true, for `seconds` at most.
+    /// Waits until the peers' reports make `condition` true, for `seconds` at most.
     async fn wait_until(&self, seconds: u64, condition: impl Fn(&VaultState) -> bool) {
         let mut arrivals = self.report_arrived.subscribe();
         let waited = arrivals.wait_for(|()| condition(&self.state()));

@@ -1,5 +1,11 @@
-//! The calls between two vaults. They exchange reports, and the caller sends keys if the other
-//! vault's report requests them.
+//! The calls between the vaults of two nodes. A vault holds a node's service keys.
+//!
+//! In a *call*, the two vaults exchange *reports* of their state. If the called node's report
+//! requests keys, the caller then sends them. A report is trusted only if it answers an outgoing
+//! call, because an incoming call may come from a copy of the machine's disk.
+//!
+//! A *grant* is a statement, signed by a service's master key, that a machine at an address may
+//! have that service's keys. Every hand-over of keys comes with a new grant.
 
 use std::io;
 use std::net::SocketAddr;
@@ -25,7 +31,7 @@ use crate::limits::{
 use crate::link::LinkError;
 use crate::protocol::Request;
 use crate::protocol::vault::{
-    GrantTerms, HandOver, KeysRequest, SealedKeys, VaultCall, VaultReport,
+    GrantTerms, HandOver, SealedKeys, VaultCall, VaultKeyRequest, VaultReport,
 };
 use crate::raft::Peer;
 use crate::raft::network::{Asker, MemberClient};
@@ -34,24 +40,24 @@ use crate::ticket::Grant;
 const CALL_TIMEOUT: Duration = Duration::from_secs(VAULT_CALL_SECONDS_MAX);
 /// The pause between calls after a failed call, or while this node waits for keys.
 const SHORT_PAUSE: Duration = Duration::from_millis(VAULT_POLL_MS);
-/// The pause between calls to a node that keeps hanging up, as a release without vault calls does.
-/// Also the time before keys are sent again for the same request.
+/// The pause between calls to a node that keeps closing the connection, as releases without this
+/// protocol do. Also the time before keys are sent again for the same request.
 const LONG_PAUSE: Duration = Duration::from_secs(VAULT_PAUSE_SECONDS_MAX);
 
-/// Whether a time that another node states is not too far ahead of our clock.
-pub(super) fn is_credible(at_ms: u64) -> bool {
+/// Whether a timestamp from another node is plausible: not too far ahead of our clock.
+pub(super) fn is_plausible(at_ms: u64) -> bool {
     at_ms <= clock::wall_ms().saturating_add(VAULT_CLOCK_AHEAD_MS_MAX)
 }
 
-/// Whether a report asks for the keys of a service whose master key is open here.
-fn can_serve(report: &VaultReport, services: &[LocalService]) -> bool {
+/// Whether a report asks for the keys of a service whose master key is unlocked on this node.
+fn can_send_keys(report: &VaultReport, services: &[LocalService]) -> bool {
     let Some(request) = &report.request else { return false };
     let mut open = services.iter().filter(|service| service.master().is_some());
     open.any(|service| request.wanted.contains_key(&service.onion))
 }
 
 impl ClusterVault {
-    /// Builds this node's report for `machine`.
+    /// Builds the report that this node sends to `machine`.
     pub(super) fn report(&self, machine: Name32) -> VaultReport {
         let services = self.keys.local_services();
         let is_strict = self.keys.is_strict();
@@ -86,33 +92,34 @@ impl ClusterVault {
         }
     }
 
-    /// Whether a machine belongs to the cluster.
-    pub(crate) fn knows(&self, machine: Name32) -> bool {
+    /// Whether `machine` is one of the cluster's other machines.
+    pub(crate) fn is_peer(&self, machine: Name32) -> bool {
         self.state().peers.contains_key(&machine)
     }
 
-    /// Answers a machine's call. The caller may be a copy of the machine, so its report only
-    /// triggers a call back.
+    /// Answers an incoming call, or installs the keys that it carries. The caller may be a copy of
+    /// `machine`, so its report only makes this node call `machine` back.
     ///
     /// # Errors
-    /// If the machine does not belong to the cluster, or has only just joined.
+    /// If the machine does not belong to the cluster, or this node has not learned of its join yet.
     pub(crate) async fn answer(
         self: &Arc<Self>,
         machine: Name32,
         call: VaultCall,
     ) -> Result<Option<VaultReport>, LinkError> {
-        if !self.knows(machine) {
+        if !self.is_peer(machine) {
             return Err(LinkError::Io(io::ErrorKind::NotConnected.into()));
         }
         match call {
             VaultCall::Report(report) => {
                 let services = self.keys.local_services();
-                self.state().call_back(machine, &report, &services);
+                self.state().call_back_if_useful(machine, &report, &services);
                 Ok(Some(self.report(machine)))
             }
             VaultCall::Keys(keys) => {
                 let vault = Arc::clone(self);
-                let _ = tokio::task::spawn_blocking(move || vault.install(machine, &keys)).await;
+                let install = move || vault.install_keys(machine, &keys);
+                let _ = tokio::task::spawn_blocking(install).await;
                 Ok(None)
             }
         }
@@ -133,7 +140,7 @@ impl ClusterVault {
                 let mut state = self.state();
                 state.peers.entry(machine).and_modify(|peer| peer.is_unreachable = result.is_err());
                 match hang_ups {
-                    // Reconnect at once: the process or member that held the link may have ended.
+                    // Reconnect at once: the peer may have restarted, or rejoined the cluster.
                     1 => Duration::ZERO,
                     4.. => LONG_PAUSE,
                     _ if result.is_err() || state.request.is_some() => SHORT_PAUSE,
@@ -162,20 +169,22 @@ impl ClusterVault {
         let ours = Request::Vault(VaultCall::Report(Box::new(self.report(machine))));
         let theirs: Option<VaultReport> = client.ask(&ours, CALL_TIMEOUT).await?;
         let theirs = theirs.ok_or(LinkError::Astray)?;
-        if self.state().is_new(machine, &theirs) {
-            // The machine may have been evicted or replaced since the last poll.
+        if self.state().is_new_report(machine, &theirs) {
+            // The machine may have been evicted or replaced since the membership was last read.
             self.reload_membership();
         }
         if self.address_of(machine) != Some(address) {
             return Err(LinkError::Silent);
         }
         self.process_report(machine, &theirs, address).await;
-        // The machine's grant and approval code are bound to the address that it reports.
+        // Send keys only if the machine reports the address at which it has answered, because the
+        // checks of its grant and of the operator's approval use the reported address.
         if theirs.request.is_none() || theirs.address != address {
             return Ok(());
         }
         let vault = Arc::clone(self);
-        let keys = tokio::task::spawn_blocking(move || vault.give(machine, &theirs)).await;
+        let build = move || vault.build_hand_over(machine, &theirs);
+        let keys = tokio::task::spawn_blocking(build).await;
         if let Ok(Some(keys)) = keys {
             let keys = Request::Vault(VaultCall::Keys(keys));
             client.ask::<Option<VaultReport>>(&keys, CALL_TIMEOUT).await?;
@@ -183,12 +192,13 @@ impl ClusterVault {
         Ok(())
     }
 
-    /// Returns the address under which the cluster has admitted a machine, even if it is away.
+    /// Returns the address under which the cluster has admitted a machine, even if it is down.
     pub(crate) fn address_of(&self, machine: Name32) -> Option<SocketAddr> {
         self.state().peers.get(&machine)?.address
     }
 
-    /// Processes the report with which a machine has answered our call.
+    /// Processes the report with which a machine has answered our call to `answered_at`. Ignores
+    /// the report's commands and authorized clients if the machine's grant names another address.
     async fn process_report(
         self: &Arc<Self>,
         machine: Name32,
@@ -230,9 +240,9 @@ impl ClusterVault {
         }
     }
 
-    /// Returns the keys to send to a machine whose report, received at its stored address, requests
-    /// them. Blocks.
-    fn give(&self, machine: Name32, theirs: &VaultReport) -> Option<HandOver> {
+    /// Builds the message with the keys that `machine` requests in its report `theirs`. Returns
+    /// `None` if it gets no keys. The report must come from the machine's stored address. Blocks.
+    fn build_hand_over(&self, machine: Name32, theirs: &VaultReport) -> Option<HandOver> {
         let request = theirs.request.as_ref()?;
         self.reload_membership();
         let mut services = self.keys.local_services();
@@ -242,7 +252,7 @@ impl ClusterVault {
         let is_strict = self.keys.is_strict();
         self.state().retain_allowed(machine, theirs, &mut services, is_strict)?;
         let seal = |service: &LocalService| {
-            let sealed = self.seal(machine, theirs, request, service);
+            let sealed = self.seal_keys(machine, theirs, request, service);
             sealed.inspect_err(|why| tracing::warn!("another node gets no keys: {why}")).ok()
         };
         let keys: Vec<SealedKeys> = services.iter().filter_map(seal).collect();
@@ -256,12 +266,12 @@ impl ClusterVault {
         Some(HandOver { keys, is_informed: record.is_informed, grants, strict })
     }
 
-    /// Seals the keys of one service to the request's public key, and signs a new grant. Blocks.
-    fn seal(
+    /// Encrypts one service's keys to the request's public key, and signs a new grant. Blocks.
+    fn seal_keys(
         &self,
         machine: Name32,
         theirs: &VaultReport,
-        request: &KeysRequest,
+        request: &VaultKeyRequest,
         service: &LocalService,
     ) -> Result<SealedKeys, NotGiven> {
         let closed = || NotGiven(format!("service {:?} is locked", service.name));
@@ -274,15 +284,15 @@ impl ClusterVault {
         let sealed = seal(&request.to.0, &request.purpose(&me, &machine, onion), &handed.contents);
         let sealed = STANDARD.encode(sealed.map_err(|error| NotGiven(error.to_string()))?);
         let mut state = self.state();
-        // Check again: the machine may have been evicted while the credentials were derived, and a
-        // new grant would override that eviction.
+        // Check the old grant again: `keys_for` is slow, and the machine may have been evicted in
+        // the meantime. A new grant would override that eviction.
         let applicant = Applicant { machine, address: theirs.address, onion, kind };
         if let Err(refusal) = state.record.check_grant(applicant)
-            && !refusal.yields_to_approval()
+            && !refusal.is_lifted_by_approval()
         {
             return Err(NotGiven(refusal.to_string()));
         }
-        let (address, is_strict, at_ms) = (theirs.address, theirs.is_strict, state.stamp());
+        let (address, is_strict, at_ms) = (theirs.address, theirs.is_strict, state.timestamp());
         let grant = NodeGrant { machine: machine.0, kind, address, is_strict, at_ms };
         let grant = MasterSigned::new(master, grant);
         state.record.note_grant(&grant);
@@ -290,25 +300,26 @@ impl ClusterVault {
     }
 
     /// Installs the keys that a machine has sent for this node's request. Blocks.
-    fn install(&self, machine: Name32, sent: &HandOver) {
+    fn install_keys(&self, machine: Name32, sent: &HandOver) {
         let Some((request, key)) = self.state().request.clone() else { return };
         let me = self.me();
         let services = self.keys.local_services();
         for SealedKeys { grant, is_from_sealed, sealed } in &sent.keys {
             let onion = &grant.onion;
             let kind = grant.says.kind;
-            let before = self.state().record.grant(me, onion).map(|before| before.at_ms);
-            // Only a new signature shows that the sender has the master key.
-            let is_new = before < Some(grant.says.at_ms) && grant.says.machine == me.0;
-            let is_asked = request.wanted.get(onion) == Some(&kind);
-            let open = || {
+            let previous_ms = self.state().record.grant(me, onion).map(|previous| previous.at_ms);
+            // An old grant could be a replay. Only a newer one shows that the sender has the master
+            // key.
+            let is_new = previous_ms < Some(grant.says.at_ms) && grant.says.machine == me.0;
+            let is_requested = request.wanted.get(onion) == Some(&kind);
+            let decrypt = || {
                 let service = services.iter().find(|service| service.onion == *onion)?.name.clone();
                 let purpose = request.purpose(&machine, &me, onion);
                 let contents = key.open(&purpose, &STANDARD.decode(sealed).ok()?).ok()?;
                 Some(Handed { service, kind, contents })
             };
-            let is_valid = is_new && is_asked && grant.is_authentic();
-            let Some(handed) = is_valid.then(open).flatten() else { continue };
+            let is_valid = is_new && is_requested && grant.is_authentic();
+            let Some(handed) = is_valid.then(decrypt).flatten() else { continue };
             let terms = GrantTerms { is_from_sealed: *is_from_sealed, ..GrantTerms::default() };
             let is_wanted = || !self.state().record.is_locked_by_command(onion);
             if let Err(why) = self.keys.accept(&handed, &terms, &is_wanted) {
@@ -328,7 +339,8 @@ impl ClusterVault {
 }
 
 impl VaultState {
-    /// Records those of `grants` that are for one of the cluster's machines and one of `services`.
+    /// Records `grants`. Skips a grant whose machine is not in the cluster, or whose onion address
+    /// is not among `services`.
     fn note_grants<'a>(
         &mut self,
         grants: impl Iterator<Item = &'a MasterSigned<NodeGrant>>,
@@ -343,12 +355,13 @@ impl VaultState {
     }
 
     /// Whether `report` differs from the machine's last report.
-    fn is_new(&self, machine: Name32, report: &VaultReport) -> bool {
+    fn is_new_report(&self, machine: Name32, report: &VaultReport) -> bool {
         self.peers.get(&machine).is_some_and(|peer| peer.report.as_ref() != Some(report))
     }
 
-    /// Whether `address` differs from the address in the machine's newest grant of a sealed key.
-    /// This detects a copy of a node that was admitted while the original was off.
+    /// Whether `address` differs from the address in the machine's newest grant. Only services with
+    /// encrypted key files count. This detects a copy of a node that has joined the cluster while
+    /// the original node was off.
     fn has_moved(&self, machine: Name32, address: SocketAddr, services: &[LocalService]) -> bool {
         let sealed = services.iter().filter(|service| service.is_sealed);
         let grants = sealed.filter_map(|service| self.record.grant(machine, &service.onion));
@@ -357,15 +370,24 @@ impl VaultState {
 
     /// Handles the unverified report of an incoming call. Calls the machine back if it was
     /// unreachable, if the report is new, or if this node has keys that the report requests.
-    fn call_back(&self, machine: Name32, report: &VaultReport, services: &[LocalService]) {
+    fn call_back_if_useful(
+        &self,
+        machine: Name32,
+        report: &VaultReport,
+        services: &[LocalService],
+    ) {
         let Some(peer) = self.peers.get(&machine) else { return };
-        if peer.is_unreachable || self.is_new(machine, report) || can_serve(report, services) {
+        if peer.is_unreachable
+            || self.is_new_report(machine, report)
+            || can_send_keys(report, services)
+        {
             peer.call_now.notify_one();
         }
     }
 
-    /// Records a report, and returns whether it has changed. Its locks, wipes and clients are left
-    /// to `apply_changes`.
+    /// Stores a machine's report, and records the grants, evictions and unlocks in it. Returns
+    /// whether it differs from the machine's last report. `apply_changes` handles the report's
+    /// locks, wipes and authorized clients.
     fn note_report(
         &mut self,
         machine: Name32,
@@ -373,7 +395,7 @@ impl VaultState {
         services: &[LocalService],
     ) -> bool {
         let Some(peer) = self.peers.get_mut(&machine) else { return false };
-        if !can_serve(report, services) {
+        if !can_send_keys(report, services) {
             peer.refusal = None;
         }
         if peer.report.as_ref() == Some(report) {
@@ -382,7 +404,7 @@ impl VaultState {
         let name: String = report.name.chars().take(CLUSTER_TEXT_BYTES_MAX).collect();
         peer.name.clone_from(&name);
         peer.report = Some(report.clone());
-        if is_credible(report.latest_ms) {
+        if is_plausible(report.latest_ms) {
             self.latest_ms = self.latest_ms.max(report.latest_ms);
         }
         self.note_grants(report.grants.iter().take(services.len() * 2), services);
@@ -391,7 +413,7 @@ impl VaultState {
             .evicted
             .iter()
             .take(VAULT_EVICTIONS_MAX)
-            .filter(|(_, at_ms)| is_credible(**at_ms))
+            .filter(|(_, at_ms)| is_plausible(**at_ms))
         {
             record.evict(*evicted, *at_ms);
         }
@@ -403,19 +425,20 @@ impl VaultState {
         record.note_strict(machine, report.is_strict);
         let logged = record.logged.entry(machine).or_default();
         for (at_ms, to) in report.hand_overs.iter().take(VAULT_HAND_OVERS_MAX) {
-            if *at_ms > *logged && is_credible(*at_ms) {
+            if *at_ms > *logged && is_plausible(*at_ms) {
                 *logged = *at_ms;
                 let at = rfc3339(SystemTime::UNIX_EPOCH + Duration::from_millis(*at_ms));
                 let to: String = to.chars().take(CLUSTER_TEXT_BYTES_MAX).collect();
                 tracing::info!("node {name:?} has handed keys over to node {to:?} at {at}");
             }
         }
-        self.note_all_heard();
+        self.update_is_informed();
         true
     }
 
-    /// Reduces `services` to those whose keys the machine gets now. Returns `None` if it gets no
-    /// keys.
+    /// Removes from `services` each service whose keys the machine may not have. Returns `None` if
+    /// no service remains, or if keys were sent to the machine too recently. `theirs` is the
+    /// machine's report. `is_strict` is whether this node has `[vault] rejoin = "approve"`.
     fn retain_allowed(
         &mut self,
         machine: Name32,
@@ -428,17 +451,18 @@ impl VaultState {
         let peer = self.peers.get_mut(&machine)?;
         let now = clock::now();
         let code = request.code(machine, address);
-        let pause = |served: &String| if *served == code { LONG_PAUSE } else { SHORT_PAUSE };
-        if peer.served.as_ref().is_some_and(|(served, at)| now < *at + pause(served)) {
+        let pause = |sent_code: &String| if *sent_code == code { LONG_PAUSE } else { SHORT_PAUSE };
+        if peer.last_sent.as_ref().is_some_and(|(sent_code, at)| now < *at + pause(sent_code)) {
             return None;
         }
-        let is_approved = peer.approved.as_ref() == Some(&code);
+        let is_approved = peer.approved_code.as_ref() == Some(&code);
         let mut refused = None;
         services.retain(|service| {
             let onion = &service.onion;
             let kind = request.wanted[&service.onion];
-            match self.record.decide(Applicant { machine, address, onion, kind }, is_strict) {
-                Err(refusal) if !(is_approved && refusal.yields_to_approval()) => {
+            let applicant = Applicant { machine, address, onion, kind };
+            match self.record.check_request(applicant, is_strict) {
+                Err(refusal) if !(is_approved && refusal.is_lifted_by_approval()) => {
                     refused = Some(refusal);
                     false
                 }
@@ -451,8 +475,8 @@ impl VaultState {
         }
         peer.refusal = refused;
         if is_approved {
-            peer.approved = None;
+            peer.approved_code = None;
         }
-        (!services.is_empty()).then(|| peer.served = Some((code, now)))
+        (!services.is_empty()).then(|| peer.last_sent = Some((code, now)))
     }
 }

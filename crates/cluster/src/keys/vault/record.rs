@@ -1,6 +1,14 @@
-//! The record in `grants.json`, from which a node decides which machines get keys. It contains no
-//! secret. Times are milliseconds since 1970. A node that dates an event uses its clock, or a later
-//! time if it already knows of a later event.
+//! The file `grants.json`, from which a node decides which machines of its cluster get service
+//! keys. The file contains no secret.
+//!
+//! * A *grant* is a statement, signed by a service's master key, that a machine at an address may
+//!   have that service's keys.
+//! * A *strict* node has `[vault] rejoin = "approve"`. If any node is strict, the operator has to
+//!   approve each request for keys.
+//! * A *command* is the operator's `vault lock`, `vault wipe` or `vault unlock`.
+//!
+//! Times are milliseconds since the Unix epoch. A node dates a new event by its clock, but always
+//! later than every event that it already knows.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -17,7 +25,7 @@ use crate::limits::VAULT_EVICTIONS_MAX;
 use crate::protections::ServiceProtections;
 use crate::protocol::vault::{Commands, KeysRefusal};
 
-/// The contents of the file.
+/// The contents of `grants.json`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct VaultRecord {
@@ -27,24 +35,26 @@ pub struct VaultRecord {
     pub(super) known: BTreeSet<Name32>,
     /// The newest grant of each machine for each onion address.
     pub(super) grants: Vec<MasterSigned<NodeGrant>>,
-    /// When machines were evicted. An eviction voids the machine's earlier grants, even if it joins
-    /// again with a ticket, because any member can make a ticket.
+    /// When machines were evicted. An eviction voids the machine's earlier grants. They stay void
+    /// if the machine rejoins, because even a member without keys can admit a machine.
     pub(super) evicted: BTreeMap<Name32, u64>,
-    /// The time of the latest eviction that was dropped from the full `evicted` map. All machines'
-    /// grants up to this time are void.
+    /// The time of the latest eviction that was dropped from `evicted` for lack of room. All
+    /// machines' grants up to this time are void.
     pub(super) forgotten_ms: Option<u64>,
-    /// The machines that have last reported `[vault] rejoin = "approve"`.
+    /// The machines that have reported that they are strict.
     pub(super) strict: BTreeSet<Name32>,
-    /// The protections that the other machines have last reported.
+    /// Each other machine's last reported use of proof of work, client authorization and anonymity.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub(super) protections: BTreeMap<Name32, ServiceProtections>,
+    /// The latest command of each kind for the whole cluster.
     pub(super) commands: Commands,
     /// When a command last locked this node.
     pub(super) locked_ms: Option<u64>,
-    /// For each machine, the time of its last hand-over of keys that this node has logged.
+    /// Machines report their hand-overs of keys, and this node logs each hand-over once. For each
+    /// machine, this is the time of the last hand-over that was logged.
     pub(super) logged: BTreeMap<Name32, u64>,
-    /// Whether this process knows of all evictions. The stored value counts only for the successor
-    /// in an upgrade; any other process starts with `false`.
+    /// Whether this process knows of all evictions. Only a process that takes over in an upgrade
+    /// uses the stored value; any other process starts with `false`.
     pub is_informed: bool,
 }
 
@@ -52,7 +62,7 @@ pub struct VaultRecord {
 #[derive(Clone, Copy)]
 pub(super) struct Applicant<'a> {
     pub(super) machine: Name32,
-    /// The address at which the node has answered our call.
+    /// The address at which this node has connected to the applicant and received its request.
     pub(super) address: SocketAddr,
     pub(super) onion: &'a str,
     pub(super) kind: KeysKind,
@@ -64,11 +74,11 @@ impl VaultRecord {
         state_dir.join("grants.json")
     }
 
-    /// Read the file; an empty record if there is none.
+    /// Reads the file. Returns an empty record if the file does not exist.
     ///
     /// # Errors
-    /// A message that names the file. An unreadable file is an error, because the node would
-    /// otherwise forget evictions.
+    /// If the file is unreadable or damaged. Ignoring such a file would make the node forget
+    /// evictions.
     pub fn load(state_dir: &Path) -> io::Result<VaultRecord> {
         let path = VaultRecord::path(state_dir);
         let read = file_version::read(&path).and_then(|text| Ok(serde_json::from_slice(&text)?));
@@ -89,11 +99,11 @@ impl VaultRecord {
     /// Returns the latest timestamp in the record.
     pub(super) fn latest_ms(&self) -> u64 {
         let Commands { lock, lock_all, wipe, unlocks } = &self.commands;
-        let single = [self.joined_ms, self.locked_ms, self.forgotten_ms, *lock, *lock_all, *wipe];
+        let events = [self.joined_ms, self.locked_ms, self.forgotten_ms, *lock, *lock_all, *wipe];
         let signed = self.grants.iter().map(|grant| grant.says.at_ms);
         let signed = signed.chain(unlocks.iter().map(|unlock| unlock.says.at_ms));
         let times =
-            single.into_iter().flatten().chain(signed).chain(self.evicted.values().copied());
+            events.into_iter().flatten().chain(signed).chain(self.evicted.values().copied());
         times.max().unwrap_or(0)
     }
 
@@ -146,8 +156,8 @@ impl VaultRecord {
 
     /// Records that a machine was evicted at `at_ms`.
     pub(super) fn evict(&mut self, machine: Name32, at_ms: u64) {
-        let known = self.evicted.entry(machine).or_default();
-        *known = at_ms.max(*known);
+        let evicted_ms = self.evicted.entry(machine).or_default();
+        *evicted_ms = at_ms.max(*evicted_ms);
         if self.evicted.len() > VAULT_EVICTIONS_MAX {
             let oldest = self.evicted.iter().map(|(machine, at_ms)| (*at_ms, *machine)).min();
             let forgotten = oldest.and_then(|(_, machine)| self.evicted.remove(&machine));
@@ -155,8 +165,9 @@ impl VaultRecord {
         }
     }
 
-    /// Records whether a machine reports being strict. A thief with the machine's disk could send a
-    /// false report, so only a newer grant can make a machine that has a grant non-strict.
+    /// Records whether a machine reports being strict. A thief with the machine's disk could
+    /// falsely report that it is not. So a machine that has a grant stays strict until a newer
+    /// grant says otherwise.
     pub(super) fn note_strict(&mut self, machine: Name32, is_strict: bool) {
         if is_strict {
             self.strict.insert(machine);
@@ -180,8 +191,8 @@ impl VaultRecord {
         }
     }
 
-    /// Checks that a node holds a grant for the requested keys, at the address where it has
-    /// answered.
+    /// Checks that the applicant holds a valid grant for the requested keys, and that the grant
+    /// names the applicant's address.
     pub(super) fn check_grant(&self, applicant: Applicant<'_>) -> Result<(), KeysRefusal> {
         let Applicant { machine, address, onion, kind } = applicant;
         if !self.known.contains(&machine) {
@@ -198,18 +209,21 @@ impl VaultRecord {
         }
     }
 
-    /// Decides whether a node gets keys without an approval. `is_strict` is this node's own
-    /// setting.
-    pub(super) fn decide(
+    /// Checks that the applicant may get keys without the operator's approval. `is_strict` is this
+    /// node's own setting.
+    pub(super) fn check_request(
         &self,
         applicant: Applicant<'_>,
         is_strict: bool,
     ) -> Result<(), KeysRefusal> {
         self.check_grant(applicant)?;
-        // A thief with a node's disk can misreport the node's setting, but cannot sign a grant.
-        let signed_strict = self.grants.iter().any(|grant| grant.says.is_strict);
+        // Grants also state whether their machine is strict. A thief with that machine's disk can
+        // send a false report, but cannot sign a grant.
+        let has_strict_grant = self.grants.iter().any(|grant| grant.says.is_strict);
         match () {
-            () if is_strict || signed_strict || !self.strict.is_empty() => Err(KeysRefusal::Strict),
+            () if is_strict || has_strict_grant || !self.strict.is_empty() => {
+                Err(KeysRefusal::Strict)
+            }
             () if !self.is_informed => Err(KeysRefusal::Uninformed),
             () => Ok(()),
         }
@@ -247,7 +261,7 @@ mod tests {
     /// The decision on a request of [`NODE`] for the master key, from this port.
     fn ask(record: &VaultRecord, master: &MasterKey, port: u16) -> Result<(), KeysRefusal> {
         let (onion, kind) = (&master.onion_address().to_string(), KeysKind::Master);
-        record.decide(Applicant { machine: NODE, address: at(port), onion, kind }, false)
+        record.check_request(Applicant { machine: NODE, address: at(port), onion, kind }, false)
     }
 
     #[test]

@@ -1,4 +1,6 @@
-//! A vault whose keys record what is done to them, for the tests of [`crate::access`].
+//! A real [`ClusterVault`] on top of a mock key store, for the tests of [`crate::access`]. The mock
+//! records each lock, wipe and installation of keys, so a test can see whether a message from
+//! another node had an effect.
 
 use std::sync::{Arc, Mutex, OnceLock, Weak};
 use std::time::{Duration, SystemTime};
@@ -10,7 +12,7 @@ use rustbalance_vault::grant::{MasterSigned, NodeGrant};
 use rustbalance_vault::transfer::{ReceiverKey, seal};
 use rustbalance_vault::{KeysKind, Locked, MasterKey, ServiceKeys};
 
-use super::{ClosingCommand, ClusterVault, LocalKeys, LocalService, VaultHost};
+use super::{ClusterVault, LocalKeys, LocalService, LockOrWipe, VaultHost};
 use crate::clock;
 use crate::command::Name32;
 use crate::keys::join::Keeper;
@@ -18,23 +20,23 @@ use crate::keys::join::tests::Shop;
 use crate::keys::{Handed, NotGiven};
 use crate::protocol::Request;
 use crate::protocol::vault::{
-    GrantTerms, HandOver, KeysRequest, SealedKeys, VaultCall, VaultReport,
+    GrantTerms, HandOver, SealedKeys, VaultCall, VaultKeyRequest, VaultReport,
 };
 use crate::raft::Peer;
 use crate::raft::network::{Asker, MemberClient};
 use crate::services::Configured;
 use crate::ticket::Grant;
 
-/// The sealed key of the service `shop`, open or locked.
+/// A mock key store with one service, `shop`, whose master key is either unlocked or locked.
 pub(crate) struct TestKeys {
     keys: Arc<ServiceKeys>,
     clients: Mutex<ClientEntries>,
-    /// The locks, wipes and hand-overs that have come.
-    events: Mutex<Vec<Option<ClosingCommand>>>,
+    /// The locks and wipes that were carried out. `None` stands for an installation of keys.
+    events: Mutex<Vec<Option<LockOrWipe>>>,
     vault: OnceLock<Weak<ClusterVault>>,
 }
 
-/// A vault that calls only when a test says so.
+/// A vault without background tasks. It contacts other nodes only when a test makes it do so.
 pub(crate) struct TestVault {
     vault: Arc<ClusterVault>,
     pub(crate) keys: Arc<TestKeys>,
@@ -79,7 +81,7 @@ impl LocalKeys for TestKeys {
         self.clients.lock().expect("no test has panicked").extend(theirs.clone());
     }
 
-    fn obey(&self, command: ClosingCommand) -> Result<bool, NotGiven> {
+    fn obey(&self, command: LockOrWipe) -> Result<bool, NotGiven> {
         self.events.lock().expect("no test has panicked").push(Some(command));
         Ok(true)
     }
@@ -100,7 +102,7 @@ impl Keeper for TestKeys {
 }
 
 impl TestVault {
-    /// The vault of `host`, in which `master` is open or locked.
+    /// Creates the vault of `host`. The key `master` is unlocked if `is_open`, and else locked.
     pub(crate) fn new(host: VaultHost, master: &MasterKey, is_open: bool) -> TestVault {
         let keys = match is_open {
             true => MasterKey::from_tor_file_bytes(&master.to_tor_file_bytes())
@@ -126,24 +128,27 @@ impl TestVault {
         TestVault { vault, keys }
     }
 
-    /// Read the stored membership, sign a grant if the key is open, and store the record.
+    /// Does the vault's periodic work once: reads `cluster.json`, signs this node's grant (its
+    /// permission to have the key) if the key is unlocked, and writes `grants.json`.
     pub(crate) fn poll(&self) {
         self.vault.reload_membership();
         self.vault.refresh_grants_and_request();
         self.vault.store();
     }
 
-    /// Send what the row of the table names to `receiver`, and let the receiver call this machine.
-    /// Returns whether the receiver has acted on it.
+    /// Sends a message to `receiver`, and lets `receiver` call this vault back. Returns whether
+    /// `receiver` has acted on the message. `row` selects the message: it names a row of the table
+    /// "Who may send what" in `docs/cluster.md`.
     pub(crate) async fn has_effect(&self, row: &str, receiver: &TestVault) -> bool {
-        let at_ms = receiver.vault.state().stamp().max(clock::wall_ms()) + 1;
-        let unique = Name32(rand::random());
+        let at_ms = receiver.vault.state().timestamp().max(clock::wall_ms()) + 1;
+        // A client name or machine key that the receiver can learn only from this message.
+        let marker = Name32(rand::random());
         match row {
             "clients" => {
                 let entry = ClientEntry { at_ms, disconnects: false, key: Some(generate().0) };
-                self.keys.merge_clients("", &[(String::from(unique), entry)].into());
+                self.keys.merge_clients("", &[(String::from(marker), entry)].into());
             }
-            "eviction" => self.vault.state().record.evict(unique, at_ms),
+            "eviction" => self.vault.state().record.evict(marker, at_ms),
             "lock" => self.vault.state().record.commands.lock = Some(at_ms),
             "wipe" => self.vault.state().record.commands.wipe = Some(at_ms),
             "request for keys" => drop(self.ask_for_keys()),
@@ -157,30 +162,32 @@ impl TestVault {
         let clients = receiver.keys.clients.lock().expect("no test has panicked");
         let mut state = receiver.vault.state();
         !events.is_empty()
-            || clients.contains_key(&String::from(unique))
-            || state.record.evicted.contains_key(&unique)
+            || clients.contains_key(&String::from(marker))
+            || state.record.evicted.contains_key(&marker)
             || !std::mem::take(&mut state.hand_overs).is_empty()
     }
 
-    fn ask_for_keys(&self) -> KeysRequest {
+    /// Adds a request for the master key to this vault's reports, and returns the request.
+    fn ask_for_keys(&self) -> VaultKeyRequest {
         let key = Arc::new(ReceiverKey::generate());
         let wanted = [(self.keys.keys.onion_address().to_string(), KeysKind::Master)].into();
-        let request = KeysRequest { to: Name32(*key.public()), wanted };
+        let request = VaultKeyRequest { to: Name32(*key.public()), wanted };
         self.vault.state().request = Some((request.clone(), key));
         request
     }
 
-    /// Answer a request of `receiver`. A vault that is locked signs with another key.
+    /// Makes `receiver` request the master key, and sends it an answer. If this vault is locked, it
+    /// forges the answer's grant by signing it with a random key.
     async fn hand_over(&self, receiver: &TestVault, at_ms: u64) {
         let request = receiver.ask_for_keys();
         let onion = self.keys.keys.onion_address().to_string();
         let machine = receiver.vault.me();
         let address = receiver.vault.host.address;
         let kind = KeysKind::Master;
-        let says = NodeGrant { machine: machine.0, kind, address, is_strict: false, at_ms };
+        let unsigned = NodeGrant { machine: machine.0, kind, address, is_strict: false, at_ms };
         let mut grant = match &*self.keys.keys {
-            ServiceKeys::Master(master) => MasterSigned::new(master, says),
-            _ => MasterSigned::new(&MasterKey::generate(), says),
+            ServiceKeys::Master(master) => MasterSigned::new(master, unsigned),
+            _ => MasterSigned::new(&MasterKey::generate(), unsigned),
         };
         grant.onion.clone_from(&onion);
         let me = self.vault.me();
@@ -190,9 +197,9 @@ impl TestVault {
         let sent = HandOver { keys, is_informed: false, grants: Vec::new(), strict: [].into() };
         let asker = Asker { identity: self.vault.host.identity.clone(), cluster: [0; 16], id: 0 };
         let peer = Peer { machine, addresses: vec![address.to_string()] };
-        let mut line = MemberClient::new(Arc::new(asker), 0, peer);
+        let mut client = MemberClient::new(Arc::new(asker), 0, peer);
         let call = Request::Vault(VaultCall::Keys(sent));
-        let _ = line.ask::<Option<VaultReport>>(&call, Duration::from_secs(60)).await;
+        let _ = client.ask::<Option<VaultReport>>(&call, Duration::from_secs(60)).await;
         receiver.vault.state().request = None;
     }
 }

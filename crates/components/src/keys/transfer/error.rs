@@ -16,15 +16,17 @@ pub(crate) enum NotTaken {
     Master(#[from] KeyFormatError),
     #[error("the other node sent invalid credentials: {0}")]
     Credentials(#[from] CredentialsError),
+    /// The existing key file at this path belongs to another onion address.
     #[error("{file} has the keys of another onion address", file = .0.display())]
     OtherKey(PathBuf),
     #[error("this node serves the service under another onion address")]
     OtherAddress,
+    /// The received keys belong to another service of this node, which has this name.
     #[error("service {0:?} has this onion address already")]
     SameAddress(String),
     #[error("the other node's credentials expire no later than this node's")]
     NoLaterExpiry,
-    /// The operator has locked this node.
+    /// The operator has locked this node's keys.
     #[error(transparent)]
     Vault(#[from] VaultError),
     #[error(transparent)]

@@ -1,4 +1,6 @@
-//! Writes the files for keys that come from another node.
+//! Writes the files for keys that another node of the cluster has sent. The parent module calls
+//! `store` when keys arrive. A *sealed* file is an encrypted file. *Credentials* allow publishing
+//! for some time periods without the master key.
 //!
 //! | keys | on the sending node | this node's file holds |
 //! |---|---|---|
@@ -19,23 +21,27 @@ use super::error::NotTaken;
 use crate::keys::from_cluster::FromCluster;
 use crate::keys::vault::Vault;
 
-/// Store the keys `sent` where the next start will find them. Returns the keys to serve with, and a
-/// text that says how they are stored; `None` if the service has no file for them.
+/// Store received keys where the next start will find them. `handed` is the message with the keys,
+/// and `received` is its parsed content. `receiver` describes the service, if it has
+/// `key = "cluster"`.
+///
+/// Returns the keys with which to run the service, and a text that says how they are stored.
+/// Returns `None` if the service has no file for this kind of keys.
 pub(super) fn store(
     vault: &Vault,
-    wanted: Option<&FromCluster>,
+    receiver: Option<&FromCluster>,
     handed: &Handed,
     terms: &GrantTerms,
-    sent: &ServiceKeys,
+    received: &ServiceKeys,
 ) -> Result<Option<(Arc<ServiceKeys>, String)>, NotTaken> {
-    let source = match (handed.kind, wanted, vault.existing_source(&handed.service)) {
-        (KeysKind::Master, _, Some(own @ KeySource::Master(_))) => own,
-        (KeysKind::Master, Some(wanted), _) => store_master(wanted, handed, terms)?,
+    let source = match (handed.kind, receiver, vault.existing_source(&handed.service)) {
+        (KeysKind::Master, _, Some(existing @ KeySource::Master(_))) => existing,
+        (KeysKind::Master, Some(receiver), _) => store_master(receiver, handed, terms)?,
         (KeysKind::Credentials, _, Some(KeySource::Master(_))) | (_, None, _) => return Ok(None),
-        (KeysKind::Credentials, Some(wanted), _) => store_credentials(wanted, handed, terms)?,
+        (KeysKind::Credentials, Some(receiver), _) => store_credentials(receiver, handed, terms)?,
     };
     let path = source.path().to_owned();
-    let address = sent.onion_address();
+    let address = received.onion_address();
     let (keys, is_sealed) = match Unlocker::closed().load(&source)? {
         Found::Keys(keys) if keys.onion_address() == address => (keys, false),
         Found::Keys(_) => return Err(NotTaken::OtherKey(path)),
@@ -59,11 +65,11 @@ pub(super) fn store(
 
 /// Write the file of a master key, unless the file exists.
 fn store_master(
-    wanted: &FromCluster,
+    receiver: &FromCluster,
     handed: &Handed,
     terms: &GrantTerms,
 ) -> Result<KeySource, KeyError> {
-    let path = wanted.key_file.clone();
+    let path = receiver.key_file.clone();
     let contents = match &terms.sealed_file {
         None if terms.is_from_sealed => return Ok(KeySource::Master(path)),
         None => &handed.contents[..],
@@ -73,20 +79,20 @@ fn store_master(
         Ok(()) | Err(KeyError::Exists { .. }) => {}
         Err(error) => return Err(error),
     }
-    if terms.is_from_sealed && wanted.credentials_file.exists() {
-        file::wipe(&wanted.credentials_file)?;
+    if terms.is_from_sealed && receiver.credentials_file.exists() {
+        file::wipe(&receiver.credentials_file)?;
     }
     Ok(KeySource::Master(path))
 }
 
-/// Write the file of credentials. Once the file marks them as in memory only, it stays that way,
-/// even if later credentials come from an unsealed key.
+/// Write the credentials file. If the file already holds the marker "in memory only", the marker
+/// stays, even if the new credentials come from an unsealed key.
 fn store_credentials(
-    wanted: &FromCluster,
+    receiver: &FromCluster,
     handed: &Handed,
     terms: &GrantTerms,
 ) -> Result<KeySource, NotTaken> {
-    let path = wanted.credentials_file.clone();
+    let path = receiver.credentials_file.clone();
     match terms.is_from_sealed {
         _ if is_in_memory(&path) => {}
         true => {
@@ -97,5 +103,5 @@ fn store_credentials(
         }
         false => whole_file::replace(&path, &handed.contents)?,
     }
-    Ok(KeySource::Credentials(path, wanted.warn_before))
+    Ok(KeySource::Credentials(path, receiver.warn_before))
 }

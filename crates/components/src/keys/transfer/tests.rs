@@ -45,7 +45,7 @@ fn keys(directory: &Path) -> (Keys, watch::Sender<RunCommand>) {
 
 /// Take keys that are not sealed at their source.
 fn take(keys: &Keys, handed: &Handed) -> Result<Option<String>, NotTaken> {
-    keys.take(handed, &GrantTerms::default(), &|| true)
+    keys.install(handed, &GrantTerms::default(), &|| true)
 }
 
 /// The master key, as it comes.
@@ -68,9 +68,12 @@ fn a_service_is_served_once_its_keys_have_come_and_keeps_its_address() {
     let at = directory.path();
     let (keys, _command) = keys(at);
     let (own, other) = (MasterKey::generate(), MasterKey::generate());
-    assert_eq!(keys.missing(), ["shop"]);
+    assert_eq!(keys.services_without_keys(), ["shop"]);
     take(&keys, &credentials(&own, 3)).expect("they are right");
-    assert!(!keys.missing().contains(&"shop".to_owned()) && keys.names_for_ticket() == ["shop"]);
+    assert!(
+        !keys.services_without_keys().contains(&"shop".to_owned())
+            && keys.names_for_ticket() == ["shop"]
+    );
     let served = || keys.registry.served();
     assert_eq!(served()[0].onion, own.onion_address().to_string());
 
@@ -98,12 +101,12 @@ fn credentials_from_a_sealed_key_replace_plain_ones_and_stay_in_memory() {
     take(&keys, &credentials(&own, 3)).expect("they are right");
     assert!(Credentials::is_one(&file()) && keys.local_services()[0].needs_keys);
     let terms = GrantTerms { is_from_sealed: true, ..GrantTerms::default() };
-    keys.take(&credentials(&own, 5), &terms, &|| true).expect("they end later");
+    keys.install(&credentials(&own, 5), &terms, &|| true).expect("they end later");
     take(&keys, &credentials(&own, 30)).expect("a node with a plain key renews them");
     let renewed = keys.local_services().remove(0);
     assert!(file().len() < 100 && renewed.is_sealed && !renewed.needs_keys);
     assert_eq!(keys.vault.lock(true).expect("they count as sealed"), ["shop"]);
-    let late = keys.take(&credentials(&own, 30), &terms, &|| false);
+    let late = keys.install(&credentials(&own, 30), &terms, &|| false);
     assert!(matches!(late, Err(NotTaken::Vault(_))), "{late:?}");
 }
 

@@ -1,9 +1,10 @@
-//! The vault's part in a cluster: sealed keys that are sent to or received from other nodes, and
-//! lock commands from other nodes.
+//! The methods of the [`Vault`] that only a cluster needs; `keys::transfer` calls them. They read
+//! the sealed (encrypted) key files that are sent to other nodes, register the files of received
+//! keys, and carry out other nodes' commands to lock or wipe keys.
 
 use std::sync::{Arc, PoisonError};
 
-use rustbalance_cluster::keys::vault::ClosingCommand;
+use rustbalance_cluster::keys::vault::LockOrWipe;
 use rustbalance_vault::OnionAddress;
 use rustbalance_vault::unlock::KeySource;
 
@@ -16,14 +17,14 @@ impl Vault {
         self.source(service).filter(|source| source.path().exists())
     }
 
-    /// The sealed file that a service's keys are from.
+    /// Returns the contents of the sealed file from which a service's keys were opened.
     pub(crate) fn sealed_file(&self, service: &ServiceShared) -> Option<Vec<u8>> {
         let keys = Arc::clone(&service.keys.borrow());
         self.unlocker.sealed_file(&self.source(service.name())?, &keys)
     }
 
-    /// Use `source` as the file of a service's keys from now on. If the file is sealed, pass its
-    /// `address`, which is stored so that the service can start with locked keys.
+    /// Use `source` as the file of a service's keys from now on. If the file is sealed, pass the
+    /// service's onion `address`, which is stored so that the service can start with locked keys.
     pub(crate) fn set_source(
         &self,
         service: &str,
@@ -38,14 +39,15 @@ impl Vault {
         sources.push((service.to_owned(), source));
     }
 
-    /// Carry out a cluster-wide lock or wipe on this node. Unsealed keys stay as they are.
-    /// Returns `false` if the keys were locked but a file could not be removed.
-    pub(crate) fn obey(&self, command: ClosingCommand) -> Result<bool, VaultError> {
-        let obeyed = match command {
-            ClosingCommand::Lock(all) => self.notify_and_lock(all, &|| ()).map(drop),
-            ClosingCommand::Wipe => self.notify_and_wipe(&|| ()).map(drop),
+    /// Carry out a cluster-wide command to lock keys (drop them from memory) or to wipe them (also
+    /// remove their files). Unsealed keys stay as they are. Returns `false` if the keys were locked
+    /// but a file could not be removed.
+    pub(crate) fn obey(&self, command: LockOrWipe) -> Result<bool, VaultError> {
+        let result = match command {
+            LockOrWipe::Lock(all) => self.notify_and_lock(all, &|| ()).map(drop),
+            LockOrWipe::Wipe => self.notify_and_wipe(&|| ()).map(drop),
         };
-        match obeyed {
+        match result {
             Ok(()) | Err(VaultError::NothingSealed) => Ok(true),
             Err(error @ VaultError::Left(_)) => {
                 tracing::error!("{error}");

@@ -1,4 +1,6 @@
-//! Writes, renews and removes the files of [`stored_credentials`], according to the configuration.
+//! Writes, renews and removes the files of [`stored_credentials`], as `[vault] stored_periods`
+//! asks. These credentials let a service publish while its sealed (encrypted) keys are locked. The
+//! control core calls [`run`] for each service.
 
 use std::sync::Arc;
 
@@ -14,39 +16,39 @@ pub async fn run(service: &Arc<ServiceShared>, vault: &Arc<Vault>) {
     let mut publisher = service.publisher.subscribe();
     let mut keys = service.keys.subscribe();
     let mut stored_periods = vault.stored_periods.subscribe();
-    let mut last = None;
+    let mut last_update = None;
     loop {
         if keys.has_changed().unwrap_or(false) {
-            last = None;
+            last_update = None;
         }
-        let current = Arc::clone(&keys.borrow_and_update());
+        let current_keys = Arc::clone(&keys.borrow_and_update());
         let periods = *stored_periods.borrow_and_update();
-        let live = publisher.borrow_and_update().live;
-        // `None`: leave the file as it is. `Some(None)`: remove it.
-        let wanted = match *current {
-            // The stored credentials belong to the publisher, which is now another process or
-            // another form of the service.
+        let live_periods = publisher.borrow_and_update().live;
+        // `Some(Some(window))`: store credentials for the time periods of `window`. `Some(None)`:
+        // remove the file. `None`: leave the file as it is.
+        let update = match *current_keys {
+            // Only the publisher of the service writes the file. That is now another process, or a
+            // copy of the service with another configuration.
             _ if service.service.publish_right.is_elsewhere() => None,
             ServiceKeys::Locked(_) => None,
-            _ if periods == 0 || !vault.unlocker().has_opened(&current) => Some(None),
+            _ if periods == 0 || !vault.unlocker().has_opened(&current_keys) => Some(None),
             // Until there is a Tor directory, the length of a time period is not known.
-            _ => live.map(|live| live.lasting(periods)),
+            _ => live_periods.map(|window| window.lasting(periods)),
         };
         // Drop the reference to the keys if there is nothing to do.
-        let work = Some(current).filter(|_| wanted.is_some() && wanted != last);
-        if let Some(current) = work {
-            last = wanted;
+        let needed_keys = Some(current_keys).filter(|_| update.is_some() && update != last_update);
+        if let Some(current_keys) = needed_keys {
+            last_update = update;
             let vault = Arc::clone(vault);
             let service = Arc::clone(service);
-            if let Err(error) =
-                on_own_thread(move || vault.store(&service, &current, wanted.flatten())).await
-            {
+            let store = move || vault.store_credentials(&service, &current_keys, update.flatten());
+            if let Err(error) = on_own_thread(store).await {
                 tracing::warn!("cannot store credentials: {error}");
             }
         }
         tokio::select! {
             biased;
-            _ = keys.changed() => last = None,
+            _ = keys.changed() => last_update = None,
             _ = publisher.changed() => {}
             _ = stored_periods.changed() => {}
         }
@@ -54,14 +56,15 @@ pub async fn run(service: &Arc<ServiceShared>, vault: &Arc<Vault>) {
 }
 
 impl Vault {
-    /// Store credentials for `window`; with `None`, remove the stored ones.
-    pub(super) fn store(
+    /// Store credentials for the time periods of `window`. With `None`, remove the stored
+    /// credentials.
+    pub(super) fn store_credentials(
         &self,
         service: &Arc<ServiceShared>,
         keys: &Arc<ServiceKeys>,
         window: Option<Window>,
     ) {
-        // The keys cannot be locked between the check below and the write.
+        // The guard keeps the operator from locking the keys between the check below and the write.
         let _guard = self.lock_count();
         let is_configured = self.source(service.name()).is_some();
         if !is_configured || !Arc::ptr_eq(&service.keys.borrow(), keys) {

@@ -84,11 +84,11 @@ fn credentials_are_kept_until_everything_is_locked() {
     let address = keys.onion_address();
     let window = Window::new(std::time::SystemTime::now(), 3, 1440, 720).expect("it is in range");
     let is_stored = || stored_credentials::load(directory.path(), "shut", address).is_some();
-    vault.store(&service, &keys, Some(window));
+    vault.store_credentials(&service, &keys, Some(window));
     assert!(is_stored());
-    vault.store(&service, &keys, None);
+    vault.store_credentials(&service, &keys, None);
     assert!(!is_stored(), "the configuration wants none any more");
-    vault.store(&service, &keys, Some(window));
+    vault.store_credentials(&service, &keys, Some(window));
 
     vault.lock(false).expect("one is sealed");
     let now = Arc::clone(&service.keys.borrow());
@@ -96,7 +96,7 @@ fn credentials_are_kept_until_everything_is_locked() {
     assert_eq!(locked.stored.as_ref().map(|stored| stored.window()), Some(window));
     vault.lock(true).expect("one is sealed");
     assert!(!is_stored());
-    vault.store(&service, &keys, Some(window));
+    vault.store_credentials(&service, &keys, Some(window));
     assert!(!is_stored(), "the keys were locked meanwhile");
 }
 

@@ -1,39 +1,45 @@
-//! What becomes of each key of the first RustBalance's file: it goes on, or a sentence gives the
-//! reason and what to do. No value is shown: some are secrets.
+//! Says what the import does with each key in the `config.toml` of the first RustBalance, this
+//! program's predecessor. A key is either converted, or left out with a warning that tells the
+//! operator what to do. Warnings never show a key's value, because some values are secrets.
 
 use std::collections::BTreeMap;
 
 use toml::{Table, Value};
 
-/// What becomes of a key.
+/// What the import does with a key.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-enum Fate {
-    /// It is in the file that is printed, or a warning of its own names it.
-    GoesOn,
-    /// It has no equal: why, and what to do.
+enum KeyOutcome {
+    /// The parent module converts the key, and itself warns if the value cannot be converted.
+    Converted,
+    /// The key has no equivalent. The text gives the reason, and says what the operator should do.
     LeftOut(&'static str),
     /// The first RustBalance had no such key.
-    NeverWas,
+    Unknown,
 }
 
-/// Every key that the first RustBalance read; those outside of all tables have an empty table.
-const KEYS: &[(&str, &[&str], Fate)] = &[
-    ("master", &["onion_address", "identity_key_path"], Fate::GoesOn),
-    ("target", &["onion_address", "port", "use_tls"], Fate::GoesOn),
-    ("publish", &["max_intro_points"], Fate::GoesOn),
-    ("health", &["http_probe_enabled", "http_probe_path", "http_probe_timeout_secs"], Fate::GoesOn),
-    ("backends", &["onion_address"], Fate::GoesOn),
+/// Every key that the first RustBalance read, as (table, keys, outcome). The table's name is empty
+/// for top-level keys.
+const KEYS: &[(&str, &[&str], KeyOutcome)] = &[
+    ("master", &["onion_address", "identity_key_path"], KeyOutcome::Converted),
+    ("target", &["onion_address", "port", "use_tls"], KeyOutcome::Converted),
+    ("publish", &["max_intro_points"], KeyOutcome::Converted),
+    (
+        "health",
+        &["http_probe_enabled", "http_probe_path", "http_probe_timeout_secs"],
+        KeyOutcome::Converted,
+    ),
+    ("backends", &["onion_address"], KeyOutcome::Converted),
     (
         "",
         &["local_port", "hidden_service_dir"],
-        Fate::LeftOut(
+        KeyOutcome::LeftOut(
             "RustBalance carries the service itself: take the HiddenServiceDir out of tor's torrc",
         ),
     ),
     (
         "node",
         &["hidden_service_dir"],
-        Fate::LeftOut(
+        KeyOutcome::LeftOut(
             "instances have no onion address of their own: take the HiddenServiceDir out of tor's \
              torrc",
         ),
@@ -41,7 +47,7 @@ const KEYS: &[(&str, &[&str], Fate)] = &[
     (
         "node",
         &["id", "priority"],
-        Fate::LeftOut(
+        KeyOutcome::LeftOut(
             "the publisher is drawn, and [cluster] names a node: end the old nodes first, then see \
              `rustbalance cluster --help`",
         ),
@@ -49,12 +55,14 @@ const KEYS: &[(&str, &[&str], Fate)] = &[
     (
         "node",
         &["clock_skew_tolerance_secs"],
-        Fate::LeftOut("the limits are fixed: keep the clock right (NTP); `doctor` looks at it"),
+        KeyOutcome::LeftOut(
+            "the limits are fixed: keep the clock right (NTP); `doctor` looks at it",
+        ),
     ),
     (
         "tor",
         &["control_host", "control_port", "control_password", "socks_port"],
-        Fate::LeftOut(
+        KeyOutcome::LeftOut(
             "no tor is needed beside RustBalance: close its control port, and end it if nothing \
              else uses it",
         ),
@@ -62,19 +70,19 @@ const KEYS: &[(&str, &[&str], Fate)] = &[
     (
         "publish",
         &["refresh_interval_secs"],
-        Fate::LeftOut(
+        KeyOutcome::LeftOut(
             "nothing to do: a descriptor is published when it changes and before it expires",
         ),
     ),
     (
         "publish",
         &["takeover_grace_secs"],
-        Fate::LeftOut("nothing to do: in a cluster another node publishes within seconds"),
+        KeyOutcome::LeftOut("nothing to do: in a cluster another node publishes within seconds"),
     ),
     (
         "health",
         &["descriptor_max_age_secs"],
-        Fate::LeftOut(
+        KeyOutcome::LeftOut(
             "nothing to do: a remote instance is left out when its descriptor expires or it fails \
              its probe",
         ),
@@ -88,12 +96,14 @@ const KEYS: &[(&str, &[&str], Fate)] = &[
             "lease_duration_secs",
             "backoff_jitter_secs",
         ],
-        Fate::LeftOut("end the old nodes first, then make a cluster: `rustbalance cluster --help`"),
+        KeyOutcome::LeftOut(
+            "end the old nodes first, then make a cluster: `rustbalance cluster --help`",
+        ),
     ),
     (
         "coordination",
         &["cluster_token", "join_secret"],
-        Fate::LeftOut(
+        KeyOutcome::LeftOut(
             "it opens nothing here: end every node, since its holder may join one and get the \
              key",
         ),
@@ -109,47 +119,50 @@ const KEYS: &[(&str, &[&str], Fate)] = &[
             "external_endpoint",
             "peers",
         ],
-        Fate::LeftOut("no tunnel is needed: take its interface down, and close its port"),
+        KeyOutcome::LeftOut("no tunnel is needed: take its interface down, and close its port"),
     ),
     (
         "backends",
         &["name"],
-        Fate::LeftOut("instances get numbers: write it as `name` in [[service.remote]]"),
+        KeyOutcome::LeftOut("instances get numbers: write it as `name` in [[service.remote]]"),
     ),
 ];
 
-/// A sentence for each fate of keys that do not go on, with all its keys.
+/// Returns the warnings for the keys of `file` that are left out. Keys of the same table with the
+/// same outcome share one warning.
 pub(super) fn warnings<'a>(file: &'a Table) -> Vec<String> {
-    let mut told: BTreeMap<(&str, Fate), Vec<String>> = BTreeMap::new();
-    let mut tell = |table: &'a str, key: &str| {
+    let mut groups: BTreeMap<(&str, KeyOutcome), Vec<String>> = BTreeMap::new();
+    let mut add_key = |table: &'a str, key: &str| {
         let name = if table.is_empty() { key.to_owned() } else { format!("{table}.{key}") };
-        let names = told.entry((table, fate(table, key))).or_default();
+        let names = groups.entry((table, outcome_of(table, key))).or_default();
         if !names.contains(&name) {
             names.push(name);
         }
     };
     for (key, value) in file {
         match value {
-            _ if !KEYS.iter().any(|(table, ..)| *table == key.as_str()) => tell("", key),
-            Value::Table(table) => table.keys().for_each(|below| tell(key, below)),
+            _ if !KEYS.iter().any(|(table, ..)| *table == key.as_str()) => add_key("", key),
+            Value::Table(table) => table.keys().for_each(|nested| add_key(key, nested)),
             Value::Array(list) => {
                 let tables = list.iter().filter_map(Value::as_table);
-                tables.flat_map(Table::keys).for_each(|below| tell(key, below));
+                tables.flat_map(Table::keys).for_each(|nested| add_key(key, nested));
             }
-            _ => tell("", key),
+            _ => add_key("", key),
         }
     }
-    let sentence = |((_, fate), names): ((&str, Fate), Vec<String>)| match fate {
-        Fate::GoesOn => None,
-        Fate::LeftOut(text) => Some(format!("{}: left out: {text}", names.join(", "))),
-        Fate::NeverWas => {
+    let to_warning = |((_, outcome), names): ((&str, KeyOutcome), Vec<String>)| match outcome {
+        KeyOutcome::Converted => None,
+        KeyOutcome::LeftOut(text) => Some(format!("{}: left out: {text}", names.join(", "))),
+        KeyOutcome::Unknown => {
             Some(format!("{}: left out: the first RustBalance had no such key", names.join(", ")))
         }
     };
-    told.into_iter().filter_map(sentence).collect()
+    groups.into_iter().filter_map(to_warning).collect()
 }
 
-fn fate(table: &str, key: &str) -> Fate {
-    let of = |(name, keys, _): &&(&str, &[&str], Fate)| *name == table && keys.contains(&key);
-    KEYS.iter().find(of).map_or(Fate::NeverWas, |(_, _, fate)| *fate)
+/// Looks up `key` of `table` in [`KEYS`].
+fn outcome_of(table: &str, key: &str) -> KeyOutcome {
+    let lists_key =
+        |(name, keys, _): &&(&str, &[&str], KeyOutcome)| *name == table && keys.contains(&key);
+    KEYS.iter().find(lists_key).map_or(KeyOutcome::Unknown, |(_, _, outcome)| *outcome)
 }

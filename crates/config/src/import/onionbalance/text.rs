@@ -18,7 +18,7 @@ const HEAD: &str = "\
 #   intro_points_max.
 ";
 
-/// The `[turbo]` table for a configuration without in-process instances.
+/// The `[turbo]` table, which sets the number of in-process instances, for the case of none.
 const NO_INSTANCES: &str = "
 [turbo]
 # OnionBalance carries no clients itself, and neither does this. With \"auto\" for instances, and a
@@ -28,6 +28,8 @@ instances = 0
 
 impl OnionBalance {
     /// Returns the equivalent RustBalance configuration as TOML, with absolute paths.
+    /// `in_process` adds instances in RustBalance's own process. Without it, only the instances of
+    /// OnionBalance's file serve clients.
     pub fn to_toml(&self, in_process: Option<&InProcess>) -> String {
         let mut out = HEAD.to_owned();
         self.write(in_process, &mut out).expect("writing to a String cannot fail");
@@ -58,6 +60,8 @@ impl OnionBalance {
     }
 }
 
+/// Writes one `[[service]]`, with a `[[service.remote]]` for each of its instances. It gets a port
+/// only if `target` is given, which says what serves the clients of in-process instances.
 fn write_service(
     service: &Frontend,
     target: Option<&LocalPorts>,

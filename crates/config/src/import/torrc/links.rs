@@ -1,18 +1,20 @@
-//! Converts the proxy and the source address of tor's links to relays into RustBalance's tables.
+//! Converts the torrc options that say how tor connects to relays: through which proxy, and from
+//! which source address. They become `[arti.channel] outbound_proxy` and `[turbo]
+//! source_addresses`. A *link* is a connection to a relay. Called by `process`.
 
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 
 use super::report::{TorrcLine, TorrcReport};
 use super::values;
 
-/// The option for the source address of all connections.
+/// The torrc option for the source address of all outgoing connections.
 pub(super) const SOURCE: &str = "OutboundBindAddress";
 
-/// The option for the source address of links to relays. It overrides [`SOURCE`], separately for
-/// IPv4 and IPv6.
+/// The torrc option for the source address of links to relays. It overrides [`SOURCE`], separately
+/// for IPv4 and IPv6.
 pub(super) const SOURCE_OF_LINKS: &str = "OutboundBindAddressOR";
 
-/// The scheme and the address of a proxy.
+/// A proxy's URL scheme, such as `http`, and its address.
 pub(super) struct TorrcProxy(&'static str, SocketAddr);
 
 /// Parses the proxy address in `line`, and reports an address that RustBalance cannot use.
@@ -23,7 +25,7 @@ pub(super) fn proxy(
     report: &mut TorrcReport,
 ) -> Option<TorrcProxy> {
     let address = values::host_and_port(&line.value, default_port).and_then(|(host, port)| {
-        // tor prefers the IPv4 address of a host name.
+        // The only accepted host name is `localhost`. It becomes 127.0.0.1, since tor prefers IPv4.
         let localhost = SocketAddr::from((Ipv4Addr::LOCALHOST, port));
         let is_localhost = host.eq_ignore_ascii_case("localhost");
         values::socket_address(host, port).or(is_localhost.then_some(localhost))
@@ -33,7 +35,7 @@ pub(super) fn proxy(
         Some(SocketAddr::V6(address)) if address.scope_id() != 0 => {
             "RustBalance reaches no proxy at an address with a zone; write another address"
         }
-        // arti's URL parser treats the scheme's default port as a missing port.
+        // arti would refuse this URL: its parser takes the scheme's default port for a missing one.
         Some(address) if (scheme, address.port()) == ("http", 80) => {
             "RustBalance reaches no HTTP proxy on port 80; give the proxy another port"
         }
@@ -43,25 +45,26 @@ pub(super) fn proxy(
     None
 }
 
-/// Returns the TOML tables for the proxy and the source address. `sources` has the lines of
-/// [`SOURCE_OF_LINKS`], then the lines of [`SOURCE`]; a comment for each is added to `comments`.
+/// Returns the TOML tables for the proxy and the source address. `sources` has the torrc lines of
+/// [`SOURCE_OF_LINKS`], then those of [`SOURCE`]. For each of these lines, a TOML comment that says
+/// what became of it is appended to `comments`.
 pub(super) fn tables(
     proxy: Option<TorrcProxy>,
     sources: [&[&TorrcLine]; 2],
     comments: &mut String,
     report: &mut TorrcReport,
 ) -> String {
-    let mut bound = Vec::new();
+    let mut candidates = Vec::new();
     for lines in sources {
-        bound.extend(addresses(lines, report));
+        candidates.extend(parse_addresses(lines, report));
     }
-    // With a proxy, only a source address of the proxy's IP version is used. Otherwise IPv4 is
-    // preferred: with a source address, RustBalance dials relays only over IPv4.
-    let is_used = |address: &IpAddr| {
+    // With a proxy, the source address must have the proxy's IP version. Without one, an IPv4
+    // address is preferred, because RustBalance can bind its links only to IPv4 addresses.
+    let is_usable = |address: &IpAddr| {
         proxy.as_ref().is_none_or(|TorrcProxy(_, proxy)| proxy.is_ipv4() == address.is_ipv4())
     };
-    let used = bound.iter().filter(|(address, _)| is_used(address));
-    let source = used.min_by_key(|(address, _)| address.is_ipv6());
+    let usable = candidates.iter().filter(|(address, _)| is_usable(address));
+    let source = usable.min_by_key(|(address, _)| address.is_ipv6());
     for &line in sources.iter().copied().flatten() {
         let is_source = source.is_some_and(|(_, source)| std::ptr::eq(*source, line));
         comments.push_str(&line.comment(match is_source {
@@ -86,21 +89,22 @@ pub(super) fn tables(
     tables
 }
 
-/// Parses the addresses in the lines of one option. tor treats `0.0.0.0` and `[::]` as not set.
-fn addresses<'lines>(
+/// Parses the lines of one source address option, and returns each address with its line. Skips
+/// `0.0.0.0` and `[::]`, which tor treats as not set.
+fn parse_addresses<'lines>(
     lines: &[&'lines TorrcLine],
     report: &mut TorrcReport,
 ) -> Vec<(IpAddr, &'lines TorrcLine)> {
-    let mut bound: Vec<(IpAddr, _)> = Vec::new();
+    let mut parsed: Vec<(IpAddr, _)> = Vec::new();
     for &line in lines {
         match values::ip_address(&line.value) {
             None => report.refuse(line, "write an IP address, as in 192.0.2.1 or [2001:db8::1]"),
-            Some(address) if bound.iter().any(|(seen, _)| seen.is_ipv4() == address.is_ipv4()) => {
+            Some(address) if parsed.iter().any(|(ip, _)| ip.is_ipv4() == address.is_ipv4()) => {
                 report.refuse(line, "tor takes one address of IPv4 and one of IPv6; keep one");
             }
             Some(address) if address.is_unspecified() => {}
-            Some(address) => bound.push((address, line)),
+            Some(address) => parsed.push((address, line)),
         }
     }
-    bound
+    parsed
 }

@@ -1,16 +1,17 @@
 //! Resolves a name in a torrc to an option of tor 0.4.9, and suggests an option for a misspelt
-//! name.
+//! name. Used by the torrc import, whose module `process` has the rules for converting options.
 
 use std::sync::LazyLock;
 
 /// The output of `tor --list-torrc-options`.
-const LISTED: &str = include_str!("names/listed.txt");
+const LISTED_OPTIONS: &str = include_str!("names/listed.txt");
 
-/// Further names that tor accepts: obsolete options, and former names of options for which the
-/// import has no rule.
-const UNLISTED: &str = include_str!("names/unlisted.txt");
+/// Names that tor accepts but does not list: obsolete options, and those former names of options
+/// that are not in [`ALIASES`].
+const UNLISTED_OPTIONS: &str = include_str!("names/unlisted.txt");
 
-/// Former and current names of the options for which the import has a rule (see `process`).
+/// Pairs of an option's former name and its current name. Only options for which `process` has a
+/// rule are here.
 const ALIASES: [(&str, &str); 10] = [
     ("_HSLayer2Nodes", "HSLayer2Nodes"),
     ("_HSLayer3Nodes", "HSLayer3Nodes"),
@@ -28,10 +29,10 @@ const ALIASES: [(&str, &str); 10] = [
 pub(super) const SERVICE_PREFIX: &str = "HiddenService";
 
 /// Prefixes that operators write by mistake for [`SERVICE_PREFIX`], in lower case.
-const SERVICE_WORDS: [&str; 5] = ["onionservice", "onion", "service", "hidserv", "hs"];
+const MISTAKEN_PREFIXES: [&str; 5] = ["onionservice", "onion", "service", "hidserv", "hs"];
 
-/// A name counts as a misspelling with up to one edit per this many characters. Two edits are
-/// always allowed.
+/// A name counts as a misspelling of an option if it differs by at most one edit for every this
+/// many characters of the option, or by at most two edits.
 const CHARS_PER_MISTAKE: usize = 4;
 
 /// Resolves `name` as tor does, ignoring case: as a former name, a full name, or a prefix of
@@ -45,8 +46,8 @@ pub(super) fn option(name: &str) -> Option<&'static str> {
     })
 }
 
-/// Returns the options that begin with `name`. If there are several, tor picks the first in its
-/// internal table.
+/// Returns the options that `name` may abbreviate. If there are several, tor picks the first in its
+/// internal table, whose order may differ from the order here.
 pub(super) fn beginning_with(name: &str) -> impl Iterator<Item = &'static str> {
     all_options().filter(move |option| begins_with(option, name))
 }
@@ -55,30 +56,33 @@ pub(super) fn beginning_with(name: &str) -> impl Iterator<Item = &'static str> {
 /// `is_candidate`.
 pub(super) fn misspelled(name: &str, is_candidate: impl Fn(&str) -> bool) -> Option<&'static str> {
     let typed = name.replace('_', "").to_ascii_lowercase();
-    let rest = SERVICE_WORDS.iter().find_map(|word| typed.strip_prefix(word));
-    let reworded = rest.map(|rest| format!("{}{rest}", SERVICE_PREFIX.to_ascii_lowercase()));
+    // Also try the name with a mistaken prefix, such as `Onion`, replaced by `HiddenService`.
+    let rest = MISTAKEN_PREFIXES.iter().find_map(|word| typed.strip_prefix(word));
+    let corrected = rest.map(|rest| format!("{}{rest}", SERVICE_PREFIX.to_ascii_lowercase()));
     let spellings = all_options().map(|option| (option, option)).chain(ALIASES);
     let candidates = spellings.filter(|(_, option)| is_candidate(option));
     let distances = candidates.flat_map(|(correct, option)| {
-        let readings = std::iter::once(&typed).chain(&reworded);
-        readings.filter_map(move |reading| Some((distance(reading, correct)?, option)))
+        let variants = std::iter::once(&typed).chain(&corrected);
+        variants.filter_map(move |variant| Some((distance(variant, correct)?, option)))
     });
     distances.min().map(|(_, option)| option)
 }
 
-/// Whether `name` starts with `beginning`, ignoring case.
-pub(super) fn begins_with(name: &str, beginning: &str) -> bool {
-    name.get(..beginning.len()).is_some_and(|part| part.eq_ignore_ascii_case(beginning))
+/// Whether `name` starts with `prefix`, ignoring case.
+pub(super) fn begins_with(name: &str, prefix: &str) -> bool {
+    name.get(..prefix.len()).is_some_and(|part| part.eq_ignore_ascii_case(prefix))
 }
 
 fn all_options() -> impl Iterator<Item = &'static str> {
-    static ALL: LazyLock<Vec<&str>> =
-        LazyLock::new(|| LISTED.split_whitespace().chain(UNLISTED.split_whitespace()).collect());
+    static ALL: LazyLock<Vec<&str>> = LazyLock::new(|| {
+        LISTED_OPTIONS.split_whitespace().chain(UNLISTED_OPTIONS.split_whitespace()).collect()
+    });
     ALL.iter().copied()
 }
 
 /// Returns the edit distance from `typed`, which must be in lower case, to `correct`, or `None` if
-/// it is too large for a misspelling. `correct` with a suffix of any length counts as misspelt.
+/// it is too large for a misspelling. If `typed` begins with `correct`, it counts as a misspelling
+/// however long the rest is.
 fn distance(typed: &str, correct: &str) -> Option<usize> {
     if begins_with(typed, correct) {
         return Some(typed.len() - correct.len());

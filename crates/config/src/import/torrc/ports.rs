@@ -1,4 +1,6 @@
-//! Converts `HiddenServicePort VIRTPORT [TARGET]` to `[[service.port]]`. Resolves no host name.
+//! Converts a torrc's lines `HiddenServicePort VIRTPORT [TARGET]` to `[[service.port]]` tables.
+//!
+//! The torrc import uses it for each service. It resolves no host name.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
@@ -8,7 +10,7 @@ use rustbalance_proxy::config::BackendAddress;
 use super::report::{TorrcLine, TorrcReport};
 use super::values;
 use crate::address::{AddressError, parse_backend};
-use crate::import::escape::{is_plain, shown};
+use crate::import::escape::{is_printable_text, printable};
 use crate::limits::{
     BACKEND_WEIGHT_MAX, BACKENDS_PER_PORT_MAX, HOST_NAME_CHARS_MAX, PORTS_PER_SERVICE_MAX,
 };
@@ -41,7 +43,7 @@ enum TorrcPortError {
     #[error("the socket's path is relative to where tor was started; write an absolute path")]
     Relative,
     /// The target is not a valid backend address.
-    #[error("{}; {}", shown(&.0.reason()), shown(&.0.fix()))]
+    #[error("{}; {}", printable(&.0.reason()), printable(&.0.fix()))]
     Address(AddressError),
     /// A limit is exceeded. The fields are the limit and the name of what it counts.
     #[error("there are more than {0} {1}; keep {0} of them")]
@@ -49,7 +51,9 @@ enum TorrcPortError {
 }
 
 impl TorrcPorts {
-    /// Adds a `HiddenServicePort` line. Returns a description of the result, for a comment.
+    /// Adds the target of a `HiddenServicePort` line, or records in `report` why it cannot.
+    ///
+    /// Returns a description of the port and its backend, for a comment in the generated file.
     pub(super) fn add(&mut self, line: &TorrcLine, report: &mut TorrcReport) -> String {
         self.try_add(&line.value).unwrap_or_else(|error| {
             report.refuse(line, error);
@@ -57,6 +61,7 @@ impl TorrcPorts {
         })
     }
 
+    /// Appends a `[[service.port]]` table for each virtual port to `out`.
     pub(super) fn write(&self, has_proxy_protocol: bool, out: &mut String) {
         for (port, targets) in &self.0 {
             let backend = |target: &TorrcTarget| match target.weight {
@@ -80,23 +85,24 @@ impl TorrcPorts {
         }
     }
 
-    /// Parses the value of a line and adds its target. Returns a description of the result.
+    /// Parses the value of a line and adds its target. Returns the description for the comment.
     fn try_add(&mut self, value: &str) -> Result<String, TorrcPortError> {
         let value = value.trim_ascii();
         let (port, target) = value.split_once([' ', '\t']).unwrap_or((value, ""));
         let port = port_number(port)?;
-        let target = self::target(target.trim_ascii(), port)?;
-        let looked_up = match target.address {
+        let target = parse_target(target.trim_ascii(), port)?;
+        let dns_note = match target.address {
             BackendAddress::Name { .. } => "; its name is looked up past Tor, as tor does",
             _ => "",
         };
-        let description = format!("virtual = {port}, backend {}{looked_up}", shown(&target.text));
+        let description =
+            format!("virtual = {port}, backend {}{dns_note}", printable(&target.text));
         if self.0.len() == PORTS_PER_SERVICE_MAX && !self.0.contains_key(&port) {
             return Err(TorrcPortError::TooMany(PORTS_PER_SERVICE_MAX, "ports in the service"));
         }
         let targets = self.0.entry(port).or_default();
         let is_full = targets.len() == BACKENDS_PER_PORT_MAX;
-        match targets.iter_mut().find(|known| known.address == target.address) {
+        match targets.iter_mut().find(|existing| existing.address == target.address) {
             Some(same) if same.weight < BACKEND_WEIGHT_MAX => same.weight += 1,
             Some(_) => {
                 return Err(TorrcPortError::TooMany(BACKEND_WEIGHT_MAX.into(), "such lines"));
@@ -116,44 +122,48 @@ fn port_number(text: &str) -> Result<u16, TorrcPortError> {
 }
 
 /// Parses the `TARGET` of a line. Its port defaults to `virtual_port`.
-fn target(typed: &str, virtual_port: u16) -> Result<TorrcTarget, TorrcPortError> {
-    if !is_plain(typed) {
+fn parse_target(written: &str, virtual_port: u16) -> Result<TorrcTarget, TorrcPortError> {
+    // Refuse text with unprintable characters or invalid UTF-8.
+    if !is_printable_text(written) {
         return Err(TorrcPortError::Syntax);
     }
-    let read = |text: String, allowed: &[String]| {
-        let address = parse_backend(&text, Path::new(""), allowed);
+    let to_target = |text: String, allowed_hostnames: &[String]| {
+        let address = parse_backend(&text, Path::new(""), allowed_hostnames);
         Ok(TorrcTarget { address: address.map_err(TorrcPortError::Address)?, text, weight: 1 })
     };
-    if let Some(path) = typed.strip_prefix("unix:") {
+    if let Some(path) = written.strip_prefix("unix:") {
         if !path.starts_with('"') && path.contains(' ') {
             return Err(TorrcPortError::Syntax);
         }
-        // tor has no abstract sockets: `unix:@name` is a relative path there.
-        let target = read(typed.to_owned(), &[])?;
+        // tor has no abstract sockets. It reads `unix:@name` as a relative path, so that form is
+        // refused too.
+        let target = to_target(written.to_owned(), &[])?;
         let is_absolute = matches!(&target.address, BackendAddress::Unix(path) if path.has_root());
         return if is_absolute { Ok(target) } else { Err(TorrcPortError::Relative) };
     }
-    if !typed.contains([':', '.']) {
-        let port = if typed.is_empty() { virtual_port } else { port_number(typed)? };
-        return read(format!("127.0.0.1:{port}"), &[]);
+    if !written.contains([':', '.']) {
+        let port = if written.is_empty() { virtual_port } else { port_number(written)? };
+        return to_target(format!("127.0.0.1:{port}"), &[]);
     }
-    let host_and_port = values::host_and_port(typed, virtual_port).filter(|_| !typed.contains(' '));
-    let (host, port) = host_and_port.ok_or(TorrcPortError::Syntax)?;
+    let (host, port) = values::host_and_port(written, virtual_port)
+        .filter(|_| !written.contains(' '))
+        .ok_or(TorrcPortError::Syntax)?;
     if let Some(address) = values::socket_address(host, port) {
-        return read(address.to_string(), &[]);
+        return to_target(address.to_string(), &[]);
     }
     let host = host.to_ascii_lowercase();
-    let is_name = host.len() <= HOST_NAME_CHARS_MAX
+    let is_host_name = host.len() <= HOST_NAME_CHARS_MAX
         && !host.starts_with(['-', '.'])
         && host.contains(|c: char| c.is_ascii_alphabetic())
         && host.chars().all(|c| c.is_ascii_alphanumeric() || "-._".contains(c));
-    if !is_name {
+    if !is_host_name {
         return Err(TorrcPortError::Syntax);
     }
-    let target = read(format!("{host}:{port}"), &[host])?;
+    let target = to_target(format!("{host}:{port}"), &[host])?;
     match target.address {
         BackendAddress::Name { .. } | BackendAddress::Localhost { .. } => Ok(target),
-        // `handler:80` and onion addresses are special in RustBalance, but host names to tor.
+        // tor reads `handler:80` and onion addresses as host names. RustBalance would read them as
+        // other kinds of backend, so they are refused.
         _ => Err(TorrcPortError::Syntax),
     }
 }

@@ -1,6 +1,9 @@
-//! Converts the torrc options that apply to the whole tor process. An option that affects the
-//! services' protection is converted or refused; the others are listed by name in a comment. IP
-//! addresses are the only values copied to the output, because others may be passwords or bridges.
+//! Converts the torrc options that apply to the whole tor process, and not to one onion service.
+//!
+//! The torrc import calls [`convert`]. An option that affects the security of the services is
+//! either converted or makes the import fail. Every other option is left out, and a comment in the
+//! generated configuration names it. Of the options' values, only IP addresses are copied to the
+//! output, because other values may contain passwords or bridge addresses.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -8,7 +11,7 @@ use super::links::{self, SOURCE, SOURCE_OF_LINKS};
 use super::names::{self, SERVICE_PREFIX};
 use super::report::{TorrcLine, TorrcReport};
 use super::values;
-use crate::import::escape::shown;
+use crate::import::escape::printable;
 
 /// How the import treats an option.
 #[derive(Clone, Copy)]
@@ -19,14 +22,16 @@ enum TorrcRule {
     Noted(&'static str),
     /// Converted to `outbound_proxy`, with this URL scheme and this default port.
     Proxy(&'static str, u16),
-    /// Converted to `source_addresses`.
+    /// An `OutboundBindAddress` option. It is converted to `source_addresses`.
     Source,
     /// Converted to `[single_onion]`, if both of tor's options for that mode are on.
     SingleOnion,
 }
 
-/// How tor reads an option's lines. A line that starts with `/` sets the option to 0 or empty,
-/// whatever its default is. A line without a value does the same, except for a list.
+/// The type of an option's value, which decides how tor combines several lines of the option.
+///
+/// A line that starts with `/` sets the option to 0 or empty, whatever its default is. A line
+/// without a value does the same, unless the option is a list: then tor skips the line.
 #[derive(Clone, Copy)]
 enum TorrcKind {
     /// `0` or `1`; the field is tor's default. The last line wins.
@@ -77,11 +82,11 @@ const RULES: &[(&[&str], TorrcRule)] = &[
         Refused(Text, "no password is printed: it goes into outbound_proxy as USER:PASSWORD@"),
     ),
     (&[SOURCE, SOURCE_OF_LINKS], Source),
-    (&["ReachableAddresses", "ReachableORAddresses"], Refused(List, REACHABLE)),
-    (&["FascistFirewall"], Refused(Switch(false), REACHABLE)),
-    (&["ClientUseIPv4", "ClientUseIPv6"], Refused(Switch(true), REACHABLE)),
-    (&["DirAuthority", "AlternateDirAuthority"], Refused(List, PRIVATE_NETWORK)),
-    (&["TestingTorNetwork"], Refused(Switch(false), PRIVATE_NETWORK)),
+    (&["ReachableAddresses", "ReachableORAddresses"], Refused(List, REACHABLE_REASON)),
+    (&["FascistFirewall"], Refused(Switch(false), REACHABLE_REASON)),
+    (&["ClientUseIPv4", "ClientUseIPv6"], Refused(Switch(true), REACHABLE_REASON)),
+    (&["DirAuthority", "AlternateDirAuthority"], Refused(List, PRIVATE_NETWORK_REASON)),
+    (&["TestingTorNetwork"], Refused(Switch(false), PRIVATE_NETWORK_REASON)),
     (
         &["PublishHidServDescriptors"],
         Refused(Switch(true), "RustBalance would publish the services"),
@@ -126,17 +131,18 @@ const RULES: &[(&[&str], TorrcRule)] = &[
 ];
 
 /// The reason for refusing options that restrict the reachable addresses.
-const REACHABLE: &str = "RustBalance would dial guards at any address, unless reachable_addrs in \
-    [arti.path_rules] lists some";
+const REACHABLE_REASON: &str = "RustBalance would dial guards at any address, unless \
+    reachable_addrs in [arti.path_rules] lists some";
 
 /// The reason for refusing options that select a private Tor network.
-const PRIVATE_NETWORK: &str = "RustBalance would publish on the public Tor network, unless \
+const PRIVATE_NETWORK_REASON: &str = "RustBalance would publish on the public Tor network, unless \
     [arti.tor_network] names another";
 
-/// The maximum width of the comment that lists the omitted options.
+/// The maximum line length of the generated comment that lists the omitted options.
 const LIST_COLUMNS_MAX: usize = 100;
 
 impl TorrcRule {
+    /// Returns the value type of the options that have this rule.
     fn kind(self) -> TorrcKind {
         match self {
             Refused(kind, _) => kind,
@@ -147,10 +153,12 @@ impl TorrcRule {
     }
 }
 
+/// Returns the rule for an option, if [`RULES`] has one.
 fn rule(option: &str) -> Option<TorrcRule> {
     rules().find_map(|(name, rule)| (name == option).then_some(rule))
 }
 
+/// Returns each option of [`RULES`] with its rule.
 fn rules() -> impl Iterator<Item = (&'static str, TorrcRule)> {
     RULES.iter().flat_map(|(options, rule)| options.iter().map(|option| (*option, *rule)))
 }
@@ -166,7 +174,8 @@ pub(super) fn is_critical(option: &str) -> bool {
     is_service_option(option) || rule(option).is_some_and(|rule| !matches!(rule, Noted(_)))
 }
 
-/// Converts the process-wide options, and returns TOML comments and tables.
+/// Converts the process-wide options, and returns the TOML text for them: comments, then tables.
+/// Records in `report` each option that makes the import fail.
 pub(super) fn convert(lines: &[&TorrcLine], report: &mut TorrcReport) -> String {
     let mut comments = String::new();
     let effective = effective_lines(lines, &mut comments, report);
@@ -202,11 +211,13 @@ pub(super) fn convert(lines: &[&TorrcLine], report: &mut TorrcReport) -> String 
         [SOURCE_OF_LINKS, SOURCE].map(|name| effective.get(name).map_or(&[][..], |list| list));
     let tables = links::tables(proxy, sources, &mut comments, report);
     let omitted = lines.iter().filter(|line| line.option.and_then(rule).is_none());
-    comments.push_str(&omitted_comment(&omitted.map(|line| shown(&line.name)).collect()));
+    comments.push_str(&omitted_comment(&omitted.map(|line| printable(&line.name)).collect()));
     comments + &single_onion_table(&single_onion, report) + &tables
 }
 
-/// Returns the lines that take effect in tor, for each option that is converted or refused.
+/// For each option that is converted or refused, returns the lines that take effect in tor: those
+/// that no later line replaces or clears. Appends a comment to `comments` for each line that is
+/// skipped or whose rule is `Noted`.
 fn effective_lines<'lines>(
     lines: &[&'lines TorrcLine],
     comments: &mut String,
@@ -218,7 +229,7 @@ fn effective_lines<'lines>(
         match (rule, rule.kind(), line.value.as_str()) {
             (Noted(note), ..) => comments.push_str(&line.comment(note)),
             (_, List, _) if line.clears => drop(effective.remove(option)),
-            (_, List, "") => comments.push_str(&report.skip(line)),
+            (_, List, "") => comments.push_str(&report.warn_no_value(line)),
             (_, List, _) => effective.entry(option).or_default().push(line),
             (_, Switch(_), value) if !line.clears && !["", "0", "1"].contains(&value) => {
                 report.refuse(line, "write 0 or 1");
@@ -229,8 +240,8 @@ fn effective_lines<'lines>(
     effective
 }
 
-/// Returns `[single_onion]` for the lines that enable single onion mode. tor needs two options for
-/// that mode, so one without the other is an error.
+/// Returns the table `[single_onion]`, given the `lines` that enable single onion mode. tor needs
+/// two options for that mode, so one without the other is an error.
 fn single_onion_table(lines: &[&TorrcLine], report: &mut TorrcReport) -> String {
     match lines {
         [] => String::new(),

@@ -1,18 +1,22 @@
-//! A torrc option with its file and line, and the errors and warnings of an import.
+//! Types that all steps of the torrc import share.
+//!
+//! [`TorrcLine`] is one option of the torrc. [`TorrcReport`] collects warnings and problems while
+//! the options are converted. If there is a problem, the import fails with a [`TorrcRefusal`].
 
 use std::fmt::Display;
 
 use crate::ConfigError;
-use crate::import::escape::shown;
+use crate::import::escape::printable;
 use crate::limits::TORRC_PROBLEMS_MAX;
 
 /// An option of a torrc or of a file that it includes.
 pub(super) struct TorrcLine {
-    /// `FILE:LINE`, escaped for printing.
+    /// The option's location as `FILE:LINE`, escaped for printing.
     pub place: String,
     /// The name as written: letters, digits and underscores.
     pub name: String,
-    /// The option to which tor resolves the name; `None` if the name is unknown or ambiguous.
+    /// The option's full name. It may differ from `name`, because tor accepts abbreviations.
+    /// `None` if `name` is unknown or ambiguous.
     pub option: Option<&'static str>,
     /// The value. It may be a password, and may contain any character.
     pub value: String,
@@ -25,72 +29,81 @@ pub(super) struct TorrcLine {
 #[error("{}", .0.join("\n"))]
 pub struct TorrcRefusal(Vec<String>);
 
-/// The problems and warnings so far.
+/// The problems and warnings that an import has found so far. Any problem makes the import fail.
 #[derive(Default)]
 pub(super) struct TorrcReport {
     /// The first [`TORRC_PROBLEMS_MAX`] problems. Later problems are only counted.
     problems: Vec<String>,
+    /// The number of problems that did not fit into `problems`.
     further_problems: usize,
     /// Warnings, which do not stop the import.
     warnings: Vec<String>,
 }
 
 impl TorrcLine {
-    /// Whether `name` is the line's resolved option or its written name, ignoring case.
+    /// Whether `name` equals the option's full name or its name as written, ignoring case.
     pub(super) fn is(&self, name: &str) -> bool {
         self.option.is_some_and(|option| option.eq_ignore_ascii_case(name))
             || self.name.eq_ignore_ascii_case(name)
     }
 
-    /// Returns a TOML comment with the line's place and name and the `outcome` of its conversion.
+    /// Returns a comment for the generated configuration: `# FILE:LINE: Name -> outcome`. `outcome`
+    /// describes what the line was converted to.
     pub(super) fn comment(&self, outcome: impl Display) -> String {
-        format!("# {}: {} -> {outcome}\n", self.place, shown(&self.name))
+        format!("# {}: {} -> {outcome}\n", self.place, printable(&self.name))
     }
 
     /// Like [`Self::comment`], but includes the value. Use it only for options without secrets.
     pub(super) fn comment_with_value(&self, outcome: impl Display) -> String {
-        format!("# {}: {} {}\n#     -> {outcome}\n", self.place, self.name, shown(&self.value))
+        format!("# {}: {} {}\n#     -> {outcome}\n", self.place, self.name, printable(&self.value))
     }
 }
 
 impl TorrcRefusal {
-    /// Creates a refusal with one problem. `problem` has the form `reason; fix`.
-    pub(super) fn at(place: &str, problem: impl Display) -> TorrcRefusal {
-        TorrcRefusal(vec![format!("{place}: {problem}")])
+    /// Creates a refusal with one problem at `location`, which is a file or `FILE:LINE`. `problem`
+    /// has the form `reason; fix`.
+    pub(super) fn at(location: &str, problem: impl Display) -> TorrcRefusal {
+        TorrcRefusal(vec![format!("{location}: {problem}")])
     }
 
-    /// Creates a refusal from the problems of the converted configuration.
-    pub(super) fn of_result(error: &ConfigError) -> TorrcRefusal {
+    /// Creates a refusal for a generated configuration that fails the configuration check.
+    pub(super) fn from_config_error(error: &ConfigError) -> TorrcRefusal {
         TorrcRefusal(vec![error.to_string()])
     }
 }
 
 impl TorrcReport {
-    /// Records a problem, which has the form `reason; fix`.
+    /// Records a problem with `line`, so that the import fails. `problem` has the form
+    /// `reason; fix`.
     pub(super) fn refuse(&mut self, line: &TorrcLine, problem: impl Display) {
         match self.problems.len() < TORRC_PROBLEMS_MAX {
-            true => self.problems.push(format!("{}: {}: {problem}", line.place, shown(&line.name))),
+            true => {
+                self.problems.push(format!("{}: {}: {problem}", line.place, printable(&line.name)))
+            }
             false => self.further_problems += 1,
         }
     }
 
-    /// Records as a problem that a line protects the service in a way that cannot be converted.
+    /// Records a problem for a security-relevant option that cannot be converted. The message
+    /// advises the operator to keep tor, or to drop the option with `--without`.
     pub(super) fn refuse_protection(&mut self, line: &TorrcLine, reason: &str) {
-        let name = shown(&line.name);
-        let reading = match line.option.filter(|option| !option.eq_ignore_ascii_case(&line.name)) {
+        let name = printable(&line.name);
+        let full_name = line.option.filter(|option| !option.eq_ignore_ascii_case(&line.name));
+        let full_name_note = match full_name {
             Some(option) => format!("tor reads this as {option}, and "),
             None => String::new(),
         };
         let fix = format!("keep tor, or import with `--without {name}`");
-        self.refuse(line, format_args!("{reading}{reason}; {fix}"));
+        self.refuse(line, format_args!("{full_name_note}{reason}; {fix}"));
     }
 
+    /// Records a warning about `line`.
     pub(super) fn warn(&mut self, line: &TorrcLine, warning: impl Display) {
-        self.warnings.push(format!("{}: {}: {warning}", line.place, shown(&line.name)));
+        self.warnings.push(format!("{}: {}: {warning}", line.place, printable(&line.name)));
     }
 
     /// Warns that tor skips a line without a value, and returns a TOML comment for the line.
-    pub(super) fn skip(&mut self, line: &TorrcLine) -> String {
+    pub(super) fn warn_no_value(&mut self, line: &TorrcLine) -> String {
         self.warn(line, "it has no value, so tor skips it; write one, or remove the line");
         line.comment("nothing: it has no value")
     }

@@ -1,5 +1,8 @@
-//! Converts a `HiddenServiceDir` and the `HiddenService*` lines after it to one `[[service]]`, with
-//! a comment for each line. Reads the service's `authorized_clients`, but not its key.
+//! Converts one onion service of a torrc to a `[[service]]` table, for the torrc import.
+//!
+//! A service is a `HiddenServiceDir` line and the `HiddenService*` lines after it. For each line,
+//! the output has a comment that says what the line was converted to. This module reads the
+//! service's directory `authorized_clients`, but not its key.
 
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
@@ -9,7 +12,7 @@ use super::ports::TorrcPorts;
 use super::report::{TorrcLine, TorrcReport};
 use super::values;
 use crate::DASHBOARD_SERVICE;
-use crate::import::escape::{is_plain, shell_word, shown};
+use crate::import::escape::{is_printable_text, printable, shell_word};
 use crate::import::{AUTHORIZED_CLIENTS, client_files};
 use crate::limits::{
     INTRO_DOS_MAX, INTRO_POINTS_DEFAULT, STREAMS_PER_CIRCUIT_DEFAULT, TORRC_PATH_BYTES_MAX,
@@ -19,45 +22,46 @@ use crate::tor_pow::queue_rate_and_burst;
 /// The option that begins a service.
 pub(super) const DIRECTORY: &str = "HiddenServiceDir";
 const PORT: &str = "HiddenServicePort";
-const CIRCUIT_ID: &str = "HiddenServiceExportCircuitID";
+const EXPORT_CIRCUIT_ID: &str = "HiddenServiceExportCircuitID";
 const VERSION: &str = "HiddenServiceVersion";
 const GROUP_READABLE: &str = "HiddenServiceDirGroupReadable";
 const UNKNOWN_PORTS: &str = "HiddenServiceAllowUnknownPorts";
-const STREAMS: &str = "HiddenServiceMaxStreams";
-const STREAMS_CLOSE: &str = "HiddenServiceMaxStreamsCloseCircuit";
-const POINTS: &str = "HiddenServiceNumIntroductionPoints";
+const MAX_STREAMS: &str = "HiddenServiceMaxStreams";
+const CLOSE_AT_MAX_STREAMS: &str = "HiddenServiceMaxStreamsCloseCircuit";
+const INTRO_POINTS: &str = "HiddenServiceNumIntroductionPoints";
 const DOS: &str = "HiddenServiceEnableIntroDoSDefense";
 const DOS_RATE: &str = "HiddenServiceEnableIntroDoSRatePerSec";
 const DOS_BURST: &str = "HiddenServiceEnableIntroDoSBurstPerSec";
 const POW: &str = "HiddenServicePoWDefensesEnabled";
 const POW_RATE: &str = "HiddenServicePoWQueueRate";
 const POW_BURST: &str = "HiddenServicePoWQueueBurst";
-const INSTANCE: &str = "HiddenServiceOnionBalanceInstance";
+const ONIONBALANCE_INSTANCE: &str = "HiddenServiceOnionBalanceInstance";
 
-/// The largest number that tor accepts.
-const NUMBER_MAX: u32 = INTRO_DOS_MAX;
+/// The largest rate or burst that tor accepts.
+const RATE_MAX: u32 = INTRO_DOS_MAX;
 
-/// The single-valued options, each with tor's range and default. For [`CIRCUIT_ID`], 0 is `none`
-/// and 1 is `haproxy`.
+/// The options of a service that have one value, each with tor's range and default. All values are
+/// stored as numbers: for [`EXPORT_CIRCUIT_ID`], 0 is `none` and 1 is `haproxy`.
 const SETTINGS: [(&str, RangeInclusive<u32>, u32); 14] = [
-    (CIRCUIT_ID, 0..=1, 0),
+    (EXPORT_CIRCUIT_ID, 0..=1, 0),
     (VERSION, 3..=3, 3),
     (GROUP_READABLE, 0..=1, 0),
     (UNKNOWN_PORTS, 0..=1, 0),
-    (STREAMS, 0..=65_535, 0),
-    (STREAMS_CLOSE, 0..=1, 0),
-    (POINTS, 3..=20, 3),
+    (MAX_STREAMS, 0..=65_535, 0),
+    (CLOSE_AT_MAX_STREAMS, 0..=1, 0),
+    (INTRO_POINTS, 3..=20, 3),
     (DOS, 0..=1, 0),
-    (DOS_RATE, 0..=NUMBER_MAX, 25),
-    (DOS_BURST, 0..=NUMBER_MAX, 200),
+    (DOS_RATE, 0..=RATE_MAX, 25),
+    (DOS_BURST, 0..=RATE_MAX, 200),
     (POW, 0..=1, 0),
-    (POW_RATE, 0..=NUMBER_MAX, 250),
-    (POW_BURST, 0..=NUMBER_MAX, 2500),
-    (INSTANCE, 0..=1, 0),
+    (POW_RATE, 0..=RATE_MAX, 250),
+    (POW_BURST, 0..=RATE_MAX, 2500),
+    (ONIONBALANCE_INSTANCE, 0..=1, 0),
 ];
 
-/// The longest directory name that is used as a service's name. An onion address is longer, so it
-/// cannot become a name and appear in the log.
+/// The longest directory name that is used as a service's name. Service names appear in the log.
+/// The limit is below the length of an onion address, so that a directory that is named after its
+/// address does not put that address into the log.
 const NAME_CHARS_MAX: usize = 40;
 
 /// For each option of [`SETTINGS`] that a service sets: the value, and the last line that sets it.
@@ -70,13 +74,14 @@ pub(super) struct TorrcService {
     /// The absolute path of the `HiddenServiceDir`.
     directory: PathBuf,
     /// The shell command that copies the key and the authorized clients.
-    pub key_import: String,
+    pub key_import_command: String,
     /// The service's TOML tables, with comments.
     pub text: String,
 }
 
 impl TorrcService {
-    /// Convert the lines of a service, of which the first is its `HiddenServiceDir`.
+    /// Converts the `lines` of a service, of which the first is its `HiddenServiceDir`. `earlier`
+    /// are the services that precede it in the torrc. Returns `None` if the directory is refused.
     pub(super) fn new(
         lines: &[&TorrcLine],
         earlier: &[TorrcService],
@@ -85,8 +90,8 @@ impl TorrcService {
         let (first, lines) = lines.split_first()?;
         let directory = check_directory(first, earlier, report)?;
         let name = unique_name(&directory, earlier);
-        let clients = count_clients(first, &directory, report);
-        let (skipped, lines): (Vec<_>, Vec<_>) =
+        let client_count = count_clients(first, &directory, report);
+        let (without_value, lines): (Vec<_>, Vec<_>) =
             lines.iter().copied().partition(|line| line.value.is_empty());
         let settings = TorrcSettings::read(&lines, report);
         if !lines.iter().any(|line| line.is(PORT)) {
@@ -98,21 +103,21 @@ impl TorrcService {
         let mut ports = TorrcPorts::default();
         for line in lines {
             let outcome =
-                if line.is(PORT) { ports.add(line, report) } else { settings.outcome(line) };
+                if line.is(PORT) { ports.add(line, report) } else { settings.describe(line) };
             text.push_str(&line.comment_with_value(outcome));
         }
-        text.extend(skipped.iter().map(|line| report.skip(line)));
+        text.extend(without_value.iter().map(|line| report.warn_no_value(line)));
         text.push_str(&format!("[[service]]\nname = \"{name}\"\n{key}\n"));
         for assignment in SETTINGS.iter().filter_map(|(option, ..)| settings.assignment(option)) {
             text.push_str(&format!("{assignment}\n"));
         }
-        if settings.get(POINTS) > u32::from(INTRO_POINTS_DEFAULT) {
-            text.push_str(&format!("intro_points_max = {}\n", settings.get(POINTS)));
+        if settings.get(INTRO_POINTS) > u32::from(INTRO_POINTS_DEFAULT) {
+            text.push_str(&format!("intro_points_max = {}\n", settings.get(INTRO_POINTS)));
         }
-        if clients > 0 {
+        if client_count > 0 {
             text.push_str(&format!(
-                "\n# Files in tor's {AUTHORIZED_CLIENTS}: {clients}. `key import` copies them.\n\
-                 [service.clients]\ndirectory = \"{name}/{AUTHORIZED_CLIENTS}\"\n"
+                "\n# Files in tor's {AUTHORIZED_CLIENTS}: {client_count}. `key import` copies \
+                 them.\n[service.clients]\ndirectory = \"{name}/{AUTHORIZED_CLIENTS}\"\n"
             ));
         }
         if settings.get(POW) == 1 {
@@ -120,10 +125,11 @@ impl TorrcService {
             let (rate, burst) = settings.pow_queue();
             text.push_str(&format!("queue_rate = {rate}\nqueue_burst = {burst}\n"));
         }
-        ports.write(settings.get(CIRCUIT_ID) == 1, &mut text);
-        let source = shell_word(&directory.to_string_lossy());
-        let key_import = format!("rustbalance key import {source} {name}/master.key");
-        Some(TorrcService { name, directory, key_import, text })
+        ports.write(settings.get(EXPORT_CIRCUIT_ID) == 1, &mut text);
+        let quoted_directory = shell_word(&directory.to_string_lossy());
+        let key_import_command =
+            format!("rustbalance key import {quoted_directory} {name}/master.key");
+        Some(TorrcService { name, directory, key_import_command, text })
     }
 }
 
@@ -144,8 +150,9 @@ impl<'lines> TorrcSettings<'lines> {
             let number = values::integer(&line.value);
             let is_replaced = || lines[index + 1..].iter().any(|later| later.is(option));
             let value = match (*option, range.end()) {
-                (CIRCUIT_ID, _) => position(&["none", "haproxy"], &line.value),
-                (_, 1) => position(&["0", "1"], &line.value),
+                (EXPORT_CIRCUIT_ID, _) => word_index(&["none", "haproxy"], &line.value),
+                // An option whose maximum is 1 is a boolean.
+                (_, 1) => word_index(&["0", "1"], &line.value),
                 // -1 lets tor choose the version.
                 (VERSION, _) if number == Some(-1) => Some(*default),
                 _ => number.and_then(|number| u32::try_from(number).ok()),
@@ -155,8 +162,8 @@ impl<'lines> TorrcSettings<'lines> {
                 (Some(value), ..) if range.contains(&value) => {
                     settings.0.insert(option, (value, line));
                 }
-                (Some(_), ..) | (_, CIRCUIT_ID, ..) if is_replaced() => {}
-                (_, CIRCUIT_ID, ..) => report.refuse(line, "write haproxy or none"),
+                (Some(_), ..) | (_, EXPORT_CIRCUIT_ID, ..) if is_replaced() => {}
+                (_, EXPORT_CIRCUIT_ID, ..) => report.refuse(line, "write haproxy or none"),
                 (_, VERSION, ..) => report.refuse(line, "Tor has version 3 alone; remove the line"),
                 (_, _, 0, 1) => report.refuse(line, "write 0 or 1"),
                 (_, _, min, max) => {
@@ -171,7 +178,7 @@ impl<'lines> TorrcSettings<'lines> {
                 report.refuse(line, format_args!("{burst} is below {rate}; raise the burst"));
             }
         }
-        if let Some((1, line)) = settings.0.get(INSTANCE) {
+        if let Some((1, line)) = settings.0.get(ONIONBALANCE_INSTANCE) {
             let problem = "RustBalance cannot be an instance of another publisher; leave this tor \
                            running, and convert the frontend by \
                            `rustbalance import onionbalance`";
@@ -186,7 +193,7 @@ impl<'lines> TorrcSettings<'lines> {
         self.0.get(option).map_or_else(default, |(value, _)| *value)
     }
 
-    /// Rate and burst of `[service.pow]`.
+    /// Returns the values for `queue_rate` and `queue_burst` of `[service.pow]`.
     fn pow_queue(&self) -> (u32, u32) {
         queue_rate_and_burst(Some(self.get(POW_RATE)), Some(self.get(POW_BURST)))
     }
@@ -197,19 +204,22 @@ impl<'lines> TorrcSettings<'lines> {
         let limits_introductions = self.get(DOS) == 1 && self.get(DOS_RATE) > 0;
         Some(match option {
             UNKNOWN_PORTS if value == 1 => "allow_unknown_ports = true".to_owned(),
-            STREAMS if value > 0 => format!("streams_per_circuit_max = {value}"),
-            STREAMS_CLOSE if value == 1 && self.get(STREAMS) > 0 => {
+            MAX_STREAMS if value > 0 => format!("streams_per_circuit_max = {value}"),
+            CLOSE_AT_MAX_STREAMS if value == 1 && self.get(MAX_STREAMS) > 0 => {
                 "over_limit = \"close\"".to_owned()
             }
-            POINTS if self.0.contains_key(POINTS) => format!("intro_points_per_instance = {value}"),
+            INTRO_POINTS if self.0.contains_key(INTRO_POINTS) => {
+                format!("intro_points_per_instance = {value}")
+            }
             DOS_RATE if limits_introductions => format!("dos_rate_per_second = {value}"),
             DOS_BURST if limits_introductions => format!("dos_burst = {value}"),
             _ => return None,
         })
     }
 
-    /// Describes how a line other than `HiddenServicePort` was converted, for a comment.
-    fn outcome(&self, line: &TorrcLine) -> String {
+    /// Describes how a line other than `HiddenServicePort` was converted. The text goes into the
+    /// line's comment in the generated configuration.
+    fn describe(&self, line: &TorrcLine) -> String {
         let Some((&option, &(value, last))) = self.0.iter().find(|(option, _)| line.is(option))
         else {
             return String::new();
@@ -218,11 +228,13 @@ impl<'lines> TorrcSettings<'lines> {
             return format!("nothing: {} replaces it", last.place);
         }
         self.assignment(option).unwrap_or_else(|| match (option, value) {
-            (CIRCUIT_ID, 1) => "proxy_protocol = \"tor\" for each port".to_owned(),
+            (EXPORT_CIRCUIT_ID, 1) => "proxy_protocol = \"tor\" for each port".to_owned(),
             (VERSION, _) => "nothing: every service has version 3".to_owned(),
             (GROUP_READABLE, _) => "nothing: `rustbalance status` prints the address".to_owned(),
-            (STREAMS, _) => format!("the default limit of {STREAMS_PER_CIRCUIT_DEFAULT} streams"),
-            (STREAMS_CLOSE, 1) => format!("nothing: it has no effect without {STREAMS}"),
+            (MAX_STREAMS, _) => {
+                format!("the default limit of {STREAMS_PER_CIRCUIT_DEFAULT} streams")
+            }
+            (CLOSE_AT_MAX_STREAMS, 1) => format!("nothing: it has no effect without {MAX_STREAMS}"),
             (DOS, 1) if self.get(DOS_RATE) > 0 => "dos_rate_per_second and dos_burst".to_owned(),
             (DOS, 1) => "nothing: with a rate of 0 tor sets no limit".to_owned(),
             (DOS_RATE | DOS_BURST, _) => "nothing: the defence is off".to_owned(),
@@ -238,7 +250,7 @@ impl<'lines> TorrcSettings<'lines> {
 }
 
 /// Returns the index of `value` in `words`, ignoring case.
-fn position(words: &[&str], value: &str) -> Option<u32> {
+fn word_index(words: &[&str], value: &str) -> Option<u32> {
     words
         .iter()
         .zip(0..)
@@ -246,14 +258,15 @@ fn position(words: &[&str], value: &str) -> Option<u32> {
 }
 
 /// Checks a `HiddenServiceDir` and returns its absolute path. A relative path starts at the working
-/// directory, as in tor.
+/// directory, as in tor. The path must differ from those of the `earlier` services.
 fn check_directory(
     line: &TorrcLine,
     earlier: &[TorrcService],
     report: &mut TorrcReport,
 ) -> Option<PathBuf> {
     let absolute = std::path::absolute(&line.value).ok().filter(|path| {
-        path.to_str().is_some_and(|text| text.len() <= TORRC_PATH_BYTES_MAX && is_plain(text))
+        path.to_str()
+            .is_some_and(|text| text.len() <= TORRC_PATH_BYTES_MAX && is_printable_text(text))
     });
     let problem = match absolute {
         None => "the path is empty, too long, or no printable UTF-8; rename the directory",
@@ -278,10 +291,11 @@ fn unique_name(directory: &Path, earlier: &[TorrcService]) -> String {
     name.expect("there are more numbers than services")
 }
 
-/// Returns the number of authorized clients; 0 means that the service is public.
+/// Returns the number of client files in the `authorized_clients` of the service's `directory`.
+/// 0 means that the service is public. Warns about each file that tor would ignore.
 fn count_clients(line: &TorrcLine, directory: &Path, report: &mut TorrcReport) -> usize {
     let files = client_files(directory).unwrap_or_else(|error| {
-        let problem = match error.unlisted() {
+        let problem = match error.listing_error() {
             Some(cause) => format!(
                 "cannot list its {AUTHORIZED_CLIENTS} ({cause}), so the service may be a private \
                  one; import as root, or as tor's user"
@@ -301,7 +315,7 @@ fn count_clients(line: &TorrcLine, directory: &Path, report: &mut TorrcReport) -
         );
     }
     for file in files.iter().filter(|file| !file.is_loaded_by_tor) {
-        let name = shown(&file.name);
+        let name = printable(&file.name);
         let reason = "tor ignores this file, and RustBalance admits its client";
         let fix = "remove the file if that is not meant";
         report.warn(line, format_args!("{AUTHORIZED_CLIENTS}/{name}.auth: {reason}; {fix}"));

@@ -1,12 +1,13 @@
 //! Parses the text of one torrc into options and values (tor(1), THE CONFIGURATION FILE FORMAT).
 //!
-//! Reads each line once. Errors never quote the file, which may not be a torrc at all.
+//! This is the first step of the torrc import; it does not know which options exist. It reads each
+//! line once. Error messages never quote the file, because it may not be a torrc at all.
 
 use crate::address::quoted::{QuotesError, unquote};
 
-/// An option as it is written.
+/// An option's name and value, as written in the file.
 pub(super) struct TorrcEntry {
-    /// The number of the option's first line, from 1.
+    /// The number of the line in which the option starts, counted from 1.
     pub line: usize,
     /// The name, including a leading `+`, `/` or `%`.
     pub name: String,
@@ -17,18 +18,18 @@ pub(super) struct TorrcEntry {
 /// A syntax error in a line.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum TorrcSyntaxError {
-    /// A zero byte, at which tor stops reading.
+    /// The line contains a NUL byte. tor would stop reading there.
     #[error("this line has a zero byte, as UTF-16 and binary files do; save the torrc as UTF-8")]
-    Zero,
+    NulByte,
     /// A carriage return within a line.
     #[error("this line has a carriage return before its end; end every line with LF or CR LF")]
     CarriageReturn,
     #[error("this line does not begin with an option name; write a name, a space and a value")]
-    Name,
+    InvalidName,
     #[error("{0}; correct the value")]
     Quotes(QuotesError),
     #[error("text follows the quotes of the value; remove it")]
-    AfterQuotes,
+    TextAfterQuotes,
 }
 
 /// The characters that tor treats as white space.
@@ -37,8 +38,8 @@ pub(super) const SPACE: [char; 6] = [' ', '\t', '\n', '\r', '\x0b', '\x0c'];
 /// Parses the options of a file. An error comes with the number of the first invalid line.
 pub(super) fn entries(text: &str) -> Result<Vec<TorrcEntry>, (usize, TorrcSyntaxError)> {
     let text = text.strip_prefix('\u{feff}').unwrap_or(text);
-    if let Some(zero) = text.find('\0') {
-        return Err((text[..zero].matches('\n').count() + 1, TorrcSyntaxError::Zero));
+    if let Some(nul_offset) = text.find('\0') {
+        return Err((text[..nul_offset].matches('\n').count() + 1, TorrcSyntaxError::NulByte));
     }
     // If lines ended with CR only, the first comment would hide all options after it.
     if let Some(index) = text.lines().position(|line| line.trim_matches(SPACE).contains('\r')) {
@@ -52,7 +53,7 @@ pub(super) fn entries(text: &str) -> Result<Vec<TorrcEntry>, (usize, TorrcSyntax
         let text = text.trim_start_matches(SPACE);
         if !text.is_empty() && !text.starts_with('#') {
             let mut following = lines.by_ref().map(|(text, _)| text);
-            let (name, value) = entry(text, &mut following).map_err(|error| (line, error))?;
+            let (name, value) = parse_entry(text, &mut following).map_err(|error| (line, error))?;
             entries.push(TorrcEntry { line, name: name.to_owned(), value });
         }
     }
@@ -60,25 +61,26 @@ pub(super) fn entries(text: &str) -> Result<Vec<TorrcEntry>, (usize, TorrcSyntax
 }
 
 /// Parses the option that starts in the line `text`. Takes continuation lines from `following`.
-fn entry<'text>(
+fn parse_entry<'text>(
     text: &'text str,
     following: &mut impl Iterator<Item = &'text str>,
 ) -> Result<(&'text str, String), TorrcSyntaxError> {
     let end = text.find(|c| SPACE.contains(&c) || c == '#' || c == '\\');
     let (name, rest) = text.split_at(end.unwrap_or(text.len()));
-    let bare = name.strip_prefix(['+', '/']).unwrap_or(name);
-    let is_name = bare.starts_with(|c: char| c.is_ascii_alphabetic() || c == '_')
-        && bare.chars().all(|c| c.is_ascii_alphanumeric() || c == '_');
+    let unprefixed = name.strip_prefix(['+', '/']).unwrap_or(name);
+    let is_name = unprefixed.starts_with(|c: char| c.is_ascii_alphabetic() || c == '_')
+        && unprefixed.chars().all(|c| c.is_ascii_alphanumeric() || c == '_');
     if !is_name && name != "%include" {
-        return Err(TorrcSyntaxError::Name);
+        return Err(TorrcSyntaxError::InvalidName);
     }
     let rest = rest.trim_start_matches([' ', '\t']);
-    let value = if rest.starts_with('"') { quoted(rest)? } else { unquoted(rest, following) };
+    let value =
+        if rest.starts_with('"') { parse_quoted(rest)? } else { parse_unquoted(rest, following) };
     Ok((name, value))
 }
 
 /// Parses a quoted value, which cannot span lines.
-fn quoted(text: &str) -> Result<String, TorrcSyntaxError> {
+fn parse_quoted(text: &str) -> Result<String, TorrcSyntaxError> {
     let mut is_escaped = false;
     let closing = text.bytes().skip(1).position(|byte| {
         let closes = byte == b'"' && !is_escaped;
@@ -89,15 +91,19 @@ fn quoted(text: &str) -> Result<String, TorrcSyntaxError> {
     let (value, after) = text.split_at(closing + 2);
     let after = after.trim_start_matches(SPACE);
     if !after.is_empty() && !after.starts_with('#') {
-        return Err(TorrcSyntaxError::AfterQuotes);
+        return Err(TorrcSyntaxError::TextAfterQuotes);
     }
     let bytes = unquote(value).map_err(TorrcSyntaxError::Quotes)?;
     Ok(String::from_utf8_lossy(&bytes).into_owned())
 }
 
-/// Parses an unquoted value. A backslash at the end of a line continues the value. In a
-/// continuation line, a `#` comment continues the value too.
-fn unquoted<'text>(first: &'text str, following: &mut impl Iterator<Item = &'text str>) -> String {
+/// Parses an unquoted value that starts with the text `first`. If a line ends with a backslash, the
+/// value continues in the next line of `following`. It also continues after a continuation line
+/// that has a `#` comment.
+fn parse_unquoted<'text>(
+    first: &'text str,
+    following: &mut impl Iterator<Item = &'text str>,
+) -> String {
     let mut value = String::new();
     for (index, text) in std::iter::once(first).chain(following).enumerate() {
         let (part, continues) = match (text.split_once('#'), text.strip_suffix("\\\n")) {

@@ -1,4 +1,6 @@
-//! Parses numbers and addresses in all the notations that tor accepts. Resolves no host name.
+//! Parses the numbers and addresses in a torrc's values, in all the notations that tor accepts.
+//!
+//! Used by the torrc import. It resolves no host name.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, SocketAddrV6};
 
@@ -25,30 +27,33 @@ pub(super) fn is_zero(text: &str) -> bool {
 /// or without brackets.
 pub(super) fn ip_address(text: &str) -> Option<IpAddr> {
     match text.strip_prefix('[').and_then(|text| text.strip_suffix(']')) {
-        Some(bare) => ipv6(bare).map(IpAddr::V6),
+        Some(unbracketed) => ipv6(unbracketed).map(IpAddr::V6),
         None => text.parse().ok().or_else(|| ipv6(text).map(IpAddr::V6)),
     }
 }
 
-/// Splits `HOST[:PORT]`; `None` if the port is invalid. If all of `text` is an IPv6 address, the
-/// port is `default_port`.
+/// Splits `HOST[:PORT]`, or returns `None` if the port is invalid. Without a port, the port is
+/// `default_port`. If the whole of `text` is an IPv6 address, its last group is not read as a port.
 pub(super) fn host_and_port(text: &str, default_port: u16) -> Option<(&str, u16)> {
     let text = text.trim_start_matches(SPACE);
     match text.rsplit_once(':') {
-        Some((host, typed)) if ip_address(text).is_none() => Some((host, port(typed)?)),
+        Some((host, port_text)) if ip_address(text).is_none() => Some((host, port(port_text)?)),
         _ => Some((text, default_port)),
     }
 }
 
-/// Parses a numeric host. tor passes everything but an [`ip_address`] to getaddrinfo(3), which also
-/// accepts `127.1`, octal and hexadecimal numbers, and an IPv6 zone.
+/// Returns the socket address for `host` and `port`, or `None` if `host` is not a numeric address.
+///
+/// This accepts more notations than [`ip_address`]: `127.1`, octal and hexadecimal numbers, and an
+/// IPv6 zone. tor accepts them too, because it passes such hosts to getaddrinfo(3).
 pub(super) fn socket_address(host: &str, port: u16) -> Option<SocketAddr> {
-    let bare = host.strip_prefix('[').and_then(|host| host.strip_suffix(']')).unwrap_or(host);
-    if let Some((address, zone)) = bare.split_once('%') {
+    let unbracketed =
+        host.strip_prefix('[').and_then(|host| host.strip_suffix(']')).unwrap_or(host);
+    if let Some((address, zone)) = unbracketed.split_once('%') {
         let zone = zone.parse().ok().or_else(|| interface_number(zone)?.parse().ok())?;
         return Some(SocketAddrV6::new(ipv6(address)?, port, 0, zone).into());
     }
-    let address = ip_address(host).or_else(|| numbers_and_dots(host).map(IpAddr::V4))?;
+    let address = ip_address(host).or_else(|| inet_aton(host).map(IpAddr::V4))?;
     Some(SocketAddr::new(address, port))
 }
 
@@ -57,16 +62,16 @@ fn ipv6(text: &str) -> Option<Ipv6Addr> {
     let Some((groups, dotted)) = text.rsplit_once(':').filter(|(_, end)| end.contains('.')) else {
         return text.parse().ok();
     };
-    let numbers = dotted.split('.').map(|number| Some(digits(number, 10)?.to_string()));
+    let numbers = dotted.split('.').map(|number| Some(unsigned(number, 10)?.to_string()));
     format!("{groups}:{}", numbers.collect::<Option<Vec<_>>>()?.join(".")).parse().ok()
 }
 
 /// Parses an IPv4 address like inet_aton(3): up to four numbers in C notation, the last of which
 /// fills the remaining bytes.
-fn numbers_and_dots(text: &str) -> Option<Ipv4Addr> {
+fn inet_aton(text: &str) -> Option<Ipv4Addr> {
     let number = |text: &str| match text.strip_prefix("0x").or_else(|| text.strip_prefix("0X")) {
-        Some(hexadecimal) => digits(hexadecimal, 16),
-        None => digits(text, if text.starts_with('0') { 8 } else { 10 }),
+        Some(hexadecimal) => unsigned(hexadecimal, 16),
+        None => unsigned(text, if text.starts_with('0') { 8 } else { 10 }),
     };
     let numbers = text.splitn(4, '.').map(number).collect::<Option<Vec<_>>>()?;
     let (last, leading) = numbers.split_last()?;
@@ -78,6 +83,6 @@ fn numbers_and_dots(text: &str) -> Option<Ipv4Addr> {
 }
 
 /// Parses a number without a sign.
-fn digits(text: &str, radix: u32) -> Option<u32> {
+fn unsigned(text: &str, radix: u32) -> Option<u32> {
     u32::from_str_radix(text, radix).ok().filter(|_| !text.starts_with('+'))
 }

@@ -2,7 +2,7 @@
 //! A test fails where one differs from the data; with `RUSTBALANCE_BLESS=1` in the environment it
 //! writes them instead.
 
-use crate::tune::attribute::shown;
+use crate::tune::attribute::display_text;
 use crate::tune::profile::{Profile, Setting, SettingKind};
 use crate::tune::value::AllowedChange;
 
@@ -47,7 +47,7 @@ fn sysctl_file(profile: &Profile) -> String {
     let is_set =
         |one: &&Setting| one.kind == SettingKind::Sysctl && one.direction != AllowedChange::Report;
     let line = |one: &Setting| {
-        let value = one.value.as_ref().map(|value| one.form().text(value));
+        let value = one.value.as_ref().map(|value| one.notation().format(value));
         format!("\n# {}\n-{} = {}\n", one.why, one.name, value.expect("a sysctl has one"))
     };
     let is_needed = |one: &&Setting| !AT_LEAST_BY_DEFAULT.contains(&one.name.as_str());
@@ -63,7 +63,7 @@ fn with_table(page: &str, profile: &Profile) -> String {
     let (_, after) = rest.split_once(end).expect("what is made has an end");
     let row = |one: &Setting| {
         let value = match (&one.value, one.kind) {
-            (Some(value), _) => format!("`{}`", shown(one.form(), value)),
+            (Some(value), _) => format!("`{}`", display_text(one.notation(), value)),
             (None, SettingKind::Irqbalance | SettingKind::Boot | SettingKind::Node) => {
                 "our CPUs".to_owned()
             }

@@ -74,7 +74,7 @@ fn a_directory_that_others_can_change_gets_no_originals() {
     std::fs::remove_dir(&own).expect("it is empty");
     let take = || {
         let directories = Directories::find(tree.root.path(), Some(named.clone()));
-        Originals::take_in(&tree.machine(), &directories).map(drop)
+        Originals::lock_and_read_in(&tree.machine(), &directories).map(drop)
     };
     take().expect("there is a directory of ours");
     assert!(tree.originals().exists() && !named.join("tuning.json").exists());

@@ -1,21 +1,23 @@
 //! Shares a link between the two processes of an upgrade. The *host* has the TCP socket and the TLS
-//! state. The *guest* uses the host's link like one more engine, over a unix socket that carries
-//! cells without TLS.
+//! state. The *guest* exchanges cells with the host over a unix socket, without TLS, and the host
+//! treats it like one more circuit engine. The old process is the host at first. When the new
+//! process asks for the TLS state with TAKE, the two swap roles:
 //!
 //! ```text
-//!   old process                                      new process
-//!   host                  <------- cells ------->    guest
-//!   stops sending         <------- TAKE ---------    stops sending
-//!   flushes its records to the kernel
+//!   old process                                          new process
+//!   is the host               <------- cells ------->    is the guest
+//!   stops sending cells       <------- TAKE ---------    stops sending cells
+//!   flushes its TLS records to the kernel
 //!   stops receiving from the relay
-//!   exports the TLS state --- STATE, STATE_END ->    adopts the TCP socket
-//!   guest                 <------- cells ------->    host
+//!   exports the TLS state     --- STATE, STATE_END ->    starts to use the TCP socket
+//!   is the guest              <------- cells ------->    is the host
 //! ```
 //!
-//! The export consumes the TLS state, so only one process ever seals with it. If a process fails
-//! after the old one has stopped receiving, the link closes. TAKE, STATE and STATE_END are cells of
-//! variable length. A relay cannot forge them, because the host forwards only the cells of the
-//! guest's circuits.
+//! The export consumes the TLS state, so the two processes never both encrypt with it. If either
+//! process fails after the old one has stopped receiving, the link closes.
+//!
+//! TAKE, STATE and STATE_END are variable-length cells that exist only on the unix socket. A relay
+//! cannot forge them, because the host forwards only the cells of the guest's circuits.
 
 use std::io;
 use std::os::fd::{AsFd as _, OwnedFd};
@@ -40,11 +42,13 @@ use crate::tls::{RecordLayer, TlsSession};
 
 /// The guest requests the TLS state. It sends no further cell until it is the host.
 const TAKE: u8 = 0xf0;
-/// A chunk of the exported state, which is `length: 2 | record layer state | multiplexer state`.
+/// A chunk of the exported state. The whole state is the TLS state, with a two-byte length prefix,
+/// followed by the multiplexer's state.
 const STATE: u8 = 0xf1;
 /// All chunks of the state have been sent.
 const STATE_END: u8 = 0xf2;
 
+/// The guest as an owner of circuits in the host's multiplexer.
 const GUEST: LinkParty = LinkParty::Engine(GUEST_PORT);
 
 /// This process's state for sharing the link with the other process.
@@ -53,12 +57,12 @@ pub(super) struct Forwarding {
     /// Splits the other process's bytes into cells.
     framer: Framer,
     step: HandoverStep,
-    /// In the host: the unix socket.
-    guest: Option<Socket>,
+    /// In the host: the unix socket to the guest.
+    guest_socket: Option<Socket>,
     /// In the host: a timer that expires if the guest's socket stays full for too long.
-    stall: Option<Sleep>,
+    stall_timer: Option<Sleep>,
     /// Whether this process has sent a file descriptor of the TCP socket to another process.
-    was_offered: bool,
+    was_fd_shared: bool,
     /// In the new process: the received file descriptor of the TCP socket, until it is adopted.
     tcp_fd: Option<OwnedFd>,
 }
@@ -71,14 +75,15 @@ enum HandoverStep {
     Idle,
     /// The old process waits until it has written all its records to the kernel.
     Flushing,
-    /// The old process has stopped receiving, and decrypts the last records from its ring.
+    /// The old process has stopped receiving, and decrypts the records that io_uring still holds.
     Stopped,
     /// The new process has sent TAKE. The field collects the chunks of the state.
-    Asked(Zeroizing<Vec<u8>>),
+    AwaitingState(Zeroizing<Vec<u8>>),
 }
 
 impl LinkConnection {
-    /// Creates a guest's connection. The relay's recorded handshake cells are queued for arti.
+    /// Creates the new process's connection, as the guest, for a link that the old process offers.
+    /// The relay's recorded handshake cells are queued for arti.
     pub(crate) fn inherited(
         stream: LinkStream,
         tcp_fd: OwnedFd,
@@ -102,7 +107,7 @@ impl LinkConnection {
     }
 
     /// Whether the link stays open for the guest after arti has dropped it as idle. A link to a
-    /// guard never does: once arti dialled again, the guard would see two links.
+    /// guard never stays open: arti would dial the guard again, which would then see two links.
     pub(crate) fn stays_for_guest(&self) -> bool {
         self.has_guest() && self.parties.ports.is_empty() && !self.leads_to_guard()
     }
@@ -118,7 +123,7 @@ impl LinkConnection {
     }
 
     pub(crate) fn has_guest(&self) -> bool {
-        self.forwarding.guest.is_some()
+        self.forwarding.guest_socket.is_some()
     }
 
     /// Whether the TLS state is being handed over. No cell may be sent meanwhile.
@@ -133,65 +138,66 @@ impl LinkConnection {
         let (ours, theirs) = UnixStream::pair()?;
         let socket = self.stream.ring_socket()?;
         let tcp_fd = socket.as_fd().try_clone_to_owned()?;
-        self.forwarding.guest = Some(socket.adopt_beside(ours.into())?);
+        self.forwarding.guest_socket = Some(socket.adopt_beside(ours.into())?);
         self.forwarding.framer = Framer::after_versions();
-        self.forwarding.was_offered = true;
+        self.forwarding.was_fd_shared = true;
         Ok([theirs.into(), tcp_fd])
     }
 
     /// Close the guest's socket, and destroy its circuits.
     pub(crate) fn remove_guest(&mut self) {
-        if self.forwarding.guest.take().is_some() {
+        if self.forwarding.guest_socket.take().is_some() {
             self.forwarding.step = HandoverStep::Idle;
-            self.forwarding.stall = None;
+            self.forwarding.stall_timer = None;
             self.parties.for_guest.clear();
             self.detach(GUEST_PORT);
         }
     }
 
-    /// Ask the host for the TLS state.
+    /// In the new process: asks the host for the TLS state, by sending TAKE.
     pub(crate) fn ask_for_state(&mut self) {
         if self.forwarding.tcp_fd.is_some() && !self.is_handing_over() {
             self.send_message(TAKE, &[]);
-            self.forwarding.step = HandoverStep::Asked(Zeroizing::default());
+            self.forwarding.step = HandoverStep::AwaitingState(Zeroizing::default());
         }
     }
 
     /// Forwards the guest's next cells to the relay, or removes a guest that has disconnected.
     /// Returns `Ready` in both cases.
     pub(crate) fn poll_guest(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        let Some(guest) = &self.forwarding.guest else { return Poll::Pending };
+        let Some(guest) = &self.forwarding.guest_socket else { return Poll::Pending };
         match ready!(guest.poll_take(cx)) {
-            Ok(piece) if !piece.is_empty() => self.receive_forwarded(piece)?,
+            Ok(bytes) if !bytes.is_empty() => self.receive_forwarded(bytes)?,
             _ => self.remove_guest(),
         }
         Poll::Ready(Ok(()))
     }
 
-    /// Sends the guest its received cells. Returns `Ready` if the guest has room for more, or is
-    /// gone.
+    /// Forwards to the guest the cells that the relay has sent for it. Returns `Ready` if the
+    /// guest's socket has room for more, or if there is no guest. Removes a guest whose socket
+    /// stays full for too long.
     pub(crate) fn poll_guest_room(&mut self, cx: &mut Context<'_>) -> Poll<()> {
-        let Forwarding { guest: Some(guest), stall, .. } = &mut self.forwarding else {
+        let Forwarding { guest_socket: Some(guest), stall_timer, .. } = &mut self.forwarding else {
             return Poll::Ready(());
         };
         let range = 0..self.parties.for_guest.len();
         if !range.is_empty() {
             guest.send_parts(std::mem::take(&mut self.parties.for_guest), &[range]);
         }
-        // A guest that has ended is removed once its last cells are read.
+        // A guest that has exited is not removed here, but by `poll_guest` after its last cells.
         if guest.poll_room(cx).is_ready() {
-            *stall = None;
+            *stall_timer = None;
             return Poll::Ready(());
         }
         let stall_max = Duration::from_millis(limits::GUEST_STALL_MS_MAX);
-        ready!(Pin::new(stall.get_or_insert_with(|| time::sleep(stall_max))).poll(cx));
+        ready!(Pin::new(stall_timer.get_or_insert_with(|| time::sleep(stall_max))).poll(cx));
         tracing::warn!("the other process of the upgrade reads no cell: closing its circuits");
         self.remove_guest();
         cx.waker().wake_by_ref();
         Poll::Ready(())
     }
 
-    /// Stops receiving on the ring, once the guest has sent TAKE and all records are flushed.
+    /// Stops receiving from the relay, once the guest has sent TAKE and all records are flushed.
     pub(crate) fn stop_when_flushed(&mut self, cx: &mut Context<'_>) -> io::Result<()> {
         if let HandoverStep::Flushing = self.forwarding.step {
             let socket = self.stream.ring_socket()?;
@@ -204,12 +210,13 @@ impl LinkConnection {
     }
 
     /// Called when the stream yields no more bytes. If receiving was stopped for a hand-over, sends
-    /// the state and continues as the guest. Returns `None` if the link has ended instead.
+    /// the TLS and multiplexer state to the new process, and continues as the guest. Returns `None`
+    /// if the link has ended instead.
     pub(crate) fn send_state(&mut self) -> Option<()> {
         let HandoverStep::Stopped = std::mem::take(&mut self.forwarding.step) else { return None };
         let TlsSession::InPlace(layer) = self.session.take()? else { return None };
         let tls_state = layer.export()?;
-        *self.stream.ring_socket().ok()? = self.forwarding.guest.take()?;
+        *self.stream.ring_socket().ok()? = self.forwarding.guest_socket.take()?;
         let length = u16::try_from(tls_state.len()).ok()?.to_be_bytes();
         let multiplexer_state = self.multiplexer.export(GUEST);
         let state = Zeroizing::new([&length[..], &tls_state, &multiplexer_state].concat());
@@ -220,38 +227,42 @@ impl LinkConnection {
     }
 
     /// Handles a buffer of bytes from the other process.
-    pub(super) fn receive_forwarded(&mut self, piece: Vec<u8>) -> io::Result<()> {
+    pub(super) fn receive_forwarded(&mut self, bytes: Vec<u8>) -> io::Result<()> {
         let mut framer = std::mem::take(&mut self.forwarding.framer);
-        let mut outward = Vec::new();
+        let mut for_relay = Vec::new();
         let mut is_valid = true;
-        framer.read(&piece, |cell| is_valid = is_valid && self.apply(cell, &mut outward).is_some());
+        framer.read(&bytes, |cell| {
+            is_valid = is_valid && self.handle_cell(cell, &mut for_relay).is_some();
+        });
         self.forwarding.framer = framer;
-        pool::give_back(piece);
-        self.send_for_engine(GUEST_PORT, outward);
+        pool::give_back(bytes);
+        self.send_for_engine(GUEST_PORT, for_relay);
         is_valid.then_some(()).ok_or_else(|| io::ErrorKind::InvalidData.into())
     }
 
     /// Handles a cell from the other process. In the host, a cell for the relay is appended to
-    /// `outward`. Returns `None` if the link has to close.
-    fn apply(&mut self, cell: LinkCell<'_>, outward: &mut Vec<u8>) -> Option<()> {
+    /// `for_relay`. Returns `None` if the link has to close.
+    fn handle_cell(&mut self, cell: LinkCell<'_>, for_relay: &mut Vec<u8>) -> Option<()> {
         let is_guest = self.is_guest();
         match (cell.command, &mut self.forwarding.step) {
             (TAKE, step @ HandoverStep::Idle) if !is_guest => *step = HandoverStep::Flushing,
-            (STATE, HandoverStep::Asked(state)) if state.len() < limits::LINK_STATE_BYTES_MAX => {
+            (STATE, HandoverStep::AwaitingState(state))
+                if state.len() < limits::LINK_STATE_BYTES_MAX =>
+            {
                 state.extend_from_slice(&cell.bytes[BODY_AT + 2..]);
             }
-            (STATE_END, HandoverStep::Asked(state)) => {
+            (STATE_END, HandoverStep::AwaitingState(state)) => {
                 let state = std::mem::take(state);
                 self.become_host(&state)?;
             }
             (TAKE | STATE | STATE_END, _) => return None,
-            // The host pads the link.
+            // Not forwarded: the host does the padding of the link itself.
             (command::PADDING | command::VERSIONS | command::VARIABLE.., _) => {}
             _ if is_guest => {
                 self.parties.observer.note_alive();
                 self.multiplexer.receive(cell.bytes, time::now(), &mut self.parties);
             }
-            (_, HandoverStep::Idle) => outward.extend_from_slice(cell.bytes),
+            (_, HandoverStep::Idle) => for_relay.extend_from_slice(cell.bytes),
             _ => return None,
         }
         Some(())
@@ -266,13 +277,13 @@ impl LinkConnection {
         self.multiplexer.import(state, GUEST, time::now(), &mut self.parties).ok()?;
         let socket = self.stream.ring_socket().ok()?;
         let adopted = socket.adopt_beside(self.forwarding.tcp_fd.take()?).ok()?;
-        self.forwarding.guest = Some(std::mem::replace(socket, adopted));
+        self.forwarding.guest_socket = Some(std::mem::replace(socket, adopted));
         self.forwarding.step = HandoverStep::Idle;
         self.session = Some(TlsSession::InPlace(Box::new(layer)));
         Some(())
     }
 
-    /// Sends the other process a message whose body has at most 65,535 bytes.
+    /// Sends TAKE, STATE or STATE_END to the other process. `body` has at most 65,535 bytes.
     fn send_message(&mut self, command: u8, body: &[u8]) {
         let [high, low] = (body.len() as u16).to_be_bytes();
         let message = [&[0, 0, 0, 0, command, high, low], body].concat();
@@ -281,11 +292,12 @@ impl LinkConnection {
     }
 }
 
-/// Shuts the TCP connection down. Closing is not enough: if the other process hangs, its file
-/// descriptor keeps the connection open, and the guard would count it in addition to the next link.
+/// Shuts the TCP connection down if another process may have a file descriptor for it. Closing is
+/// not enough: if that process hangs, its descriptor keeps the connection open. The guard would
+/// then see two links from this address as soon as the next link opens.
 impl Drop for LinkConnection {
     fn drop(&mut self) {
-        if self.forwarding.was_offered && !self.is_guest() {
+        if self.forwarding.was_fd_shared && !self.is_guest() {
             // Fails only for a connection that has ended.
             let _ = self.stream.shut_down();
         }

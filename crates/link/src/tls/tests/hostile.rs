@@ -78,7 +78,7 @@ fn each_broken_rule_has_its_error() {
 #[test]
 fn the_last_record_under_a_key_is_a_key_update() {
     let first = RECORDS_PER_KEY_MAX - 2;
-    let mut sealed = SealedBytes { vector: vec![1; 40_000], parts: Vec::new() };
+    let mut sealed = SealedBytes { buffer: vec![1; 40_000], parts: Vec::new() };
     RecordLayer::new(keys(first), keys(0)).seal(&mut sealed, 0..40_000);
     let lengths: Vec<_> = records(&sealed.to_wire()).iter().map(|place| place.len() - 22).collect();
     assert_eq!(lengths, [16_384, 5, 16_384, 7232]);

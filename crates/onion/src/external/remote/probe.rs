@@ -1,14 +1,17 @@
-//! Asks whether an introduction point is still there, as every client does: INTRODUCE1, over a
-//! circuit of its own, with a body that no key decrypts.
+//! Probes whether an introduction point of another instance still exists. A probe acts like a
+//! client: it builds a circuit to the point's relay and sends an INTRODUCE1, but with a random body
+//! that no key decrypts. Used for remote instances, and by the publisher for the points of other
+//! nodes.
 //!
-//! The relay looks up the point by its key and answers at once (rend-spec-v3, section 3.3): it has
-//! no such point, or it has passed the message on. The instance drops what it cannot decrypt, at a
-//! twentieth of the cost of serving a client. Descriptors cannot tell this: HSDirs keep that of a
-//! dead instance for three hours.
+//! The relay looks up the point by its key and answers at once (rend-spec-v3, section 3.3): either
+//! it has no such point, or it has passed the message on. The instance then drops the message,
+//! which costs it a twentieth of serving a client. A descriptor cannot show whether its points
+//! exist, because HSDirs keep the descriptor of a dead instance for three hours.
 //!
-//! A relay that limits the rate of a point's introductions refuses one above the limit with the
-//! same answer as one for an unknown point (C tor, `handle_introduce1`). So such a point is gone
-//! only after several refusals in a row, each in another second of the relay's token bucket.
+//! A relay may limit the rate of a point's introductions. Above that limit it gives the same
+//! refusal as for an unknown point (C tor, `handle_introduce1`). So a point that may have a rate
+//! limit counts as gone only after several refusals in a row. The probes are at least a second
+//! apart, so that the relay refills its token bucket between them.
 
 use std::time::Duration;
 
@@ -21,37 +24,46 @@ use tor_netdoc::doc::hsdesc::IntroPointDesc;
 
 use crate::limits;
 
-/// What the relay answered.
+/// Whether a point exists, according to its relay's answer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Presence {
+    /// The relay knows the point, and has passed the message on.
     There,
+    /// The relay refused the message as being for an unknown point.
     Gone,
-    /// No answer came, which says nothing about the point.
+    /// The probe failed or got another answer, which says nothing about the point.
     Unknown,
 }
 
-/// Ask whether `point` is there; again after a refusal, if its relay `may_limit` its rate.
-pub(crate) async fn probe(pool: &CircuitPool, point: &IntroPointDesc, may_limit: bool) -> Presence {
+/// Asks the relay of `point` whether the point exists. If `may_be_rate_limited`, a refused probe is
+/// repeated a few times.
+pub(crate) async fn probe(
+    pool: &CircuitPool,
+    point: &IntroPointDesc,
+    may_be_rate_limited: bool,
+) -> Presence {
     let ask_after = |pause: Duration| async move {
         if !pause.is_zero() {
             runtime::sleep(pause).await;
         }
         ask(pool, point).await
     };
-    ask_repeatedly(may_limit, ask_after).await
+    ask_repeatedly(may_be_rate_limited, ask_after).await
 }
 
-/// The first answer that is no refusal, or the last refusal. `ask_after` asks after a pause.
+/// Repeats a refused probe if `may_be_rate_limited`, and returns the last answer. `ask_after` waits
+/// for the given time and then sends one probe.
 async fn ask_repeatedly<F: Future<Output = Presence>>(
-    may_limit: bool,
+    may_be_rate_limited: bool,
     mut ask_after: impl FnMut(Duration) -> F,
 ) -> Presence {
     let mut presence = ask_after(Duration::ZERO).await;
     for _ in 1..limits::PROBE_REFUSALS {
-        if presence != Presence::Gone || !may_limit {
+        if presence != Presence::Gone || !may_be_rate_limited {
             break;
         }
-        // At random within the second: the bucket is filled at the beginning of each.
+        // The relay refills its bucket at the start of each second. A random pause makes the probes
+        // arrive at different times within their seconds.
         let pause_ms = rand::rng().random_range(limits::PROBE_PAUSE_MS..2 * limits::PROBE_PAUSE_MS);
         presence = ask_after(Duration::from_millis(pause_ms)).await;
     }
@@ -60,6 +72,7 @@ async fn ask_repeatedly<F: Future<Output = Presence>>(
 
 /// Send one INTRODUCE1.
 async fn ask(pool: &CircuitPool, point: &IntroPointDesc) -> Presence {
+    // Wait until the rate limit allows a new circuit. `Purpose::Look` is the lowest priority.
     if let Err(error) = pool.turn(Purpose::Look).await {
         tracing::debug!("probe of an introduction point: {error}");
         return Presence::Unknown;
@@ -89,7 +102,7 @@ mod tests {
     use super::{Presence, ask_repeatedly};
 
     /// The result, and the number of questions, where the relay refuses for so many seconds.
-    fn probe(may_limit: bool, refuses_seconds: u64) -> (Presence, u32) {
+    fn probe(may_be_rate_limited: bool, refuses_seconds: u64) -> (Presence, u32) {
         let (mut passed, mut asked) = (Duration::ZERO, 0);
         let relay = |pause| {
             passed += pause;
@@ -97,7 +110,7 @@ mod tests {
             let refuses = passed.as_secs() < refuses_seconds;
             std::future::ready(if refuses { Presence::Gone } else { Presence::There })
         };
-        let presence = futures::executor::block_on(ask_repeatedly(may_limit, relay));
+        let presence = futures::executor::block_on(ask_repeatedly(may_be_rate_limited, relay));
         (presence, asked)
     }
 

@@ -1,5 +1,7 @@
-//! What is known of one remote instance, and which of its points may be published. Synchronous:
-//! takes in the results of fetches and probes.
+//! Tracks the descriptor of one remote instance (an onion service on another machine), and decides
+//! which of its introduction points we may publish. Does no I/O: the parent module reports the
+//! results of descriptor fetches and of *probes*, which ask a point's relay whether it still has
+//! the point.
 
 use std::num::NonZeroU8;
 use std::time::{Duration, Instant};
@@ -13,127 +15,138 @@ use crate::limits;
 /// How long a descriptor is valid.
 const LIFETIME: Duration = Duration::from_secs(limits::DESCRIPTOR_LIFETIME_MINUTES as u64 * 60);
 
+/// The results of the fetches and probes for one remote instance.
 #[derive(Debug, Default)]
 pub(super) struct RemoteView {
-    known: Option<FetchedDescriptor>,
-    /// Whether a relay has confirmed one of its points since the last failed fetch.
-    confirmed: bool,
+    /// The newest descriptor that was fetched.
+    descriptor: Option<FetchedDescriptor>,
+    /// Whether a probe has found one of the instance's points since the last failed fetch.
+    is_confirmed: bool,
     /// Why the last fetch failed, if it did.
-    failed: Option<String>,
-    /// Which point is probed next.
-    turn: usize,
+    fetch_error: Option<String>,
+    /// The index of the point to probe next.
+    next_probe_index: usize,
 }
 
 #[derive(Debug)]
 struct FetchedDescriptor {
+    /// The number of the descriptor's time period.
     period: u64,
     revision: u64,
-    /// Its points; `false` for a point that its relay does not know.
+    /// The descriptor's points, each with whether it is *present*: `false` once a probe has shown
+    /// that the point's relay does not know it.
     points: Vec<(IntroPointDesc, bool)>,
     congestion_control: Option<NonZeroU8>,
-    read_at: Instant,
+    fetched_at: Instant,
 }
 
-/// Which points may be published, or why none may.
+/// The points that may be published, with the SENDME increment if the instance offers congestion
+/// control; or the reason why no point may be published.
 pub(super) type Publishable<'a> = Result<(Vec<IntroPointDesc>, Option<NonZeroU8>), &'a str>;
 
 impl RemoteView {
-    /// A descriptor was fetched; returns whether it names other points. A copy that is older than
-    /// the known one comes from an HSDir that has not got the newer: it is ignored.
+    /// Records a fetched descriptor, and returns whether its points differ from the stored ones. A
+    /// descriptor that is older than the stored one is ignored: it comes from an HSDir that missed
+    /// an upload.
     pub(super) fn note_descriptor(&mut self, period: u64, found: Foreign, now: Instant) -> bool {
-        self.failed = None;
-        let known = self.known.take();
-        if let Some(known) = known {
-            if known.period == period && known.revision > found.revision {
-                self.known = Some(known);
+        self.fetch_error = None;
+        let stored = self.descriptor.take();
+        if let Some(stored) = stored {
+            if stored.period == period && stored.revision > found.revision {
+                self.descriptor = Some(stored);
                 return false;
             }
-            let before = |point: &IntroPointDesc| {
-                let mut points = known.points.iter();
+            let find_stored = |point: &IntroPointDesc| {
+                let mut points = stored.points.iter();
                 points.find(|(other, _)| other.ipt_sid_key() == point.ipt_sid_key())
             };
-            let same = known.points.len() == found.points.len()
-                && found.points.iter().all(|point| before(point).is_some());
+            let has_same_points = stored.points.len() == found.points.len()
+                && found.points.iter().all(|point| find_stored(point).is_some());
             let points = found.points.iter().map(|point| {
-                // What a relay said of a point holds until the relay says otherwise.
-                (point.clone(), before(point).is_none_or(|(_, there)| *there))
+                // A point keeps the result of its last probe. A new point counts as present.
+                (point.clone(), find_stored(point).is_none_or(|(_, is_present)| *is_present))
             });
             let points = points.collect();
-            self.known = Some(FetchedDescriptor::new(period, &found, points, now));
-            return !same;
+            self.descriptor = Some(FetchedDescriptor::new(period, &found, points, now));
+            return !has_same_points;
         }
         let points = found.points.iter().map(|point| (point.clone(), true)).collect();
-        self.known = Some(FetchedDescriptor::new(period, &found, points, now));
+        self.descriptor = Some(FetchedDescriptor::new(period, &found, points, now));
         true
     }
 
+    /// Records that a fetch has failed, and why.
     pub(super) fn note_failure(&mut self, reason: String) {
-        self.failed = Some(reason);
-        self.confirmed = false;
+        self.fetch_error = Some(reason);
+        self.is_confirmed = false;
     }
 
-    /// The revision that is known in a period: older copies are not used.
+    /// Returns the revision counter of the stored descriptor, if that belongs to `period`.
     pub(super) fn revision_in(&self, period: u64) -> Option<u64> {
-        self.known.as_ref().filter(|known| known.period == period).map(|known| known.revision)
+        let stored = self.descriptor.as_ref().filter(|stored| stored.period == period);
+        stored.map(|stored| stored.revision)
     }
 
-    /// The points to probe now: each in turn, a bounded number at a time.
-    pub(super) fn take_probes(&mut self) -> Vec<IntroPointDesc> {
-        let Some(known) = &self.known else { return Vec::new() };
-        let count = known.points.len();
-        let some = count.min(limits::PROBES_AT_ONCE_MAX);
-        let first = self.turn;
-        self.turn = (first + some) % count.max(1);
-        (0..some).map(|step| known.points[(first + step) % count].0.clone()).collect()
+    /// Returns the next few points to probe. Successive calls cycle through all points.
+    pub(super) fn next_points_to_probe(&mut self) -> Vec<IntroPointDesc> {
+        let Some(stored) = &self.descriptor else { return Vec::new() };
+        let count = stored.points.len();
+        let batch_size = count.min(limits::PROBES_AT_ONCE_MAX);
+        let first = self.next_probe_index;
+        self.next_probe_index = (first + batch_size) % count.max(1);
+        (0..batch_size).map(|step| stored.points[(first + step) % count].0.clone()).collect()
     }
 
-    pub(super) fn is_there(&self, point: &IntroPointDesc) -> bool {
-        let mut points = self.known.iter().flat_map(|known| &known.points);
-        points.any(|(other, there)| *there && other.ipt_sid_key() == point.ipt_sid_key())
+    /// Whether the stored descriptor lists `point`, and the point still counts as present.
+    pub(super) fn is_present(&self, point: &IntroPointDesc) -> bool {
+        let mut points = self.descriptor.iter().flat_map(|stored| &stored.points);
+        points.any(|(other, is_present)| *is_present && other.ipt_sid_key() == point.ipt_sid_key())
     }
 
-    /// A relay was asked for a point; returns whether it has lost a point that it had.
+    /// Records the result of a probe. Returns whether the point was present until now, and is gone.
     pub(super) fn note_presence(&mut self, point: &IntroPointDesc, presence: Presence) -> bool {
-        self.confirmed |= presence == Presence::There;
-        let Some(known) = &mut self.known else { return false };
-        let mut points = known.points.iter_mut();
-        let Some((_, there)) = points.find(|(other, _)| other.ipt_sid_key() == point.ipt_sid_key())
+        self.is_confirmed |= presence == Presence::There;
+        let Some(stored) = &mut self.descriptor else { return false };
+        let mut points = stored.points.iter_mut();
+        let Some((_, is_present)) =
+            points.find(|(other, _)| other.ipt_sid_key() == point.ipt_sid_key())
         else {
             return false;
         };
         match presence {
             Presence::There => {
-                *there = true;
+                *is_present = true;
                 false
             }
-            Presence::Gone => std::mem::replace(there, false),
+            Presence::Gone => std::mem::replace(is_present, false),
             Presence::Unknown => false,
         }
     }
 
-    /// What may be published, after `failures` fetches that have failed in a row.
-    pub(super) fn verdict(&self, failures: u32, now: Instant) -> Publishable<'_> {
-        let Some(known) = &self.known else {
-            return Err(self.failed.as_deref().unwrap_or("the descriptor is being fetched"));
+    /// Returns the points that may be published. `failures` is the number of fetches that have
+    /// failed in a row.
+    pub(super) fn publishable_points(&self, failures: u32, now: Instant) -> Publishable<'_> {
+        let Some(stored) = &self.descriptor else {
+            return Err(self.fetch_error.as_deref().unwrap_or("the descriptor is being fetched"));
         };
-        if now.saturating_duration_since(known.read_at) >= LIFETIME {
+        if now.saturating_duration_since(stored.fetched_at) >= LIFETIME {
             return Err("the descriptor has expired, and no HSDir has a newer one");
         }
-        let there = known.points.iter().filter(|(_, there)| *there);
-        let points: Vec<IntroPointDesc> = there.map(|(point, _)| point.clone()).collect();
+        let present = stored.points.iter().filter(|(_, is_present)| *is_present);
+        let points: Vec<IntroPointDesc> = present.map(|(point, _)| point.clone()).collect();
         if points.is_empty() {
             return Err(
                 "the introduction points are gone: the instance has stopped or has new ones",
             );
         }
-        if failures >= limits::REMOTE_FAILURES_MAX && !self.confirmed {
-            return Err(self.failed.as_deref().unwrap_or("the instance cannot be reached"));
+        if failures >= limits::REMOTE_FAILURES_MAX && !self.is_confirmed {
+            return Err(self.fetch_error.as_deref().unwrap_or("the instance cannot be reached"));
         }
-        Ok((points, known.congestion_control))
+        Ok((points, stored.congestion_control))
     }
 
-    pub(super) fn is_known(&self) -> bool {
-        self.known.is_some()
+    pub(super) fn has_descriptor(&self) -> bool {
+        self.descriptor.is_some()
     }
 }
 
@@ -149,7 +162,7 @@ impl FetchedDescriptor {
             revision: found.revision,
             points,
             congestion_control: found.congestion_control,
-            read_at: now,
+            fetched_at: now,
         }
     }
 }

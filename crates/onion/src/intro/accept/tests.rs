@@ -15,11 +15,11 @@ use tor_netdir::NetDir;
 use tor_netdir::testnet::construct_netdir;
 use tor_netdir::testprovider::TestNetDirProvider;
 
-use super::{accept, check_point, take_all};
-use crate::intro::client::{IntroductionError, count};
+use super::{accept, accept_all, check_point};
+use crate::intro::client::{IntroductionError, count_error};
 use crate::intro_point::backlog::Backlog;
 use crate::intro_point::{Introduction, PointKeys};
-use crate::rendezvous::session::{introduce2, parsed};
+use crate::rendezvous::session::{introduce2, parse_introduce2};
 use crate::rendezvous_request::RendezvousRequest;
 use crate::rendezvous_request::point::RendezvousPoint;
 use crate::service::tests::service;
@@ -104,7 +104,7 @@ impl Served {
 
     /// This message comes through another point.
     fn accept_through(&self, point: &Arc<PointKeys>, body: &[u8]) -> Result<(), IntroductionError> {
-        let message = parsed(body).expect("it is well-formed");
+        let message = parse_introduce2(body).expect("it is well-formed");
         let introduction = Introduction { keys: Arc::clone(point), message, arrived: self.now };
         self.accept_introduction(&introduction)
     }
@@ -195,7 +195,7 @@ fn nothing_that_was_altered_is_accepted_or_remembered() {
         let mut altered = message.clone();
         altered[at] ^= 1;
         // Some altered messages are no INTRODUCE2 any more; the circuit's reactor refuses those.
-        if parsed(&altered).is_some() {
+        if parse_introduce2(&altered).is_some() {
             parsed_count += 1;
             let result = served.accept(&altered);
             assert!(matches!(result, Err(IntroductionError::Invalid)), "byte {at}: {result:?}");
@@ -266,7 +266,7 @@ fn a_panic_costs_one_introduction() {
     let introductions = Backlog::new(&Arc::default());
     let (counters, accepted) = (InstanceCounters::default(), Cell::new(0));
     for cookie in 0..3 {
-        let message = parsed(&served.message(cookie)).expect("it is well-formed");
+        let message = parse_introduce2(&served.message(cookie)).expect("it is well-formed");
         let (keys, arrived) = (Arc::clone(&served.point), served.now);
         introductions.add(Introduction { keys, message, arrived });
     }
@@ -277,7 +277,7 @@ fn a_panic_costs_one_introduction() {
     };
     let driver = rustbalance_runtime::Driver::new().expect("a driver can be made");
     driver.block_on(async {
-        let all = take_all(&introductions, &counters, accept);
+        let all = accept_all(&introductions, &counters, accept);
         let mut all = std::pin::pin!(all.fuse());
         while accepted.get() < 3 {
             assert!((&mut all).now_or_never().is_none());
@@ -298,13 +298,13 @@ fn what_led_to_nothing_is_counted_by_whose_doing_it_was() {
     use IntroductionError as E;
     let counters = InstanceCounters::default();
     for error in [E::Invalid, E::Unsupported, E::BadTarget] {
-        count(&error, &counters);
+        count_error(&error, &counters);
     }
     for error in [E::Replay, E::CookieSeen] {
-        count(&error, &counters);
+        count_error(&error, &counters);
     }
     for error in [E::NoDirectory, E::NoMemory, E::Overloaded, E::Panicked] {
-        count(&error, &counters);
+        count_error(&error, &counters);
     }
     assert_eq!(counters.introductions_invalid_total(), 3);
     assert_eq!(counters.replays_refused_total(), 2);

@@ -1,5 +1,10 @@
-//! Establishes an introduction point on a new circuit, or after a reload takes over the circuit
-//! from the older form of the service (its copy with the old settings).
+//! Establishes an introduction point on a new circuit, or takes over its existing circuit after a
+//! reload.
+//!
+//! A *form* is the service under one configuration; during a reload the old form runs beside the
+//! new one. A *claim* is a form's handle on a stored point, with the point's keys and relay. A
+//! *slot* holds one of the points that an instance publishes. A *lingering* point has no slot, and
+//! stays open only for clients with an older descriptor.
 
 use std::sync::Arc;
 
@@ -14,17 +19,17 @@ use crate::intro_point::store::{FormPhase, PointClaim};
 use crate::intro_point::{self, EstablishedPoint, IntroError};
 
 impl Points {
-    /// Returns a point's relay as the directory has it now.
-    pub(super) fn relay_of(&self, claim: &PointClaim) -> Result<OwnedCircTarget, PointEvent> {
+    /// Looks up the point's relay in the current directory.
+    pub(super) fn current_relay(&self, claim: &PointClaim) -> Result<OwnedCircTarget, PointEvent> {
         let netdir = self.pool.directory().netdir(Timeliness::Timely);
         let netdir = netdir.map_err(|_| PointEvent::NotContacted)?;
         let relay = netdir.by_ids(&claim.relay).ok_or(PointEvent::Refused)?;
         Ok(OwnedCircTarget::from_circ_target(&relay))
     }
 
-    /// Establish a point for `slot`, or a lingering point if `slot` is `None`. While circuits are
-    /// rate-limited, a point that the service can do without (one that is not essential) waits
-    /// behind uploads and clients.
+    /// Establish a point for `slot`, or a lingering point if `slot` is `None`. A point is
+    /// *essential* if it is needed to fill a descriptor. While new circuits are rate-limited, any
+    /// other point waits until descriptor uploads and clients have their circuits.
     pub(super) async fn establish(
         &self,
         slot: Option<u8>,
@@ -35,6 +40,7 @@ impl Points {
         if !claim.is_wanted_in(slot) {
             return Err(PointEvent::Spent);
         }
+        // Reuse the older form's circuit if it is on this core and has the same DoS parameters.
         if let Some(point) = claim.established_on(core).filter(|point| point.dos == self.dos) {
             self.wait_until_active(slot, claim, &point.description).await?;
             if !point.circuit.is_closed() {
@@ -45,7 +51,7 @@ impl Points {
                 return Ok(point);
             }
         }
-        let failed = |error: IntroError| {
+        let failure_event = |error: IntroError| {
             tracing::debug!(slot, "introduction point: {error}");
             if error.is_ours() { PointEvent::NotContacted } else { PointEvent::Refused }
         };
@@ -53,21 +59,22 @@ impl Points {
             slot.is_some_and(|slot| self.table.is_essential(&self.local, slot.into()));
         // `Look` is the lowest priority.
         let purpose = if is_essential { Purpose::Point } else { Purpose::Look };
-        let description = intro_point::describe(relay, &claim.keys).map_err(failed)?;
+        let description = intro_point::describe(relay, &claim.keys).map_err(failure_event)?;
         let path = self.paths.slot(slot);
-        let built = self.pool.build_point_circuit(purpose, self.is_direct, relay, path).await;
-        let built = built.map_err(|error| failed(error.into()))?;
+        let circuit = self.pool.build_point_circuit(purpose, self.is_direct, relay, path).await;
+        let circuit = circuit.map_err(|error| failure_event(error.into()))?;
         self.wait_until_active(slot, claim, &description).await?;
         let point =
-            intro_point::establish(built, relay, &claim.keys, self.dos, &self.introductions);
-        let point = Arc::new(point.await.map_err(failed)?);
+            intro_point::establish(circuit, relay, &claim.keys, self.dos, &self.introductions);
+        let point = Arc::new(point.await.map_err(failure_event)?);
         claim.set_established(core, &point);
         self.table.note_point_up();
         Ok(point)
     }
 
-    /// If the point is published, wait until this form may take it over from the older form or
-    /// process. Meanwhile it counts as established, since it is still served there.
+    /// If the point was published before, waits until this form may take it over from the older
+    /// form or process. That older one still serves the point meanwhile, so the point is already
+    /// reported as established.
     async fn wait_until_active(
         &self,
         slot: Option<u8>,
@@ -77,11 +84,11 @@ impl Points {
         if !claim.keys.is_published() {
             return Ok(());
         }
-        let waits = || self.store.phase() == FormPhase::Preparing && claim.is_wanted_in(slot);
-        if let Some(slot) = slot.filter(|_| waits()) {
-            self.shown.announce(slot.into(), Some(description.clone()));
+        let must_wait = || self.store.phase() == FormPhase::Preparing && claim.is_wanted_in(slot);
+        if let Some(slot) = slot.filter(|_| must_wait()) {
+            self.reported.set_point(slot.into(), Some(description.clone()));
         }
-        self.store.until(|| !waits()).await;
+        self.store.until(|| !must_wait()).await;
         match self.store.phase() {
             _ if !claim.is_wanted_in(slot) => Err(PointEvent::Spent),
             FormPhase::Active => Ok(()),

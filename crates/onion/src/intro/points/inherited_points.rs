@@ -1,7 +1,7 @@
-//! Re-establishes introduction points that are inherited from before a reload or a restart and have
-//! no slot: they were already lingering, or their slot or instance is gone. They stay open (linger)
-//! for clients that have an older descriptor. A *slot* is a place for one of the points that an
-//! instance publishes.
+//! Re-establishes the stored introduction points that no slot takes over after a reload or a
+//! restart. A *slot* holds one of the points that an instance publishes. A point has no slot if it
+//! was already replaced, or if its slot or its instance no longer exists. Such a point *lingers*:
+//! it stays open for clients that have an older descriptor.
 
 use std::time::Instant;
 
@@ -14,17 +14,18 @@ use super::retry::{PointEvent, RetryState};
 use crate::intro_point::store::{FormPhase, PointClaim, PointPlace};
 
 impl Points {
-    /// Establish the inherited points without a slot, for as long as the future is polled. The
-    /// slots claim their own points first.
-    pub(crate) async fn keep_inherited(&self) {
+    /// Establish the inherited points without a slot, for as long as the future is polled. Call it
+    /// after the slots have claimed their own points from the store.
+    pub(crate) async fn establish_inherited(&self) {
         let mut changes = self.store.changes();
         let mut establishing = FuturesUnordered::new();
         let mut has_yielded = false;
         loop {
             let phase = self.store.phase();
-            // Release while a newer form or process takes the points over, and once afterwards.
+            // In the phase `Yielded`, a newer configuration or process takes the points over.
+            // Forget the points that it has taken, during that phase and once more after it.
             if std::mem::replace(&mut has_yielded, phase == FormPhase::Yielded) || has_yielded {
-                self.lingering.release_closed();
+                self.lingering.forget_closed();
             }
             while phase == FormPhase::Active
                 && let Some(claim) = self.store.claim(|place| self.inherits(place))
@@ -39,24 +40,27 @@ impl Points {
         }
     }
 
-    /// Whether this instance inherits the point at `place`. If the point's own instance drains or
-    /// holds no points any more, one of the published instances inherits it.
+    /// Whether this instance inherits the stored point at `place`. A point normally stays with the
+    /// instance that had it. If that instance is draining or keeps no points any more, the point
+    /// goes to one of the instances that descriptors list (`Role::Named`).
     fn inherits(&self, place: &PointPlace) -> bool {
-        let mut locals = self.table.point_holders();
-        locals.retain(|local| !local.is_draining());
-        if locals.iter().any(|local| local.entry.number == place.instance) {
+        let mut candidates = self.table.point_holders();
+        candidates.retain(|local| !local.is_draining());
+        if candidates.iter().any(|local| local.entry.number == place.instance) {
             return place.instance == self.local.entry.number;
         }
-        locals.retain(|local| local.role() == Role::Named);
-        let heir = usize::from(place.instance).checked_rem(locals.len());
-        heir.is_some_and(|heir| locals[heir].number() == self.local.number())
+        candidates.retain(|local| local.role() == Role::Named);
+        let heir = usize::from(place.instance).checked_rem(candidates.len());
+        heir.is_some_and(|heir| candidates[heir].number() == self.local.number())
     }
 
+    /// Establishes one inherited point and lets it linger. Ends the point for good if its relay
+    /// fails too often, or its time runs out first.
     async fn establish_lingering(&self, claim: PointClaim) {
         let mut retry = RetryState::new();
-        while !retry.gives_up() && Instant::now() < claim.place().ends {
+        while !retry.gives_up_relay() && Instant::now() < claim.place().ends {
             let established = async {
-                let relay = self.relay_of(&claim)?;
+                let relay = self.current_relay(&claim)?;
                 self.establish(None, &claim, &relay).await
             };
             match established.await {

@@ -1,4 +1,6 @@
-//! Points that were replaced and still answer clients that have an older descriptor.
+//! Keeps an instance's *lingering* introduction points: points that were replaced, but stay open
+//! for clients that have an older descriptor. The parent module adds the points, and decides when
+//! to close them.
 
 use std::collections::VecDeque;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -17,39 +19,42 @@ struct Lingering<C> {
     until: Instant,
 }
 
-/// The lingering points of one instance, oldest first; when there are
+/// The lingering points of one instance, oldest first. When there are
 /// [`limits::POINTS_LINGERING_MAX`], adding another point closes the oldest.
 pub(super) struct LingeringPoints<C> {
+    /// Whether a circuit has closed, or a reload has taken it over.
     is_closed: fn(&C) -> bool,
     /// Closes a point permanently, so that it is not established again.
-    end: fn(C),
+    close_for_good: fn(C),
     points: Mutex<VecDeque<Lingering<C>>>,
 }
 
 impl<C> LingeringPoints<C> {
-    pub(super) fn new(is_closed: fn(&C) -> bool, end: fn(C)) -> LingeringPoints<C> {
-        LingeringPoints { is_closed, end, points: Mutex::default() }
+    pub(super) fn new(is_closed: fn(&C) -> bool, close_for_good: fn(C)) -> LingeringPoints<C> {
+        LingeringPoints { is_closed, close_for_good, points: Mutex::default() }
     }
 
     fn lock(&self) -> MutexGuard<'_, VecDeque<Lingering<C>>> {
         self.points.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
+    /// Whether clients can still use the point: its circuit is open, its time has not run out, and
+    /// its replay cache (`seen`) has room.
     fn is_usable(&self, point: &Lingering<C>, now: Instant) -> bool {
         !(self.is_closed)(&point.circuit)
             && now < point.until
-            && !point.keys.seen.is_full()
+            && !point.keys.replay_cache.is_full()
             && !point.keys.has_ended(now)
     }
 
     /// Keep a replaced point open while clients may still have it in a descriptor.
     pub(super) fn push(&self, circuit: C, keys: Arc<PointKeys>, until: Instant, now: Instant) {
-        self.close_one_useless(now);
+        self.close_one_unusable(now);
         let mut points = self.lock();
         if points.len() >= limits::POINTS_LINGERING_MAX
             && let Some(oldest) = points.pop_front()
         {
-            (self.end)(oldest.circuit);
+            (self.close_for_good)(oldest.circuit);
         }
         points.push_back(Lingering { circuit, keys, until });
     }
@@ -57,28 +62,28 @@ impl<C> LingeringPoints<C> {
     /// Whether a lingering point with the authentication key `key` is still usable.
     pub(super) fn has_usable(&self, key: &HsIntroPtSessionIdKey, now: Instant) -> bool {
         let points = self.lock();
-        let mut alive = points.iter().filter(|point| self.is_usable(point, now));
-        alive.any(|point| point.keys.session_id() == *key)
+        let mut usable = points.iter().filter(|point| self.is_usable(point, now));
+        usable.any(|point| point.keys.session_id() == *key)
     }
 
-    /// Drop the points that a successor has taken over in a reload or an upgrade, without calling
-    /// `end`.
-    pub(super) fn release_closed(&self) {
+    /// Drops the points whose circuits are closed, without calling `close_for_good`. Used in a
+    /// reload or an upgrade, when a new configuration or process has taken these points over.
+    pub(super) fn forget_closed(&self) {
         self.lock().retain(|point| !(self.is_closed)(&point.circuit));
     }
 
     /// Returns the number of points that no client can use any more.
-    pub(super) fn useless_count(&self, now: Instant) -> usize {
+    pub(super) fn unusable_count(&self, now: Instant) -> usize {
         self.lock().iter().filter(|point| !self.is_usable(point, now)).count()
     }
 
     /// Close the oldest point that no client can use any more, if there is such a point.
-    pub(super) fn close_one_useless(&self, now: Instant) {
+    pub(super) fn close_one_unusable(&self, now: Instant) {
         let mut points = self.lock();
-        if let Some(at) = points.iter().position(|point| !self.is_usable(point, now))
-            && let Some(useless) = points.remove(at)
+        if let Some(index) = points.iter().position(|point| !self.is_usable(point, now))
+            && let Some(unusable) = points.remove(index)
         {
-            (self.end)(useless.circuit);
+            (self.close_for_good)(unusable.circuit);
         }
     }
 
@@ -126,11 +131,11 @@ mod tests {
         let (circuit, keys) = replace(&points, start);
         let end = start + Duration::from_secs(limits::POINT_LINGER_SECONDS);
         let before = end - Duration::from_millis(1);
-        points.close_one_useless(before);
+        points.close_one_unusable(before);
         assert!(points.has_usable(&keys.session_id(), before));
         assert!(!points.has_usable(&PointKeys::generate().session_id(), before), "it is another");
         assert!(!points.has_usable(&keys.session_id(), end));
-        points.close_one_useless(end);
+        points.close_one_unusable(end);
         assert!(!is_held(&circuit));
     }
 
@@ -144,17 +149,17 @@ mod tests {
         for number in 0..limits::INTRODUCTIONS_SEEN_MAX as u64 {
             let mut body = [0; 40];
             body[8..16].copy_from_slice(&number.to_le_bytes());
-            assert!(of_full.seen.insert(&body));
+            assert!(of_full.replay_cache.insert(&body));
         }
         let answers = |keys: &PointKeys| points.has_usable(&keys.session_id(), now);
         assert_eq!(
             [&of_closed, &of_full, &of_other].map(|keys| answers(keys)),
             [false, false, true]
         );
-        points.close_one_useless(now);
-        assert_eq!(points.useless_count(now), 1);
-        points.close_one_useless(now);
-        assert_eq!(points.useless_count(now), 0);
+        points.close_one_unusable(now);
+        assert_eq!(points.unusable_count(now), 1);
+        points.close_one_unusable(now);
+        assert_eq!(points.unusable_count(now), 0);
         assert_eq!([&closed, &full, &other].map(is_held), [false, false, true]);
     }
 
@@ -166,7 +171,7 @@ mod tests {
         retired.iter().for_each(|(_, keys)| keys.end_by(end));
         let (_circuit, later) = replace(&points, now);
         retired.iter().for_each(|(_, keys)| keys.end_by(end + Duration::from_secs(60)));
-        assert_eq!(points.useless_count(end - Duration::from_millis(1)), 0);
+        assert_eq!(points.unusable_count(end - Duration::from_millis(1)), 0);
         assert!(retired.iter().all(|(_, keys)| !points.has_usable(&keys.session_id(), end)));
         assert!(points.has_usable(&later.session_id(), end));
     }

@@ -1,11 +1,13 @@
-//! Chooses the relays of one instance's points; each is reserved for the whole service.
+//! Chooses relays for the introduction points of one instance. Each chosen relay is reserved, so
+//! that the service's other instances avoid it.
 //!
-//! A relay carries at most one point of a service, counting the points of external instances too.
-//! If the directory has no free relay left, as in a network of few relays, a relay may carry one
-//! point of each instance; even then no descriptor names a relay twice.
+//! A relay carries at most one point of a service, counting the points of external instances (those
+//! outside this process) too. If the directory has no free relay left, as in a network of few
+//! relays, a relay may carry one point of each instance. Even then no descriptor lists a relay
+//! twice.
 //!
-//! Two nodes may choose the same relay before they know of each other. One of the nodes then
-//! chooses another relay.
+//! Two nodes of a cluster may choose the same relay before they learn of each other's points. One
+//! of the nodes then chooses another relay.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
@@ -18,12 +20,14 @@ use crate::descriptor::relay_of;
 use crate::intro::reservations::RelayReservations;
 use crate::table::InstanceTable;
 
-/// The relays of one instance's points, without those of lingering points.
+/// The relays that one instance has reserved. A replaced point that is still open for older
+/// descriptors has no reservation.
 pub(super) struct Relays {
     table: Arc<InstanceTable>,
+    /// The reservations of all the service's instances in this process.
     reservations: Arc<RelayReservations>,
     /// The relays that are reserved for this instance.
-    own: Mutex<Vec<RelayIds>>,
+    reserved: Mutex<Vec<RelayIds>>,
 }
 
 /// A relay that is reserved for a point, until this is dropped.
@@ -35,7 +39,7 @@ pub(super) struct ReservedRelay {
 impl Drop for ReservedRelay {
     fn drop(&mut self) {
         self.relays.reservations.release(&self.ids);
-        self.relays.own().retain(|relay| *relay != self.ids);
+        self.relays.lock_reserved().retain(|relay| *relay != self.ids);
     }
 }
 
@@ -46,21 +50,21 @@ impl Relays {
     ) -> Arc<Relays> {
         let table = Arc::clone(table);
         let reservations = Arc::clone(reservations);
-        Arc::new(Relays { table, reservations, own: Mutex::default() })
+        Arc::new(Relays { table, reservations, reserved: Mutex::default() })
     }
 
     /// Lock the list of this instance's relays.
-    fn own(&self) -> MutexGuard<'_, Vec<RelayIds>> {
-        self.own.lock().unwrap_or_else(PoisonError::into_inner)
+    fn lock_reserved(&self) -> MutexGuard<'_, Vec<RelayIds>> {
+        self.reserved.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Reserve a random relay for a point; `None` when each relay carries a point of this instance,
-    /// or when another core has just reserved the chosen relay.
+    /// Reserve a random relay for a point; `None` when every suitable relay already carries a point
+    /// of this instance, or when another core has just reserved the chosen relay.
     pub(super) fn reserve(self: &Arc<Self>, netdir: &NetDir) -> Option<ReservedRelay> {
-        let own = self.own().clone();
+        let own_relays = self.lock_reserved().clone();
         let (relay, may_share) = match self.select_free(netdir) {
             Some(relay) => (relay, false),
-            None => (select(netdir, &own)?, true),
+            None => (select(netdir, &own_relays)?, true),
         };
         self.reserve_relay(RelayIds::from_relay_ids(&relay), may_share)
     }
@@ -74,7 +78,7 @@ impl Relays {
         if !self.reservations.reserve(&ids, may_share) {
             return None;
         }
-        self.own().push(ids.clone());
+        self.lock_reserved().push(ids.clone());
         Some(ReservedRelay { relays: Arc::clone(self), ids })
     }
 
@@ -82,6 +86,7 @@ impl Relays {
     /// instance.
     pub(super) fn select_free(&self, netdir: &NetDir) -> Option<OwnedCircTarget> {
         let mut taken = self.reservations.relays();
+        // Avoid the relays of stored points that this process is about to establish again.
         taken.extend(self.table.form_points().unclaimed_relays());
         for external in self.table.external_instances().iter() {
             taken.extend(external.points().iter().filter_map(relay_of));
@@ -92,7 +97,7 @@ impl Relays {
 
 /// Wait until the consensus does not list `relay`. A relay whose microdescriptor is missing still
 /// counts as listed.
-pub(super) async fn unlisted(directory: &dyn NetDirProvider, relay: &OwnedCircTarget) {
+pub(super) async fn wait_until_unlisted(directory: &dyn NetDirProvider, relay: &OwnedCircTarget) {
     let mut events = directory.events();
     let listed = || directory.netdir(Timeliness::Timely).ok()?.ids_listed(relay);
     while listed() != Some(false) {
@@ -124,7 +129,7 @@ mod tests {
     use tor_netdir::testnet::{construct_custom_netdir, construct_netdir};
     use tor_netdir::testprovider::TestNetDirProvider;
 
-    use super::{Relays, ReservedRelay, unlisted};
+    use super::{Relays, ReservedRelay, wait_until_unlisted};
     use crate::Service;
     use crate::service::tests::service;
 
@@ -183,7 +188,7 @@ mod tests {
         let relay = whole.by_id(&RsaIdentity::from([25; 20])).expect("it is listed");
         let (relay, directory) =
             (OwnedCircTarget::from_circ_target(&relay), TestNetDirProvider::new());
-        let mut left = Box::pin(unlisted(&directory, &relay));
+        let mut left = Box::pin(wait_until_unlisted(&directory, &relay));
         assert!(left.as_mut().now_or_never().is_none(), "there is no directory");
         for (omit_md, omit_rs) in [(false, false), (true, false), (true, true)] {
             let next = construct_custom_netdir(|number, node, _| {
@@ -207,6 +212,6 @@ mod tests {
         assert_eq!(again, freed);
         drop(reserved);
         assert!(service.reservations.relays().is_empty());
-        assert!(relays.own().is_empty());
+        assert!(relays.lock_reserved().is_empty());
     }
 }

@@ -1,13 +1,13 @@
 //! Decides which failed attempts to establish an introduction point count against its relay, and
-//! how long the point's slot waits between attempts. Synchronous: the slot reports the outcome of
-//! each attempt.
+//! how long to wait between attempts. Does no I/O: the caller is a *slot*, the loop that keeps one
+//! point established, and it reports the outcome of each attempt.
 
 use std::time::Duration;
 
 use crate::limits;
 
-/// The outcome of an attempt to establish a point, the end of an established point, or the end of a
-/// wait.
+/// An event that a slot reports: an attempt has failed, an established point has ended, or a wait
+/// is over.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum PointEvent {
     /// No relay could be chosen.
@@ -21,20 +21,23 @@ pub(super) enum PointEvent {
     /// The last failure coincided with the loss of a link to a guard, so it does not count against
     /// the relay.
     LinkWasLost,
-    /// The point's lifetime or its introductions are used up.
+    /// The point is due for replacement, for example because its lifetime or its limit of
+    /// introductions is used up.
     Spent,
-    /// A successor has taken the point over in a reload or an upgrade, or is about to.
+    /// A new configuration (in a reload) or a new process (in an upgrade) has taken the point over,
+    /// or is about to.
     Yielded,
     /// The back-off wait has elapsed.
     Waited,
-    /// Another point came up during a wait: the network is back.
+    /// Another point was established during the wait, which shows that the network works again.
     NetworkBack,
 }
 
 /// The failures and the back-off of one point slot.
 #[derive(Debug)]
 pub(super) struct RetryState {
-    /// The number of failed attempts and short-lived circuits since the point was last stable.
+    /// The number of failures that count against the current relay: failed attempts and short-lived
+    /// circuits. A circuit that stays up for long enough resets it.
     failures: u32,
     /// The next wait, without jitter.
     backoff_ms: u64,
@@ -47,14 +50,14 @@ impl RetryState {
 
     /// Apply an event; returns whether the slot waits before its next attempt.
     pub(super) fn apply(&mut self, event: PointEvent) -> bool {
-        let steady = Duration::from_secs(limits::POINT_STEADY_SECONDS);
+        let stable_after = Duration::from_secs(limits::POINT_STEADY_SECONDS);
         match event {
             PointEvent::NoRelay | PointEvent::NotContacted => true,
             PointEvent::Refused => {
                 self.failures += 1;
                 true
             }
-            PointEvent::Lost(up_for) if up_for < steady => {
+            PointEvent::Lost(up_for) if up_for < stable_after => {
                 self.failures += 1;
                 true
             }
@@ -77,13 +80,14 @@ impl RetryState {
         }
     }
 
-    /// Whether the relay has used up its attempts; the count then starts at zero for another relay.
-    pub(super) fn gives_up(&mut self) -> bool {
-        let gives_up = self.failures >= limits::POINT_RETRIES_SAME_RELAY;
-        if gives_up {
+    /// Whether the relay has failed so often that the slot must choose another one. If so, this
+    /// also resets the count of failures for the next relay.
+    pub(super) fn gives_up_relay(&mut self) -> bool {
+        let gives_up_relay = self.failures >= limits::POINT_RETRIES_SAME_RELAY;
+        if gives_up_relay {
             self.failures = 0;
         }
-        gives_up
+        gives_up_relay
     }
 
     pub(super) fn backoff_ms(&self) -> u64 {
@@ -113,7 +117,7 @@ mod tests {
         for event in events {
             retry.apply(*event);
         }
-        retry.gives_up()
+        retry.gives_up_relay()
     }
 
     #[test]
@@ -169,7 +173,7 @@ mod tests {
             assert!(!retry.has_backed_off());
             assert!(retry.apply(PointEvent::Refused));
             assert!(retry.apply(PointEvent::Refused));
-            assert!(!retry.gives_up());
+            assert!(!retry.gives_up_relay());
         }
     }
 
@@ -180,8 +184,8 @@ mod tests {
             assert!(retry.apply(PointEvent::Refused));
             retry.apply(PointEvent::Waited);
         }
-        assert!(retry.gives_up());
-        assert!(!retry.gives_up(), "said once");
+        assert!(retry.gives_up_relay());
+        assert!(!retry.gives_up_relay(), "said once");
         let waits = retry.backoff_ms();
         assert_eq!(waits, limits::POINT_BACKOFF_MS_MIN << limits::POINT_RETRIES_SAME_RELAY);
     }

@@ -1,7 +1,8 @@
-//! Shares the decryption of introductions among the cores of a service. The effort is in the
-//! encrypted part of an INTRODUCE2, so a backlog that overflows drops clients regardless of their
-//! effort. A core therefore decrypts in batches, and takes batches from the longest backlog when
-//! its own is empty.
+//! Shares the decryption of introductions among the cores of a service that uses proof of work.
+//! Each instance has a *backlog*: its queue of INTRODUCE2 messages that are not yet decrypted. A
+//! client's effort is in the encrypted part, so a backlog that overflows drops clients regardless
+//! of their effort. To avoid that, a core whose own backlog is empty takes batches of messages from
+//! the longest backlog.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::Instant;
@@ -18,40 +19,41 @@ use crate::limits::POW_BATCH;
 pub(crate) struct SharedBacklogs {
     /// Each backlog, with the number of its instance.
     backlogs: Mutex<Vec<(usize, Weak<Backlog>)>>,
-    /// Notified when a backlog has more than a batch left.
-    behind: Notify,
+    /// Wakes an idle core when another core's backlog has more than a batch left.
+    help_needed: Notify,
 }
 
 impl SharedBacklogs {
-    /// Calls `accept` for each introduction in the `own` backlog of this `instance`, and in the
-    /// backlogs of instances that are behind, for as long as the future is polled. `accept` gets
-    /// the number and the counters of the instance that received the introduction.
-    pub(crate) async fn take_all(
+    /// Calls `accept` for each introduction in `own_backlog`, which belongs to `instance`, for as
+    /// long as the future is polled. While that backlog is empty, takes introductions from the
+    /// longest backlog of another instance. `accept` gets the number and the counters of the
+    /// instance that received the introduction.
+    pub(crate) async fn accept_all(
         &self,
         instance: usize,
-        own: &Arc<Backlog>,
+        own_backlog: &Arc<Backlog>,
         accept: impl Fn(usize, &InstanceCounters, &Introduction),
     ) {
         self.lock().retain(|(_, backlog)| backlog.strong_count() > 0);
-        self.lock().push((instance, Arc::downgrade(own)));
+        self.lock().push((instance, Arc::downgrade(own_backlog)));
         loop {
-            let next = match own.waiting() {
+            let next = match own_backlog.waiting() {
                 0 => self.longest(),
-                _ => Some((instance, Arc::clone(own))),
+                _ => Some((instance, Arc::clone(own_backlog))),
             };
-            let Some((from, backlog)) = next else {
+            let Some((receiver, backlog)) = next else {
                 tokio::select! {
-                    () = own.addition() => {}
-                    () = self.behind.notified() => {}
+                    () = own_backlog.addition() => {}
+                    () = self.help_needed.notified() => {}
                 }
                 continue;
             };
             if backlog.waiting() > 2 * POW_BATCH {
-                self.behind.notify_one();
+                self.help_needed.notify_one();
             }
             let batch = std::iter::from_fn(|| backlog.take(Instant::now())).take(POW_BATCH);
             for introduction in batch {
-                accept(from, backlog.counters(), &introduction);
+                accept(receiver, backlog.counters(), &introduction);
             }
             tokio::task::yield_now().await;
         }

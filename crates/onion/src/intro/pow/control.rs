@@ -1,5 +1,8 @@
-//! The control core's part of proof of work: maintains the seeds and their nonce files, and polls
-//! the [`FloodControl`]. The publisher owns the [`PowControl`], and passes the time to it.
+//! The control core's part of proof of work. It maintains the puzzle seeds, stores each seed's used
+//! nonces in a file, and polls the [`FloodControl`], which computes the effort. The descriptor
+//! publisher owns the [`PowControl`] and polls it with the current time.
+//!
+//! Time is divided into *slots*, and each time period has one seed for each slot.
 
 use std::fs::DirBuilder;
 use std::io;
@@ -26,34 +29,35 @@ use crate::table::InstanceTable;
 
 /// Keeps the seeds and the effort of one service. Dropping it writes the remaining nonces.
 pub(crate) struct PowControl {
-    name: String,
+    service_name: String,
+    /// The directory of the nonce files and of the stored effort.
     directory: PathBuf,
     /// The seeds that the cores accept, each with its nonce file.
     seeds: Vec<(Arc<LiveSeed>, NonceFile)>,
-    /// The seed of the current time slot (`seeds`), by the blinded key of its period.
-    current: Vec<(HsBlindId, SlotSeed)>,
+    /// For each time period, its blinded key and the seed of the current slot.
+    current_seeds: Vec<(HsBlindId, SlotSeed)>,
     /// When the next poll is due; `None` before the first.
     poll_at: Option<Instant>,
     /// Created at the first poll.
     flood: Option<FloodControl>,
-    /// The effort as it was last read or written.
-    stored: StoredEffort,
+    /// The effort as it was last read from its file or written to it.
+    stored_effort: StoredEffort,
     /// Limits how often file errors are logged.
-    failures: Repeats,
+    error_log_limit: Repeats,
 }
 
 impl PowControl {
-    /// Creates the control for the service `name`, whose nonces are kept in `directory`.
-    pub(crate) fn new(name: &str, directory: PathBuf) -> PowControl {
+    /// Creates the control for one service, whose nonces and effort are stored in `directory`.
+    pub(crate) fn new(service_name: &str, directory: PathBuf) -> PowControl {
         PowControl {
-            name: name.to_owned(),
+            service_name: service_name.to_owned(),
             directory,
             seeds: Vec::new(),
-            current: Vec::new(),
+            current_seeds: Vec::new(),
             poll_at: None,
             flood: None,
-            stored: StoredEffort::default(),
-            failures: Repeats::new(),
+            stored_effort: StoredEffort::default(),
+            error_log_limit: Repeats::new(),
         }
     }
 
@@ -61,8 +65,9 @@ impl PowControl {
         self.poll_at
     }
 
-    /// If a poll is due: drops old seeds, writes and reads the nonce files and computes the effort.
-    /// Points are renewed only if `has_all_keys`: the service has the keys of all live periods.
+    /// If a poll is due, drops expired seeds, synchronizes the nonce files and updates the effort.
+    /// A flood may also make it replace the introduction points, but only if `has_all_keys`: the
+    /// service has the keys of every time period that it publishes for.
     pub(crate) fn poll(
         &mut self,
         settings: &ServiceSettings,
@@ -75,35 +80,39 @@ impl PowControl {
         if self.poll_at.is_some_and(|at| now < at) {
             return;
         }
-        let is_first = self.poll_at.replace(now + Duration::from_millis(POW_SYNC_MS)).is_none();
-        let before = self.seeds.len();
+        let is_first_poll =
+            self.poll_at.replace(now + Duration::from_millis(POW_SYNC_MS)).is_none();
+        let seeds_before = self.seeds.len();
         self.seeds.retain(|(seed, _)| now_seconds < seed.until_seconds);
-        if is_first || self.seeds.len() < before {
-            self.share(pow);
+        if is_first_poll || self.seeds.len() < seeds_before {
+            self.share_seeds(pow);
             if let Err(error) = self.remove_old_files(now_seconds) {
-                let (service, path) = (&self.name, self.directory.display());
+                let (service, path) = (&self.service_name, self.directory.display());
                 tracing::warn!(service, "cannot use the directory of nonces {path}: {error}");
             }
         }
-        self.exchange(now);
+        self.sync_nonces(now);
         let flood = self.flood.get_or_insert_with(|| {
-            self.stored = StoredEffort::read(&self.directory, now_seconds);
-            FloodControl::resume(pow, self.stored, now)
+            self.stored_effort = StoredEffort::read(&self.directory, now_seconds);
+            FloodControl::resume(pow, self.stored_effort, now)
         });
+        // Not active: an older or a newer configuration or process is in charge of the points.
         let is_active = table.form_points().phase() == FormPhase::Active;
         flood.poll(settings, table, pow, is_active && has_all_keys, now);
         let current = flood.to_stored(pow, now_seconds);
         if is_active {
-            self.store(current, now);
+            self.store_effort(current, now);
         }
-        // The instance that waited for the queue's next turn may have ended.
+        // Wake an instance to serve the queue: the one that was waiting to release the next client
+        // may have ended.
         if pow.waiting() > 0 {
-            pow.queued.notify_one();
+            pow.client_queued.notify_one();
         }
     }
 
-    /// Returns the puzzle for the descriptors of each live period; `None` for a period without
-    /// credentials. Every core accepts the seeds when this returns.
+    /// Returns, for each of `periods`, the puzzle that its descriptors announce, or `None` if the
+    /// period's signing keys are missing. When this returns, every core accepts solutions for these
+    /// puzzles.
     pub(crate) fn puzzles<'a>(
         &mut self,
         pow: &PowDefence,
@@ -111,19 +120,19 @@ impl PowControl {
         now: Instant,
         now_seconds: u64,
     ) -> Vec<Option<Puzzle>> {
-        let before = self.seeds.len();
-        self.current.retain(|(_, slot)| slot.is_current(now_seconds));
+        let seeds_before = self.seeds.len();
+        self.current_seeds.retain(|(_, slot)| slot.is_current(now_seconds));
         let puzzle = |period: &PeriodKeys| {
             Some(self.current_seed(period, now_seconds)?.puzzle(pow.suggested_effort()))
         };
         let puzzles: Vec<Option<Puzzle>> = periods.map(puzzle).collect();
-        if self.seeds.len() > before {
+        if self.seeds.len() > seeds_before {
             // Read the nonces of an earlier process before the cores accept the seed.
-            self.exchange(now);
-            self.share(pow);
+            self.sync_nonces(now);
+            self.share_seeds(pow);
         }
-        let first = puzzles.iter().flatten().map(|puzzle| puzzle.expires_seconds).min();
-        pow.seed_until.store(first.unwrap_or(0), Relaxed);
+        let first_expiry = puzzles.iter().flatten().map(|puzzle| puzzle.expires_seconds).min();
+        pow.seed_expiry_seconds.store(first_expiry.unwrap_or(0), Relaxed);
         puzzles
     }
 
@@ -131,16 +140,17 @@ impl PowControl {
     /// the seeds of the previous and the next slot.
     fn current_seed(&mut self, period: &PeriodKeys, now_seconds: u64) -> Option<SlotSeed> {
         let (credentials, key) = (period.credentials.as_ref().ok()?, period.public.blinded.id());
-        if let Some((_, slot)) = self.current.iter().find(|(known, _)| *known == key) {
+        if let Some((_, slot)) = self.current_seeds.iter().find(|(known, _)| *known == key) {
             return Some(*slot);
         }
         let slots = SlotSeed::around(credentials, now_seconds);
-        slots.iter().for_each(|slot| self.add(period, slot));
-        self.current.push((key, slots[1]));
+        slots.iter().for_each(|slot| self.add_seed(period, slot));
+        self.current_seeds.push((key, slots[1]));
         Some(slots[1])
     }
 
-    fn add(&mut self, period: &PeriodKeys, slot: &SlotSeed) {
+    /// Adds the seed of `slot` to the accepted seeds, unless it is among them.
+    fn add_seed(&mut self, period: &PeriodKeys, slot: &SlotSeed) {
         if self.seeds.iter().all(|(seed, _)| seed.head != slot.head()) {
             let seed = LiveSeed::new(period.public.blinded.id(), slot);
             let name = format!("{}-{:08x}", seed.until_seconds, u32::from_be_bytes(seed.head));
@@ -149,21 +159,22 @@ impl PowControl {
     }
 
     /// Makes the seeds visible to the data cores.
-    fn share(&self, pow: &PowDefence) {
+    fn share_seeds(&self, pow: &PowDefence) {
         let seeds = self.seeds.iter().map(|(seed, _)| Arc::clone(seed)).collect();
         *pow.seeds.write().unwrap_or_else(PoisonError::into_inner) = seeds;
     }
 
-    /// Writes each seed's new nonces to its file, and reads those of other processes.
-    fn exchange(&mut self, now: Instant) {
+    /// Writes each seed's new nonces to its file, and reads the nonces that other processes of the
+    /// service have written there.
+    fn sync_nonces(&mut self, now: Instant) {
         for (seed, file) in &mut self.seeds {
             if let Err(error) = file.exchange(seed)
-                && let Some(more) = self.failures.say_at(now)
+                && let Some(suppressed) = self.error_log_limit.say_at(now)
             {
                 tracing::warn!(
-                    service = self.name,
+                    service = self.service_name,
                     "cannot keep nonces in {}: {error}; after a restart, solutions of the last \
-                     hours can be used once more{more}",
+                     hours can be used once more{suppressed}",
                     file.path.display()
                 );
             }
@@ -189,14 +200,14 @@ impl PowControl {
     }
 
     /// Writes the effort to its file, so that it survives a reload or a restart.
-    fn store(&mut self, current: StoredEffort, now: Instant) {
-        if std::mem::replace(&mut self.stored, current) != current
+    fn store_effort(&mut self, current: StoredEffort, now: Instant) {
+        if std::mem::replace(&mut self.stored_effort, current) != current
             && let Err(error) = current.write(&self.directory)
-            && let Some(more) = self.failures.say_at(now)
+            && let Some(suppressed) = self.error_log_limit.say_at(now)
         {
             tracing::warn!(
-                service = self.name,
-                "cannot keep the effort in {}: {error}; after a restart it begins at 0{more}",
+                service = self.service_name,
+                "cannot keep the effort in {}: {error}; after a restart it begins at 0{suppressed}",
                 self.directory.display()
             );
         }
@@ -206,7 +217,7 @@ impl PowControl {
 impl Drop for PowControl {
     fn drop(&mut self) {
         if let Some(now) = self.poll_at {
-            self.exchange(now);
+            self.sync_nonces(now);
         }
     }
 }

@@ -1,6 +1,9 @@
-//! Computes the effort that this process asks for from the load of its queue. Takes the time as an
-//! argument, so that a test can drive it. A client *pays* if it has a verified solution of at least
-//! the suggested effort; all others are *unpaid*.
+//! Computes the proof-of-work effort that this process needs, from the load of its queue of
+//! clients. The queue releases clients at a limited *rate*. `FloodControl` calls this module and
+//! passes in the time.
+//!
+//! A client *pays* if it has a verified solution of at least the suggested effort. All other
+//! clients are *unpaid*.
 //!
 //! * If paying clients wait long, and more of them arrive than are served, the effort rises to 1.5
 //!   times the sum of their efforts, divided by the number of served clients.
@@ -8,13 +11,15 @@
 //!   that a served unpaid client has proved.
 //! * If no client waits long, the effort may fall to 0.
 //!
-//! As in proposal 362, only verified solutions raise the effort above its minimum: to make it
-//! higher for other clients, an attacker has to fill the whole rate at the current effort.
+//! As in proposal 362, only verified solutions raise the effort above its minimum. So to raise the
+//! effort for other clients, an attacker has to solve enough puzzles at the current effort to use
+//! the whole rate.
 //!
-//! Lowering the effort is risky: an attacker can then pay for more introductions, and if these
-//! outbid honest clients, the points have to be renewed. So the effort falls only so far that the
-//! recent peak of paying clients, scaled up accordingly, still fits into the rate. Each time that a
-//! flood returns, the wait before the first fall doubles.
+//! Lowering the effort is risky, because an attacker can then pay for more introductions. If those
+//! outbid honest clients, the service has to replace its introduction points, so that clients fetch
+//! a descriptor with a higher effort. So the effort falls only in limited steps: if the recent peak
+//! of paying clients grew by the factor by which the effort falls, it must still fit into the rate.
+//! Each time that a flood returns, the wait before the first fall doubles.
 
 use std::time::{Duration, Instant};
 
@@ -29,19 +34,20 @@ use crate::limits::{
 /// The load of the queue between two updates.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct QueueLoad {
+    /// The time between the two updates.
     pub(super) lasted: Duration,
     /// Clients that arrived with a verified solution of the suggested effort or more.
-    pub(super) paying: u64,
-    /// The sum of their efforts.
-    pub(super) paid: u64,
+    pub(super) paying_clients: u64,
+    /// The sum of the efforts of `paying_clients`.
+    pub(super) paid_effort_sum: u64,
     /// Clients that left the queue to be served.
     pub(super) served: u64,
-    /// Clients that the rate would have let leave.
-    pub(super) allowed: u64,
+    /// The number of clients that the rate would have let leave the queue.
+    pub(super) allowed_by_rate: u64,
     /// The lowest effort that an unpaid client proved when it left the queue.
     pub(super) unpaid_effort_min: Option<u32>,
-    /// The highest effort, verified or claimed, among the clients that are *stuck* at the update:
-    /// those that have waited long, and the lowest of a full queue.
+    /// The highest effort, verified or claimed, among the clients that are *stuck* at the update. A
+    /// client is stuck if it has waited long, or if it has the lowest priority in a full queue.
     pub(super) stuck_effort_max: Option<u32>,
     /// As `stuck_effort_max`, counting only verified solutions.
     pub(super) stuck_paid_effort_max: Option<u32>,
@@ -50,11 +56,13 @@ pub(super) struct QueueLoad {
 /// The effort of one process, and the times of its changes.
 #[derive(Debug)]
 pub(super) struct EffortControl {
-    own: u32,
-    /// When the effort last changed, or was last needed.
+    /// The effort that this process currently needs.
+    effort: u32,
+    /// When the effort last changed, or the load last required all of it.
     set_at: Instant,
-    /// The time from a rise of the effort to its first fall, after a flood of unpaid clients.
-    hold: Duration,
+    /// The time from a rise of the effort to its first fall, after a flood of unpaid clients. After
+    /// a flood of paying clients the effort is held for longer.
+    hold_time: Duration,
     /// When the effort last fell, unless it has risen since.
     fell_at: Option<Instant>,
     /// The highest share of the rate that paying clients have used since `peak_since`.
@@ -63,88 +71,109 @@ pub(super) struct EffortControl {
 }
 
 impl EffortControl {
-    pub(super) fn new(own: u32, now: Instant) -> EffortControl {
-        let hold = fall_interval();
-        EffortControl { own, set_at: now, hold, fell_at: None, peak_percent: 0, peak_since: now }
+    pub(super) fn new(effort: u32, now: Instant) -> EffortControl {
+        let hold_time = fall_interval();
+        EffortControl {
+            effort,
+            set_at: now,
+            hold_time,
+            fell_at: None,
+            peak_percent: 0,
+            peak_since: now,
+        }
     }
 
-    /// Returns this process's new effort. `suggested` is the published effort, which another node
-    /// may have asked for.
+    /// Returns this process's new effort. `suggested` is the effort in the descriptors, which may
+    /// be higher because another node needs it.
     pub(super) fn update(&mut self, suggested: u32, load: QueueLoad, now: Instant) -> u32 {
-        let needed = needed(suggested, load);
-        if needed > self.own
+        let needed = needed_effort(suggested, load);
+        if needed > self.effort
             && let Some(fell_at) = self.fell_at.take()
         {
-            let is_back = now < fell_at + Duration::from_secs(POW_FLOOD_MEMORY_SECONDS);
-            self.hold = if is_back { (2 * self.hold).min(hold_max()) } else { fall_interval() };
+            let has_flood_returned = now < fell_at + Duration::from_secs(POW_FLOOD_MEMORY_SECONDS);
+            self.hold_time = match has_flood_returned {
+                true => (2 * self.hold_time).min(hold_time_max()),
+                false => fall_interval(),
+            };
         }
-        self.peak_percent = self.peak_percent.max(100 * load.paying / load.allowed.max(1));
-        if needed >= self.own {
-            self.own = needed;
+        self.peak_percent =
+            self.peak_percent.max(100 * load.paying_clients / load.allowed_by_rate.max(1));
+        if needed >= self.effort {
+            self.effort = needed;
             self.set_at = now;
         } else if now < self.peak_since + self.time_to_fall() {
-            return self.own;
-        } else if let Some(lower) = self.lowered(now) {
-            self.own = lower.max(needed);
+            return self.effort;
+        } else if let Some(lower) = self.lowered_effort(now) {
+            self.effort = lower.max(needed);
             self.set_at = now;
             self.fell_at = Some(now);
         }
         self.peak_percent = 0;
         self.peak_since = now;
-        self.own
+        self.effort
     }
 
+    /// Returns how long after `peak_since` the effort may fall.
     fn time_to_fall(&self) -> Duration {
-        let has_returned = self.hold > fall_interval();
-        match self.own {
+        let has_flood_returned = self.hold_time > fall_interval();
+        match self.effort {
             _ if self.fell_at.is_some() => fall_interval(),
-            ..=POW_EFFORT_MIN => self.hold,
-            ..=POW_EFFORT_CHEAP_MAX if has_returned => {
+            ..=POW_EFFORT_MIN => self.hold_time,
+            ..=POW_EFFORT_CHEAP_MAX if has_flood_returned => {
                 shortened(Duration::from_secs(POW_HOLD_CHEAP_SECONDS))
             }
-            _ => (POW_HOLD_PAID_FACTOR * self.hold).min(hold_max()),
+            _ => (POW_HOLD_PAID_FACTOR * self.hold_time).min(hold_time_max()),
         }
     }
 
     /// Returns the effort after a fall, or `None` if paying clients use too much of the rate.
-    fn lowered(&self, now: Instant) -> Option<u32> {
+    fn lowered_effort(&self, now: Instant) -> Option<u32> {
         let is_overdue = now >= self.set_at + shortened(Duration::from_secs(POW_FALL_BUSY_SECONDS));
+        // The new effort, as a percentage of the current one.
         let percent = match 100 * self.peak_percent / POW_PAYING_PERCENT_MAX {
-            _ if self.own == POW_EFFORT_MIN => 0,
-            // A smaller step is not worth an upload.
+            _ if self.effort == POW_EFFORT_MIN => 0,
+            // Fall by at least 15%: a smaller step is not worth new descriptors.
             percent @ ..=85 => percent.max(50) as u32,
-            // The paying clients may be honest ones, whose number does not depend on the effort.
+            // After a long time, fall despite the load: the paying clients may be honest ones,
+            // whose number does not depend on the effort.
             _ if is_overdue => 85,
             _ => return None,
         };
-        let lower = self.own * percent / 100;
+        let lower = self.effort * percent / 100;
         Some(if lower < POW_EFFORT_MIN { 0 } else { lower })
     }
 }
 
-fn hold_max() -> Duration {
+/// Returns the upper limit of the hold time. `shortened` changes a duration only in tests.
+fn hold_time_max() -> Duration {
     shortened(Duration::from_secs(POW_HOLD_SECONDS_MAX))
 }
 
+/// Returns the shortest time between two falls of the effort.
 fn fall_interval() -> Duration {
     shortened(Duration::from_secs(POW_FALL_SECONDS))
 }
 
-/// Returns the least effort with which a client gets ahead of those that wait.
-fn needed(suggested: u32, load: QueueLoad) -> u32 {
+/// Returns the lowest effort with which a new client gets ahead of the stuck clients, or 0 if no
+/// client is stuck.
+fn needed_effort(suggested: u32, load: QueueLoad) -> u32 {
     let above = |effort: u32| effort + effort / 4 + 1;
-    // If no client is served, as without a guard, no effort helps.
-    let are_too_many_paying = load.served > 0 && load.paying > load.served;
+    // If no client is served at all, for example because no guard is reachable, a higher effort
+    // would not help.
+    let are_too_many_paying = load.served > 0 && load.paying_clients > load.served;
     let stuck_paid =
         load.stuck_paid_effort_max.filter(|effort| *effort >= suggested && are_too_many_paying);
     let needed = match stuck_paid {
         _ if load.stuck_effort_max.is_none() => return 0,
         Some(stuck_effort) => {
-            // The divisor is at most the rate, so a flood need not fill the burst too. It is at
-            // least a fifth of the rate: otherwise, while guards throttle circuits, a little work
-            // would drive the effort to its maximum.
-            let price = load.paid / load.served.clamp(load.allowed / 5, load.allowed).max(1);
-            u32::try_from(price + price / 2).unwrap_or(u32::MAX).max(above(stuck_effort))
+            // Divide by the number of served clients, within two bounds. The upper bound is the
+            // rate, so that the extra clients of a burst do not lower the result. The lower bound
+            // is a fifth of the rate: otherwise, while guards throttle circuits and few clients are
+            // served, a little work would drive the effort to its maximum.
+            let divisor = load.served.clamp(load.allowed_by_rate / 5, load.allowed_by_rate).max(1);
+            let effort_per_served = load.paid_effort_sum / divisor;
+            let raised = effort_per_served + effort_per_served / 2;
+            u32::try_from(raised).unwrap_or(u32::MAX).max(above(stuck_effort))
         }
         None => load.unpaid_effort_min.map_or(suggested, above).min(suggested),
     };
@@ -155,7 +184,7 @@ fn needed(suggested: u32, load: QueueLoad) -> u32 {
 mod tests {
     use std::time::{Duration, Instant};
 
-    use super::{EffortControl, QueueLoad, needed};
+    use super::{EffortControl, QueueLoad, needed_effort};
     use crate::intro::pow::queue::{Priority, SharedEffortQueue};
     use crate::limits::{POW_EFFORT_MAX, POW_EFFORT_MIN, POW_UPDATE_SECONDS};
 
@@ -230,14 +259,15 @@ mod tests {
     fn rationed_circuits_do_not_multiply_the_effort_and_an_outage_leaves_it() {
         let stuck_effort_max = Some(100);
         let load = QueueLoad {
-            paying: 20,
-            paid: 2000,
-            allowed: 500,
+            paying_clients: 20,
+            paid_effort_sum: 2000,
+            allowed_by_rate: 500,
             stuck_effort_max,
             stuck_paid_effort_max: stuck_effort_max,
             ..QueueLoad::default()
         };
-        assert_eq!([2, 0].map(|served| needed(100, QueueLoad { served, ..load })), [126, 100]);
+        let efforts = [2, 0].map(|served| needed_effort(100, QueueLoad { served, ..load }));
+        assert_eq!(efforts, [126, 100]);
     }
 
     #[test]

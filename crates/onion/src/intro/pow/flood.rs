@@ -1,5 +1,9 @@
-//! Reacts to a flood: updates a service's effort and automatic queue rate, and renews its
-//! introduction points. Runs on the control core.
+//! Reacts to a flood of introductions: updates a service's proof-of-work effort and the automatic
+//! rate of its queue, and renews its introduction points. `PowControl` polls it on the control
+//! core.
+//!
+//! In a *renewal*, the points are replaced by points with new keys. The old (*superseded*) points
+//! then close, which makes clients fetch a descriptor with the current effort.
 
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::{Duration, Instant};
@@ -18,8 +22,10 @@ pub(super) struct FloodControl {
     effort: EffortControl,
     renewal: PointRenewal,
     updated_at: Instant,
-    /// The cores' totals of completed and of lost rendezvous at `updated_at`.
+    /// The number of rendezvous that all cores had completed at `updated_at`.
     completed_total: u64,
+    /// The number of rendezvous that they had dropped by then, because of a rate limit or to make
+    /// room for newer clients.
     lost_total: u64,
 }
 
@@ -38,9 +44,10 @@ impl FloodControl {
 
     /// Returns the state to store for a reload or a restart.
     pub(super) fn to_stored(&self, pow: &PowDefence, now_seconds: u64) -> StoredEffort {
-        // Until the superseded points have closed, clients can use older descriptors.
+        // `held_effort_min` is the lowest effort in a descriptor that clients may still use. Until
+        // the superseded points have closed, clients can use older descriptors, so store 0.
         let is_renewing = pow.is_renewing_points(self.updated_at);
-        let held_effort_min = if is_renewing { 0 } else { self.renewal.held_effort_min };
+        let held_effort_min = if is_renewing { 0 } else { self.renewal.cached_effort_min };
         match pow.own_effort() {
             0 => StoredEffort::default(),
             effort => StoredEffort { effort, held_effort_min, minute: now_seconds / 60 },
@@ -48,7 +55,8 @@ impl FloodControl {
     }
 
     /// Closes the old points of a renewal once HSDirs have the new ones. If an update is due, also
-    /// updates the rate and the effort, and decides whether to renew the points.
+    /// updates the rate and the effort, and decides whether to renew the points. Points are closed
+    /// or renewed only if `may_change_points`.
     pub(super) fn poll(
         &mut self,
         settings: &ServiceSettings,
@@ -60,7 +68,7 @@ impl FloodControl {
         let points = table.form_points();
         let superseded = points.superseded();
         if !superseded.is_empty() {
-            *pow.renewing_at() = Some(now);
+            *pow.renewal_seen_at() = Some(now);
             if may_change_points && table.have_hsdirs_replaced(&superseded) {
                 let service = &settings.name;
                 tracing::info!(
@@ -89,7 +97,7 @@ impl FloodControl {
                 service,
                 "renewing introduction points, so that clients fetch the puzzle"
             );
-            *pow.renewing_at() = Some(now);
+            *pow.renewal_seen_at() = Some(now);
             points.supersede();
         }
     }
@@ -105,6 +113,7 @@ impl FloodControl {
         let mut totals = Completions::default();
         for counters in table.local_instances().iter().map(|local| &local.counters) {
             totals.completed += counters.rendezvous_total();
+            // "Braked" rendezvous were not begun, because new circuits were rate-limited.
             totals.lost +=
                 counters.rendezvous_braked_total() + counters.rendezvous_given_up_total();
             totals.building += counters.rendezvous_building();
@@ -121,7 +130,7 @@ impl FloodControl {
         };
         pow.queue.with(|queue| {
             let rate = match pow.is_rate_auto.load(Relaxed) {
-                true => rate::next_auto(queue.rate(), completions),
+                true => rate::next_auto_rate(queue.rate(), completions),
                 false => settings.pow.queue_rate,
             };
             queue.set_rate(rate, now);

@@ -1,8 +1,9 @@
-//! The nonces of one seed whose solutions were accepted, in memory and in a file.
+//! Replay protection for proof of work: remembers, in memory and in a file, the nonces of the
+//! solutions that were accepted for one seed.
 //!
 //! The first nonces are kept in a set; when that is full, they move to a Bloom filter of fixed
-//! size. Neither forgets a nonce, so a replay never gets a place in the queue. The filter has a few
-//! false positives, whose clients retry with another nonce.
+//! size. Neither forgets a nonce, so a replayed solution is always refused. The filter also refuses
+//! a few new nonces (false positives); those clients retry with another nonce.
 //!
 //! The file is a sequence of big-endian records of 8 bytes: 60 bits of the nonce, and the binary
 //! logarithm of the effort. Each process of the service appends to the file and reads the records
@@ -24,20 +25,21 @@ const RECORD_BYTES: usize = 8;
 /// Bytes that are read from the file, and inserted under the lock, at a time.
 const CHUNK_BYTES: usize = 1024 * RECORD_BYTES;
 
-/// Bits that a nonce sets in its word of the filter.
+/// The number of bits that one nonce sets in the Bloom filter.
 const FILTER_BITS: u32 = 6;
 
-/// The part of a solution that is remembered. Honest clients draw nonces at random, so a client
-/// that crafts two equal keys gets only its own solution refused.
+/// The 64 bits by which a solution is remembered: 60 bits of its nonce, and 4 bits for its effort.
+/// Two nonces can have the same key. But honest clients draw nonces at random, so an attacker who
+/// crafts a collision only gets their own solution refused.
 #[derive(Clone, Copy, PartialEq, Eq, Hash)]
 pub(super) struct NonceKey(u64);
 
 impl NonceKey {
     pub(super) fn new(nonce: [u8; 16], effort: u32) -> NonceKey {
-        let class = u64::from(effort.max(1).ilog2()).min(15);
-        // Solvers count up from the first byte.
+        let effort_log2 = u64::from(effort.max(1).ilog2()).min(15);
+        // Solvers increment the nonce from its first byte, so read it as little-endian.
         let nonce = u128::from_le_bytes(nonce);
-        NonceKey(((nonce as u64 ^ (nonce >> 64) as u64) << 4) | class)
+        NonceKey(((nonce as u64 ^ (nonce >> 64) as u64) << 4) | effort_log2)
     }
 }
 
@@ -68,6 +70,7 @@ impl SpentNonces {
         is_new
     }
 
+    /// Adds the nonce to the set or the filter, but not to the file. Returns whether it is new.
     fn remember(&mut self, key: NonceKey) -> bool {
         if self.exact.len() >= POW_NONCES_EXACT_MAX {
             let words = vec![0; POW_NONCE_FILTER_WORDS];
@@ -98,6 +101,7 @@ impl NonceFilter {
 /// The nonce file of one seed. It is created when the first nonce is written.
 pub(super) struct NonceFile {
     pub(super) path: PathBuf,
+    /// The offset up to which the file has been read.
     read_bytes: u64,
 }
 
@@ -122,9 +126,9 @@ impl NonceFile {
         let mut file = no_follow::options().append(true).create(true).open(&self.path)?;
         let length = file.metadata()?.len();
         // A partial record would misalign all later records.
-        let torn = length % RECORD_BYTES as u64;
-        if torn > 0 {
-            file.set_len(length - torn)?;
+        let partial_bytes = length % RECORD_BYTES as u64;
+        if partial_bytes > 0 {
+            file.set_len(length - partial_bytes)?;
         }
         file.write_all(records)
     }

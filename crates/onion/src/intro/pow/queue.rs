@@ -1,12 +1,15 @@
-//! The queue of decrypted introductions. Takes the time as an argument, so that a test can drive
-//! it.
+//! The proof-of-work priority queue, in which decrypted introductions wait to be served. All data
+//! cores of a service share it. Methods take the time as an argument, so that a test can drive
+//! them.
 //!
-//! Clients leave at a bounded rate, the highest [`Priority`] first. Among equal priorities the
-//! oldest client leaves first, or the newest if the oldest has waited so long that it is about to
-//! give up. *Unpaid* clients, whose solution is missing or below the suggested effort, have a
-//! separate rate, which is lowered during a flood.
+//! Clients leave the queue at a bounded rate, the highest [`Priority`] first. Among equal
+//! priorities the oldest client leaves first, or the newest if the oldest has waited so long that
+//! it is about to give up.
 //!
-//! A client's *turn* comes when the rate limit lets it be served. A full queue stores its lowest
+//! A client has *paid* if its solution has at least the effort that descriptors suggest. All other
+//! clients are *unpaid*. They are subject to a second rate limit, which is lowered during a flood.
+//!
+//! A *turn* is one token of a rate limit: it lets one client leave. A full queue stores its lowest
 //! priority in an atomic, so cores refuse a flood without taking the lock.
 
 use std::collections::BTreeMap;
@@ -22,8 +25,9 @@ use crate::limits::{
     POW_QUEUE_MIN, POW_UNPAID_RATE_DIVISOR, POW_WAIT_MS_MAX,
 };
 
-/// A client's rank in the queue. Solutions that are verified on arrival rank above all claims that
-/// are verified only on leaving, so a forged claim never evicts a client that has paid.
+/// A client's rank in the queue. A paid solution is verified on arrival. An unpaid one is verified
+/// only when its client leaves the queue, so its effort may be forged. Every paid solution
+/// therefore ranks above every unpaid one, and a forgery never evicts a client that has paid.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Priority(u32);
 
@@ -31,9 +35,11 @@ impl Priority {
     /// The priority of a client without a solution.
     #[cfg(test)]
     pub(super) const NONE: Priority = Priority(0);
+    /// The bit that marks a paid solution. The bits below it are the effort.
     const PAID: u32 = 1 << 16;
 
-    /// Returns the priority of a solution that claims this effort, if the claim is true.
+    /// Returns the priority of a solution that claims `effort`, while descriptors suggest the
+    /// effort `suggested`. Does not verify the claim.
     pub(super) fn of_claim(effort: u32, suggested: u32) -> Priority {
         let effort = effort.min(POW_EFFORT_MAX);
         let is_paid = effort >= suggested.max(POW_EFFORT_MIN);
@@ -52,12 +58,12 @@ impl Priority {
 
 const _: () = assert!(POW_EFFORT_MAX < Priority::PAID);
 
-/// An [`EffortQueue`] for all cores.
+/// An [`EffortQueue`] behind a lock, which all cores share.
 pub(super) struct SharedEffortQueue<T> {
     queue: Mutex<EffortQueue<T>>,
     /// The lowest priority that the queue admits. Written under the lock.
-    admitted: AtomicU32,
-    /// Clients that were refused because their priority was below `admitted`.
+    priority_min: AtomicU32,
+    /// Clients that were refused because their priority was below `priority_min`.
     refused_total: AtomicU64,
 }
 
@@ -65,30 +71,34 @@ impl<T> SharedEffortQueue<T> {
     /// Creates an empty queue that releases `rate` clients a second, and up to `burst` at once.
     pub(super) fn new(rate: u32, burst: u32, now: Instant) -> SharedEffortQueue<T> {
         let queue = Mutex::new(EffortQueue::new(rate, burst, now));
-        SharedEffortQueue { queue, admitted: AtomicU32::new(0), refused_total: AtomicU64::new(0) }
+        SharedEffortQueue {
+            queue,
+            priority_min: AtomicU32::new(0),
+            refused_total: AtomicU64::new(0),
+        }
     }
 
     /// Whether the queue is full of clients with this priority or more. If so, adds `clients` to
     /// the count of refused clients. Takes no lock.
     pub(super) fn refuses(&self, priority: Priority, clients: u64) -> bool {
-        let refuses = priority.0 < self.admitted.load(Relaxed);
+        let refuses = priority.0 < self.priority_min.load(Relaxed);
         if refuses {
             self.refused_total.fetch_add(clients, Relaxed);
         }
         refuses
     }
 
-    /// Runs `work` under the lock.
+    /// Runs `work` on the locked queue, and then updates the lowest priority that is admitted.
     pub(super) fn with<R>(&self, work: impl FnOnce(&mut EffortQueue<T>) -> R) -> R {
         let mut queue = self.queue.lock().unwrap_or_else(PoisonError::into_inner);
         queue.refused_total = self.refused_total.load(Relaxed);
         let result = work(&mut queue);
-        self.admitted.store(queue.lowest_if_full().map_or(0, |lowest| lowest.0 + 1), Relaxed);
+        self.priority_min.store(queue.lowest_if_full().map_or(0, |lowest| lowest.0 + 1), Relaxed);
         result
     }
 }
 
-/// Clients by priority.
+/// The waiting clients, ordered by priority, and the rate limits at which they leave.
 pub(super) struct EffortQueue<T> {
     /// The clients with their arrival times, by priority and serial number.
     by_priority: BTreeMap<(Priority, u64), (T, Instant)>,
@@ -98,18 +108,21 @@ pub(super) struct EffortQueue<T> {
     serial: u64,
     rate: u32,
     burst: u32,
+    /// The rate limit of all clients.
     turns: TokenBucket,
-    /// The rate of unpaid clients without a flood: the rate with which the queue began.
+    /// The rate of unpaid clients while there is no flood: the initial value of `rate`.
     unpaid_rate: u32,
+    /// The additional rate limit of unpaid clients.
     unpaid_turns: TokenBucket,
     /// Whether descriptors suggested an effort above 0 at the last [`Self::take_load`].
     is_effort_suggested: bool,
-    /// The load since [`Self::take_load`].
+    /// Counts of arrived and served clients since the last [`Self::take_load`].
     load: QueueLoad,
     /// The time of the last [`Self::take_load`], and the number of arrivals until then.
     load_since: (Instant, u64),
     /// A copy of `refused_total` of the [`SharedEffortQueue`].
     refused_total: u64,
+    /// Queued clients that were dropped to make room for another.
     evicted_total: u64,
     /// Clients that were dropped because they had waited too long.
     pub(super) expired_total: u64,
@@ -138,8 +151,8 @@ impl<T> EffortQueue<T> {
     /// Add a client. A full queue drops the oldest client among those with the lowest priority.
     pub(super) fn push(&mut self, client: T, priority: Priority, arrived: Instant) {
         if priority.is_paid() {
-            self.load.paying += 1;
-            self.load.paid += u64::from(priority.effort());
+            self.load.paying_clients += 1;
+            self.load.paid_effort_sum += u64::from(priority.effort());
         }
         self.serial += 1;
         self.by_priority.insert((priority, self.serial), (client, arrived));
@@ -150,9 +163,10 @@ impl<T> EffortQueue<T> {
             self.by_age.remove(&(arrived, serial));
             self.evicted_total += 1;
         }
-        // Throttle at once, or a returning flood would get the whole rate until the next update.
+        // A full queue means a flood. Lower the rate of unpaid clients now, or they would get the
+        // whole rate until the next `take_load`.
         if self.waiting() == self.capacity() {
-            self.limit_unpaid(true, arrived);
+            self.set_unpaid_limit(true, arrived);
         }
     }
 
@@ -181,7 +195,8 @@ impl<T> EffortQueue<T> {
         *lowest = Some(lowest.map_or(effort, |lowest| lowest.min(effort)));
     }
 
-    /// Returns when the rate allows the next client; `None` if none waits.
+    /// Drops the clients that have waited too long. Returns when the rate allows the next client to
+    /// leave; `None` if no client waits.
     pub(super) fn next_turn(&mut self, now: Instant) -> Option<Instant> {
         while let Some(oldest) = self.by_age.first_entry()
             && has_waited(oldest.key().0, POW_WAIT_MS_MAX, now)
@@ -195,16 +210,18 @@ impl<T> EffortQueue<T> {
         Some(if highest.is_paid() { turn } else { turn.max(self.unpaid_turns.next_turn(now)) })
     }
 
-    /// Returns the load since the last call, and sets the rate of unpaid clients from that load.
-    /// `suggested` is the published effort.
+    /// Returns the load statistics since the last call, and sets the rate of unpaid clients from
+    /// them. `suggested` is the effort that descriptors suggest.
     pub(super) fn take_load(&mut self, suggested: u32, now: Instant) -> QueueLoad {
         let arrivals = self.serial + self.refused_total;
-        let (since, earlier) = std::mem::replace(&mut self.load_since, (now, arrivals));
+        let (since, arrivals_before) = std::mem::replace(&mut self.load_since, (now, arrivals));
         let lasted = now.saturating_duration_since(since);
         let turns = |rate: u32| (lasted.as_secs_f64() * f64::from(rate)) as u64;
         let mut load = std::mem::take(&mut self.load);
         self.is_effort_suggested = suggested > 0;
-        self.limit_unpaid(arrivals - earlier - load.paying > turns(self.unpaid_rate), now);
+        let unpaid_arrivals = arrivals - arrivals_before - load.paying_clients;
+        self.set_unpaid_limit(unpaid_arrivals > turns(self.unpaid_rate), now);
+        // A client is "stuck" if it has waited long, or has the lowest priority in a full queue.
         let late =
             self.by_age.iter().take_while(|((at, _), _)| has_waited(*at, POW_CONGESTED_MS, now));
         for priority in late.map(|(_, priority)| *priority).chain(self.lowest_if_full()) {
@@ -213,7 +230,7 @@ impl<T> EffortQueue<T> {
             let paid_effort = effort.filter(|_| priority.is_paid());
             load.stuck_paid_effort_max = load.stuck_paid_effort_max.max(paid_effort);
         }
-        QueueLoad { lasted, allowed: turns(self.rate), ..load }
+        QueueLoad { lasted, allowed_by_rate: turns(self.rate), ..load }
     }
 
     pub(super) fn rate(&self) -> u32 {
@@ -235,13 +252,14 @@ impl<T> EffortQueue<T> {
         self.refused_total + self.evicted_total
     }
 
-    /// Sets the rate of unpaid clients. While an effort is suggested, their burst is small.
-    fn limit_unpaid(&mut self, is_flooded: bool, now: Instant) {
-        let share = self.unpaid_rate.div_ceil(POW_UNPAID_RATE_DIVISOR);
+    /// Sets the rate limit of unpaid clients. While descriptors suggest an effort, the burst of
+    /// these clients is reduced, and during a flood their rate is reduced too.
+    fn set_unpaid_limit(&mut self, is_flooded: bool, now: Instant) {
+        let reduced = self.unpaid_rate.div_ceil(POW_UNPAID_RATE_DIVISOR);
         match (self.is_effort_suggested, is_flooded) {
             (false, _) => self.unpaid_turns.set(self.unpaid_rate, self.burst, now),
-            (true, false) => self.unpaid_turns.set(self.unpaid_rate, share, now),
-            (true, true) => self.unpaid_turns.set(share, share, now),
+            (true, false) => self.unpaid_turns.set(self.unpaid_rate, reduced, now),
+            (true, true) => self.unpaid_turns.set(reduced, reduced, now),
         }
     }
 
@@ -252,6 +270,7 @@ impl<T> EffortQueue<T> {
         usize::try_from(turns).unwrap_or(usize::MAX).clamp(POW_QUEUE_MIN, POW_QUEUE_MAX)
     }
 
+    /// Returns the lowest priority in the queue; `None` unless the queue is full.
     fn lowest_if_full(&self) -> Option<Priority> {
         let ((lowest, _), _) = self.by_priority.first_key_value()?;
         (self.waiting() >= self.capacity()).then_some(*lowest)

@@ -1,17 +1,19 @@
-//! The rate at which clients leave the queue: its token bucket, and the computation of
-//! `queue_rate = "auto"`. Takes the time as an argument, so that a test can drive it.
+//! The rate at which clients leave the proof-of-work queue: the token bucket that enforces it, and
+//! the computation of the rate for the setting `queue_rate = "auto"`. Functions take the time as an
+//! argument, so that a test can drive them.
 
 use std::time::{Duration, Instant};
 
 use crate::limits::{POW_AUTO_BUILD_SECONDS_MAX, POW_AUTO_RATE_MAX, POW_AUTO_RATE_MIN};
 
-/// Allows a fixed number of turns (tokens) a second, and a burst after an idle time.
+/// A rate limit: allows a fixed number of *turns* (tokens) a second, and a burst after an idle
+/// time. Each turn lets one client leave the queue.
 pub(super) struct TokenBucket {
     /// The time between two turns at the steady rate.
     interval: Duration,
     /// How far `used_until` may be ahead of the current time, which sets the burst.
     tolerance: Duration,
-    /// The turns so far have used the rate up to this time.
+    /// When the bucket is full again. Each turn moves this time one `interval` later.
     used_until: Instant,
 }
 
@@ -25,9 +27,9 @@ impl TokenBucket {
     pub(super) fn set(&mut self, rate: u32, burst: u32, now: Instant) {
         let mut new = TokenBucket::new(rate, burst, now);
         if (new.interval, new.tolerance) != (self.interval, self.tolerance) {
-            let used = self.used_until.saturating_duration_since(now);
-            let left = (self.tolerance + self.interval).saturating_sub(used);
-            let turns_left = left.div_duration_f64(self.interval);
+            let used_time = self.used_until.saturating_duration_since(now);
+            let unused_time = (self.tolerance + self.interval).saturating_sub(used_time);
+            let turns_left = unused_time.div_duration_f64(self.interval);
             new.used_until += new.interval.mul_f64((f64::from(burst) - turns_left).max(0.0));
             *self = new;
         }
@@ -38,31 +40,35 @@ impl TokenBucket {
         now + self.used_until.saturating_duration_since(now).saturating_sub(self.tolerance)
     }
 
+    /// Uses one turn. Call [`Self::next_turn`] first, to check that one is available.
     pub(super) fn take(&mut self, now: Instant) {
         self.used_until = self.used_until.max(now) + self.interval;
     }
 }
 
-/// The rendezvous counts of all cores between two updates.
+/// The counts of rendezvous on all cores, in the interval between two updates of the rate.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Completions {
+    /// The length of the interval.
     pub(super) lasted: Duration,
     /// Clients that left the queue.
     pub(super) begun: u64,
     /// Clients whose circuit was built.
     pub(super) completed: u64,
-    /// Clients that a guard's rate limit refused, or that lost their build slot on a core.
+    /// Clients that were refused by the rate limit on circuits through a guard, or whose circuit a
+    /// core gave up building to make room for a newer client.
     pub(super) lost: u64,
     /// Circuits that are still being built at the end of the interval.
     pub(super) building: u64,
 }
 
-/// Returns the next value of `queue_rate = "auto"`: the rate of completions if guards or cores are
-/// behind, and a quarter more than `rate` if they keep up and clients use most of `rate`.
-pub(super) fn next_auto(rate: u32, completions: Completions) -> u32 {
+/// Returns the next rate for `queue_rate = "auto"`. If circuits are built slowly or many clients
+/// are lost, the rate falls to that of completed circuits. Otherwise it rises by a quarter,
+/// provided that clients use most of the current `rate`.
+pub(super) fn next_auto_rate(rate: u32, completions: Completions) -> u32 {
     let Completions { lasted, begun, completed, lost, building } = completions;
     let per_second = |count: u64| count as f64 / lasted.as_secs_f64();
-    // By Little's law, a circuit takes `building / completed` seconds.
+    // By Little's law, building a circuit takes `building / completion_rate` seconds.
     let completion_rate = per_second(completed).max(POW_AUTO_RATE_MIN.into());
     let is_slow = building as f64 > completion_rate * POW_AUTO_BUILD_SECONDS_MAX as f64;
     let next = if is_slow || 10 * lost > completed {
@@ -79,7 +85,7 @@ pub(super) fn next_auto(rate: u32, completions: Completions) -> u32 {
 mod tests {
     use std::time::{Duration, Instant};
 
-    use super::{Completions, POW_AUTO_RATE_MAX, POW_AUTO_RATE_MIN, TokenBucket, next_auto};
+    use super::{Completions, POW_AUTO_RATE_MAX, POW_AUTO_RATE_MIN, TokenBucket, next_auto_rate};
 
     /// Returns the rate after each of 100 updates, and the longest queue at guards that complete
     /// `capacity` circuits a second, while clients come at the rate of `demand`.
@@ -93,7 +99,8 @@ mod tests {
             building = building + begun - completed;
             building_max = building_max.max(building);
             let lasted = Duration::from_secs(2);
-            rate = next_auto(rate, Completions { lasted, begun, completed, lost: 0, building });
+            let completions = Completions { lasted, begun, completed, lost: 0, building };
+            rate = next_auto_rate(rate, completions);
             rate
         };
         ((0..100).map(update).collect(), building_max)
@@ -117,7 +124,7 @@ mod tests {
         let lasted = Duration::from_secs(2);
         let completions =
             Completions { lasted, begun: 1600, completed: 800, lost: 800, building: 0 };
-        assert_eq!(next_auto(800, completions), 400);
+        assert_eq!(next_auto_rate(800, completions), 400);
     }
 
     #[test]

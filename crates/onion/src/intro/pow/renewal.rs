@@ -1,24 +1,26 @@
 //! Decides when a flood makes the service renew its introduction points.
 //!
-//! C tor's client uses the effort in its cached descriptor, and fetches a new descriptor only when
-//! all points of the cached one have closed. So when a previously published effort is no longer
-//! enough to be served, the points get successors with new keys at the same relays. The old points
-//! close once HSDirs have the successors.
+//! C tor's client solves the proof-of-work puzzle with the effort in its cached descriptor. It
+//! fetches a new descriptor only when all points of the cached one have closed. So when an effort
+//! that was published earlier is no longer enough to be served, the service *renews* its points: it
+//! replaces each by a point with new keys at the same relay. The old points close once HSDirs have
+//! a descriptor with the new ones.
 //!
-//! A flood triggers either a renewal or a Hydra swap, not both at once. After Hydra has replaced an
-//! instance, the other points are renewed only if the flood continues. During a renewal Hydra swaps
-//! nothing.
+//! Hydra, the other flood defence, *swaps* a flooded instance for a standby. A renewal and a swap
+//! never run at once: after a swap, the points of the other instances are renewed only if the flood
+//! continues, and during a renewal Hydra swaps nothing.
 
 use std::time::{Duration, Instant};
 
 use crate::limits::{POW_AFTER_SWAP_SECONDS, POW_RENEWAL_SECONDS_MIN};
 
-/// The state of a service at an update of its effort.
+/// The inputs of the decision, which are collected each time that the suggested effort is computed.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct FloodSigns {
     /// The effort that descriptors suggest from now on.
     pub(super) suggested: u32,
-    /// The highest effort of a client that is stuck in this process's queue.
+    /// The highest effort among the *stuck* clients of this process's queue: those that have waited
+    /// long, and the lowest of a full queue.
     pub(super) stuck_effort_max: Option<u32>,
     /// Whether HSDirs accept descriptors, and the last renewal is over.
     pub(super) can_renew: bool,
@@ -29,30 +31,31 @@ pub(super) struct FloodSigns {
 /// The lowest effort that cached descriptors may suggest, and the time of the last renewal.
 #[derive(Debug)]
 pub(super) struct PointRenewal {
-    /// The lowest effort in any descriptor with the present points. Clients may have cached it.
-    pub(super) held_effort_min: u32,
+    /// The lowest effort that any descriptor with the current points has suggested. Clients may
+    /// have cached that descriptor.
+    pub(super) cached_effort_min: u32,
     renewed_at: Option<Instant>,
 }
 
 impl PointRenewal {
-    pub(super) fn new(held_effort_min: u32) -> PointRenewal {
-        PointRenewal { held_effort_min, renewed_at: None }
+    pub(super) fn new(cached_effort_min: u32) -> PointRenewal {
+        PointRenewal { cached_effort_min, renewed_at: None }
     }
 
-    /// Whether to renew the points now.
+    /// Whether to renew the points now. If so, records the renewal as begun.
     pub(super) fn is_due(&mut self, signs: FloodSigns, now: Instant) -> bool {
         let FloodSigns { suggested, stuck_effort_max, can_renew, swapped_at } = signs;
         let has_passed = |since: Option<Instant>, seconds| {
             since.is_none_or(|since| now >= since + Duration::from_secs(seconds))
         };
-        self.held_effort_min = self.held_effort_min.min(suggested);
+        self.cached_effort_min = self.cached_effort_min.min(suggested);
         let is_due = stuck_effort_max
-            .is_some_and(|effort| (self.held_effort_min..suggested).contains(&effort))
+            .is_some_and(|effort| (self.cached_effort_min..suggested).contains(&effort))
             && can_renew
             && has_passed(self.renewed_at, POW_RENEWAL_SECONDS_MIN)
             && has_passed(swapped_at, POW_AFTER_SWAP_SECONDS);
         if is_due {
-            *self = PointRenewal { held_effort_min: suggested, renewed_at: Some(now) };
+            *self = PointRenewal { cached_effort_min: suggested, renewed_at: Some(now) };
         }
         is_due
     }

@@ -1,9 +1,10 @@
 //! Derives a time period's proof-of-work seed from the current time.
 //!
-//! Time is cut into slots of [`POW_SEED_SECONDS`], and a slot's seed is a digest of its number and
-//! a secret in the period's credentials. So every core, every node and every later process has the
-//! same seeds without a message or a file, and no client can compute a seed in advance. The slots
-//! of each period begin at a secret offset, so the uploads of two periods do not coincide.
+//! Time is cut into slots of [`POW_SEED_SECONDS`]. A slot's seed is a digest of the slot's number
+//! and of a secret in the period's credentials (the keys for publishing in that period). So every
+//! core, every node and every later process has the same seeds without a message or a file, and no
+//! client can compute a seed in advance. The slots of each period begin at a secret offset, so two
+//! periods do not upload descriptors with a new seed at the same time.
 //!
 //! Solutions are accepted for the current slot and the one before, as in C tor, and for the next
 //! one, which a node whose clock is ahead may have published.
@@ -21,19 +22,21 @@ use crate::puzzle::Puzzle;
 use crate::puzzle::v1::SeedVerifier;
 
 impl Puzzle {
-    /// The puzzle that every node has for a period at this time; `None` without credentials.
+    /// Returns the puzzle of `period` at `now_seconds`, whose seed is the same on every node;
+    /// `None` if this node lacks the period's credentials.
     pub(crate) fn current(period: &PeriodKeys, effort: u32, now_seconds: u64) -> Option<Puzzle> {
         let [_, slot, _] = SlotSeed::around(period.credentials.as_ref().ok()?, now_seconds);
         Some(slot.puzzle(effort.min(POW_EFFORT_MAX)))
     }
 
     /// Returns the time until the next slot's seed is due.
-    pub(crate) fn slot_left(&self, now_seconds: u64) -> Duration {
+    pub(crate) fn time_until_next_seed(&self, now_seconds: u64) -> Duration {
         let ends_seconds = self.expires_seconds - POW_SEED_OVERLAP_SECONDS;
         Duration::from_secs(ends_seconds.saturating_sub(now_seconds))
     }
 }
 
+/// The seed of one time slot.
 #[derive(Clone, Copy)]
 pub(super) struct SlotSeed {
     seed: [u8; 32],
@@ -80,7 +83,8 @@ pub(super) struct LiveSeed {
 }
 
 impl LiveSeed {
-    /// Creates a seed of the period with this blinded key. No nonce is spent yet.
+    /// Creates the seed of `slot`, for the period whose blinded key is `blinded`. No nonce is spent
+    /// yet.
     pub(super) fn new(blinded: HsBlindId, slot: &SlotSeed) -> LiveSeed {
         LiveSeed {
             head: slot.head(),
@@ -90,6 +94,7 @@ impl LiveSeed {
         }
     }
 
+    /// Locks the nonces of the solutions that were accepted for this seed.
     pub(super) fn nonces(&self) -> MutexGuard<'_, SpentNonces> {
         self.nonces.lock().unwrap_or_else(PoisonError::into_inner)
     }

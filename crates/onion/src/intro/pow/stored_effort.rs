@@ -1,4 +1,5 @@
-//! Stores the effort of a service in a file, so that it survives a reload or a restart.
+//! Stores the proof-of-work effort that a service suggests in a file, so that the effort survives a
+//! reload or a restart.
 
 use std::io;
 use std::path::Path;
@@ -14,7 +15,8 @@ const FILE_NAME: &str = "effort.json";
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct StoredEffort {
     pub(super) effort: u32,
-    /// The lowest effort that a cached descriptor with the current points may suggest.
+    /// The lowest effort that any descriptor with the current introduction points has suggested.
+    /// Clients may still hold that descriptor in their caches.
     pub(super) held_effort_min: u32,
     /// The time of writing, in minutes since the epoch.
     pub(super) minute: u64,

@@ -34,7 +34,7 @@ use crate::intro_point::backlog::Backlog;
 use crate::intro_point::{Introduction, PointKeys};
 use crate::limits::{POW_BATCH, POW_QUEUE_MIN, POW_SEED_OVERLAP_SECONDS, POW_SEED_SECONDS};
 use crate::puzzle::{Puzzle, v1};
-use crate::rendezvous::session::{introduce2, parsed};
+use crate::rendezvous::session::{introduce2, parse_introduce2};
 use crate::rendezvous_request::point::RendezvousPoint;
 use crate::{Service, ServiceSettings};
 
@@ -122,7 +122,11 @@ impl<'a> PowProcess<'a> {
         let (keys, mut plaintext) = (PointKeys::generate(), Vec::new());
         self.payload(cookie, proof).write_onto(&mut plaintext).expect("it can be encoded");
         let body = introduce2(&keys, self.period.public.subcredential, &plaintext);
-        Introduction { keys, message: parsed(&body).expect("it is whole"), arrived: self.now }
+        Introduction {
+            keys,
+            message: parse_introduce2(&body).expect("it is whole"),
+            arrived: self.now,
+        }
     }
 
     /// That introduction comes.
@@ -149,7 +153,7 @@ impl<'a> PowProcess<'a> {
     /// The same while the guards have so many turns.
     fn served_of(&self, guard_turns: usize) -> Vec<u8> {
         let check = |point: &RendezvousPoint| check_point(point, &self.directory, false);
-        self.pow().hand_out(&self.service.dispatcher, &check, guard_turns, self.now);
+        self.pow().dispatch_queued(&self.service.dispatcher, &check, guard_turns, self.now);
         let locals = self.service.local_instances();
         let requests = std::iter::from_fn(|| locals[0].rendezvous.try_recv());
         requests.map(|request| <[u8; 20]>::from(request.cookie)[0]).collect()
@@ -260,10 +264,10 @@ fn an_idle_core_decrypts_for_one_that_is_behind() {
     let process = PowProcess::new(&period, state.path());
     let (shared, taken) = (SharedBacklogs::default(), RefCell::new(Vec::new()));
     let [flooded, idle] = [(); 2].map(|()| Backlog::new(&Arc::default()));
-    let mut helping = pin!(shared.take_all(1, &idle, |from, _, _| taken.borrow_mut().push(from)));
+    let mut helping = pin!(shared.accept_all(1, &idle, |from, _, _| taken.borrow_mut().push(from)));
     assert!((&mut helping).now_or_never().is_none());
     (0..4 * POW_BATCH).for_each(|_| flooded.add(process.introduction(1, None)));
-    let mut behind = pin!(shared.take_all(0, &flooded, |_, _, _| {}));
+    let mut behind = pin!(shared.accept_all(0, &flooded, |_, _, _| {}));
     assert!((&mut behind).now_or_never().is_none());
     assert!((&mut helping).now_or_never().is_none());
     assert_eq!((taken.take(), flooded.waiting()), (vec![0; POW_BATCH], 2 * POW_BATCH));

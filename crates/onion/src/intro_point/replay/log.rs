@@ -1,10 +1,11 @@
-//! The replay log of one introduction point: the tags of its messages, which follow the point's
-//! record in the point's file.
+//! The replay log of one introduction point: a *tag* (short digest) for each INTRODUCE2 that the
+//! point has served. The point's file begins with an encrypted record of the point's keys, and the
+//! tags follow that record.
 //!
-//! A data core appends a tag before the rendezvous begins, without fsync. The two processes of an
-//! upgrade append to one file, and the kernel orders their appends. After an append, each process
-//! reads the tags between its previous tag and its new tag, so only the first process to append a
-//! tag serves the message.
+//! A data core appends a tag before the rendezvous begins, without fsync. During an upgrade, the
+//! old and the new process append to the same file, and the kernel orders their appends. After each
+//! append, a process reads what the other process has appended before it. If the same tag is there
+//! already, the other process serves the message.
 
 use std::collections::HashSet;
 use std::fs::File;
@@ -19,7 +20,8 @@ use crate::limits::INTRODUCTIONS_SEEN_MAX;
 
 const TAG_BYTES: usize = 16;
 
-/// A longer log is damaged. Both processes of an upgrade may have appended each tag.
+/// A longer log counts as damaged. The bound is twice a full replay cache, because both processes
+/// of an upgrade may have appended each tag.
 const LOG_BYTES_MAX: u64 = (2 * INTRODUCTIONS_SEEN_MAX * TAG_BYTES) as u64;
 
 // No tag spans two pages, so a reader never sees a partial tag.
@@ -28,7 +30,7 @@ const _: () = assert!(ENCRYPTED_BYTES.is_multiple_of(TAG_BYTES));
 /// Identifies a message: 12 bytes of a digest, and a checksum of 4 bytes.
 pub(super) type MessageTag = [u8; TAG_BYTES];
 
-/// Returns the tag that begins with the first 12 bytes of `digest`.
+/// Returns the first 12 bytes of `digest`, followed by their checksum.
 pub(super) fn tag_of(digest: &[u8]) -> MessageTag {
     std::array::from_fn(|at| match at {
         ..12 => digest[at],
@@ -41,18 +43,19 @@ pub(super) fn tag_of(digest: &[u8]) -> MessageTag {
 pub(crate) struct ReplayLog {
     /// Opened to read and to append.
     file: File,
-    /// The tags before this offset are in memory.
-    known_bytes: u64,
+    /// The tags before this file offset are already in memory.
+    read_offset: u64,
     /// Whether this process holds the state directory. Written by the control core.
     is_owner: Arc<AtomicBool>,
 }
 
 impl ReplayLog {
     pub(crate) fn new(file: File, is_owner: &Arc<AtomicBool>) -> ReplayLog {
-        ReplayLog { file, known_bytes: ENCRYPTED_BYTES as u64, is_owner: Arc::clone(is_owner) }
+        ReplayLog { file, read_offset: ENCRYPTED_BYTES as u64, is_owner: Arc::clone(is_owner) }
     }
 
-    /// Appends `new`. Tags that another process has appended in the meantime are added to `seen`.
+    /// Appends `new` to the file. Tags that another process has appended since the last read are
+    /// added to `seen`.
     pub(super) fn append(
         &mut self,
         new: &[MessageTag],
@@ -61,7 +64,7 @@ impl ReplayLog {
         self.file.write_all(new.as_flattened())?;
         let end = self.file.stream_position()?;
         self.read_up_to(end.saturating_sub(size_of_val(new) as u64), seen)?;
-        self.known_bytes = end;
+        self.read_offset = end;
         Ok(())
     }
 
@@ -70,9 +73,9 @@ impl ReplayLog {
         self.read_up_to(self.file.metadata()?.len(), seen)
     }
 
-    /// Empties the file, so that no other process uses the point with a log that lacks a tag.
-    /// Returns whether the file was emptied; only the process that holds the state directory may do
-    /// so.
+    /// Adds the unread tags to `seen`, and then empties the file, so that no other process takes
+    /// the point over with an incomplete log. Returns whether the file was emptied; only the
+    /// process that holds the state directory may empty it.
     pub(super) fn invalidate(mut self, seen: &mut HashSet<MessageTag>) -> bool {
         // The error is ignored: a damaged log has no tags to add.
         let _ = self.read(seen);
@@ -86,15 +89,15 @@ impl ReplayLog {
 
     fn read_up_to(&mut self, end: u64, seen: &mut HashSet<MessageTag>) -> io::Result<()> {
         let damaged = || io::Error::other("the replay log is damaged");
-        let length = end.checked_sub(self.known_bytes).filter(|length| *length <= LOG_BYTES_MAX);
+        let length = end.checked_sub(self.read_offset).filter(|length| *length <= LOG_BYTES_MAX);
         let mut bytes = vec![0; length.ok_or_else(damaged)? as usize];
-        self.file.read_exact_at(&mut bytes, self.known_bytes)?;
+        self.file.read_exact_at(&mut bytes, self.read_offset)?;
         let (tags, rest) = bytes.as_chunks::<TAG_BYTES>();
         if !rest.is_empty() || tags.iter().any(|tag| tag_of(tag) != *tag) {
             return Err(damaged());
         }
         seen.extend(tags);
-        self.known_bytes = end;
+        self.read_offset = end;
         Ok(())
     }
 }

@@ -1,4 +1,5 @@
-//! A claim on one point of the store by a form (the service under one configuration).
+//! A claim marks a stored introduction point as used by one *form* of a service. A form is the
+//! service under one configuration; during a reload, an old and a new form share the stored points.
 
 use std::ops::Deref;
 use std::sync::Arc;
@@ -7,8 +8,8 @@ use super::known_point::KnownPoint;
 use super::mutex::lock;
 use super::{FormPhase, FormPoints};
 
-/// Marks a point as used by a form. When the claim is dropped, a published point stays in the
-/// store, so that another form can take it over.
+/// One form's reference to a point. When the claim is dropped, a published point stays in the
+/// store, so that another form can take it over. An unpublished point is removed.
 pub(crate) struct PointClaim {
     form: FormPoints,
     point: Arc<KnownPoint>,
@@ -20,14 +21,15 @@ impl PointClaim {
         PointClaim { form: form.clone(), point: Arc::clone(point) }
     }
 
-    /// Takes the point out of its slot permanently. The point keeps answering at `instance` for a
-    /// while, for clients with older descriptors.
+    /// Lets the point *linger*: it is no longer published, but keeps answering at `instance` for a
+    /// while, for clients with older descriptors. This cannot be undone.
     pub(crate) fn linger_at(&self, instance: u16) {
         self.point.linger(instance);
         self.form.note_change();
     }
 
-    /// Ends the point, if this form is the active one.
+    /// Marks the point as never to be established again. Does nothing unless this form is the
+    /// active one, which alone may change points.
     pub(crate) fn end(&self) {
         if self.form.phase() == FormPhase::Active {
             self.state().has_ended = true;
@@ -48,7 +50,7 @@ impl Drop for PointClaim {
     fn drop(&mut self) {
         self.state().claims.retain(|form| *form != self.form.form);
         match self.keys.is_published() {
-            // The writer removes the point when it has erased the file.
+            // The task that writes the points' files removes the point, after erasing its file.
             true => self.form.note_change(),
             false => lock(&self.form.store.points).retain(|known| !Arc::ptr_eq(known, &self.point)),
         }

@@ -1,16 +1,21 @@
-//! The files of one address's points. Everything here blocks, and no data core calls it.
+//! The files in which one onion address's introduction points are stored, so that a later process
+//! can take the points over. Everything here blocks, and no data core calls it.
 //!
 //! ```text
 //!   points/CACHEDIR.TAG            tells backup programs to leave the directory out
 //!   points/DIGEST/MODE-DIGEST      a point: its encrypted record, then its replay log
-//!   points/DIGEST/synced           the boot ID, written at a stop after all logs were synced
+//!   points/DIGEST/synced           the boot ID; written at a clean stop, after syncing all logs
 //! ```
 //!
-//! A record decrypts only in the inode that it was written to, so a copy or a restored backup has
-//! no points. A record is valid only during the boot that wrote it, unless `synced` contains that
-//! boot's ID: after a power loss a log may be truncated, and an erased file may reappear. Each
-//! process that uses a point holds a shared lock on the point's file; the lock shows the next
-//! process that the point was never down.
+//! A point's *record* has its keys and its relay, and its *replay log* identifies the messages that
+//! it has served. `MODE` is `anonymous` or `single` (a single onion service).
+//!
+//! * A record decrypts only in the inode that it was written to, so a copy or a restored backup has
+//!   no points.
+//! * After a power loss a log may be truncated, and an erased file may reappear. So a record from
+//!   an earlier boot is valid only if `synced` contains that boot's ID.
+//! * Each process that uses a point holds a shared lock on the point's file. If a new process finds
+//!   the file locked, it knows that the point is still being served.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{DirBuilder, File, Metadata, TryLockError};
@@ -46,13 +51,15 @@ pub(crate) struct PointFiles {
     mode: &'static str,
     /// A digest of the kernel's boot ID and of the directory's device number.
     pub(super) boot: [u8; 32],
+    /// Whether this process holds the state directory.
     pub(super) is_owner: Arc<AtomicBool>,
-    /// Whether the files were read since this process took the state directory. They cannot be read
-    /// while the keys are locked.
+    /// Whether the files were read since this process took over the state directory. They cannot be
+    /// read while the service's keys are locked.
     pub(super) is_read: bool,
     /// The digest of the authorized clients when this process last wrote the records.
     pub(super) clients: Option<[u8; 32]>,
-    /// The files of known points, each with the content of its record if this process wrote it.
+    /// The path of each known point's file. The value is the content of the record if this process
+    /// wrote it, and `None` if the record has to be written again.
     pub(super) written: BTreeMap<PathBuf, Option<(PointPlace, RecordTerms)>>,
 }
 
@@ -75,9 +82,9 @@ pub fn erase_unused_points(state_dir: &Path, served: &[String]) -> io::Result<()
 impl PointFiles {
     pub(crate) fn new(directory: PathBuf, is_single_onion: bool) -> PointFiles {
         let boot = bounded_file::read(Path::new("/proc/sys/kernel/random/boot_id"), 64);
-        // Without the kernel's id, every crash counts as a loss of power.
+        // Without the kernel's boot ID, every crash counts as a power loss.
         let boot = boot.unwrap_or_else(|_| rand::random::<[u8; 16]>().to_vec());
-        // A snapshot has the inodes of its original, on another device.
+        // Include the device: a file system snapshot has the same inodes as its original.
         let device = directory.ancestors().find_map(|path| Some(path.metadata().ok()?.dev()));
         let boot =
             Sha3_256::new().chain_update(boot).chain_update(device.unwrap_or(0).to_be_bytes());
@@ -96,8 +103,9 @@ impl PointFiles {
         self.directory.join(format!("{}{}", self.mode, point.keys.file_name()))
     }
 
-    /// Returns the usable points, each with its unread log, and the number of unusable files. A
-    /// record must match `clients`, the digest of the authorized clients. Writes nothing.
+    /// Returns the usable points, each with its unread replay log, and the number of unusable
+    /// files. A point is usable only if it was stored with the same `clients`, the digest of the
+    /// authorized clients. Writes nothing.
     pub(super) fn read(
         &self,
         keys: &ServiceKeys,
@@ -133,10 +141,10 @@ impl PointFiles {
         std::fs::remove_file(&path).and_then(|()| whole_file::sync_name(&path))
     }
 
-    /// Erases all files except those of `points`, and except files of the current `mode` that were
-    /// not read yet.
+    /// Erases all files except those of `points`. While the files have not been read, it also keeps
+    /// `synced` and all files of the current `mode`.
     pub(super) fn erase_all_except(&mut self, points: &[Arc<KnownPoint>]) -> io::Result<()> {
-        let logged = points.iter().filter(|point| point.keys.seen.has_log());
+        let logged = points.iter().filter(|point| point.keys.replay_cache.has_log());
         let kept: BTreeSet<PathBuf> = logged.map(|point| self.path_of(point)).collect();
         // Erase known files first: the listing needs a file descriptor, and may fail.
         erase_each(self.written.keys().filter(|path| !kept.contains(*path)))?;
@@ -165,10 +173,10 @@ impl PointFiles {
     ) -> io::Result<()> {
         let path = self.path_of(point);
         let terms = RecordTerms { boot: self.boot, clients };
-        let wanted = Some((point.place(), terms));
-        let before = self.written.remove(&path);
+        let new_content = Some((point.place(), terms));
+        let old_content = self.written.remove(&path);
         let write = || {
-            if before.is_none() {
+            if old_content.is_none() {
                 self.create(&path, point)?;
             }
             let file = no_follow::options().write(true).open(&path)?;
@@ -176,15 +184,15 @@ impl PointFiles {
             let encrypted = record::encode(point, terms)
                 .and_then(|plain| point_record::encrypt(keys, &context, &plain))
                 .ok_or_else(|| io::Error::other("the record cannot be encrypted"))?;
-            point.keys.seen.with_intact_log(|| file.write_all_at(&encrypted, 0))
+            point.keys.replay_cache.with_intact_log(|| file.write_all_at(&encrypted, 0))
         };
-        if before != Some(wanted) {
+        if old_content != Some(new_content) {
             if self.has_symlink() {
                 return Err(io::Error::other("the directory is a symbolic link"));
             }
             write().or_else(|error| erase(&path).and(Err(error)))?;
         }
-        self.written.insert(path, wanted);
+        self.written.insert(path, new_content);
         Ok(())
     }
 
@@ -194,7 +202,7 @@ impl PointFiles {
             return Ok(());
         }
         for point in points {
-            match point.keys.seen.close() {
+            match point.keys.replay_cache.close() {
                 Some(log) => log.sync()?,
                 None => erase(&self.path_of(point))?,
             }
@@ -214,7 +222,7 @@ impl PointFiles {
         }
         let mut file = no_follow::options().read(true).append(true).create_new(true).open(path)?;
         file.write_all(&[0; ENCRYPTED_BYTES])?;
-        point.keys.seen.attach(self.replay_log_of(file))
+        point.keys.replay_cache.attach(self.replay_log_of(file))
     }
 
     fn replay_log_of(&self, file: File) -> ReplayLog {
@@ -239,6 +247,7 @@ impl PointFiles {
         if self.has_symlink() { Ok(Vec::new()) } else { list(&self.directory) }
     }
 
+    /// Whether the directory or its parent is a symbolic link.
     fn has_symlink(&self) -> bool {
         self.directory.ancestors().take(2).any(Path::is_symlink)
     }

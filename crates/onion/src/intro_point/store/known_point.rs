@@ -1,4 +1,7 @@
-//! One point in the store: its keys, its relay and the instance that keeps it.
+//! One introduction point in the store: its keys, its relay, and the instance that runs it.
+//!
+//! An instance has a fixed number of *slots*, each for one point that descriptors may list. A point
+//! that has left its slot *lingers* for a while: it only answers clients with older descriptors.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, Weak};
@@ -11,13 +14,13 @@ use super::mutex::lock;
 use crate::intro_point::{EstablishedPoint, PointKeys};
 use crate::limits;
 
-const LINGER: Duration = Duration::from_secs(limits::POINT_LINGER_SECONDS);
+const LINGER_TIME: Duration = Duration::from_secs(limits::POINT_LINGER_SECONDS);
 
 /// The instance and slot of a point, and how long the point stays there.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct PointPlace {
     pub(crate) instance: u16,
-    /// `None` for a lingering point, which only answers clients with older descriptors.
+    /// `None` for a lingering point.
     pub(crate) slot: Option<u8>,
     /// When the point leaves its slot, or stops lingering.
     pub(crate) ends: Instant,
@@ -34,13 +37,16 @@ pub(super) struct KnownPointState {
     pub(super) place: PointPlace,
     /// Whether the point must never be established again.
     pub(super) has_ended: bool,
-    /// Whether Hydra has replaced the point's instance, and is about to close the point.
+    /// Whether the flood defence Hydra has replaced the point's instance with a standby. The point
+    /// is about to close then.
     pub(super) is_replaced: bool,
-    /// Whether a flood has caused the point's replacement by one with new keys at the same relay.
+    /// Whether the point is being replaced, because of a flood, by a point with new keys at the
+    /// same relay.
     pub(super) is_superseded: bool,
     /// Whether another process was using the point when its file was read.
     pub(super) is_of_old_process: bool,
-    /// The numbers of the forms (configurations of the service) that have claimed the point.
+    /// The numbers of the forms that use the point. A *form* is the service under one
+    /// configuration; a reload can create a new one.
     pub(super) claims: Vec<u64>,
     circuit: Option<CircuitOnCore>,
 }
@@ -98,29 +104,30 @@ impl KnownPoint {
         self.state().circuit.as_ref().filter(|circuit| circuit.core == core)?.established.upgrade()
     }
 
+    /// Whether the point has an open circuit in this process.
     pub(super) fn is_open(&self) -> bool {
         self.state().circuit.as_ref().is_some_and(|circuit| {
             circuit.established.strong_count() > 0 && !circuit.has_closed.load(Ordering::Relaxed)
         })
     }
 
-    /// Whether the point was published and has not ended, so that a later form or process may take
-    /// it over.
+    /// Whether a later form or process may take the point over: it was published, and has neither
+    /// ended nor expired.
     pub(super) fn is_inheritable(&self) -> bool {
-        if !self.keys.is_published() || self.keys.seen.is_full() {
+        if !self.keys.is_published() || self.keys.replay_cache.is_full() {
             return false;
         }
         let state = self.state();
-        let lingers = if state.place.slot.is_some() { LINGER } else { Duration::ZERO };
-        !state.has_ended && !state.is_replaced && Instant::now() < state.place.ends + lingers
+        let linger_time = if state.place.slot.is_some() { LINGER_TIME } else { Duration::ZERO };
+        !state.has_ended && !state.is_replaced && Instant::now() < state.place.ends + linger_time
     }
 
-    /// Takes the point out of its slot. It keeps answering at `instance` for [`LINGER`].
+    /// Takes the point out of its slot. It keeps answering at `instance` for [`LINGER_TIME`].
     pub(super) fn linger(&self, instance: u16) {
         let place = &mut self.state().place;
         place.instance = instance;
         if place.slot.take().is_some() {
-            place.ends = Instant::now() + LINGER;
+            place.ends = Instant::now() + LINGER_TIME;
         }
     }
 

@@ -1,4 +1,4 @@
-//! Locks the mutexes of the store, its points and its files.
+//! Locks a mutex of the introduction point store, and ignores poisoning.
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
 

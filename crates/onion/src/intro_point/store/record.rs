@@ -1,13 +1,16 @@
-//! The record of one point, before the vault encrypts it. Numbers are big-endian, and the record is
-//! padded with zeros.
+//! Encodes and decodes the record in which an introduction point is stored on disk. The caller
+//! encrypts the record. Numbers are big-endian, and the record is padded with zeros.
+//!
+//! A point has one of its instance's numbered *slots* while descriptors may list it. Afterwards it
+//! *lingers*: it only answers clients with older descriptors.
 //!
 //! | bytes | field |
 //! |---|---|
 //! | 32 | the seed of the point's keys |
 //! | 32, 20 | the relay's Ed25519 and RSA identities |
-//! | 2, 1 | instance and slot; slot 255 for a point that lingers |
+//! | 2, 1 | the numbers of the instance and the slot; slot 255 for a point that lingers |
 //! | 8 | when the point leaves its slot or stops lingering, in seconds since 1970 |
-//! | 4 | the introductions after which the point is replaced |
+//! | 4 | the number of introductions after which the point is replaced |
 //! | 32, 32 | [`RecordTerms`] |
 
 use std::time::{Duration, Instant, SystemTime};
@@ -23,10 +26,11 @@ use crate::limits::{POINT_LIFETIME_SECONDS_MAX, POINT_LINGER_SECONDS};
 
 const NO_SLOT: u8 = u8::MAX;
 
-/// Digests of the conditions under which a record was written.
+/// The conditions under which a record was written. The reader checks that they still hold.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) struct RecordTerms {
-    /// Identifies the boot. The end of the replay log may exist only in that boot's page cache.
+    /// A digest of the boot ID. After a reboot, the point's replay log may lack entries that were
+    /// only in the page cache.
     pub(super) boot: [u8; 32],
     /// The digest of the authorized clients.
     pub(super) clients: [u8; 32],
@@ -69,6 +73,7 @@ pub(super) fn decode(record: &SecretBytes<PLAIN_BYTES>) -> Option<(KnownPoint, R
     let mut slot = Some(reader.take_u8().ok()?).filter(|slot| *slot != NO_SLOT);
     let mut ends_seconds = reader.take_u64().ok()?;
     let now = now_seconds();
+    // A point whose time in its slot is over lingers.
     if ends_seconds <= now && slot.take().is_some() {
         ends_seconds += POINT_LINGER_SECONDS;
     }

@@ -143,13 +143,13 @@ impl Drop for TestProcess {
     fn drop(&mut self) {
         let points = self.service.form_points();
         *lock(&points.store.files) = None;
-        points.all().iter().for_each(|point| drop(point.keys.seen.close()));
+        points.all().iter().for_each(|point| drop(point.keys.replay_cache.close()));
     }
 }
 
 /// Whether a point accepts the message with this number.
 fn accepts(point: &PointClaim, number: u32) -> bool {
-    point.keys.seen.insert(&number.to_be_bytes().repeat(8))
+    point.keys.replay_cache.insert(&number.to_be_bytes().repeat(8))
 }
 
 #[test]

@@ -1,10 +1,13 @@
-//! Keeps a file for each *inheritable* point: a published point that a later process may take over.
-//! Runs on the control core.
+//! Keeps a file for each *inheritable* introduction point: a published point that a later process
+//! may take over. Runs on the control core.
 //!
-//! Each form of a service (the service under one configuration) has a writer. The form's publisher
-//! runs it, because a publisher starts only when its process holds the state directory and older
-//! forms have stopped publishing. While the service's keys are locked, the writer only erases
-//! files.
+//! A *form* is the service under one configuration; a reload can create a new one. Each form has a
+//! writer, but only that of the newest (*active*) form writes. The form's publisher runs the
+//! writer, because a publisher starts only when its process holds the state directory and older
+//! forms have stopped publishing.
+//!
+//! The files are encrypted with the service's keys. While those keys are locked, the writer only
+//! erases files.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -67,16 +70,17 @@ impl PointWriter {
         writer
     }
 
-    /// Updates the files when the points, the keys or the publish permit change, until a newer form
-    /// is active.
+    /// Updates the files whenever the points or the keys change, or the service is handed over to
+    /// another process or back. Returns once a newer form is active.
     pub(crate) async fn run(&mut self) {
         let mut hand_overs = self.service.hand_overs();
         while !self.has_newer_form() {
             self.poll();
             tokio::select! {
-                () = self.points.store.unwritten.notified() => {}
+                () = self.points.store.writer_wakeup.notified() => {}
                 Ok(()) = hand_overs.changed() => {}
                 Ok(()) = self.keys.changed() => {
+                    // Have all records written again, with the new keys.
                     if let Some(files) = lock(&self.points.store.files).as_mut() {
                         files.written.values_mut().for_each(|record| *record = None);
                     }
@@ -88,7 +92,7 @@ impl PointWriter {
         self.points.wake_writer();
     }
 
-    /// Brings the files up to date, or gives them up if the service was handed over. Returns
+    /// Brings the files up to date, unless the service was handed over to a newer process. Returns
     /// whether this process owns the files and they are up to date.
     pub(super) fn poll(&self) -> bool {
         let store = &self.points.store;
@@ -111,14 +115,15 @@ impl PointWriter {
     }
 
     fn write(&self, files: &mut PointFiles) -> io::Result<()> {
-        // Read the keys under the lock of the files, so that nothing is written after `vault wipe`.
+        // Read the keys while `files` is locked, so that nothing is written after the command
+        // `vault wipe` has removed the keys.
         let keys = Arc::clone(&self.keys.borrow());
         let is_locked = matches!(*keys, ServiceKeys::Locked(_));
-        // Read the digest before the points: a client's removal ends the points first, and then
-        // changes the digest.
+        // Read the digest before the points, so that old points are never stored with a new digest:
+        // removing an authorized client ends the points first, and then changes the digest.
         let clients = self.service.clients_digest();
-        // With locked keys, the files are read only if this process already knows some of them: the
-        // keys may have been locked since the first read.
+        // While the keys are locked, the files are normally left unread. The exception is a process
+        // that has read some of them before the keys were locked.
         if !files.is_read && (!is_locked || !files.written.is_empty()) {
             self.take_files(files, &keys, clients);
         }
@@ -126,8 +131,9 @@ impl PointWriter {
         points.retain(|point| point.is_inheritable());
         files.erase_all_except(&points)?;
         if is_locked {
-            // Locked keys cannot rewrite the records for a newly added client, so that client's
-            // later removal would go unnoticed. Erase the records instead.
+            // With locked keys, the records cannot be updated when an authorized client is added.
+            // If that client were removed again, the records would look valid although the client
+            // knows their points. So erase them.
             let is_outdated = files.clients.is_some_and(|recorded| recorded != clients);
             return if is_outdated { files.erase_all() } else { Ok(()) };
         }
@@ -137,7 +143,8 @@ impl PointWriter {
         results.into_iter().collect()
     }
 
-    /// Takes over the files, which another process wrote last.
+    /// Reads the files that another process wrote last, and handles the points that were down in
+    /// between.
     fn take_files(&self, files: &mut PointFiles, keys: &ServiceKeys, clients: [u8; 32]) {
         let service = self.service.service_name();
         let unusable = self.points.read(files, keys, clients);
@@ -149,7 +156,8 @@ impl PointWriter {
             );
         }
         let is_cleared = files.clear_synced().inspect_err(|error| self.warn(error)).is_ok();
-        // While this node was down, other nodes may have removed a client that knows the points.
+        // While this node was down, other nodes may have removed an authorized client that knows
+        // the points. So a private service in a cluster ends the points that were down.
         let may_survive_outage = !self.is_in_cluster || !self.service.is_private();
         let is_upgrade = self.points.store.is_deferred.load(Ordering::Relaxed);
         let mut down_instances = BTreeSet::new();
@@ -171,6 +179,7 @@ impl PointWriter {
     }
 
     fn warn(&self, error: &io::Error) {
+        // `more` is a suffix with the number of warnings that were suppressed.
         if let Some(more) = self.failures.say() {
             tracing::warn!(
                 service = self.service.service_name(),
@@ -204,7 +213,7 @@ impl FormPoints {
     }
 
     /// Erases the files. With `ends_points`, the points also end: their circuits stay open, but are
-    /// not rebuilt. Blocks.
+    /// not rebuilt once they close. Blocks.
     pub(crate) fn erase(&self, ends_points: bool) -> io::Result<()> {
         self.all().iter().for_each(|point| point.state().has_ended |= ends_points);
         lock(&self.store.files).as_mut().map_or(Ok(()), PointFiles::erase_all)
@@ -213,20 +222,20 @@ impl FormPoints {
     /// Reads the files into the store, and returns the number of unusable files. If another process
     /// has erased a point's file, the point ends, unless its circuit is still open in this process.
     fn read(&self, files: &mut PointFiles, keys: &ServiceKeys, clients: [u8; 32]) -> usize {
-        let before = std::mem::take(&mut files.written);
+        let files_before = std::mem::take(&mut files.written);
         let (stored, mut unusable) = files.read(keys, clients);
         let known = self.all();
         let mut down_instances = BTreeSet::new();
         for (stored, log) in stored {
-            let name = stored.keys.session_id();
-            let same = known.iter().find(|point| point.keys.session_id() == name);
-            if same.map_or(&stored.keys, |point| &point.keys).resume(log).is_err() {
+            let session_id = stored.keys.session_id();
+            let in_memory = known.iter().find(|point| point.keys.session_id() == session_id);
+            if in_memory.map_or(&stored.keys, |point| &point.keys).resume(log).is_err() {
                 unusable += 1;
                 continue;
             }
             files.written.insert(files.path_of(&stored), None);
             let place = stored.place();
-            match same {
+            match in_memory {
                 Some(point) if place.slot.is_none() && !point.is_open() => {
                     point.state().place = place;
                 }
@@ -241,7 +250,7 @@ impl FormPoints {
         for point in known.iter().filter(|point| !point.is_open()) {
             let path = files.path_of(point);
             point.state().has_ended |=
-                before.contains_key(&path) && !files.written.contains_key(&path);
+                files_before.contains_key(&path) && !files.written.contains_key(&path);
         }
         down_instances.into_iter().for_each(|instance| self.note_outage(instance));
         unusable

@@ -1,4 +1,5 @@
-//! The actions that the publisher decides on, and that its loop carries out.
+//! The network requests that the publisher decides on. The deciding code does no network I/O: it
+//! returns these actions, and the publisher's event loop carries them out.
 
 use tokio::sync::OwnedSemaphorePermit;
 
@@ -8,16 +9,20 @@ use super::queued_upload::QueuedUpload;
 use super::verification::{HsdirAnswer, Question};
 use crate::publish::hsdir::Held;
 
-/// Converts an HSDir's response into the answer to the question that it was asked.
+/// Wraps the result of a download from an HSDir in an [`HsdirAnswer`], which identifies the
+/// [`Question`] (the request for that download) that it answers.
 pub(super) type ToAnswer = Box<dyn FnOnce(Held) -> HsdirAnswer + Send>;
 
 /// An action that the publisher has decided on; its result comes back as an `Event`.
 pub(super) enum PublisherAction {
+    /// Announce new descriptors to the other nodes of the cluster, before they are uploaded.
     Announce(Announcement),
-    /// Send a request of the partition probe.
+    /// Ask an HSDir or some relays whether nodes that are unreachable from here still serve
+    /// clients.
     Probe(ProbeRequest),
     /// Upload a descriptor to an HSDir. The semaphore permit is released when the upload ends.
     Upload(QueuedUpload, OwnedSemaphorePermit),
-    /// Download an HSDir's descriptor. The semaphore permit is released when the download ends.
+    /// Download an HSDir's descriptor, to check it. The semaphore permit is released when the
+    /// download ends.
     Ask(Box<Question>, ToAnswer, OwnedSemaphorePermit),
 }

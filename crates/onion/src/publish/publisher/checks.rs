@@ -1,5 +1,8 @@
-//! The publisher's part in verifying the HSDirs: chooses the HSDirs to ask, and acts on their
-//! answers.
+//! Connects the publisher to its verifier, which checks whether the HSDirs hold the service's
+//! newest descriptors. The methods here begin such checks, and act on their results.
+//!
+//! A *question* is the download of a descriptor from one HSDir, and an *answer* is its result. A
+//! *round* is a time period's newest descriptors, with their uploads.
 
 use std::sync::Arc;
 
@@ -14,8 +17,9 @@ use super::round::Round;
 use super::verification::{HsdirAnswer, Remedy};
 
 impl Publisher {
-    /// Whether HSDirs can be asked: there is a descriptor and a directory, and the permit is ours.
-    /// When the hash ring has changed, a check waits for the round that uploads to the new HSDirs.
+    /// Whether a check can begin: a descriptor was published, Tor's directory is available, and no
+    /// other process or node is the publisher. When the hash ring has changed, a check also waits
+    /// for the round that uploads to the new HSDirs.
     pub(super) fn can_verify(&self, view: &NetworkView) -> bool {
         let awaits_round = self.obstacle.is_none() && self.periods.awaits_round_for_new_hsdirs();
         self.periods.has_published()
@@ -24,8 +28,8 @@ impl Publisher {
             && !awaits_round
     }
 
-    /// Returns the actions that ask HSDirs now, if a check is due or the operator has requested
-    /// one.
+    /// Begins a check if one is due or the operator has requested one. Returns the downloads from
+    /// HSDirs that may start now.
     pub(super) fn take_questions(
         &mut self,
         view: &NetworkView,
@@ -36,21 +40,21 @@ impl Publisher {
         self.verifier.set_all_nodes_answer(all_nodes_answer);
         let mut actions = Vec::new();
         if self.has_other_publisher() {
-            self.verifier.give_up(now.instant, self.fence.is_some());
+            self.verifier.stop_checks(now.instant, self.fence.is_some());
             return actions;
         }
         let latest_request = self.service.check_requests.latest();
-        if let Some(scope) = self.verifier.due(latest_request, now.instant)
+        if let Some(scope) = self.verifier.due_scope(latest_request, now.instant)
             && self.can_verify(view)
         {
             let questions = self.periods.rounds().flat_map(Round::questions).collect();
-            // The period that clients use now.
+            // The time period that clients use now.
             let netdir = view.netdir.as_ref();
-            let current = netdir.map(|netdir| netdir.hs_time_period().interval_num());
-            self.verifier.begin(scope, questions, current, latest_request, now, rng);
+            let current_period = netdir.map(|netdir| netdir.hs_time_period().interval_num());
+            self.verifier.begin_check(scope, questions, current_period, latest_request, now, rng);
         }
         while self.verifier.has_questions() {
-            let Ok(slot) = Arc::clone(&self.questions).try_acquire_owned() else { break };
+            let Ok(slot) = Arc::clone(&self.download_slots).try_acquire_owned() else { break };
             let Some((question, to_answer)) = self.verifier.take_question() else { break };
             actions.push(PublisherAction::Ask(Box::new(question), Box::new(to_answer), slot));
         }
@@ -60,15 +64,17 @@ impl Publisher {
     /// Handles an HSDir's answer: uploads again or begins a new round, if the answer requires it.
     pub(super) fn note_answer(&mut self, answer: HsdirAnswer, now: Now, rng: &mut dyn CryptoRng) {
         let periods = &self.periods;
-        let owner =
+        let instance_of =
             |point: &IntroPointDesc| periods.rounds().find_map(|round| round.instance_of(point));
-        match self.verifier.note(answer, owner, &self.published, now, rng) {
+        match self.verifier.note_answer(answer, instance_of, &self.published, now, rng) {
+            // The HSDir lacks the newest descriptor: repeat that upload.
             Some(Remedy::Upload(name)) => {
                 self.periods.rounds_mut().for_each(|round| round.note_lost(name, now.instant));
             }
-            Some(Remedy::Exceed(key, counter)) => {
+            // The HSDir holds a descriptor with `counter`: build a round with a higher counter.
+            Some(Remedy::ExceedCounter(key, counter)) => {
                 self.revisions.note_seen(key, counter, now.seconds());
-                self.periods.want_for_key(key, now.instant);
+                self.periods.request_round_for_key(key, now.instant);
             }
             None => {}
         }

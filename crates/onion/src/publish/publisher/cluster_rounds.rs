@@ -1,5 +1,9 @@
-//! The publisher's part in a cluster, where several machines have the key: announces each round
-//! before its upload, and reads the announcements of the other machines.
+//! The publisher's part in a cluster, where several machines have the service's key.
+//!
+//! Before a *round* (a time period's new descriptors) is uploaded, the publisher announces the
+//! round's revision counter and digests to the other machines. It also reads their announcements.
+//! Both go through the *fence*, the publisher's interface to the cluster. Only the machine that has
+//! the publish permit uploads.
 
 use std::time::{Duration, Instant};
 
@@ -15,6 +19,7 @@ use crate::publish::published::Digest;
 use crate::service::permit::Reason;
 
 impl Publisher {
+    /// Returns an action for each announcement that is due.
     pub(super) fn take_announcements(&mut self, now: Instant) -> Vec<PublisherAction> {
         if self.has_other_publisher() {
             return Vec::new();
@@ -23,8 +28,10 @@ impl Publisher {
         due.map(PublisherAction::Announce).collect()
     }
 
+    /// Handles the result of an announcement: lets the uploads begin, requests a new round with a
+    /// higher counter, or schedules a retry.
     pub(super) fn note_announced(&mut self, done: &AnnouncementDone, now: Now) {
-        let again = now.instant + Duration::from_millis(limits::ANNOUNCE_RETRY_MS);
+        let retry_at = now.instant + Duration::from_millis(limits::ANNOUNCE_RETRY_MS);
         let is_match = |round: &&mut Round| round.number() == done.round;
         let Some(round) = self.periods.rounds_mut().find(is_match) else { return };
         let key = round.blinded_id();
@@ -32,12 +39,12 @@ impl Publisher {
             Ok(()) => round.set_announcing(Announcing::Done),
             Err(NotAnnounced::OldCounter) => {
                 round.give_up();
-                self.periods.want_for_key(key, now.instant);
+                self.periods.request_round_for_key(key, now.instant);
             }
             Err(NotAnnounced::NotNow(why)) => {
                 tracing::debug!("a descriptor is not published yet: {why}");
-                round.note_refusal(why.clone());
-                round.set_announcing(Announcing::Waiting(again));
+                round.note_announcement_refused(why.clone());
+                round.set_announcing(Announcing::Waiting(retry_at));
             }
         }
     }
@@ -62,14 +69,14 @@ impl Publisher {
     }
 
     /// Stops the uploads of rounds that another machine has replaced. Returns whether any period
-    /// has such a round, or has no round.
-    pub(super) fn give_up_replaced(&mut self) -> bool {
+    /// needs a new round, because its round was replaced or it has none.
+    pub(super) fn give_up_replaced_rounds(&mut self) -> bool {
         let Some(fence) = &self.fence else { return false };
         let mut needs_round = false;
         for live in &mut self.periods.live {
             let announced = fence.announced(*live.period.blinded_id().as_ref()).counter;
-            let is_last = |round: &&mut Round| round.revision() == announced;
-            if live.round.as_mut().filter(is_last).is_none() {
+            let is_latest = |round: &&mut Round| round.revision() == announced;
+            if live.round.as_mut().filter(is_latest).is_none() {
                 needs_round = true;
                 if let Some(round) = &mut live.round {
                     round.give_up();
@@ -79,15 +86,17 @@ impl Publisher {
         needs_round
     }
 
-    /// Whether this machine has points, but cannot publish until it joins or reaches its cluster.
+    /// Whether this machine has introduction points, but cannot publish until it joins or reaches
+    /// its cluster.
     pub(super) fn stands_by(&self) -> bool {
         let permit = &self.service.publish_right;
-        let waits =
+        let awaits_cluster =
             [Reason::NotJoined, Reason::Alone].iter().any(|reason| permit.is_withheld(*reason));
-        waits && self.service.has_points()
+        awaits_cluster && self.service.has_points()
     }
 
-    /// Whether this machine has points, and lacks the permit only because another node publishes.
+    /// Whether this machine has points, and lacks the permit only because the cluster has chosen
+    /// another node to publish ([`Reason::NotDrawn`]).
     pub(super) fn defers_to_other_node(&self) -> bool {
         let permit = &self.service.publish_right;
         permit.is_withheld(Reason::NotDrawn)
@@ -95,7 +104,8 @@ impl Publisher {
             && self.service.has_points()
     }
 
-    /// Whether this machine has points, and another machine has published every live period.
+    /// Whether this machine has points, and another machine has published descriptors for every
+    /// time period that needs them.
     pub(super) fn is_published_by_another(&self) -> bool {
         let Some(fence) = &self.fence else { return false };
         let is_published = |live: &LivePeriod| {

@@ -3,6 +3,7 @@
 //! reads a clock, draws from the system's random numbers, or builds circuits.
 //!
 //! Each action, such as an upload, runs in its own task, and its result comes back as an event.
+//! In a cluster, a [`Fence`] stops the uploads of a machine that may no longer publish.
 
 use std::future::poll_fn;
 use std::sync::Arc;
@@ -33,8 +34,9 @@ use crate::publish::hsdir::{self, Held, UploadError};
 use crate::publish::notice::{UploadNotice, UploadObserver, UploadStep};
 use crate::service::Service;
 
-/// How often the loop polls the clock and the links, which send no event.
-const POLL: Duration = Duration::from_secs(limits::PUBLISHER_POLL_SECONDS);
+/// The longest that the loop sleeps. Changes of the clock and of the links to relays cause no
+/// event, so they have to be polled.
+const POLL_INTERVAL: Duration = Duration::from_secs(limits::PUBLISHER_POLL_SECONDS);
 
 impl Now {
     fn read() -> Now {
@@ -49,15 +51,16 @@ struct Network {
     stack: Arc<TorStack>,
     /// Circuits of the control core.
     pool: CircuitPool,
-    /// Has the publish permit, which is checked again before an upload.
+    /// The service, whose permit to publish is checked again before each upload.
     service: Arc<Service>,
     /// Set if other machines have the key as well.
     fence: Option<Arc<dyn Fence>>,
     observer: Option<UploadObserver>,
-    announced: Mailbox<AnnouncementDone>,
-    done: Mailbox<UploadDone>,
-    answers: Mailbox<HsdirAnswer>,
-    /// Results of the partition probe.
+    announcement_results: Mailbox<AnnouncementDone>,
+    upload_results: Mailbox<UploadDone>,
+    /// HSDirs' answers to the checks of which descriptor they hold.
+    hsdir_answers: Mailbox<HsdirAnswer>,
+    /// Results of the probes that run while most of the cluster does not answer.
     probe_results: Mailbox<ProbeResult>,
     /// Bounds how many HSDirs are asked at the same time.
     questions: Arc<Semaphore>,
@@ -73,16 +76,17 @@ impl Publisher {
             service: Arc::clone(&self.service),
             fence: self.fence.clone(),
             observer: self.observer.clone(),
-            announced: Mailbox::new(limits::ANSWERS_WAITING_MAX),
-            done: Mailbox::new(limits::UPLOADS_ENDED_MAX),
-            answers: Mailbox::new(limits::ANSWERS_WAITING_MAX),
+            announcement_results: Mailbox::new(limits::ANSWERS_WAITING_MAX),
+            upload_results: Mailbox::new(limits::UPLOADS_ENDED_MAX),
+            hsdir_answers: Mailbox::new(limits::ANSWERS_WAITING_MAX),
             probe_results: Mailbox::new(limits::ANSWERS_WAITING_MAX),
-            questions: Arc::clone(&self.questions),
+            questions: Arc::clone(&self.download_slots),
         };
-        // Clients reach the points from before a reload or restart without any new upload, so the
-        // cores need subcredentials and seeds first.
+        // Introduction points from before a reload or restart get clients without any new upload.
+        // So the data cores need the subcredentials and the proof-of-work seeds first.
         self.note_directory(&network.view(), Instant::now());
         self.follow_puzzles(Now::read());
+        // Saves the introduction points, so that they survive a restart.
         let mut writer = self.service.begin_point_writer(self.keys.clone(), self.fence.is_some());
         tokio::join!(self.follow_events(network), writer.run());
     }
@@ -91,20 +95,20 @@ impl Publisher {
         let mut directory_events = network.pool.directory().events();
         let mut event = Event::Directory;
         loop {
-            // Reads the clock skew that the relays of new links report.
+            // Checks the links to relays, and reads the clock skew that new links report.
             network.stack.meet_links().await;
-            let wake = self.handle_event(event, &network);
+            let sleep_time = self.handle_event(event, &network);
             event = tokio::select! {
                 () = self.service.points_changed() => Event::Points,
                 Some(_) = directory_events.next() => Event::Directory,
                 Ok(()) = self.keys.changed() => Event::Keys,
-                done = network.announced.recv() => Event::Announced(done),
-                done = network.done.recv() => Event::Done(done),
-                answer = network.answers.recv() => Event::Answer(answer),
+                done = network.announcement_results.recv() => Event::Announced(done),
+                done = network.upload_results.recv() => Event::UploadEnded(done),
+                answer = network.hsdir_answers.recv() => Event::Answer(answer),
                 probe_result = network.probe_results.recv() => Event::ProbeResult(probe_result),
                 () = self.service.check_requests.added() => Event::Tick,
-                () = self.service.publish_right.given_back() => Event::Tick,
-                () = runtime::sleep(wake) => Event::Tick,
+                () = self.service.publish_right.reason_cleared() => Event::Tick,
+                () = runtime::sleep(sleep_time) => Event::Tick,
             };
         }
     }
@@ -114,11 +118,11 @@ impl Publisher {
     fn handle_event(&mut self, event: Event, network: &Network) -> Duration {
         let view = network.view();
         for action in self.apply(event, Now::read(), &view, &mut rand::rng()) {
-            network.begin(action);
+            network.spawn_action(action);
         }
         let now = Now::read().instant;
         let due = self.next_due(now, &view);
-        due.map_or(POLL, |at| at.saturating_duration_since(now).min(POLL))
+        due.map_or(POLL_INTERVAL, |at| at.saturating_duration_since(now).min(POLL_INTERVAL))
     }
 }
 
@@ -136,7 +140,7 @@ impl Network {
         }
     }
 
-    fn begin(&self, action: PublisherAction) {
+    fn spawn_action(&self, action: PublisherAction) {
         let network = self.clone();
         runtime::spawn(async move {
             // A queue is full only when the publisher has stopped and reads no results.
@@ -144,7 +148,7 @@ impl Network {
                 PublisherAction::Announce(Announcement { round, key, counter, documents }) => {
                     let Some(fence) = &network.fence else { return };
                     let end = fence.announce(key, counter, documents).await;
-                    let _ = network.announced.push(AnnouncementDone { round, end });
+                    let _ = network.announcement_results.push(AnnouncementDone { round, end });
                 }
                 PublisherAction::Probe(probe_request) => {
                     let probe_result = network.probe(probe_request).await;
@@ -152,48 +156,58 @@ impl Network {
                 }
                 PublisherAction::Upload(queued, slot) => {
                     let done = network.upload(queued, slot).await;
-                    let _ = network.done.push(done);
+                    let _ = network.upload_results.push(done);
                 }
                 PublisherAction::Ask(question, to_answer, slot) => {
                     let Question { hsdir, keys, .. } = *question;
-                    let held = network.held(hsdir, keys).await;
+                    let held = network.ask_hsdir(hsdir, keys).await;
                     drop(slot);
-                    let _ = network.answers.push(to_answer(held));
+                    let _ = network.hsdir_answers.push(to_answer(held));
                 }
             }
         });
     }
 
-    async fn held(&self, hsdir: OwnedCircTarget, keys: ReadKeys) -> Held {
+    /// Downloads the descriptor that `hsdir` holds for the service.
+    async fn ask_hsdir(&self, hsdir: OwnedCircTarget, keys: ReadKeys) -> Held {
         let Service { settings, defence, .. } = &*self.service;
-        hsdir::held(&self.pool, defence, settings.defence.hsdir_bytes_max, hsdir, keys).await
+        hsdir::download_descriptor(
+            &self.pool,
+            defence,
+            settings.defence.hsdir_bytes_max,
+            hsdir,
+            keys,
+        )
+        .await
     }
 
     async fn probe(&self, probe_request: ProbeRequest) -> ProbeResult {
         // The semaphore is never closed.
-        let _question = self.questions.acquire().await;
+        let _permit = self.questions.acquire().await;
         match probe_request {
             ProbeRequest::Hsdir { number, hsdir, keys } => {
-                let held = self.held(hsdir, keys).await;
+                let held = self.ask_hsdir(hsdir, keys).await;
                 ProbeResult::Hsdir { number, key: keys.blinded, held }
             }
             ProbeRequest::Points { number, points } => {
-                // All nodes of a cluster have the same rate limit (`intro_dos`) at their points.
+                // A relay that limits the rate of introductions may refuse the probe of a point
+                // that exists. All nodes of a cluster have the same such limit (`intro_dos`).
                 let may_limit = self.service.settings.intro_dos.is_some();
-                let asked = stream::iter(points).map(|point| {
+                let presences = stream::iter(points).map(|point| {
                     let pool = self.pool.clone();
                     async move { probe(&pool, &point, may_limit).await }
                 });
-                let asked = asked.buffer_unordered(limits::ISLAND_PROBES_MAX);
+                let presences = presences.buffer_unordered(limits::ISLAND_PROBES_MAX);
                 // Stop at the first point that still exists, or whose relay does not answer.
-                let are_gone = asked.all(async |presence| presence == Presence::Gone).await;
+                let are_gone = presences.all(async |presence| presence == Presence::Gone).await;
                 ProbeResult::Points { number, are_gone }
             }
         }
     }
 
-    /// Runs a step of an upload, and checks the fence before each poll of the step. So a process
-    /// that was suspended, and has lost its permit meanwhile, sends nothing.
+    /// Runs a step of an upload, and fails as soon as the fence forbids uploads. The fence is
+    /// checked before each poll of the step, so a process that was suspended, and has lost its
+    /// permit meanwhile, sends nothing.
     async fn while_fence_is_open(
         &self,
         step: impl Future<Output = Result<(), UploadError>>,
@@ -213,22 +227,25 @@ impl Network {
         }
     }
 
-    /// Uploads once. After a refusal or a missing response, downloads the HSDir's descriptor.
+    /// Makes one attempt to upload a descriptor. After a refusal or a missing response, downloads
+    /// the descriptor that the HSDir holds.
     async fn upload(&self, queued: QueuedUpload, slot: OwnedSemaphorePermit) -> UploadDone {
         // Notify before waiting for a circuit: a control port client gives up once all uploads that
         // it knows of have failed.
         let notice = queued.notice();
         self.notify(notice, UploadStep::Begun);
-        let turn = self.while_fence_is_open(hsdir::upload_turn(&self.pool)).await;
-        let DueUpload { name, hsdir, text, keys } = queued.begin();
-        let result = match turn {
+        let rate_limit_wait =
+            self.while_fence_is_open(hsdir::wait_for_rate_limit(&self.pool)).await;
+        let DueUpload { id, hsdir, text, keys } = queued.begin();
+        let result = match rate_limit_wait {
+            // Another process or node has taken over the publishing.
             Ok(()) if self.service.publish_right.is_elsewhere() => Err(UploadError::NotWanted),
             Ok(()) => {
                 self.while_fence_is_open(hsdir::upload(&self.pool, hsdir.clone(), text)).await
             }
             Err(error) => Err(error),
         };
-        // Other uploads can begin while this HSDir is asked.
+        // Lets other uploads begin during the download below.
         drop(slot);
         let step = match &result {
             Ok(()) => UploadStep::Taken,
@@ -239,22 +256,22 @@ impl Network {
         if let Err(error) = &result {
             tracing::debug!("upload: {error}");
         }
-        // Polled only after a refusal or a missing response.
-        let held = async {
+        // This future is awaited only after a refusal or a missing response.
+        let download = async {
             // The semaphore is never closed.
-            let _question = self.questions.acquire().await;
-            self.held(hsdir, keys).await
+            let _permit = self.questions.acquire().await;
+            self.ask_hsdir(hsdir, keys).await
         };
-        let signed = |held| match held {
+        let descriptor_in = |held| match held {
             Held::Descriptor(held) => Some((keys.blinded, held)),
             _ => None,
         };
         let end = match &result {
-            Ok(()) => UploadEnd::Taken,
-            Err(UploadError::Refused(_)) => UploadEnd::Refused(signed(held.await)),
-            Err(UploadError::NoReceipt(_)) => UploadEnd::NoReceipt(signed(held.await)),
+            Ok(()) => UploadEnd::Accepted,
+            Err(UploadError::Refused(_)) => UploadEnd::Refused(descriptor_in(download.await)),
+            Err(UploadError::NoReceipt(_)) => UploadEnd::NoReceipt(descriptor_in(download.await)),
             Err(_) => UploadEnd::Failed,
         };
-        UploadDone { name, end, error: result.err().map(|error| error.to_string()) }
+        UploadDone { id, end, error: result.err().map(|error| error.to_string()) }
     }
 }

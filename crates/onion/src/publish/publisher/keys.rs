@@ -1,5 +1,6 @@
 //! The publisher's handling of the service's keys: applies new keys at run time, and reports
-//! expiring credentials in the status and the log.
+//! expiring credentials in the status and the log. *Credentials* let the publisher sign the
+//! descriptors of a limited number of time periods without the master key.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -15,17 +16,19 @@ impl Publisher {
     /// Applies new keys of the service, for example from a new file of credentials.
     pub(super) fn note_keys(&mut self, now: Instant) {
         let keys = Arc::clone(&self.keys.borrow_and_update());
-        self.periods.renew(&keys, now);
+        self.periods.renew_credentials(&keys, now);
         self.keys_warning = None;
     }
 
     /// Returns the state of the keys. If the operator has to act, logs a warning once a day.
     pub(super) fn check_keys(&mut self, now: Now) -> KeysStatus {
         let keys = Arc::clone(&self.keys.borrow());
+        // How near the credentials are to their end. `Soon` only warns; `Near` is more urgent, and
+        // degrades the service.
         let ending = keys.ending(now.wall);
         let is_locked = matches!(*keys, ServiceKeys::Locked(_));
         let (state, reason) = match (self.periods.missing_credentials().cloned(), ending) {
-            // There is a reason only if a live period lacks credentials.
+            // Locked keys are a problem only if a period that is to be published lacks credentials.
             (why, _) if is_locked => (KeysState::Locked, why.map(|why| why.to_string())),
             (None, Some((Ending::Soon, text))) => {
                 self.warn_of_keys(&text, now.instant);
@@ -51,18 +54,19 @@ impl Publisher {
     /// Logs a warning about the keys. The same text is repeated only once a day.
     fn warn_of_keys(&mut self, text: &str, now: Instant) {
         let day = Duration::from_secs(CREDENTIALS_WARN_SECONDS);
-        let is_known = self.keys_warning.as_ref().is_some_and(|(warned_at, before)| {
-            before == text && now.saturating_duration_since(*warned_at) < day
+        let is_repeated = self.keys_warning.as_ref().is_some_and(|(warned_at, last_text)| {
+            last_text == text && now.saturating_duration_since(*warned_at) < day
         });
-        if !is_known {
+        if !is_repeated {
             tracing::warn!(service = self.service.settings.name, "{text}");
             self.keys_warning = Some((now, text.to_owned()));
         }
     }
 
-    /// Combines the service's state with the state of the keys. While some period can be published,
-    /// a wait for points or HSDirs is reported in preference to a problem with the keys.
-    pub(super) fn with_keys(
+    /// Returns the service's `state` and `reason`, changed to degraded if the keys have a problem.
+    /// A service that is not ready keeps its own reason, such as a wait for HSDirs, as long as some
+    /// time period has credentials.
+    pub(super) fn state_with_keys(
         &self,
         state: ServiceState,
         reason: Option<String>,

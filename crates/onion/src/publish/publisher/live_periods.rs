@@ -1,7 +1,10 @@
-//! The live time periods, each with its keys, HSDirs, last round and timetable; and the
-//! subcredentials of ended periods that the cores still need. A period is *live* while the service
-//! publishes descriptors for it. The publisher owns this state, and requests rounds with the `want`
-//! methods; `Urgency::Paced` means at the normal rate.
+//! The publisher's state for each *live* time period, that is, each period for which the service
+//! publishes descriptors now.
+//!
+//! A live period has keys, HSDirs, its last *round* (one build of its descriptors, and their
+//! uploads) and a timetable for the next round. A round needs the period's *credentials*, the keys
+//! that sign its descriptors. After a period has ended, its subcredential is kept, because the data
+//! cores need it for clients that still have an old descriptor.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -26,14 +29,14 @@ pub(super) struct LivePeriod {
     pub(super) round: Option<Round>,
     timetable: Timetable,
     /// Why the last round could not be built, if it could not.
-    failed: Option<String>,
+    build_error: Option<String>,
     /// Whether the hash ring has an HSDir that the last round does not upload to.
     has_new_hsdirs: bool,
 }
 
 impl LivePeriod {
-    pub(super) fn want(&mut self, urgency: Urgency, now: Instant) {
-        self.timetable.want(urgency, now);
+    pub(super) fn request_round(&mut self, urgency: Urgency, now: Instant) {
+        self.timetable.request_round(urgency, now);
     }
 
     pub(super) fn can_publish(&self) -> bool {
@@ -42,8 +45,8 @@ impl LivePeriod {
 
     /// Whether the last descriptor is about to expire at the HSDirs, or none was published.
     fn is_expiring(&self, now: Now) -> bool {
-        let longest = Duration::from_secs(limits::REPUBLISH_SECONDS_MAX);
-        self.round.as_ref().is_none_or(|round| round.age(now.wall) > longest)
+        let age_max = Duration::from_secs(limits::REPUBLISH_SECONDS_MAX);
+        self.round.as_ref().is_none_or(|round| round.age(now.wall) > age_max)
     }
 }
 
@@ -52,7 +55,7 @@ impl LivePeriod {
 pub(super) struct Periods {
     pub(super) live: Vec<LivePeriod>,
     /// Subcredentials of ended periods, and when each can be dropped.
-    retired: Vec<(Subcredential, Instant)>,
+    old_subcredentials: Vec<(Subcredential, Instant)>,
 }
 
 /// An HSDir that refused a descriptor, perhaps because it holds a higher revision counter.
@@ -63,29 +66,30 @@ pub(super) struct SuspectHsDir {
 }
 
 impl Periods {
-    /// Applies a new directory: derives the keys of new periods, and requests rounds for new
+    /// Applies a new Tor directory: derives the keys of new periods, and requests rounds for new
     /// periods and for periods whose HSDirs have changed. Returns whether the subcredentials have
-    /// changed: all cores must have them before a round begins.
-    pub(super) fn follow(
+    /// changed. If so, the caller must pass them to all data cores before a round begins.
+    pub(super) fn follow_directory(
         &mut self,
         netdir: &Arc<NetDir>,
         keys: &ServiceKeys,
         now: Instant,
     ) -> Result<bool, PeriodError> {
-        let changed = self.update(netdir, keys, now)?;
+        let changed = self.update_periods(netdir, keys, now)?;
         // Only a period with a new HSDir needs a round.
         for live in &mut self.live {
             live.has_new_hsdirs =
                 live.round.as_ref().is_some_and(|round| !round.covers_hsdirs(&live.period, netdir));
             if live.has_new_hsdirs {
-                live.timetable.want(Urgency::Paced, now);
+                live.timetable.request_round(Urgency::Paced, now);
             }
         }
         Ok(changed)
     }
 
-    /// Add and remove periods; returns whether there was a change.
-    fn update(
+    /// Adds the periods that have become live, and removes those that have ended. Returns whether
+    /// any period was added or removed.
+    fn update_periods(
         &mut self,
         netdir: &Arc<NetDir>,
         keys: &ServiceKeys,
@@ -94,13 +98,14 @@ impl Periods {
         let mut changed = false;
         let mut live = Vec::new();
         for ring in live_rings(netdir) {
-            let same = |known: &LivePeriod| known.period.time_period() == ring.time_period();
-            match self.live.iter().position(same) {
+            let is_same_period =
+                |known: &LivePeriod| known.period.time_period() == ring.time_period();
+            match self.live.iter().position(is_same_period) {
                 Some(index) => {
                     let mut known = self.live.swap_remove(index);
                     if known.period.ring != ring {
                         known.period.ring = ring;
-                        known.timetable.want(Urgency::Paced, now);
+                        known.timetable.request_round(Urgency::Paced, now);
                     }
                     live.push(known);
                 }
@@ -112,16 +117,16 @@ impl Periods {
                         period,
                         round: None,
                         timetable,
-                        failed: None,
+                        build_error: None,
                         has_new_hsdirs: false,
                     });
                 }
             }
         }
-        let keep = Duration::from_secs(u64::from(limits::DESCRIPTOR_LIFETIME_MINUTES) * 60);
+        let lifetime = Duration::from_secs(u64::from(limits::DESCRIPTOR_LIFETIME_MINUTES) * 60);
         for ended in std::mem::replace(&mut self.live, live) {
             changed = true;
-            self.retired.push((ended.period.keys.public.subcredential, now + keep));
+            self.old_subcredentials.push((ended.period.keys.public.subcredential, now + lifetime));
         }
         Ok(changed)
     }
@@ -129,30 +134,30 @@ impl Periods {
     /// Takes the credentials of every live period from the service's new `keys`, and requests
     /// rounds for the periods that had none. If the keys are locked, live periods keep their
     /// credentials.
-    pub(super) fn renew(&mut self, keys: &ServiceKeys, now: Instant) {
+    pub(super) fn renew_credentials(&mut self, keys: &ServiceKeys, now: Instant) {
         for live in &mut self.live {
             let could_publish = live.can_publish();
-            // `leaves_live`: these keys leave the credentials of live periods in place.
+            // `leaves_live`: the keys are locked, but live periods may keep their credentials.
             if could_publish && keys.leaves_live() {
                 continue;
             }
             let period_keys = &mut live.period.keys;
             period_keys.credentials = keys.period(period_keys.public.clone());
             if !could_publish && live.can_publish() {
-                live.failed = None;
-                live.timetable.want(Urgency::Paced, now);
+                live.build_error = None;
+                live.timetable.request_round(Urgency::Paced, now);
             }
         }
     }
 
-    /// The live periods: two at any time.
+    /// Returns the range of the two live periods; `None` if no period is known yet.
     pub(super) fn window(&self) -> Option<Window> {
         let periods = self.live.iter().map(|live| live.period.time_period());
         Window::starting(periods.min_by_key(|period| period.interval_num())?, 1)
     }
 
     /// Returns the blinded keys of the live periods.
-    pub(super) fn keys(&self) -> Vec<[u8; 32]> {
+    pub(super) fn blinded_keys(&self) -> Vec<[u8; 32]> {
         self.live.iter().map(|live| *live.period.blinded_id().as_ref()).collect()
     }
 
@@ -166,17 +171,18 @@ impl Periods {
         !self.live.is_empty() && !self.live.iter().any(LivePeriod::can_publish)
     }
 
-    /// Drop subcredentials of descriptors that have expired everywhere; returns whether there were
-    /// any.
-    pub(super) fn expire(&mut self, now: Instant) -> bool {
-        let before = self.retired.len();
-        self.retired.retain(|(_, until)| *until > now);
-        self.retired.len() != before
+    /// Drops the subcredentials of ended periods whose descriptors have expired everywhere. Returns
+    /// whether it dropped any.
+    pub(super) fn drop_expired_subcredentials(&mut self, now: Instant) -> bool {
+        let before = self.old_subcredentials.len();
+        self.old_subcredentials.retain(|(_, until)| *until > now);
+        self.old_subcredentials.len() != before
     }
 
     pub(super) fn subcredentials(&self) -> Vec<Subcredential> {
         let live = self.live.iter().map(|live| live.period.keys.public.subcredential);
-        live.chain(self.retired.iter().map(|(subcredential, _)| *subcredential)).collect()
+        let old = self.old_subcredentials.iter().map(|(subcredential, _)| *subcredential);
+        live.chain(old).collect()
     }
 
     pub(super) fn rounds(&self) -> impl Iterator<Item = &Round> {
@@ -189,12 +195,12 @@ impl Periods {
 
     /// Returns the status of the last round of each period.
     pub(super) fn status(&self) -> Vec<DescriptorStatus> {
-        let shown = |live: &LivePeriod| {
+        let period_status = |live: &LivePeriod| {
             let timetable = &live.timetable;
             let next = timetable.next_round().into_iter().chain(timetable.republish_at()).min();
             live.round.as_ref().map(|round| round.status_with_next_round(next))
         };
-        self.live.iter().filter_map(shown).collect()
+        self.live.iter().filter_map(period_status).collect()
     }
 
     pub(super) fn has_published(&self) -> bool {
@@ -205,18 +211,19 @@ impl Periods {
     pub(super) fn awaits_round_for_new_hsdirs(&self) -> bool {
         self.live
             .iter()
-            .any(|live| live.has_new_hsdirs && live.can_publish() && live.failed.is_none())
+            .any(|live| live.has_new_hsdirs && live.can_publish() && live.build_error.is_none())
     }
 
-    pub(super) fn want(&mut self, urgency: Urgency, now: Instant) {
-        self.live.iter_mut().for_each(|live| live.timetable.want(urgency, now));
+    /// Requests a round for every live period.
+    pub(super) fn request_rounds(&mut self, urgency: Urgency, now: Instant) {
+        self.live.iter_mut().for_each(|live| live.timetable.request_round(urgency, now));
     }
 
     /// Requests a round for the period with this blinded key, if it is live.
-    pub(super) fn want_for_key(&mut self, key: HsBlindId, now: Instant) {
+    pub(super) fn request_round_for_key(&mut self, key: HsBlindId, now: Instant) {
         let is_match = |live: &&mut LivePeriod| live.period.blinded_id() == key;
         if let Some(live) = self.live.iter_mut().find(is_match) {
-            live.timetable.want(Urgency::Paced, now);
+            live.timetable.request_round(Urgency::Paced, now);
         }
     }
 
@@ -227,7 +234,7 @@ impl Periods {
         for live in &mut self.live {
             live.timetable.poll(now.instant);
             if live.round.is_some() && live.is_expiring(now) {
-                live.timetable.want(Urgency::Paced, now.instant);
+                live.timetable.request_round(Urgency::Paced, now.instant);
             }
         }
     }
@@ -239,14 +246,16 @@ impl Periods {
 
     /// Returns when the next requested round may begin. Periods without credentials are skipped.
     pub(super) fn next_round(&self) -> Option<Instant> {
-        let able = self.live.iter().filter(|live| live.can_publish());
-        able.filter_map(|live| live.timetable.next_round()).min()
+        let publishable = self.live.iter().filter(|live| live.can_publish());
+        publishable.filter_map(|live| live.timetable.next_round()).min()
     }
 
+    /// Returns the earliest time at which a published descriptor is due for replacement.
     pub(super) fn republish_at(&self) -> Option<Instant> {
         self.live.iter().filter_map(|live| live.timetable.republish_at()).min()
     }
 
+    /// Returns when the next upload is due, or the next announcement of a round to the cluster.
     pub(super) fn next_attempt(&self) -> Option<Instant> {
         self.rounds().filter_map(Round::next_attempt).min()
     }
@@ -255,7 +264,7 @@ impl Periods {
     /// requests.
     pub(super) fn take_due(&mut self, now: Instant) -> Vec<usize> {
         let due = |(index, live): (usize, &mut LivePeriod)| {
-            (live.can_publish() && live.timetable.take(now)).then_some(index)
+            (live.can_publish() && live.timetable.take_due(now)).then_some(index)
         };
         self.live.iter_mut().enumerate().filter_map(due).collect()
     }
@@ -264,8 +273,8 @@ impl Periods {
         &self.live[index].period
     }
 
-    /// Records the new round of the period at `index`, and schedules its next round at a distance
-    /// from the rounds of other periods.
+    /// Records the new round of the period at `index`, and schedules the period's next round so
+    /// that it does not coincide with a round of another period.
     pub(super) fn note_begun(
         &mut self,
         index: usize,
@@ -274,33 +283,34 @@ impl Periods {
         rng: &mut dyn CryptoRng,
     ) {
         let others = self.live.iter().enumerate().filter(|(other, _)| *other != index);
-        let others: Vec<Instant> =
+        let other_republish_times: Vec<Instant> =
             others.filter_map(|(_, live)| live.timetable.republish_at()).collect();
         let live = &mut self.live[index];
         let was_refused = live.round.as_ref().is_some_and(Round::was_refused);
-        live.timetable.note_begun(was_refused, &others, now, rng);
-        (live.round, live.failed, live.has_new_hsdirs) = (Some(round), None, false);
+        live.timetable.note_begun(was_refused, &other_republish_times, now, rng);
+        (live.round, live.build_error, live.has_new_hsdirs) = (Some(round), None, false);
     }
 
-    /// The round of the period with this index could not be built.
+    /// Records that the round of the period at `index` could not be built, and schedules a retry.
     pub(super) fn note_failed(&mut self, index: usize, error: &RoundError, now: Instant) {
         let live = &mut self.live[index];
-        live.failed = Some(error.to_string());
+        live.build_error = Some(error.to_string());
         live.timetable.note_failed(now);
     }
 
     /// Why the last round of a period could not be built, if one could not.
-    pub(super) fn failed(&self) -> Option<String> {
-        self.live.iter().find_map(|live| live.failed.clone())
+    pub(super) fn build_error(&self) -> Option<String> {
+        self.live.iter().find_map(|live| live.build_error.clone())
     }
 
-    /// The next upload that is due; it counts as under way from now on.
+    /// Returns the next upload that is due, and marks it as running.
     pub(super) fn take_upload(&mut self, now: Instant) -> Option<DueUpload> {
         self.rounds_mut().find_map(|round| round.take_due(now))
     }
 
-    /// Records the result of an upload. After a refusal, brings the period's next round forward and
-    /// returns the HSDir as a suspect. The result of an older round's upload is ignored.
+    /// Records the result of an upload. If the HSDir has refused the descriptor, brings the
+    /// period's next round forward, and returns that HSDir so that it is checked later. The result
+    /// of an older round's upload is ignored.
     pub(super) fn note_done(
         &mut self,
         done: UploadDone,
@@ -308,15 +318,16 @@ impl Periods {
         rng: &mut dyn CryptoRng,
     ) -> Option<SuspectHsDir> {
         let is_match = |live: &&mut LivePeriod| {
-            live.round.as_ref().is_some_and(|round| round.has_upload(done.name))
+            live.round.as_ref().is_some_and(|round| round.has_upload(done.id))
         };
         let live = self.live.iter_mut().find(is_match)?;
         let round = live.round.as_mut()?;
         let period = round.period();
-        let FollowUp::HigherCounter { first, relay } = round.note_done(done, now, rng) else {
+        let follow_up = round.note_done(done, now, rng);
+        let FollowUp::HigherCounter { is_first_refusal, relay } = follow_up else {
             return None;
         };
-        if first {
+        if is_first_refusal {
             live.timetable.note_refused(now.instant);
         }
         Some(SuspectHsDir { period, relay })

@@ -7,12 +7,13 @@ use tor_netdir::NetDir;
 /// The state of Tor's network at the time of an event.
 #[derive(Clone, Default)]
 pub(super) struct NetworkView {
+    /// Tor's directory; `None` if there is no timely one.
     pub(super) netdir: Option<Arc<NetDir>>,
     /// How far our clock is off, as relays report: positive when it is behind theirs.
     pub(super) clock_skew_ms: Option<i64>,
     /// The evidence, as text, that our clock is too far ahead to publish, if there is any.
     pub(super) proof_of_fast_clock: Option<String>,
-    /// Why no relay can be reached, in words, if none can.
+    /// If no relay can be reached: the reason, as a message for the operator.
     pub(super) unreachable: Option<String>,
     /// Whether a guard has recently refused several circuits.
     pub(super) is_refused_circuits: bool,
@@ -26,7 +27,7 @@ pub(super) fn format_skew(skew_ms: i64) -> String {
 
 impl NetworkView {
     /// Returns a message for the operator if our clock is too far ahead to publish.
-    pub(super) fn fast_clock(&self) -> Option<String> {
+    pub(super) fn fast_clock_message(&self) -> Option<String> {
         let skew = format_skew(self.clock_skew_ms?);
         let proof = self.proof_of_fast_clock.as_ref()?;
         Some(format!(
@@ -34,7 +35,8 @@ impl NetworkView {
         ))
     }
 
-    /// Returns `obstacle`, followed by the reason if no relay can be reached.
+    /// Returns the message `obstacle`, which says what prevents publishing. If no relay can be
+    /// reached, appends the reason for that.
     pub(super) fn with_cause(&self, obstacle: &str) -> String {
         match &self.unreachable {
             Some(why) => format!("{obstacle}: {why}"),

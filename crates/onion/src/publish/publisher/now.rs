@@ -1,4 +1,5 @@
-//! The time of an event. The publisher's loop reads both clocks once, and passes them on.
+//! The time of an event. The publisher's loop reads the monotonic clock and the wall clock once for
+//! each event, and passes both times to the code that handles the event.
 
 use std::time::{Instant, SystemTime};
 
@@ -12,6 +13,7 @@ pub(super) struct Now {
 }
 
 impl Now {
+    /// Returns the seconds since the Unix epoch, by the wall clock.
     pub(super) fn seconds(self) -> u64 {
         let since = self.wall.duration_since(SystemTime::UNIX_EPOCH);
         since.map_or(0, |since| since.as_secs())

@@ -1,9 +1,16 @@
-//! Decides when a round of uploads may begin. Changes are collected for a moment (the *debounce*).
-//! After a burst of rounds, one round a minute may begin. Lost instances and nodes have a separate
-//! allowance of two rounds a minute. Changes of the proof-of-work effort or of the authorized
-//! clients have a third allowance, of four a minute.
+//! Limits how often the publisher begins a *round*: one build of a time period's descriptors, and
+//! their uploads.
 //!
-//! Knows nothing about descriptors; takes the time as an argument, so that a test can drive it.
+//! A requested round first waits a moment for further changes (the *debounce*). It also needs a
+//! token from one of three buckets, each of which allows a short burst:
+//!
+//! | bucket | cause of the round | tokens a minute |
+//! |---|---|---|
+//! | `changes` | any change | 1 |
+//! | `losses` | an instance or a node was lost | 2 |
+//! | `access` | the proof-of-work effort or the authorized clients have changed | 4 |
+//!
+//! This module takes the time as an argument, so that a test can drive it.
 
 use std::time::{Duration, Instant};
 
@@ -14,39 +21,39 @@ use crate::limits;
 /// A token bucket. Each round takes one token.
 #[derive(Debug)]
 struct Tokens {
-    left: u32,
-    max: u32,
+    available: u32,
+    capacity: u32,
     /// The time to regain one token.
-    refill: Duration,
+    refill_interval: Duration,
     /// When the last token was added.
-    refilled: Instant,
+    refilled_at: Instant,
 }
 
 impl Tokens {
-    fn new(max: u32, refill_seconds: u64, now: Instant) -> Tokens {
-        let refill = shortened(Duration::from_secs(refill_seconds));
-        Tokens { left: max, max, refill, refilled: now }
+    fn new(capacity: u32, refill_seconds: u64, now: Instant) -> Tokens {
+        let refill_interval = shortened(Duration::from_secs(refill_seconds));
+        Tokens { available: capacity, capacity, refill_interval, refilled_at: now }
     }
 
     fn refill(&mut self, now: Instant) {
-        while self.left < self.max && self.refilled + self.refill <= now {
-            self.left += 1;
-            self.refilled += self.refill;
+        while self.available < self.capacity && self.refilled_at + self.refill_interval <= now {
+            self.available += 1;
+            self.refilled_at += self.refill_interval;
         }
-        if self.left == self.max {
-            self.refilled = now;
+        if self.available == self.capacity {
+            self.refilled_at = now;
         }
     }
 
     /// Returns when a token is available, `now` at the earliest.
-    fn next(&self, now: Instant) -> Instant {
-        if self.left > 0 { now } else { (self.refilled + self.refill).max(now) }
+    fn next_token_at(&self, now: Instant) -> Instant {
+        if self.available > 0 { now } else { (self.refilled_at + self.refill_interval).max(now) }
     }
 }
 
 /// The bucket from which a round takes its token.
 #[derive(Clone, Copy, Debug, Default)]
-enum RoundAllowance {
+enum BucketKind {
     #[default]
     Changes,
     Losses,
@@ -64,8 +71,8 @@ pub struct Pacing {
     access: Tokens,
     /// When the requested round may begin, if there is a request.
     due: Option<Instant>,
-    /// The bucket that pays for the requested round.
-    allowance: RoundAllowance,
+    /// The bucket from which the requested round takes its token.
+    bucket: BucketKind,
 }
 
 const DEBOUNCE: Duration = Duration::from_millis(limits::PUBLISH_DEBOUNCE_MS);
@@ -79,43 +86,44 @@ impl Pacing {
             Tokens::new(limits::LOSS_ROUNDS_BURST, limits::LOSS_ROUND_INTERVAL_SECONDS, now);
         let access =
             Tokens::new(limits::ACCESS_ROUNDS_BURST, limits::ACCESS_ROUND_INTERVAL_SECONDS, now);
-        Pacing { changes, losses, access, due: None, allowance: RoundAllowance::Changes }
+        Pacing { changes, losses, access, due: None, bucket: BucketKind::Changes }
     }
 
     /// Requests a round. It begins after the debounce, or when the next token is available.
     pub fn want(&mut self, now: Instant) {
         self.refill(now);
         if self.due.is_none() {
-            self.due = Some(self.changes.next(now).max(now + DEBOUNCE));
+            self.due = Some(self.changes.next_token_at(now).max(now + DEBOUNCE));
         }
     }
 
     /// Requests a round for a lost instance or node. It begins after the debounce, or when the next
     /// token for losses is available.
     pub fn want_soon(&mut self, now: Instant) {
-        self.want_from(RoundAllowance::Losses, now);
+        self.want_from_bucket(BucketKind::Losses, now);
     }
 
     /// Requests a round for a change of the effort or of the authorized clients. It begins after
     /// the debounce, or when the next token for such changes is available.
     pub(crate) fn want_for_access(&mut self, now: Instant) {
-        self.want_from(RoundAllowance::Access, now);
+        self.want_from_bucket(BucketKind::Access, now);
     }
 
-    /// Requests a round that takes a token of `allowance`, unless another bucket has one earlier.
-    fn want_from(&mut self, allowance: RoundAllowance, now: Instant) {
+    /// Requests a round that takes its token from `bucket`, unless another bucket lets the round
+    /// begin earlier.
+    fn want_from_bucket(&mut self, bucket: BucketKind, now: Instant) {
         self.want(now);
-        let soon = self.tokens(allowance).next(now).max(now + DEBOUNCE);
+        let soon = self.tokens(bucket).next_token_at(now).max(now + DEBOUNCE);
         if self.due.is_some_and(|due| soon <= due) {
-            (self.due, self.allowance) = (Some(soon), allowance);
+            (self.due, self.bucket) = (Some(soon), bucket);
         }
     }
 
-    fn tokens(&mut self, allowance: RoundAllowance) -> &mut Tokens {
-        match allowance {
-            RoundAllowance::Changes => &mut self.changes,
-            RoundAllowance::Losses => &mut self.losses,
-            RoundAllowance::Access => &mut self.access,
+    fn tokens(&mut self, bucket: BucketKind) -> &mut Tokens {
+        match bucket {
+            BucketKind::Changes => &mut self.changes,
+            BucketKind::Losses => &mut self.losses,
+            BucketKind::Access => &mut self.access,
         }
     }
 
@@ -135,16 +143,16 @@ impl Pacing {
         self.due
     }
 
-    /// Whether the requested round begins now. If so, clears the request and takes a token.
+    /// Returns whether the requested round begins now. If so, clears the request and takes a token.
     pub fn take(&mut self, now: Instant) -> bool {
         self.refill(now);
         if self.due.is_none_or(|due| due > now) {
             return false;
         }
         self.due = None;
-        let allowance = std::mem::take(&mut self.allowance);
-        let tokens = self.tokens(allowance);
-        tokens.left = tokens.left.saturating_sub(1);
+        let bucket = std::mem::take(&mut self.bucket);
+        let tokens = self.tokens(bucket);
+        tokens.available = tokens.available.saturating_sub(1);
         true
     }
 

@@ -2,17 +2,19 @@
 //! does not answer. The other nodes may still publish, so this machine does not replace their
 //! descriptor for as long as the HSDirs show that clients find a working one.
 //!
-//! 1. After a wait that depends on its rank among the machines, this machine downloads each
-//!    period's descriptor from two of the HSDirs that clients use.
+//! 1. This machine waits for a time that grows with its index (*rank*) among the machines. It then
+//!    downloads each time period's descriptor from two of the HSDirs that clients use.
 //! 2. If a period has no descriptor, or only one that is about to expire, this machine publishes.
-//! 3. Otherwise it asks the relays of the other machines' points in those descriptors. If all these
-//!    points are gone, it publishes. If one exists or its relay is silent, it probes again later.
+//! 3. Otherwise it takes the other machines' introduction points from those descriptors, and asks
+//!    their relays whether the points still exist. If all are gone, this machine publishes. If one
+//!    exists or its relay is silent, it probes again later.
 //!
-//! It publishes a single round, with a revision counter above all that it has seen, and then gives
-//! up the permit again. The limits of the probe are called `ISLAND_*`.
+//! To publish, this machine gets the publish permit for a single *round* (one build and upload of
+//! the descriptors), with a revision counter above all that it has seen. Two machines that cannot
+//! reach each other therefore publish alternately, and never compete. When they reconnect, the
+//! cluster chooses one publisher.
 //!
-//! Two machines that cannot reach each other therefore publish in turns, and never compete. When
-//! they reconnect, the cluster chooses one publisher.
+//! The probe's constants in `limits` are called `ISLAND_*`; an island is a minority partition.
 
 use std::time::{Duration, Instant};
 
@@ -41,15 +43,16 @@ pub(super) struct PartitionProbe {
     number: u64,
     /// When the next probe is due.
     due: Option<Instant>,
-    /// Answers that the last probe still waits for.
-    waiting: usize,
-    /// For each HSDir that has answered: the blinded key, and whether its descriptor is recent.
-    found: Vec<(HsBlindId, bool)>,
-    /// Other machines' points in the descriptors found, whose relays are to be asked.
+    /// The number of answers that the last probe still waits for.
+    pending_answers: usize,
+    /// For each HSDir that has answered: the blinded key that was requested, and whether the HSDir
+    /// has a recent descriptor for it.
+    hsdir_results: Vec<(HsBlindId, bool)>,
+    /// Other machines' points in the downloaded descriptors. Their relays are asked next.
     other_points: Vec<IntroPointDesc>,
-    /// How often the relays of `other_points` were asked, and when they may be asked again.
-    asked: (u32, Option<Instant>),
-    /// Probes in a row that no HSDir has answered.
+    /// How many times the relays of `other_points` were asked, and when they may be asked again.
+    point_requests: (u32, Option<Instant>),
+    /// The number of consecutive probes that no HSDir has answered.
     unanswered: u32,
     /// When this machine began to publish because clients found no working descriptor.
     publishes_since: Option<Instant>,
@@ -62,13 +65,14 @@ impl PartitionProbe {
         if let Some(since) = self.publishes_since {
             return Some(since + Duration::from_secs(limits::ISLAND_ROUND_SECONDS_MAX));
         }
-        let (_, again) = self.asked;
-        let again = again.filter(|_| !self.other_points.is_empty() && self.waiting == 0);
-        self.due.into_iter().chain(again).min()
+        let (_, retry_at) = self.point_requests;
+        let retry_at =
+            retry_at.filter(|_| !self.other_points.is_empty() && self.pending_answers == 0);
+        self.due.into_iter().chain(retry_at).min()
     }
 }
 
-fn between(rng: &mut dyn CryptoRng, [least, most]: [u64; 2]) -> Duration {
+fn random_seconds(rng: &mut dyn CryptoRng, [least, most]: [u64; 2]) -> Duration {
     Duration::from_secs(rng.random_range(least..=most))
 }
 
@@ -81,7 +85,8 @@ fn pause_after(unanswered: u32) -> Duration {
 }
 
 impl Publisher {
-    /// Probes the HSDirs if that is due, and stops publishing once the round is uploaded.
+    /// Returns the requests of the probe that are due, to HSDirs or to the relays of introduction
+    /// points. If a probe has made this machine publish, ends that once the round is uploaded.
     pub(super) fn poll_partition_probe(
         &mut self,
         view: &NetworkView,
@@ -89,13 +94,13 @@ impl Publisher {
         rng: &mut dyn CryptoRng,
     ) -> Vec<PublisherAction> {
         let permit = &self.service.publish_right;
-        // An earlier probe has found that no node publishes, so this one does.
+        // An earlier probe has found that no node publishes, so this machine is publishing.
         if permit.is_unpublished() {
             let since = *self.partition_probe.publishes_since.get_or_insert(now.instant);
             if self.is_uploaded(since)
                 || self.partition_probe.next_due().is_some_and(|at| at <= now.instant)
             {
-                permit.note_unpublished(false);
+                permit.set_unpublished(false);
                 self.partition_probe.publishes_since = None;
             }
             return Vec::new();
@@ -107,13 +112,13 @@ impl Publisher {
                 PartitionProbe { number, others_gone_at, ..PartitionProbe::default() };
             return Vec::new();
         };
-        let (times, again) = self.partition_probe.asked;
-        if self.partition_probe.waiting == 0
+        let (attempts, retry_at) = self.partition_probe.point_requests;
+        if self.partition_probe.pending_answers == 0
             && !self.partition_probe.other_points.is_empty()
-            && again.is_none_or(|at| at <= now.instant)
+            && retry_at.is_none_or(|at| at <= now.instant)
         {
-            self.partition_probe.asked = (times + 1, None);
-            self.partition_probe.waiting = 1;
+            self.partition_probe.point_requests = (attempts + 1, None);
+            self.partition_probe.pending_answers = 1;
             let number = self.partition_probe.number;
             let points = self.partition_probe.other_points.clone();
             return vec![PublisherAction::Probe(ProbeRequest::Points { number, points })];
@@ -123,17 +128,17 @@ impl Publisher {
         let due = *self.partition_probe.due.get_or_insert_with(|| {
             let rank = fence.as_ref().map_or(0, |fence| fence.rank());
             let wait = [rank, rank + 1].map(|rank| rank * limits::ISLAND_RANK_SECONDS);
-            now.instant + between(rng, wait) + pause_after(unanswered)
+            now.instant + random_seconds(rng, wait) + pause_after(unanswered)
         });
         if due > now.instant {
             return Vec::new();
         }
         let pause = [limits::ISLAND_POLL_SECONDS, limits::ISLAND_POLL_SECONDS * 3 / 2];
-        self.partition_probe.due = Some(now.instant + between(rng, pause));
+        self.partition_probe.due = Some(now.instant + random_seconds(rng, pause));
         self.partition_probe.number += 1;
-        self.partition_probe.found.clear();
+        self.partition_probe.hsdir_results.clear();
         self.partition_probe.other_points.clear();
-        self.partition_probe.asked = (0, None);
+        self.partition_probe.point_requests = (0, None);
         let number = self.partition_probe.number;
         let mut actions = Vec::new();
         let publishable =
@@ -141,23 +146,23 @@ impl Publisher {
         for live in publishable {
             let Ok(hsdirs) = live.period.hsdirs(netdir) else { continue };
             // Keep the HSDirs that clients ask.
-            let asked = hsdirs.into_iter().enumerate();
-            let asked = asked.filter(|(index, _)| RingPosition::of(*index, netdir).asked);
-            let asked: Vec<OwnedCircTarget> = asked.map(|(_, hsdir)| hsdir).collect();
+            let hsdirs = hsdirs.into_iter().enumerate();
+            let hsdirs = hsdirs.filter(|(index, _)| RingPosition::of(*index, netdir).asked);
+            let hsdirs: Vec<OwnedCircTarget> = hsdirs.map(|(_, hsdir)| hsdir).collect();
             let keys = live.period.keys.read_keys();
-            let chosen = asked.sample(rng, limits::ISLAND_HSDIRS_ASKED).cloned();
+            let chosen = hsdirs.sample(rng, limits::ISLAND_HSDIRS_ASKED).cloned();
             actions.extend(
                 chosen.map(|hsdir| {
                     PublisherAction::Probe(ProbeRequest::Hsdir { number, hsdir, keys })
                 }),
             );
         }
-        self.partition_probe.waiting = actions.len();
+        self.partition_probe.pending_answers = actions.len();
         actions
     }
 
-    /// Whether every live period has a round that began at `since` or later, and that all HSDirs
-    /// have accepted.
+    /// Whether every time period that can be published has a round that began at `since` or later,
+    /// and that all HSDirs have accepted.
     fn is_uploaded(&self, since: Instant) -> bool {
         let is_uploaded = |live: &LivePeriod| {
             let round = live.round.as_ref();
@@ -176,11 +181,13 @@ impl Publisher {
         {
             return;
         }
-        self.partition_probe.waiting = self.partition_probe.waiting.saturating_sub(1);
+        self.partition_probe.pending_answers =
+            self.partition_probe.pending_answers.saturating_sub(1);
         let reason = match probe_result {
             ProbeResult::Hsdir { key, held, .. } => {
-                self.note_held(*key, held, now);
-                match (self.partition_probe.waiting, self.partition_probe.found.is_empty()) {
+                self.note_hsdir_response(*key, held, now);
+                let has_no_result = self.partition_probe.hsdir_results.is_empty();
+                match (self.partition_probe.pending_answers, has_no_result) {
                     // No HSDir was reachable: probe again soon, with other HSDirs.
                     (0, true) => {
                         self.partition_probe.unanswered =
@@ -190,17 +197,17 @@ impl Publisher {
                     (_, false) => self.partition_probe.unanswered = 0,
                     _ => {}
                 }
-                let found = &self.partition_probe.found;
+                let results = &self.partition_probe.hsdir_results;
                 let has_recent =
-                    |key: &HsBlindId| found.iter().any(|(other, recent)| other == key && *recent);
-                let is_lost = found.iter().any(|(key, _)| !has_recent(key));
-                (is_lost && self.partition_probe.waiting == 0)
+                    |key: &HsBlindId| results.iter().any(|(other, recent)| other == key && *recent);
+                let lacks_descriptor = results.iter().any(|(key, _)| !has_recent(key));
+                (lacks_descriptor && self.partition_probe.pending_answers == 0)
                     .then_some("clients find no descriptor")
             }
             ProbeResult::Points { are_gone, .. } => {
-                let (times, _) = self.partition_probe.asked;
-                let pause = Duration::from_secs(limits::ISLAND_PROBE_SECONDS) * times;
-                self.partition_probe.asked = (times, Some(now.instant + pause));
+                let (attempts, _) = self.partition_probe.point_requests;
+                let pause = Duration::from_secs(limits::ISLAND_PROBE_SECONDS) * attempts;
+                self.partition_probe.point_requests = (attempts, Some(now.instant + pause));
                 self.partition_probe.others_gone_at = are_gone.then_some(now.instant);
                 are_gone.then_some("their introduction points are gone")
             }
@@ -211,11 +218,12 @@ impl Publisher {
                 "the other nodes do not answer, and {reason}: this node publishes"
             );
             self.partition_probe.other_points.clear();
-            self.service.publish_right.note_unpublished(true);
+            self.service.publish_right.set_unpublished(true);
         }
     }
 
-    fn note_held(&mut self, key: HsBlindId, held: &Held, now: Now) {
+    /// Records `held`, an HSDir's response to the request for the descriptor of `key`.
+    fn note_hsdir_response(&mut self, key: HsBlindId, held: &Held, now: Now) {
         let is_recent = match held {
             Held::Unreachable(_) => None,
             Held::Nothing | Held::Unreadable(_) => Some(false),
@@ -223,19 +231,20 @@ impl Publisher {
                 let revision = descriptor.revision.unwrap_or_default();
                 self.revisions.note_seen(key, revision, now.seconds());
                 self.queue_other_points(&descriptor.points, now.instant);
-                Some(!self.is_old(key, revision, now))
+                Some(!self.is_counter_expiring(key, revision, now))
             }
         };
-        self.partition_probe.found.extend(is_recent.map(|is_recent| (key, is_recent)));
+        self.partition_probe.hsdir_results.extend(is_recent.map(|is_recent| (key, is_recent)));
     }
 
-    /// Queues the points of other machines among `points` for a probe. Queues nothing if this
-    /// machine has recently published because such points were gone, and one of `points` is ours.
+    /// Adds the other machines' points among a descriptor's `points` to those that will be probed.
+    /// Adds nothing if the descriptor also lists one of our points, and this machine has recently
+    /// published because the other machines' points were gone.
     fn queue_other_points(&mut self, points: &[IntroPointDesc], now: Instant) {
         let is_among = |point: &IntroPointDesc, list: &[IntroPointDesc]| {
             list.iter().any(|other| other.ipt_sid_key() == point.ipt_sid_key())
         };
-        // Includes the points of all nodes that this machine still reaches.
+        // "Ours" includes the points of all nodes that this machine still reaches.
         let instance_points = self.service.instance_points();
         let is_ours = |point: &IntroPointDesc| {
             instance_points.iter().any(|entry| is_among(point, &entry.points))
@@ -254,14 +263,14 @@ impl Publisher {
     }
 
     /// Whether a descriptor with this counter was published so long ago that it is about to expire.
-    pub(super) fn is_old(&self, key: HsBlindId, revision: u64, now: Now) -> bool {
+    pub(super) fn is_counter_expiring(&self, key: HsBlindId, revision: u64, now: Now) -> bool {
         let age = Duration::from_secs(limits::ISLAND_DESCRIPTOR_AGE_SECONDS);
         let live = self.periods.live.iter().find(|live| live.period.blinded_id() == key);
         live.is_some_and(|live| {
             let credentials = live.period.keys.credentials.as_ref();
-            let then =
+            let oldest_fresh =
                 credentials.ok().and_then(|keys| live.period.counter_at(now.wall - age, keys));
-            then.is_some_and(|then| revision < then)
+            oldest_fresh.is_some_and(|oldest_fresh| revision < oldest_fresh)
         })
     }
 }

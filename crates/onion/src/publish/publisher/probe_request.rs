@@ -1,4 +1,5 @@
-//! The questions of a partition probe to relays, and their answers.
+//! The requests that a partition probe sends to relays, and their results. A node runs this probe
+//! when most of its cluster does not answer, to find out whether clients still reach the service.
 
 use tor_hscrypto::pk::HsBlindId;
 use tor_linkspec::OwnedCircTarget;
@@ -25,7 +26,9 @@ pub(super) enum ProbeRequest {
 pub(super) enum ProbeResult {
     Hsdir {
         number: u64,
+        /// The blinded key whose descriptor was requested.
         key: HsBlindId,
+        /// The HSDir's response: its descriptor, or why there is none.
         held: Held,
     },
     Points {

@@ -1,5 +1,6 @@
-//! The protections that a descriptor states (proof of work, client authorization, single onion
-//! mode), from the service's own settings and from the other nodes of its cluster.
+//! Decides which protections the publisher's descriptors have: proof of work, client authorization,
+//! and anonymity (which single onion mode gives up). They follow from the service's own settings,
+//! and from what the other nodes of its cluster require (`cluster_terms`).
 
 use rustbalance_vault::client_keys::ClientKey;
 
@@ -14,21 +15,22 @@ pub(super) struct StatedProtections {
 }
 
 impl Publisher {
-    /// The keys that descriptors are encrypted for; `None` for a public service.
+    /// Returns the clients' keys for which descriptors are encrypted; `None` for a public service.
     pub(super) fn authorized_clients(&self) -> Option<Vec<ClientKey>> {
         let clients = &self.service.clients;
         match self.service.cluster_terms().is_private {
-            // Until another node has sent the clients' keys, no client can read the descriptor.
+            // Some node requires client authorization. The list of keys may be empty until that
+            // node has sent them; no client can read the descriptor meanwhile.
             Some(true) => Some(clients.with(|address| address.keys())),
             Some(false) if !self.service.is_private() => None,
-            Some(false) | None => clients.published(),
+            Some(false) | None => clients.descriptor_readers(),
         }
     }
 
-    /// Whether the published points are those of a single onion service.
+    /// Whether the published introduction points are those of a single onion service.
     pub(super) fn is_single_onion(&self) -> bool {
-        let own = self.service.settings.single_onion.is_some();
-        self.service.cluster_terms().is_single_onion.unwrap_or(own)
+        let is_configured_here = self.service.settings.single_onion.is_some();
+        self.service.cluster_terms().is_single_onion.unwrap_or(is_configured_here)
     }
 
     /// Whether the protections have changed since the last call.

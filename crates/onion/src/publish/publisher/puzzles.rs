@@ -1,5 +1,6 @@
-//! The publisher's part in proof of work: each period's descriptors list the current seed and
-//! effort, even if only other nodes of the cluster have proof of work.
+//! The publisher's part in proof of work: sets the *puzzle* (the seed and the suggested effort)
+//! that each time period's descriptors state. The descriptors state one even if only other nodes of
+//! the cluster have proof of work.
 
 use super::Publisher;
 use super::now::Now;
@@ -7,18 +8,19 @@ use super::timetable::Urgency;
 use crate::puzzle::Puzzle;
 
 impl Publisher {
-    /// Sets the puzzle of each live period, and requests a round if the puzzle has changed.
+    /// Sets the puzzle of each *live* period, that is, each period whose descriptors are published.
+    /// If a puzzle has changed, requests a round of new descriptors for its period.
     pub(super) fn follow_puzzles(&mut self, now: Now) {
-        let puzzles = self.own_puzzles(now).unwrap_or_else(|| self.puzzles_of_others(now));
+        let puzzles = self.own_puzzles(now).unwrap_or_else(|| self.puzzles_of_other_nodes(now));
         for (live, puzzle) in self.periods.live.iter_mut().zip(puzzles) {
             let before = std::mem::replace(&mut live.period.keys.puzzle, puzzle);
-            // A period that gets its first puzzle already has a round requested.
+            // A period without a previous puzzle is new, so its round is already requested.
             if let Some((before, puzzle)) = before.zip(puzzle)
                 && before != puzzle
             {
                 // A new seed is published at the normal rate, a new effort sooner.
                 let is_same_effort = before.effort == puzzle.effort;
-                live.want(
+                live.request_round(
                     if is_same_effort { Urgency::Paced } else { Urgency::AccessChange },
                     now.instant,
                 );
@@ -26,8 +28,8 @@ impl Publisher {
         }
     }
 
-    /// Whether descriptors suggest an effort above 0. A change of points may then mean that some
-    /// node has renewed its points because of a flood.
+    /// Whether descriptors suggest an effort above 0. If so, a change of the introduction points
+    /// may mean that some node has replaced its points because of a flood.
     pub(super) fn is_effort_suggested(&self) -> bool {
         let mut puzzles = self.periods.live.iter().filter_map(|live| live.period.keys.puzzle);
         puzzles.any(|puzzle| puzzle.effort > 0)
@@ -51,13 +53,14 @@ impl Publisher {
 
     /// The puzzle of each live period, when only other nodes have proof of work; `None` for each
     /// period if no node has.
-    fn puzzles_of_others(&mut self, now: Now) -> Vec<Option<Puzzle>> {
+    fn puzzles_of_other_nodes(&mut self, now: Now) -> Vec<Option<Puzzle>> {
         let effort = self.service.cluster_terms().pow_effort;
         let periods = self.periods.live.iter().map(|live| &live.period.keys);
         let puzzles: Vec<Option<Puzzle>> =
             periods.map(|keys| Puzzle::current(keys, effort?, now.seconds())).collect();
-        let left = puzzles.iter().flatten().map(|puzzle| puzzle.slot_left(now.seconds())).min();
-        self.seed_ends_at = left.map(|left| now.instant + left);
+        let seed_time_left =
+            puzzles.iter().flatten().map(|puzzle| puzzle.time_until_next_seed(now.seconds())).min();
+        self.seed_ends_at = seed_time_left.map(|left| now.instant + left);
         puzzles
     }
 }

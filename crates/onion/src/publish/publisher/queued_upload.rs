@@ -1,7 +1,7 @@
-//! An upload that waits for its turn to build a circuit.
+//! An upload that waits until the rate limit of circuits lets it build a circuit to its HSDir.
 //!
-//! While circuits are rate-limited, the wait can outlast the upload's round. The next round then
-//! replaces the waiting upload with its own upload to the same HSDir, so one circuit serves both
+//! The publisher may build newer descriptors (a new *round*) during that wait. It then replaces the
+//! waiting upload with the new round's upload to the same HSDir. So one circuit is enough for both
 //! rounds, and the HSDir keeps its place in the queue.
 
 use std::sync::{Arc, Mutex, PoisonError};
@@ -19,8 +19,8 @@ pub(super) struct QueuedUpload(Arc<Mutex<DueUpload>>);
 pub(super) struct QueuedUploads(Vec<Arc<Mutex<DueUpload>>>);
 
 impl QueuedUpload {
-    /// Returns the `Begun` notice. It stays valid for a replacement, which has the same HSDir and
-    /// time period.
+    /// Returns the notice that tells the publisher's observer that the upload has begun. The notice
+    /// stays valid if the upload is replaced, because the HSDir and the time period stay the same.
     pub(super) fn notice(&self) -> Option<UploadNotice> {
         let upload = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         Some(UploadNotice {
@@ -44,8 +44,12 @@ impl QueuedUploads {
         QueuedUpload(shared)
     }
 
-    /// Replace each upload that still waits by its `successor`, if it has one.
-    pub(super) fn renew(&mut self, mut successor: impl FnMut(&DueUpload) -> Option<DueUpload>) {
+    /// Calls `successor` for each upload that still waits, and replaces the upload with the newer
+    /// one that it returns, if any.
+    pub(super) fn replace_outdated(
+        &mut self,
+        mut successor: impl FnMut(&DueUpload) -> Option<DueUpload>,
+    ) {
         self.0.retain(|shared| Arc::strong_count(shared) > 1);
         for shared in &self.0 {
             let mut upload = shared.lock().unwrap_or_else(PoisonError::into_inner);

@@ -1,7 +1,11 @@
-//! One round of a time period: its descriptor, and the uploads to every HSDir.
+//! A *round*: one build of a time period's descriptors, and their uploads to every HSDir of the
+//! period. If the introduction points do not fit into one descriptor, the round has several, called
+//! *variants* or *documents*, and each HSDir gets one of them.
 //!
-//! Only bookkeeping: a round returns the uploads that are due and records their results; the
-//! publisher does the uploads.
+//! In a cluster, a round is *announced* to the other machines before its uploads begin.
+//!
+//! This module does no network I/O: a round returns the uploads that are due and records their
+//! results, and the publisher does the uploads.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -40,35 +44,38 @@ pub(super) enum RoundError {
     Period(#[from] PeriodError),
     #[error(transparent)]
     Revision(#[from] RevisionError),
-    /// Our clock is before the beginning of the period's shared random run.
+    /// Our clock is earlier than the start of the period's shared random run, from which revision
+    /// counters count the time.
     #[error("this machine's clock is behind the consensus: set it")]
     ClockBehind,
 }
 
 /// Identifies one upload by its round and the index of its HSDir.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct UploadName {
+pub(super) struct UploadId {
     round: u64,
-    hsdir: usize,
+    hsdir_index: usize,
 }
 
+/// An upload that is due: the text of a descriptor, and the HSDir that gets it.
 #[derive(Clone)]
 pub(super) struct DueUpload {
-    pub(super) name: UploadName,
+    pub(super) id: UploadId,
     pub(super) hsdir: OwnedCircTarget,
     pub(super) text: Arc<str>,
     /// The keys to request and to decrypt the HSDir's descriptor.
     pub(super) keys: ReadKeys,
 }
 
+/// The outcome of one attempt to upload.
 #[derive(Clone, Debug)]
 pub(super) enum UploadEnd {
     /// The HSDir has accepted the descriptor.
-    Taken,
-    /// The HSDir refused, and would refuse again. With the descriptor that the HSDir holds, if any.
+    Accepted,
+    /// The HSDir has refused the descriptor, and would refuse it again. The value is the descriptor
+    /// that the HSDir holds, if any, and its blinded key.
     Refused(Option<(HsBlindId, HeldDescriptor)>),
-    /// The descriptor was sent, and no response arrived. With the descriptor that the HSDir holds,
-    /// if any.
+    /// The descriptor was sent, and no response arrived. The value is as for `Refused`.
     NoReceipt(Option<(HsBlindId, HeldDescriptor)>),
     Failed,
 }
@@ -78,7 +85,7 @@ impl UploadEnd {
     pub(super) fn held(&self) -> Option<&(HsBlindId, HeldDescriptor)> {
         match self {
             UploadEnd::Refused(held) | UploadEnd::NoReceipt(held) => held.as_ref(),
-            UploadEnd::Taken | UploadEnd::Failed => None,
+            UploadEnd::Accepted | UploadEnd::Failed => None,
         }
     }
 }
@@ -88,10 +95,10 @@ impl UploadEnd {
 pub(super) enum FollowUp {
     None,
     /// The HSDir may hold a higher counter: check the HSDir later, and publish again if this is the
-    /// `first` refusal of the round.
+    /// first refusal of the round.
     HigherCounter {
         /// Whether no other HSDir of the round refused before.
-        first: bool,
+        is_first_refusal: bool,
         /// The relay's identity, as in [`Position`].
         relay: String,
     },
@@ -99,7 +106,7 @@ pub(super) enum FollowUp {
 
 #[derive(Clone, Debug)]
 pub(super) struct UploadDone {
-    pub(super) name: UploadName,
+    pub(super) id: UploadId,
     pub(super) end: UploadEnd,
     pub(super) error: Option<String>,
 }
@@ -112,10 +119,11 @@ enum UploadProgress {
     Done,
 }
 
+/// An HSDir of the round, and the state of the upload to it.
 struct UploadTarget {
     hsdir: OwnedCircTarget,
     ids: RelayIds,
-    place: RingPosition,
+    ring_position: RingPosition,
     /// The index of the document that this HSDir gets.
     variant: usize,
     progress: UploadProgress,
@@ -130,9 +138,9 @@ impl UploadTarget {
     fn position(&self) -> Position {
         let identity = self.hsdir.rsa_identity();
         Position {
-            replica: self.place.replica,
-            position: self.place.position,
-            asked: self.place.asked,
+            replica: self.ring_position.replica,
+            position: self.ring_position.position,
+            asked: self.ring_position.asked,
             relay: identity.map(ToString::to_string).unwrap_or_default(),
         }
     }
@@ -154,7 +162,7 @@ impl UploadTarget {
     }
 }
 
-/// The descriptor of one period, and its HSDirs.
+/// The descriptors of one period, and the state of their upload to each HSDir.
 pub(super) struct Round {
     number: u64,
     period: u64,
@@ -168,22 +176,22 @@ pub(super) struct Round {
     /// The points in the documents, with the numbers of their instances.
     spread: Spread<IntroPointDesc>,
     published_at: SystemTime,
-    /// `published_at` by the monotonic clock.
+    /// The same moment as `published_at`, by the monotonic clock.
     built_at: Instant,
     /// Whether an HSDir has refused a document of this round.
-    refused: bool,
+    was_refused: bool,
     announcing: Announcing,
     /// Why the cluster last refused the announcement, if it did.
-    refusal: Option<String>,
+    announcement_refusal: Option<String>,
 }
 
 /// Returns the index of the document for the HSDir at `place`.
-fn variant(spread: &Spread<IntroPointDesc>, place: RingPosition) -> usize {
+fn variant_for(spread: &Spread<IntroPointDesc>, place: RingPosition) -> usize {
     spread.set_for(usize::from(place.replica), usize::from(place.position))
 }
 
-/// Numbers all rounds, so that a late upload of an older round, or of another period's, is not
-/// taken for one of the current round.
+/// The number of the next round. Numbers are unique across all periods, so the late result of
+/// another round's upload is never mistaken for a result of the current round.
 static NEXT_ROUND: AtomicU64 = AtomicU64::new(0);
 
 /// Returns the revision counter for the next descriptor of a period, after writing it to disk. With
@@ -206,7 +214,8 @@ pub(super) fn next_revision(
     let by_time = by_time.ok_or(RoundError::ClockBehind)?;
     let revision = revisions.next(period.blinded_id(), by_time, now.seconds());
     match revisions.store() {
-        // After a restart the time-based counter is higher, or an HSDir reports this counter.
+        // This is safe: after a restart, either the time-based counter is higher than this one, or
+        // an HSDir reports this one.
         Err(error) if is_urgent => tracing::warn!("{error}; publishing anyway"),
         stored => stored?,
     }
@@ -232,8 +241,8 @@ impl Round {
         let target = |(index, hsdir): (usize, OwnedCircTarget)| UploadTarget {
             ids: RelayIds::from_relay_ids(&hsdir),
             hsdir,
-            place: RingPosition::of(index, netdir),
-            variant: variant(&spread, RingPosition::of(index, netdir)),
+            ring_position: RingPosition::of(index, netdir),
+            variant: variant_for(&spread, RingPosition::of(index, netdir)),
             progress: UploadProgress::Waiting(instant),
             backoff_ms: limits::UPLOAD_BACKOFF_MS_MIN,
             attempts: 0,
@@ -250,9 +259,9 @@ impl Round {
             spread,
             published_at: wall,
             built_at: instant,
-            refused: false,
+            was_refused: false,
             announcing: Announcing::Done,
-            refusal: None,
+            announcement_refusal: None,
         })
     }
 
@@ -288,25 +297,26 @@ impl Round {
 
     /// Stops the round's uploads, because another machine has replaced the round.
     pub(super) fn give_up(&mut self) {
-        // Uploads wait for the announcement, which stays `Running`.
-        (self.announcing, self.refusal) = (Announcing::Running, None);
+        // Uploads wait for the announcement, so leaving it `Running` for ever blocks them.
+        (self.announcing, self.announcement_refusal) = (Announcing::Running, None);
     }
 
-    pub(super) fn note_refusal(&mut self, why: String) {
-        self.refusal = Some(why);
+    /// Records why the cluster has refused the announcement.
+    pub(super) fn note_announcement_refused(&mut self, why: String) {
+        self.announcement_refusal = Some(why);
     }
 
-    /// Returns why the announcement is refused, once the refusal has lasted longer than a leader
-    /// election.
-    pub(super) fn why_refused(&self, now: Instant) -> Option<String> {
+    /// Returns why the cluster refuses the announcement, once the refusal has lasted longer than an
+    /// election of the cluster's leader takes.
+    pub(super) fn why_announcement_refused(&self, now: Instant) -> Option<String> {
         let seconds = now.saturating_duration_since(self.built_at).as_secs();
-        let lasts =
+        let has_lasted =
             self.announcing != Announcing::Done && seconds >= limits::ANNOUNCE_REFUSED_SECONDS;
-        let why = self.refusal.as_ref().filter(|_| lasts)?;
+        let why = self.announcement_refusal.as_ref().filter(|_| has_lasted)?;
         Some(format!("the cluster refuses this node's descriptors: {why}"))
     }
 
-    /// The announcement, if it is due; it counts as under way from now on.
+    /// Returns the announcement if it is due, and marks it as running.
     pub(super) fn take_announcement(&mut self, now: Instant) -> Option<Announcement> {
         if !matches!(self.announcing, Announcing::Waiting(at) if at <= now) {
             return None;
@@ -320,22 +330,22 @@ impl Round {
         })
     }
 
-    pub(super) fn has_upload(&self, name: UploadName) -> bool {
-        name.round == self.number
+    pub(super) fn has_upload(&self, id: UploadId) -> bool {
+        id.round == self.number
     }
 
     pub(super) fn contains(&self, point: &IntroPointDesc) -> bool {
         self.instance_of(point).is_some()
     }
 
-    /// The instance whose point this is, if it is in the descriptors.
+    /// Returns the number of the instance that owns `point`, if the descriptors list the point.
     pub(super) fn instance_of(&self, point: &IntroPointDesc) -> Option<usize> {
         let known =
             |(_, known): &&(usize, IntroPointDesc)| known.ipt_sid_key() == point.ipt_sid_key();
         self.spread.sets.iter().flatten().find(known).map(|(instance, _)| *instance)
     }
 
-    fn variants(&self) -> Vec<VariantStatus> {
+    fn variant_statuses(&self) -> Vec<VariantStatus> {
         let documents = self.spread.sets.iter().zip(&self.variants).enumerate();
         let status = documents.map(|(variant, (set, document))| VariantStatus {
             variant,
@@ -346,7 +356,7 @@ impl Round {
     }
 
     /// Returns the numbers of distinct points and of distinct instances in all documents.
-    fn count(&self) -> (usize, usize) {
+    fn count_points_and_instances(&self) -> (usize, usize) {
         let listed = || self.spread.sets.iter().flatten();
         let points: BTreeSet<_> = listed().map(|(_, point)| point_id(point)).collect();
         let instances: BTreeSet<usize> = listed().map(|(instance, _)| *instance).collect();
@@ -358,10 +368,10 @@ impl Round {
         self.variants.iter().map(|document| Digest::of(document.text()))
     }
 
-    /// Returns a verification question for each HSDir.
+    /// Returns, for each HSDir, a request to check which descriptor the HSDir holds.
     pub(super) fn questions(&self) -> Vec<Question> {
-        let question = |(hsdir, target): (usize, &UploadTarget)| Question {
-            name: UploadName { round: self.number, hsdir },
+        let question = |(hsdir_index, target): (usize, &UploadTarget)| Question {
+            upload_id: UploadId { round: self.number, hsdir_index },
             period: self.period,
             hsdir: target.hsdir.clone(),
             position: target.position(),
@@ -379,8 +389,8 @@ impl Round {
 
     /// Schedules another upload to an HSDir that has lost the descriptor after accepting it.
     /// Ignores an upload of another round.
-    pub(super) fn note_lost(&mut self, name: UploadName, now: Instant) {
-        if let Some(target) = self.target(name)
+    pub(super) fn note_lost(&mut self, id: UploadId, now: Instant) {
+        if let Some(target) = self.target(id)
             && target.progress == UploadProgress::Done
         {
             target.progress = UploadProgress::Waiting(now);
@@ -388,8 +398,8 @@ impl Round {
         }
     }
 
-    fn target(&mut self, name: UploadName) -> Option<&mut UploadTarget> {
-        self.targets.get_mut(name.hsdir).filter(|_| name.round == self.number)
+    fn target(&mut self, id: UploadId) -> Option<&mut UploadTarget> {
+        self.targets.get_mut(id.hsdir_index).filter(|_| id.round == self.number)
     }
 
     pub(super) fn points(&self) -> impl Iterator<Item = &IntroPointDesc> + Clone {
@@ -410,24 +420,24 @@ impl Round {
         current.iter().all(known)
     }
 
-    /// The next upload that is due; it counts as under way from now on.
+    /// Returns the next upload that is due, and marks it as running.
     pub(super) fn take_due(&mut self, now: Instant) -> Option<DueUpload> {
-        self.take_due_of(now, |_| true)
+        self.take_due_where(now, |_| true)
     }
 
     /// As [`Self::take_due`], but only for the HSDir of `older`, and only if `older` belongs to an
     /// earlier round of this period.
     pub(super) fn take_successor(&mut self, older: &DueUpload, now: Instant) -> Option<DueUpload> {
-        if self.has_upload(older.name) || older.keys.blinded != self.keys.blinded {
+        if self.has_upload(older.id) || older.keys.blinded != self.keys.blinded {
             return None;
         }
-        self.take_due_of(now, |target| older.hsdir.same_relay_ids(&target.ids))
+        self.take_due_where(now, |target| older.hsdir.same_relay_ids(&target.ids))
     }
 
-    fn take_due_of(
+    fn take_due_where(
         &mut self,
         now: Instant,
-        is_meant: impl Fn(&UploadTarget) -> bool,
+        is_selected: impl Fn(&UploadTarget) -> bool,
     ) -> Option<DueUpload> {
         if self.announcing != Announcing::Done {
             return None;
@@ -437,18 +447,19 @@ impl Round {
             UploadProgress::Running | UploadProgress::Done => false,
         };
         let mut targets = self.targets.iter_mut().enumerate();
-        let (hsdir, target) = targets.find(|(_, target)| is_due(target) && is_meant(target))?;
+        let (hsdir_index, target) =
+            targets.find(|(_, target)| is_due(target) && is_selected(target))?;
         target.progress = UploadProgress::Running;
         target.attempts = target.attempts.saturating_add(1);
         Some(DueUpload {
-            name: UploadName { round: self.number, hsdir },
+            id: UploadId { round: self.number, hsdir_index },
             hsdir: target.hsdir.clone(),
             text: Arc::clone(&self.variants[target.variant].text),
             keys: self.keys,
         })
     }
 
-    /// When the next upload, or its announcement, is due.
+    /// Returns when the announcement or the next upload is due.
     pub(super) fn next_attempt(&self) -> Option<Instant> {
         match self.announcing {
             Announcing::Waiting(at) => return Some(at),
@@ -469,16 +480,16 @@ impl Round {
         now: Now,
         rng: &mut dyn CryptoRng,
     ) -> FollowUp {
-        let Some(variant) = self.target(done.name).map(|target| target.variant) else {
+        let Some(variant) = self.target(done.id).map(|target| target.variant) else {
             return FollowUp::None;
         };
         // A response may be lost, and an HSDir refuses a descriptor that it already has. So the
         // upload also counts as done if the HSDir holds our descriptor.
         let held = done.end.held().map(|(_, held)| held.digest);
         let holds_ours = held.is_some_and(|held| held == Digest::of(self.variants[variant].text()));
-        let first = !self.refused;
-        let Some(target) = self.target(done.name) else { return FollowUp::None };
-        if matches!(done.end, UploadEnd::Taken) || holds_ours {
+        let is_first_refusal = !self.was_refused;
+        let Some(target) = self.target(done.id) else { return FollowUp::None };
+        if matches!(done.end, UploadEnd::Accepted) || holds_ours {
             target.progress = UploadProgress::Done;
             target.uploaded_at = Some(now.wall);
             target.error = None;
@@ -493,8 +504,8 @@ impl Round {
         if !matches!(done.end, UploadEnd::Refused(_)) {
             return FollowUp::None;
         }
-        self.refused = true;
-        FollowUp::HigherCounter { first, relay }
+        self.was_refused = true;
+        FollowUp::HigherCounter { is_first_refusal, relay }
     }
 
     pub(super) fn period(&self) -> u64 {
@@ -503,7 +514,7 @@ impl Round {
 
     /// Whether an HSDir has refused a descriptor of this round.
     pub(super) fn was_refused(&self) -> bool {
-        self.refused
+        self.was_refused
     }
 
     /// Whether the last upload to any HSDir has failed.
@@ -525,7 +536,7 @@ impl Round {
 
     /// Returns the status, without the time of the next round.
     pub(super) fn status(&self) -> DescriptorStatus {
-        let (intro_points, instances) = self.count();
+        let (intro_points, instances) = self.count_points_and_instances();
         let done = |target: &&UploadTarget| target.progress == UploadProgress::Done;
         DescriptorStatus {
             period: self.period,
@@ -537,7 +548,7 @@ impl Round {
             published_at: self.published_at,
             replaced_at: None,
             instances,
-            variants: self.variants(),
+            variants: self.variant_statuses(),
             uploads: self.targets.iter().map(UploadTarget::status).collect(),
         }
     }

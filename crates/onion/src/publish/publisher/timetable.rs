@@ -1,9 +1,12 @@
-//! When the rounds of one time period begin. Each period has its own timetable, as in C tor and
-//! arti: scheduled rounds of two periods never begin together, because an operator with an HSDir of
-//! each could then link the two blinded keys to one service. The publisher wants rounds of all
-//! periods only for urgent changes (a lost instance, other points).
+//! Schedules the *rounds* of one time period. A round builds the period's descriptors and uploads
+//! them.
 //!
-//! Knows nothing about descriptors; takes the time as an argument, so that a test can drive it.
+//! Each period has its own timetable, as in C tor and arti, and the regular rounds of two periods
+//! never begin together. Otherwise someone who runs an HSDir of each period could link the two
+//! blinded keys to one service. The publisher requests rounds of all periods at once only for
+//! urgent changes, such as a lost instance or new introduction points.
+//!
+//! This module takes the time as an argument, so that a test can drive it.
 
 use std::time::{Duration, Instant};
 
@@ -12,17 +15,20 @@ use rand::{CryptoRng, RngExt as _};
 use super::pacing::Pacing;
 use crate::limits;
 
+/// How soon a requested round may begin.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Urgency {
-    /// When the rate allows it.
+    /// Within the normal rate limit.
     Paced,
-    /// Earlier, from rounds of their own: the effort or the authorized clients have changed.
+    /// The proof-of-work effort or the authorized clients have changed. Such rounds have a separate
+    /// rate limit, so they can begin earlier.
     AccessChange,
-    /// Earlier, from the rounds for losses: an instance is lost.
+    /// An instance was lost. Such rounds have a separate rate limit too.
     InstanceLost,
-    /// Regardless of the rate: no point that clients know works any more.
+    /// Ignores the rate limits, because no introduction point that clients know works any more.
     Unpaced,
-    /// The same, without a wait for further changes: this machine publishes in another one's place.
+    /// Ignores the rate limits and does not wait for further changes, because this machine takes
+    /// over the publishing from another machine.
     Takeover,
 }
 
@@ -30,23 +36,24 @@ pub(super) enum Urgency {
 pub(super) struct Timetable {
     /// When a round may begin.
     pacing: Pacing,
+    /// When the published descriptor is due for replacement, even if nothing changes.
     republish_at: Option<Instant>,
-    /// Rounds in a row of which an HSDir refused a descriptor.
-    refusals: u32,
+    /// The number of consecutive rounds in which an HSDir refused a descriptor.
+    refused_rounds: u32,
 }
 
-/// The least time between two scheduled rounds.
-const APART: Duration = Duration::from_secs(limits::REPUBLISH_APART_SECONDS);
+/// The minimum time between the regular rounds of two periods.
+const ROUND_GAP_MIN: Duration = Duration::from_secs(limits::REPUBLISH_APART_SECONDS);
 
 impl Timetable {
-    /// The timetable of a period that has just begun: its first round is wanted.
+    /// Creates the timetable of a new period, with its first round already requested.
     pub(super) fn new(now: Instant) -> Timetable {
         let mut pacing = Pacing::new(now);
         pacing.want(now);
-        Timetable { pacing, republish_at: None, refusals: 0 }
+        Timetable { pacing, republish_at: None, refused_rounds: 0 }
     }
 
-    pub(super) fn want(&mut self, urgency: Urgency, now: Instant) {
+    pub(super) fn request_round(&mut self, urgency: Urgency, now: Instant) {
         match urgency {
             Urgency::Paced => self.pacing.want(now),
             Urgency::AccessChange => self.pacing.want_for_access(now),
@@ -56,18 +63,19 @@ impl Timetable {
         }
     }
 
-    /// Want a round if the published descriptor is to be replaced now.
+    /// Requests a round if the published descriptor is due for replacement.
     pub(super) fn poll(&mut self, now: Instant) {
         if self.republish_at.take_if(|at| *at <= now).is_some() {
             self.pacing.want(now);
         }
     }
 
-    /// Whether the wanted round begins now. It is then no longer wanted.
-    pub(super) fn take(&mut self, now: Instant) -> bool {
+    /// Returns whether the requested round begins now. If so, clears the request.
+    pub(super) fn take_due(&mut self, now: Instant) -> bool {
         self.pacing.take(now)
     }
 
+    /// Returns when the requested round may begin; `None` if no round is requested.
     pub(super) fn next_round(&self) -> Option<Instant> {
         self.pacing.next_round()
     }
@@ -76,8 +84,9 @@ impl Timetable {
         self.republish_at
     }
 
-    /// A round has begun; `was_refused`: an HSDir refused the round before. The next round is due
-    /// at a random time apart from those of `others`.
+    /// Records that a round has begun, and schedules the next one at a random time. `was_refused`
+    /// is whether an HSDir refused the previous round. `others` are the times of the next rounds of
+    /// the other periods, which this period avoids.
     pub(super) fn note_begun(
         &mut self,
         was_refused: bool,
@@ -86,25 +95,28 @@ impl Timetable {
         rng: &mut dyn CryptoRng,
     ) {
         if !was_refused {
-            self.refusals = 0;
+            self.refused_rounds = 0;
         }
         self.republish_at = Some(republish_time(others, now, rng));
     }
 
+    /// Records that a round could not be built, and requests another one after a pause.
     pub(super) fn note_failed(&mut self, now: Instant) {
         self.pacing.want(now + Duration::from_secs(limits::PUBLISH_ROUND_INTERVAL_SECONDS));
     }
 
-    /// An HSDir has refused a descriptor of the round: bring the next one forward.
+    /// Records that an HSDir has refused a descriptor, and brings the next round forward. The wait
+    /// doubles with each consecutive round that is refused.
     pub(super) fn note_refused(&mut self, now: Instant) {
-        let wait = limits::REFUSED_WAIT_SECONDS_MIN << self.refusals.min(16);
+        let wait = limits::REFUSED_WAIT_SECONDS_MIN << self.refused_rounds.min(16);
         let wait = Duration::from_secs(wait.min(limits::REFUSED_WAIT_SECONDS_MAX));
-        self.refusals = self.refusals.saturating_add(1);
+        self.refused_rounds = self.refused_rounds.saturating_add(1);
         self.republish_at = Some(self.republish_at.map_or(now + wait, |at| at.min(now + wait)));
     }
 }
 
-/// A random time, apart from those of `others`.
+/// Returns a random time for the next round, at least [`ROUND_GAP_MIN`] away from each time in
+/// `others`.
 fn republish_time(others: &[Instant], now: Instant, rng: &mut dyn CryptoRng) -> Instant {
     let bounds = limits::REPUBLISH_SECONDS_MIN * 1000..=limits::REPUBLISH_SECONDS_MAX * 1000;
     let mut draw = || now + Duration::from_millis(rng.random_range(bounds.clone()));
@@ -112,18 +124,18 @@ fn republish_time(others: &[Instant], now: Instant, rng: &mut dyn CryptoRng) -> 
         let distance = |other: &Instant| {
             at.saturating_duration_since(*other).max(other.saturating_duration_since(*at))
         };
-        others.iter().all(|other| distance(other) >= APART)
+        others.iter().all(|other| distance(other) >= ROUND_GAP_MIN)
     };
-    // At least three of four draws are apart: see the bounds.
+    // With these limits, at least three of four random times are far enough from `others`.
     let drawn = std::iter::repeat_with(&mut draw).take(64).find(is_apart);
-    drawn.unwrap_or_else(|| others.iter().max().map_or(now, |last| *last + APART))
+    drawn.unwrap_or_else(|| others.iter().max().map_or(now, |last| *last + ROUND_GAP_MIN))
 }
 
 #[cfg(test)]
 mod tests {
     use std::time::{Duration, Instant};
 
-    use super::{APART, Timetable, Urgency};
+    use super::{ROUND_GAP_MIN, Timetable, Urgency};
     use crate::limits;
 
     /// Two periods, as the publisher drives them.
@@ -147,7 +159,7 @@ mod tests {
         fn apply(&mut self) {
             for period in 0..2 {
                 self.periods[period].poll(self.now);
-                if self.periods[period].take(self.now) {
+                if self.periods[period].take_due(self.now) {
                     let others: Vec<Instant> =
                         self.periods[1 - period].republish_at().into_iter().collect();
                     self.periods[period].note_begun(false, &others, self.now, &mut rand::rng());
@@ -183,7 +195,8 @@ mod tests {
         assert!(scheduled.len() > 2 * 100 * 12, "{}", scheduled.len());
         for pair in scheduled.windows(2) {
             let apart = pair[1].0 - pair[0].0;
-            assert!(pair[0].1 == pair[1].1 || apart >= APART - Duration::from_secs(1), "{apart:?}");
+            let least = ROUND_GAP_MIN - Duration::from_secs(1);
+            assert!(pair[0].1 == pair[1].1 || apart >= least, "{apart:?}");
         }
         for period in 0..2 {
             let own = clock.begun.iter().filter(|(_, one)| *one == period);
@@ -203,7 +216,7 @@ mod tests {
         clock.pass(Duration::from_secs(30 * 60));
         clock.begun.clear();
         for period in &mut clock.periods {
-            period.want(Urgency::InstanceLost, clock.now);
+            period.request_round(Urgency::InstanceLost, clock.now);
         }
         let lost = clock.now;
         clock.pass(Duration::from_secs(10));
@@ -221,7 +234,7 @@ mod tests {
         let every = (0..3 * 3600).step_by(60).map(|second| now + Duration::from_secs(second));
         let others: Vec<Instant> = every.collect();
         let at = super::republish_time(&others, now, &mut rand::rng());
-        assert!(others.iter().all(|other| at - *other >= APART));
+        assert!(others.iter().all(|other| at - *other >= ROUND_GAP_MIN));
     }
 
     #[test]

@@ -1,5 +1,7 @@
-//! The publisher's part in rounds: builds them, starts the uploads that are due, and handles the
-//! results.
+//! The publisher's methods for *rounds*. A round is one build of a time period's descriptors, and
+//! their uploads. These methods build the rounds, start the uploads that are due, and handle the
+//! results. In a cluster the publisher has a `fence`, through which it announces each round to the
+//! other nodes first.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -23,14 +25,14 @@ use crate::status::DescriptorStatus;
 
 impl Publisher {
     pub(super) fn begin_rounds(&mut self, view: &NetworkView, now: Now, rng: &mut dyn CryptoRng) {
-        // Checked first, so that without a directory the requests for rounds are kept.
+        // Checked before `take_due`, so that rounds stay requested while there is no directory.
         let Some(netdir) = &view.netdir else { return };
         for index in self.periods.take_due(now.instant) {
             self.begin_round(index, netdir, now, rng);
         }
     }
 
-    /// Build the descriptor of a new round of a period.
+    /// Builds a new round for the period at `index` and records it, or records the failure.
     fn begin_round(
         &mut self,
         index: usize,
@@ -38,7 +40,7 @@ impl Publisher {
         now: Now,
         rng: &mut dyn CryptoRng,
     ) {
-        let readers = self.service.clients.published();
+        let clients_before = self.service.clients.descriptor_readers();
         match self.build_round(index, netdir, now, rng) {
             Ok(mut round) => {
                 if self.fence.is_some() {
@@ -46,17 +48,18 @@ impl Publisher {
                 }
                 self.warn_of_size(&round);
                 self.service.note_published_points(round.points());
-                // If a client was removed during the build, these points were not retired then,
-                // because they were not published yet.
-                self.service.clients.retire_points_if_revoked(readers.as_deref());
+                // Removing an authorized client retires the published introduction points. A
+                // removal during the build has missed this round's points, so retire them now.
+                self.service.clients.retire_points_if_revoked(clients_before.as_deref());
                 self.published.record(round.digests(), now.seconds());
                 self.verifier.note_published(now.instant, rng);
                 self.periods.note_begun(index, round, now.instant, rng);
                 self.unwritten_at = None;
             }
             Err(error) => {
-                if let Some(more) = self.not_built.say_at(now.instant) {
-                    tracing::error!("cannot build a descriptor: {error}{more}");
+                // Limits how often the error is logged; `repeats` counts the omitted messages.
+                if let Some(repeats) = self.build_failures.say_at(now.instant) {
+                    tracing::error!("cannot build a descriptor: {error}{repeats}");
                 }
                 if matches!(error, RoundError::Revision(_)) {
                     self.unwritten_at = Some(now.instant);
@@ -79,8 +82,8 @@ impl Publisher {
         }
     }
 
-    /// Distributes the points over the documents and builds them. If a document is too large,
-    /// retries with fewer points in each.
+    /// Distributes the introduction points over one or more descriptors, and builds those. If a
+    /// descriptor is too large, retries with fewer points in each.
     fn build_round(
         &mut self,
         index: usize,
@@ -90,27 +93,28 @@ impl Publisher {
     ) -> Result<Round, RoundError> {
         let instance_points = self.service.instance_points();
         let params = netdir.params();
+        // The protocol features that the descriptor offers, such as congestion control.
         let offer = self.service.offer(params);
-        // Read the clients after the points, so that a point that came up after a client's removal
-        // is never published for that client.
+        // Read the authorized clients after the points. Otherwise a point that came up after a
+        // client's removal could be published in a descriptor that this client can decrypt.
         let clients = self.authorized_clients();
         let settings = &self.service.settings;
-        let number = |value: i32| usize::try_from(value).unwrap_or(1).max(1);
+        let positive = |value: i32| usize::try_from(value).unwrap_or(1).max(1);
         let mut layout = SetLayout {
-            replicas: number(params.hsdir_n_replicas.get()),
-            asked: number(params.hsdir_spread_fetch.get().min(params.hsdir_spread_store.get())),
+            replicas: positive(params.hsdir_n_replicas.get()),
+            asked: positive(params.hsdir_spread_fetch.get().min(params.hsdir_spread_store.get())),
             points_max: usize::from(settings.intro_points_max),
             may_differ: settings.distinct_descriptors,
         };
         let period = self.periods.period(index);
-        // An urgent round is published even if its counter cannot be written to disk.
+        // An urgent round is published even if its revision counter cannot be written to disk.
         let is_urgent = match &self.fence {
             None => self.periods.is_expiring(index, now) || self.has_period_lost_all_points(index),
             // If this node's disk is full, leave publishing to another node, unless the last
             // announced descriptor is about to expire.
             Some(fence) => {
                 let key = period.blinded_id();
-                self.is_old(key, fence.announced(*key.as_ref()).counter, now)
+                self.is_counter_expiring(key, fence.announced(*key.as_ref()).counter, now)
             }
         };
         let revision = next_revision(period, &mut self.revisions, netdir, now, is_urgent)?;
@@ -144,25 +148,29 @@ impl Publisher {
         round.is_some_and(|round| self.has_lost_all_points(round))
     }
 
+    /// Returns actions for the uploads that are due, as far as the limit of concurrent uploads
+    /// allows.
     pub(super) fn take_uploads(&mut self, now: Instant) -> Vec<PublisherAction> {
         let mut actions = Vec::new();
         if self.has_other_publisher() {
             return actions;
         }
         let periods = &mut self.periods;
-        self.queued
-            .renew(|older| periods.rounds_mut().find_map(|round| round.take_successor(older, now)));
-        while let Ok(slot) = Arc::clone(&self.slots).try_acquire_owned() {
-            let Some(attempt) = self.periods.take_upload(now) else { break };
-            actions.push(PublisherAction::Upload(self.queued.push(attempt), slot));
+        self.queued.replace_outdated(|older| {
+            periods.rounds_mut().find_map(|round| round.take_successor(older, now))
+        });
+        while let Ok(slot) = Arc::clone(&self.upload_slots).try_acquire_owned() {
+            let Some(upload) = self.periods.take_upload(now) else { break };
+            actions.push(PublisherAction::Upload(self.queued.push(upload), slot));
         }
         actions
     }
 
+    /// Counts and records the result of an upload.
     pub(super) fn note_done(&mut self, done: UploadDone, now: Now, rng: &mut dyn CryptoRng) {
         let counts = &mut self.uploads;
         let count = match &done.end {
-            UploadEnd::Taken => &mut counts.taken_total,
+            UploadEnd::Accepted => &mut counts.taken_total,
             UploadEnd::Refused(_) => &mut counts.refused_total,
             UploadEnd::NoReceipt(_) => &mut counts.no_receipt_total,
             UploadEnd::Failed => &mut counts.failed_total,
@@ -176,16 +184,18 @@ impl Publisher {
         }
     }
 
-    /// Reports the published points to the service, once each period's descriptor is on all HSDirs
-    /// that clients use. Half of them are enough after [`ACCEPTED_BY_ALL_SECONDS_MAX`].
+    /// Tells the service which points are in descriptors that the HSDirs have accepted. The list is
+    /// empty until each period's descriptor is on all HSDirs that clients use. After
+    /// [`ACCEPTED_BY_ALL_SECONDS_MAX`], half of those HSDirs are enough.
     pub(super) fn report_accepted(&self, now: Instant) {
         let status = self.status.borrow();
-        let patience = Duration::from_secs(ACCEPTED_BY_ALL_SECONDS_MAX);
-        let is_half_enough = self.periods.rounds().all(|round| now >= round.began_at() + patience);
+        let wait_for_all = Duration::from_secs(ACCEPTED_BY_ALL_SECONDS_MAX);
+        let is_half_enough =
+            self.periods.rounds().all(|round| now >= round.began_at() + wait_for_all);
         let is_accepted = |descriptor: &DescriptorStatus| {
             descriptor.is_with_clients() || is_half_enough && descriptor.is_accepted()
         };
-        let mut names = Vec::new();
+        let mut point_ids = Vec::new();
         let mut publishable = self.periods.live.iter().filter(|live| live.can_publish());
         if self.obstacle.is_none()
             && !status.by_another
@@ -193,11 +203,11 @@ impl Publisher {
             && status.descriptors.iter().all(is_accepted)
         {
             let points = self.periods.rounds().flat_map(Round::points);
-            names.extend(points.map(|point| short_point_id(point.ipt_sid_key())));
-            names.sort_unstable();
-            names.dedup();
+            point_ids.extend(points.map(|point| short_point_id(point.ipt_sid_key())));
+            point_ids.sort_unstable();
+            point_ids.dedup();
         }
-        self.service.set_accepted_points(names);
+        self.service.set_accepted_points(point_ids);
     }
 
     /// Records the counter of the descriptor that an HSDir holds instead of ours, so that the next

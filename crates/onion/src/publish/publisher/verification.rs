@@ -1,23 +1,23 @@
 //! Checks whether the HSDirs hold our descriptors, and whether another publisher uses our key.
+//! This module only chooses the HSDirs and records their answers; the publisher sends the requests.
 //!
-//! A *check* downloads the descriptor from some HSDirs, a few at a time. An HSDir that has an older
-//! descriptor of ours, or none, gets the newest again. A *foreign* descriptor, which is signed with
-//! our key but which we did not publish, raises an alarm.
+//! A *check* downloads the descriptor from some HSDirs, a few at a time. If an HSDir has an older
+//! descriptor of ours, or none, the newest is uploaded again. A *foreign* descriptor, which is
+//! signed with our key but which we did not publish, raises an alarm. The alarm ends after
+//! [`limits::ALARM_CLEAN_CHECKS`] consecutive checks of all HSDirs that find no foreign descriptor.
 //!
-//! An HSDir sees which descriptor is requested, though not from where, and other services never
-//! fetch their own descriptors. So the publisher asks as few HSDirs as necessary ([`Scope`]):
-//! * all HSDirs, on the operator's request, at a configured interval, and during an alarm;
-//! * a *suspect* HSDir, which refused a descriptor and may hold a higher counter, once, later;
-//! * a single HSDir every few hours (the *theft check*), which suffices because a second publisher
-//!   uploads to all.
+//! An HSDir sees which descriptor is requested, though not from where. Other services never fetch
+//! their own descriptors, so checks stand out, and the publisher asks as few HSDirs as necessary
+//! ([`Scope`]):
+//! * It asks all HSDirs on the operator's request, at a configured interval, and during an alarm.
+//! * It asks a *suspect* HSDir once, after a delay. An HSDir is suspect if it has refused a
+//!   descriptor, because it may hold a higher revision counter.
+//! * It asks a single HSDir every few hours (the *theft check*). One is enough, because a second
+//!   publisher uploads to all of them.
 //!
 //! While a node of the cluster does not answer, an unknown descriptor may be that node's. Such a
-//! descriptor is *unclaimed* until all nodes answer or [`limits::UNCLAIMED_SECONDS_MAX`] have
-//! passed.
-//!
-//! The alarm ends after [`limits::ALARM_CLEAN_CHECKS`] checks of all HSDirs in a row that find no
-//! foreign descriptor. Only bookkeeping, like [`super::round`]: this module chooses the HSDirs and
-//! records their answers; the publisher sends the requests.
+//! descriptor is *unclaimed*, and raises no alarm until all nodes answer or
+//! [`limits::UNCLAIMED_SECONDS_MAX`] have passed.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -31,7 +31,7 @@ use tor_linkspec::OwnedCircTarget;
 use tor_netdoc::doc::hsdesc::IntroPointDesc;
 
 use super::now::Now;
-use super::round::UploadName;
+use super::round::UploadId;
 use crate::descriptor::period::ReadKeys;
 use crate::limits;
 use crate::publish::hsdir::{Held, HeldDescriptor};
@@ -44,9 +44,11 @@ const ALARM: &str = "another publisher holds this service's key: an HSDir has a 
                      another RustBalance publishes the same address, stop it; where none does, the \
                      key was stolen";
 
+/// A request to one HSDir for the descriptor that it holds, with what the HSDir should hold.
 #[derive(Clone)]
 pub(super) struct Question {
-    pub(super) name: UploadName,
+    /// The upload to repeat if the HSDir has lost the descriptor.
+    pub(super) upload_id: UploadId,
     pub(super) period: u64,
     pub(super) hsdir: OwnedCircTarget,
     pub(super) position: Position,
@@ -61,9 +63,10 @@ pub(super) struct Question {
 /// An HSDir's answer to a [`Question`].
 pub(super) struct HsdirAnswer {
     /// The number of the check.
-    check: u64,
+    check_number: u64,
     /// The index of the question in that check.
-    question: usize,
+    question_index: usize,
+    /// The HSDir's response: its descriptor, or why there is none.
     held: Held,
 }
 
@@ -71,17 +74,18 @@ pub(super) struct HsdirAnswer {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Remedy {
     /// The HSDir has lost our descriptor: upload it again.
-    Upload(UploadName),
+    Upload(UploadId),
     /// The HSDir holds a foreign descriptor with this counter: publish one with a higher counter.
-    Exceed(HsBlindId, u64),
+    ExceedCounter(HsBlindId, u64),
 }
 
+/// Which HSDirs a check asks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Scope {
     All,
     SuspectHsDirs,
     /// One HSDir of the current period, at random.
-    One,
+    OneHsDir,
 }
 
 struct Check {
@@ -92,38 +96,45 @@ struct Check {
     questions: Vec<Question>,
     /// How many of `questions` were sent.
     asked: usize,
-    found: Vec<Option<HeldStatus>>,
+    /// The result for each of `questions`; `None` until the HSDir has answered.
+    results: Vec<Option<HeldStatus>>,
 }
 
+/// Schedules the checks, records their results, and keeps the state of the alarm.
 pub(super) struct Verifier {
     /// Time between two checks of all HSDirs; `None`: only when the operator asks.
     interval: Option<Duration>,
     /// Time between two theft checks, of a single HSDir; `None`: never.
     theft_interval: Option<Duration>,
     /// When the next check of all HSDirs is due.
-    next: Option<Instant>,
+    next_full_check: Option<Instant>,
+    /// When the next theft check is due.
     next_theft: Option<Instant>,
     /// The time that was left until `next_theft` when another node began to publish.
     theft_wait_left: Option<Duration>,
     /// Suspect HSDirs, by period and relay, and when each is checked.
     suspects: BTreeMap<(u64, String), Instant>,
     /// Checks so far, of any scope.
-    number: u64,
+    checks_begun: u64,
     /// Checks of all HSDirs so far.
     full_checks: u64,
-    /// Checks of some HSDirs so far, and when the last one ended.
+    /// The number of checks that asked only some HSDirs, and when the last one ended.
     partial_checks: (u64, Option<String>),
+    /// The check that is running.
     check: Option<Check>,
     /// The result of the last check of all HSDirs.
-    last: Option<Verification>,
-    /// `Some` during an alarm: the consecutive checks of all HSDirs without a foreign descriptor.
+    last_full_check: Option<Verification>,
+    /// `Some` during an alarm. The value counts the consecutive checks of all HSDirs that have
+    /// found no foreign descriptor.
     alarm: Option<u32>,
+    /// How many times an HSDir has answered with a foreign descriptor.
     foreign_total: u64,
     /// Whether all other nodes of the cluster answer.
     all_nodes_answer: bool,
     /// Since when HSDirs have held descriptors that may be from a node that does not answer.
-    unclaimed: Option<Instant>,
-    /// Whether the key may have been used before, for descriptors of which we have no record.
+    unclaimed_since: Option<Instant>,
+    /// Whether the key may have been used before, so that HSDirs may hold older descriptors of
+    /// which we have no record.
     pub(super) has_unknown_history: bool,
 }
 
@@ -134,19 +145,19 @@ impl Verifier {
         Verifier {
             interval,
             theft_interval,
-            next: None,
+            next_full_check: None,
             next_theft: None,
             theft_wait_left: None,
             suspects: BTreeMap::new(),
-            number: 0,
+            checks_begun: 0,
             full_checks: 0,
             partial_checks: (0, None),
             check: None,
-            last: None,
+            last_full_check: None,
             alarm: None,
             foreign_total: 0,
             all_nodes_answer: true,
-            unclaimed: None,
+            unclaimed_since: None,
             has_unknown_history: false,
         }
     }
@@ -155,18 +166,18 @@ impl Verifier {
     pub(super) fn set_all_nodes_answer(&mut self, all_nodes_answer: bool) {
         self.all_nodes_answer = all_nodes_answer;
         if all_nodes_answer {
-            self.unclaimed = None;
+            self.unclaimed_since = None;
         }
     }
 
     /// Schedules the first checks, at random times, once descriptors are published.
     pub(super) fn note_published(&mut self, now: Instant, rng: &mut dyn CryptoRng) {
-        if self.next.is_none() {
-            self.next = self.next_time(now, rng);
+        if self.next_full_check.is_none() {
+            self.next_full_check = self.next_full_check_time(now, rng);
         }
         if self.next_theft.is_none() {
-            let left = self.theft_wait_left.take().map(|left| now + left);
-            self.next_theft = left.or_else(|| self.next_theft_time(now, rng));
+            let resumed = self.theft_wait_left.take().map(|left| now + left);
+            self.next_theft = resumed.or_else(|| self.next_theft_time(now, rng));
         }
     }
 
@@ -185,34 +196,37 @@ impl Verifier {
 
     pub(super) fn next_check(&self) -> Option<Instant> {
         let suspects = self.suspects.values().min().copied();
-        let times = [self.next, self.next_theft.filter(|_| self.alarm.is_none()), suspects];
+        let times =
+            [self.next_full_check, self.next_theft.filter(|_| self.alarm.is_none()), suspects];
         times.into_iter().flatten().min().filter(|_| self.check.is_none())
     }
 
-    /// Which check has to begin now, if any. `latest_request` is the number of the operator's
-    /// latest request for a check.
-    pub(super) fn due(&self, latest_request: u64, now: Instant) -> Option<Scope> {
+    /// Returns the scope of the check that has to begin now, if any. The operator's requests for a
+    /// check are numbered, and `latest_request` is the number of the latest.
+    pub(super) fn due_scope(&self, latest_request: u64, now: Instant) -> Option<Scope> {
         if self.check.is_some() {
             return None;
         }
-        let answered = self.last.as_ref().map_or(0, |last| last.answers);
+        // The number of the last operator request that a check has answered.
+        let answered = self.last_full_check.as_ref().map_or(0, |last| last.answers);
         let is_past = |at: Option<Instant>| at.is_some_and(|at| at <= now);
         match () {
-            () if latest_request > answered || is_past(self.next) => Some(Scope::All),
+            () if latest_request > answered || is_past(self.next_full_check) => Some(Scope::All),
             () if is_past(self.suspects.values().min().copied()) => Some(Scope::SuspectHsDirs),
             // During an alarm, frequent checks of all HSDirs replace the theft checks.
-            () if self.alarm.is_none() && is_past(self.next_theft) => Some(Scope::One),
+            () if self.alarm.is_none() && is_past(self.next_theft) => Some(Scope::OneHsDir),
             () => None,
         }
     }
 
-    /// Begin a check. `questions` are those of all published descriptors; `current` is the number
-    /// of the current period.
-    pub(super) fn begin(
+    /// Begins a check. `questions` has one entry for each HSDir of each published period, and
+    /// `scope` selects among them. `current_period` is the number of the period that clients use
+    /// now.
+    pub(super) fn begin_check(
         &mut self,
         scope: Scope,
         questions: Vec<Question>,
-        current: Option<u64>,
+        current_period: Option<u64>,
         latest_request: u64,
         now: Now,
         rng: &mut dyn CryptoRng,
@@ -220,30 +234,30 @@ impl Verifier {
         let instant = now.instant;
         let questions = match scope {
             Scope::All => {
-                self.next = self.next_time(instant, rng);
+                self.next_full_check = self.next_full_check_time(instant, rng);
                 self.next_theft = self.next_theft_time(instant, rng);
                 self.suspects.clear();
                 questions
             }
             Scope::SuspectHsDirs => self.take_suspects(questions, instant, rng),
-            Scope::One => {
+            Scope::OneHsDir => {
                 self.next_theft = self.next_theft_time(instant, rng);
-                let is_current = |question: &Question| Some(question.period) == current;
+                let is_current = |question: &Question| Some(question.period) == current_period;
                 questions.into_iter().filter(is_current).choose(rng).into_iter().collect()
             }
         };
         if scope != Scope::All && questions.is_empty() {
             return;
         }
-        self.number += 1;
-        let found = questions.iter().map(|_| None).collect();
-        let number = self.number;
-        self.check = Some(Check { number, scope, latest_request, questions, asked: 0, found });
+        self.checks_begun += 1;
+        let results = questions.iter().map(|_| None).collect();
+        let number = self.checks_begun;
+        self.check = Some(Check { number, scope, latest_request, questions, asked: 0, results });
         self.finish_if_answered(now, rng);
     }
 
     /// Returns the questions for the suspect HSDirs that are due. A suspect that has not accepted
-    /// the newest descriptor yet is asked later; a suspect that is no longer responsible is
+    /// the newest descriptor yet is asked later. A suspect that is no longer one of our HSDirs is
     /// dropped.
     fn take_suspects(
         &mut self,
@@ -254,26 +268,27 @@ impl Verifier {
         let mut before = std::mem::take(&mut self.suspects);
         let mut asked = Vec::new();
         for question in questions {
-            let name = (question.period, question.position.relay.clone());
-            match before.remove(&name) {
+            let suspect = (question.period, question.position.relay.clone());
+            match before.remove(&suspect) {
                 None => {}
-                Some(at) if at > now => drop(self.suspects.insert(name, at)),
+                Some(at) if at > now => drop(self.suspects.insert(suspect, at)),
                 Some(_) if question.has_accepted => asked.push(question),
-                Some(_) => drop(self.suspects.insert(name, suspect_time(now, rng))),
+                Some(_) => drop(self.suspects.insert(suspect, suspect_time(now, rng))),
             }
         }
         asked
     }
 
-    /// Ends all checks, whose results mean nothing while another process publishes. `may_resume`
-    /// means that this process may publish again, as in a cluster. The wait for the next theft
-    /// check then resumes where it stopped, so HSDirs see as many checks as from a single machine.
-    pub(super) fn give_up(&mut self, now: Instant, may_resume: bool) {
+    /// Stops all checks, because their results mean nothing while another process publishes.
+    /// `may_resume` means that this process may publish again, as in a cluster. In that case the
+    /// wait for the next theft check later resumes where it stopped, so that HSDirs see no more and
+    /// no fewer checks than from a single machine.
+    pub(super) fn stop_checks(&mut self, now: Instant, may_resume: bool) {
         if may_resume && let Some(at) = self.next_theft {
             self.theft_wait_left = Some(at.saturating_duration_since(now));
         }
         self.check = None;
-        (self.next, self.next_theft) = (None, None);
+        (self.next_full_check, self.next_theft) = (None, None);
         self.suspects.clear();
     }
 
@@ -284,91 +299,94 @@ impl Verifier {
     ) -> Option<(Question, impl FnOnce(Held) -> HsdirAnswer + use<>)> {
         let check = self.check.as_mut()?;
         let question = check.questions.get(check.asked)?.clone();
-        let (check_number, index) = (check.number, check.asked);
+        let (check_number, question_index) = (check.number, check.asked);
         check.asked += 1;
-        Some((question, move |held| HsdirAnswer { check: check_number, question: index, held }))
+        Some((question, move |held| HsdirAnswer { check_number, question_index, held }))
     }
 
     pub(super) fn has_questions(&self) -> bool {
         self.check.as_ref().is_some_and(|check| check.asked < check.questions.len())
     }
 
-    /// Records an answer. `owner` returns the instance of a point that is published now.
-    pub(super) fn note(
+    /// Records an HSDir's answer, and returns what the publisher has to do about it. `instance_of`
+    /// returns the instance that owns an introduction point, if the point is published now.
+    pub(super) fn note_answer(
         &mut self,
         answer: HsdirAnswer,
-        owner: impl Fn(&IntroPointDesc) -> Option<usize>,
+        instance_of: impl Fn(&IntroPointDesc) -> Option<usize>,
         published: &Published,
         now: Now,
         rng: &mut dyn CryptoRng,
     ) -> Option<Remedy> {
-        let check = self.check.as_mut().filter(|check| check.number == answer.check)?;
-        let question = check.questions.get(answer.question)?;
-        let mut found = judge(question, answer.held, owner, published);
-        let longest = Duration::from_secs(limits::UNCLAIMED_SECONDS_MAX);
-        let is_late = self.unclaimed.is_some_and(|since| now.instant - since > longest);
+        let check = self.check.as_mut().filter(|check| check.number == answer.check_number)?;
+        let question = check.questions.get(answer.question_index)?;
+        let mut found = classify(question, answer.held, instance_of, published);
+        let unclaimed_max = Duration::from_secs(limits::UNCLAIMED_SECONDS_MAX);
+        let has_waited_enough =
+            self.unclaimed_since.is_some_and(|since| now.instant - since > unclaimed_max);
         let is_older = found.revision.is_some_and(|revision| revision < question.revision);
         if found.state == HeldState::Foreign && self.has_unknown_history && is_older {
             found.state = HeldState::Older;
         }
-        if found.state == HeldState::Foreign && !self.all_nodes_answer && !is_late {
+        if found.state == HeldState::Foreign && !self.all_nodes_answer && !has_waited_enough {
             found.state = HeldState::Unclaimed;
         }
         let remedy = match (found.state, found.revision) {
             (HeldState::Foreign | HeldState::Unclaimed, Some(theirs))
                 if theirs >= question.revision =>
             {
-                Some(Remedy::Exceed(question.keys.blinded, theirs))
+                Some(Remedy::ExceedCounter(question.keys.blinded, theirs))
             }
             (HeldState::Newest | HeldState::Unreachable, _) => None,
-            _ if question.has_accepted => Some(Remedy::Upload(question.name)),
+            _ if question.has_accepted => Some(Remedy::Upload(question.upload_id)),
             _ => None,
         };
         let state = found.state;
-        check.found[answer.question] = Some(found);
+        check.results[answer.question_index] = Some(found);
         match state {
             HeldState::Foreign => self.raise_alarm(now.instant, rng),
-            HeldState::Unclaimed => self.wait_for_others(now.instant, rng),
+            HeldState::Unclaimed => self.note_unclaimed(now.instant, rng),
             _ => {}
         }
         self.finish_if_answered(now, rng);
         remedy
     }
 
-    /// A node that does not answer may have published: check again soon.
-    fn wait_for_others(&mut self, now: Instant, rng: &mut dyn CryptoRng) {
-        if self.unclaimed.is_none() {
+    /// Records a descriptor that may be from a node that does not answer, and checks again soon.
+    fn note_unclaimed(&mut self, now: Instant, rng: &mut dyn CryptoRng) {
+        if self.unclaimed_since.is_none() {
             tracing::warn!(
                 "an HSDir has a descriptor that was not published here: perhaps by a node of the \
                  cluster that does not answer now"
             );
-            self.unclaimed = Some(now);
+            self.unclaimed_since = Some(now);
         }
-        self.poll_soon(now, rng);
+        self.check_all_soon(now, rng);
     }
 
-    /// Another publisher has signed with our key: begin or continue the alarm.
+    /// Begins or continues the alarm, because another publisher has signed with our key.
     fn raise_alarm(&mut self, now: Instant, rng: &mut dyn CryptoRng) {
         self.foreign_total += 1;
         if self.alarm.is_none() {
             tracing::error!("{ALARM}");
         }
         self.alarm = Some(0);
-        self.poll_soon(now, rng);
+        self.check_all_soon(now, rng);
     }
 
     /// Brings the next check of all HSDirs forward, to find out how many are affected.
-    fn poll_soon(&mut self, now: Instant, rng: &mut dyn CryptoRng) {
-        let soon = self.next_time(now, rng);
-        self.next = self.next.map_or(soon, |next| soon.map(|soon| soon.min(next)));
+    fn check_all_soon(&mut self, now: Instant, rng: &mut dyn CryptoRng) {
+        let soon = self.next_full_check_time(now, rng);
+        self.next_full_check =
+            self.next_full_check.map_or(soon, |next| soon.map(|soon| soon.min(next)));
     }
 
     fn finish_if_answered(&mut self, now: Now, rng: &mut dyn CryptoRng) {
-        let answered = |check: &mut Check| check.found.iter().all(Option::is_some);
+        let answered = |check: &mut Check| check.results.iter().all(Option::is_some);
         let Some(check) = self.check.take_if(answered) else { return };
         let checked_at = rfc3339(now.wall);
         if check.scope != Scope::All {
-            tracing::debug!(hsdirs = check.found.len(), "checked what some HSDirs hold");
+            tracing::debug!(hsdirs = check.results.len(), "checked what some HSDirs hold");
             self.partial_checks = (self.partial_checks.0 + 1, Some(checked_at));
             return;
         }
@@ -377,51 +395,51 @@ impl Verifier {
             number: self.full_checks,
             answers: check.latest_request,
             checked_at,
-            hsdirs: check.found.into_iter().flatten().collect(),
+            hsdirs: check.results.into_iter().flatten().collect(),
         };
-        let seen = done.count(HeldState::Newest) > 0;
-        if let Some(clean) = &mut self.alarm {
+        let has_found_newest = done.count(HeldState::Newest) > 0;
+        if let Some(clean_checks) = &mut self.alarm {
             match done.count(HeldState::Foreign) {
-                0 if seen => *clean += 1,
+                0 if has_found_newest => *clean_checks += 1,
                 0 => {}
-                _ => *clean = 0,
+                _ => *clean_checks = 0,
             }
-            if *clean >= limits::ALARM_CLEAN_CHECKS {
+            if *clean_checks >= limits::ALARM_CLEAN_CHECKS {
                 self.alarm = None;
-                self.next = self.next_time(now.instant, rng);
+                self.next_full_check = self.next_full_check_time(now.instant, rng);
                 tracing::warn!("no HSDir holds another publisher's descriptor any more");
             }
         }
         let lost = done.hsdirs.len() as u64 - done.count(HeldState::Newest);
         tracing::debug!(hsdirs = done.hsdirs.len(), lost, "checked what the HSDirs hold");
-        self.last = Some(done);
+        self.last_full_check = Some(done);
     }
 
     /// Returns the time of the next check of all HSDirs: at random around the interval, and sooner
     /// during an alarm.
-    fn next_time(&self, now: Instant, rng: &mut dyn CryptoRng) -> Option<Instant> {
-        let alarmed = Duration::from_secs(limits::ALARM_CHECK_SECONDS);
-        let interval = match self.alarm.is_some() || self.unclaimed.is_some() {
-            true => Some(self.interval.map_or(alarmed, |interval| interval.min(alarmed))),
+    fn next_full_check_time(&self, now: Instant, rng: &mut dyn CryptoRng) -> Option<Instant> {
+        let alarm_interval = Duration::from_secs(limits::ALARM_CHECK_SECONDS);
+        let interval = match self.alarm.is_some() || self.unclaimed_since.is_some() {
+            true => Some(self.interval.map_or(alarm_interval, |usual| usual.min(alarm_interval))),
             false => self.interval,
         };
-        let share = rng.random_range(75..=125);
-        interval.map(|interval| now + interval * share / 100)
+        let percent = rng.random_range(75..=125);
+        interval.map(|interval| now + interval * percent / 100)
     }
 
     fn next_theft_time(&self, now: Instant, rng: &mut dyn CryptoRng) -> Option<Instant> {
         let bounds = limits::THEFT_CHECK_PERCENT_MIN..=limits::THEFT_CHECK_PERCENT_MAX;
-        let share = rng.random_range(bounds);
-        self.theft_interval.map(|interval| now + shortened(interval) * share / 100)
+        let percent = rng.random_range(bounds);
+        self.theft_interval.map(|interval| now + shortened(interval) * percent / 100)
     }
 
-    /// Checks of some HSDirs so far, and when the last one ended.
+    /// Returns the number of checks that asked only some HSDirs, and when the last one ended.
     pub(super) fn partial_checks(&self) -> (u64, Option<String>) {
         self.partial_checks.clone()
     }
 
-    pub(super) fn last(&self) -> Option<&Verification> {
-        self.last.as_ref()
+    pub(super) fn last_full_check(&self) -> Option<&Verification> {
+        self.last_full_check.as_ref()
     }
 
     /// Returns the message for the operator during an alarm.
@@ -441,10 +459,10 @@ fn suspect_time(now: Instant, rng: &mut dyn CryptoRng) -> Instant {
 }
 
 /// Compares an HSDir's descriptor with the descriptors that we published.
-fn judge(
+fn classify(
     question: &Question,
     held: Held,
-    owner: impl Fn(&IntroPointDesc) -> Option<usize>,
+    instance_of: impl Fn(&IntroPointDesc) -> Option<usize>,
     published: &Published,
 ) -> HeldStatus {
     let mut found = HeldStatus {
@@ -473,7 +491,7 @@ fn judge(
             };
             found.revision = revision;
             found.intro_points = points.len();
-            found.points = Share::count(points.iter().filter_map(owner));
+            found.points = Share::count(points.iter().filter_map(instance_of));
         }
     }
     found

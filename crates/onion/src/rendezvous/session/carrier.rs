@@ -1,4 +1,5 @@
-//! A client's circuit and its streams, on the native engine or on arti.
+//! Gives `session` one interface to a client's circuit and its streams, whichever engine carries
+//! them: RustBalance's own (`Native`) or arti.
 
 use std::io;
 use std::pin::Pin;
@@ -19,14 +20,16 @@ use tor_proto::stream::{
     IncomingStreamRequestDisposition, IncomingStreamRequestFilter,
 };
 
-/// A circuit, which closes with its last clone.
+/// A handle on a circuit. The circuit closes when the last clone is dropped.
 #[derive(Clone)]
 pub(super) enum ClientCircuit {
     Native(Arc<NativeCircuit>),
-    /// A circuit on arti, with the value that counts it as open on its link until it is dropped.
+    /// A circuit on arti. While the `CountedCircuit` exists, the circuit counts as open on its
+    /// link.
     Arti(Arc<(ServiceOnionServiceDataTunnel, CountedCircuit)>),
 }
 
+/// Yields the streams that the client opens with BEGIN.
 pub(super) enum BegunStreams {
     Native(Arc<NativeCircuit>),
     Arti(BoxStream<'static, WireStream>),
@@ -38,6 +41,7 @@ pub(super) enum BegunStream {
     Arti(Box<WireStream>),
 }
 
+/// A stream whose BEGIN was answered with CONNECTED.
 pub(super) enum AcceptedStream {
     Native(NativeStream),
     Arti(Box<DataStream>),
@@ -46,7 +50,7 @@ pub(super) enum AcceptedStream {
 pub(super) trait StreamBytes: AsyncRead + AsyncWrite + Unpin {}
 impl<S: AsyncRead + AsyncWrite + Unpin> StreamBytes for S {}
 
-/// Refuses streams over the limit. Runs inside the reactor of an arti circuit.
+/// Refuses a new stream if `streams_max` are open. Runs inside the reactor of an arti circuit.
 pub(super) struct StreamLimit {
     pub(super) streams_max: u32,
 }
@@ -73,8 +77,8 @@ impl ClientCircuit {
         }
     }
 
-    /// Returns the progress of the cells sent to the client. arti does not report it, so its
-    /// circuits return the default.
+    /// Returns how far the client has acknowledged the cells sent to it. arti does not report this,
+    /// so its circuits return the default value.
     pub(super) fn delivery(&self) -> Delivery {
         match self {
             ClientCircuit::Native(circuit) => circuit.delivery(),
@@ -137,6 +141,7 @@ impl BegunStream {
 }
 
 impl AcceptedStream {
+    /// Returns the stream as a reader and writer of bytes.
     pub(super) fn bytes(&mut self) -> Pin<&mut dyn StreamBytes> {
         Pin::new(match self {
             AcceptedStream::Native(stream) => stream,
@@ -144,7 +149,8 @@ impl AcceptedStream {
         })
     }
 
-    /// End the stream as a failed one. tor-proto 0.47 sends the reason MISC for every ending.
+    /// Ends the stream with `reason`, after a failure. arti's streams ignore `reason`: tor-proto
+    /// 0.47 always sends MISC.
     pub(super) fn abort(self, reason: EndReason) {
         if let AcceptedStream::Native(mut stream) = self {
             stream.end(wire_reason(reason).into());

@@ -1,9 +1,9 @@
 //! Sets up a client's circuit: builds a circuit to the rendezvous point, adds the client as the
-//! last hop with the keys of its INTRODUCE2 handshake, and sends RENDEZVOUS1.
+//! last hop (the *virtual hop*) with the keys of its INTRODUCE2 handshake, and sends RENDEZVOUS1.
 //!
-//! The core of the introduction point has decrypted the INTRODUCE2 (`ClientHandshake::receive`).
-//! The core that serves the client calls [`RendezvousCircuit::build`], again after a failure, and
-//! then [`RendezvousCircuit::join_client`].
+//! The INTRODUCE2 is already decrypted (`ClientHandshake::receive`). The core that serves the
+//! client calls [`RendezvousCircuit::build`], retries if that fails, and then calls
+//! [`RendezvousCircuit::join_client`]. Either our native circuit engine or arti builds the circuit.
 //!
 //! See rend-spec-v3, sections 3.3 and 4.
 
@@ -35,10 +35,10 @@ use super::Session;
 use super::carrier::{BegunStreams, ClientCircuit, StreamLimit};
 use crate::rendezvous_request::handshake::{ANSWER_BYTES, ClientHandshake, HopKeys};
 
-/// Capabilities of the virtual hop: congestion control if the client asked for it, nothing else.
-/// Never `RELAY_CRYPT_CGO`, which we do not advertise: tor-proto 0.47 always builds `HsV3` layers
-/// for the virtual hop, so with it the two ends would use different layers.
-fn capabilities(congestion_control: bool) -> Protocols {
+/// Returns the capabilities of the virtual hop: congestion control if the client asked for it, and
+/// nothing else. `RELAY_CRYPT_CGO` must never be among them, and we do not advertise it: tor-proto
+/// 0.47 always uses `HsV3` encryption for the virtual hop, so the two ends would disagree.
+fn virtual_hop_capabilities(congestion_control: bool) -> Protocols {
     match congestion_control {
         true => [tor_protover::named::FLOWCTRL_CC].into_iter().collect(),
         false => Protocols::new(),
@@ -46,8 +46,8 @@ fn capabilities(congestion_control: bool) -> Protocols {
 }
 
 /// Returns the consensus's parameters, with C tor's default for slow start in place of arti's. The
-/// public network sets no value; by default C tor doubles its window in a round trip, and arti adds
-/// half.
+/// public network sets no value. By default, C tor grows its congestion window by 100% in each
+/// round trip, and arti by 50%.
 fn with_c_tor_slow_start(params: &NetParameters) -> NetParameters {
     /// `cc_cwnd_inc_pct_ss` by default in arti, and in C tor (`CWND_INC_PCT_SS_DFLT`).
     const SLOW_START_PERCENT: (i32, i32) = (50, 100);
@@ -105,7 +105,7 @@ pub(crate) struct ArtiCircuit {
     /// The consensus's parameters for the virtual hop.
     params: CircParameters,
     /// Counts the circuit as open on its link.
-    open: CountedCircuit,
+    open_guard: CountedCircuit,
 }
 
 impl RendezvousCircuit {
@@ -119,7 +119,7 @@ impl RendezvousCircuit {
         netdir: &Arc<NetDir>,
         target: &VerbatimLinkSpecCircTarget<OwnedCircTarget>,
     ) -> Result<RendezvousCircuit, ClientCircuitError> {
-        if let Some(engine) = native::of_pool(pool) {
+        if let Some(engine) = native::pool_engine(pool) {
             let circuit = engine.circuit_to(netdir, target).await?;
             return Ok(RendezvousCircuit::Native(circuit, Arc::clone(netdir)));
         }
@@ -127,17 +127,18 @@ impl RendezvousCircuit {
             .map_err(|_| CircuitError::Parameters)?;
         let tunnel = pool.circuits().get_or_launch_svc_rend(netdir, target.clone());
         let tunnel = pool.build(Box::pin(tunnel)).await.map_err(CircuitError::from)?;
-        let open = pool.count_open(&tunnel.unique_id());
-        Ok(RendezvousCircuit::Arti(Box::new(ArtiCircuit { tunnel, params, open })))
+        let open_guard = pool.count_open(&tunnel.unique_id());
+        Ok(RendezvousCircuit::Arti(Box::new(ArtiCircuit { tunnel, params, open_guard })))
     }
 
-    /// Build a circuit with `target` as its only hop; `None` where no such circuit may be built.
+    /// Builds a circuit with `target` as its only hop, for single onion mode. Returns `None` if
+    /// such a circuit is not allowed, or the native engine is not in use.
     pub(crate) async fn build_direct(
         pool: &CircuitPool,
         netdir: &Arc<NetDir>,
         target: &VerbatimLinkSpecCircTarget<OwnedCircTarget>,
     ) -> Option<Result<RendezvousCircuit, ClientCircuitError>> {
-        let built = native::of_pool(pool)?.direct_circuit_to(netdir, target).await?;
+        let built = native::pool_engine(pool)?.direct_circuit_to(netdir, target).await?;
         let built = built.map(|circuit| RendezvousCircuit::Native(circuit, Arc::clone(netdir)));
         Some(built.map_err(Into::into))
     }
@@ -155,12 +156,18 @@ impl RendezvousCircuit {
     ) -> Result<Session, ClientCircuitError> {
         let (keys, answer) = client.into_parts().ok_or(ClientCircuitError::Handshake)?;
         let answer = answer.first_chunk().ok_or(ClientCircuitError::Handshake)?;
-        let (tunnel, begun) = match self {
+        let (tunnel, new_streams) = match self {
             RendezvousCircuit::Native(circuit, netdir) => {
                 let keys = keys.first_chunk().ok_or(ClientCircuitError::Handshake)?;
                 let cookie = cookie.into();
                 let params = with_c_tor_slow_start(netdir.params());
-                circuit.meet((&cookie, answer, keys), &params, congestion_control, streams_max)?;
+                // Adds the virtual hop and sends RENDEZVOUS1.
+                circuit.join_client(
+                    (&cookie, answer, keys),
+                    &params,
+                    congestion_control,
+                    streams_max,
+                )?;
                 let circuit = Arc::new(circuit);
                 (ClientCircuit::Native(Arc::clone(&circuit)), BegunStreams::Native(circuit))
             }
@@ -174,7 +181,7 @@ impl RendezvousCircuit {
         };
         let streams_max = streams_max as usize;
         let stream_permits = Arc::new(Semaphore::new(streams_max));
-        Ok(Session { tunnel, begun, stream_permits, streams_max })
+        Ok(Session { tunnel, new_streams, stream_permits, streams_max })
     }
 }
 
@@ -187,7 +194,7 @@ impl ArtiCircuit {
         cookie: RendCookie,
         streams_max: u32,
     ) -> Result<(ClientCircuit, BegunStreams), CircuitError> {
-        let ArtiCircuit { tunnel, params, open } = self;
+        let ArtiCircuit { tunnel, params, open_guard } = self;
         let rendezvous_point =
             tunnel.last_hop().map_err(CircuitError::after("find the last hop"))?;
         tunnel
@@ -196,14 +203,14 @@ impl ArtiCircuit {
                 HandshakeRole::Responder,
                 keys,
                 params,
-                &capabilities(congestion_control),
+                &virtual_hop_capabilities(congestion_control),
             )
             .await
             .map_err(CircuitError::after("add the client as a hop"))?;
         // Streams are allowed before RENDEZVOUS1 tells the client that the circuit is ready.
-        let last = tunnel.last_hop().map_err(CircuitError::after("accept streams"))?;
-        let begun = tunnel
-            .allow_stream_requests(&[RelayCmd::BEGIN], last, StreamLimit { streams_max })
+        let client_hop = tunnel.last_hop().map_err(CircuitError::after("accept streams"))?;
+        let new_streams = tunnel
+            .allow_stream_requests(&[RelayCmd::BEGIN], client_hop, StreamLimit { streams_max })
             .await
             .map_err(CircuitError::after("accept streams"))?
             .boxed();
@@ -212,7 +219,7 @@ impl ArtiCircuit {
             .send_raw_msg(message.into(), rendezvous_point)
             .await
             .map_err(CircuitError::after("send RENDEZVOUS1"))?;
-        Ok((ClientCircuit::Arti(Arc::new((tunnel, open))), BegunStreams::Arti(begun)))
+        Ok((ClientCircuit::Arti(Arc::new((tunnel, open_guard))), BegunStreams::Arti(new_streams)))
     }
 }
 

@@ -1,8 +1,11 @@
-//! The single owner of an address's authorized clients in a process.
+//! The authorized clients of one onion address. A process has one [`AddressClients`] for each
+//! address, and `Service` forwards its client operations to it. A service is *private* if it has
+//! client authorization, and otherwise *public*.
 //!
-//! Every form of the service (the service under one configuration) publishes for these clients,
-//! regardless of its own settings. Every change goes through [`AddressClients::change`], which
-//! updates the points and circuits of all forms. A form is dropped from `forms` when it has ended.
+//! After a reload, an old and a new configuration of a service can run side by side; each is called
+//! a *form*. All forms encrypt their descriptors for the same clients, regardless of their own
+//! settings. Every change goes through [`AddressClients::change`], which updates the introduction
+//! points and circuits of all forms.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -22,7 +25,7 @@ use crate::limits::{CLIENTS_MAX, OTHERS_CLIENTS_SECONDS};
 pub(crate) struct AddressClients {
     /// The service's name in the newest configuration.
     service_name: String,
-    /// Where the `*.auth` files are; `None` for a public service.
+    /// The client directory, which has the `*.auth` files; `None` for a public service.
     directory: Option<PathBuf>,
     /// The directory of the client list's file. `None` until the list is read; until then no client
     /// is authorized.
@@ -30,7 +33,8 @@ pub(crate) struct AddressClients {
     /// The client list. For a public service, it has the clients that other nodes authorize.
     book: ClientBook,
     /// For a public service: when another node last sent its clients.
-    others_heard_at: Option<Instant>,
+    peer_list_received_at: Option<Instant>,
+    /// The forms that serve the address. Forms that have ended are dropped when one is added.
     forms: Vec<Weak<ServiceForm>>,
     /// How often access was revoked, by removing clients or by making the service private.
     revocations: u64,
@@ -43,7 +47,7 @@ impl AddressClients {
             directory: settings.clients_directory.clone(),
             state_dir: None,
             book: ClientBook::default(),
-            others_heard_at: None,
+            peer_list_received_at: None,
             forms: Vec::new(),
             revocations: 0,
         }
@@ -55,8 +59,8 @@ impl AddressClients {
         self.forms.push(form);
     }
 
-    /// Applies the name and the directory of `settings`, and reads the clients. If a new directory
-    /// cannot be read, no client is authorized.
+    /// Applies the service name and the client directory of `settings`, and reads the clients. If a
+    /// new directory cannot be read, no client is authorized.
     pub(super) fn configure(
         &mut self,
         settings: &ServiceSettings,
@@ -69,6 +73,7 @@ impl AddressClients {
         })
     }
 
+    /// Reads the stored client list and the client directory, and applies their changes.
     pub(crate) fn read(&mut self, state_dir: &Path) -> Result<(), ClientsError> {
         self.change(|address| address.load(state_dir))
     }
@@ -78,23 +83,25 @@ impl AddressClients {
         self.directory.is_some()
     }
 
-    /// Returns all keys in the list. Unlike [`Self::published`], ignores how long ago another node
-    /// last sent them.
+    /// Returns the keys of all authorized clients in the list. Unlike [`Self::descriptor_readers`],
+    /// it includes keys from other nodes however long ago they were received.
     pub(crate) fn keys(&self) -> Vec<ClientKey> {
         self.book.clients().map(|(_, key)| key).collect()
     }
 
+    /// Returns the name and key of each authorized client; `None` for a public service.
     pub(crate) fn list(&self) -> Option<Vec<(String, ClientKey)>> {
         self.directory.as_ref()?;
         Some(self.book.clients().map(|(name, key)| (name.clone(), key)).collect())
     }
 
     /// Returns the keys that descriptors are encrypted for; `None` for public descriptors. A node
-    /// without `[service.clients]` uses the other nodes' clients, since it publishes their points
-    /// too.
-    pub(super) fn published(&self) -> Option<Vec<ClientKey>> {
+    /// without `[service.clients]` uses the clients that other nodes have recently sent, because
+    /// its descriptors list those nodes' introduction points too.
+    pub(super) fn descriptor_readers(&self) -> Option<Vec<ClientKey>> {
         let is_recent = |at: Instant| at.elapsed() < Duration::from_secs(OTHERS_CLIENTS_SECONDS);
-        let is_private = self.directory.is_some() || self.others_heard_at.is_some_and(is_recent);
+        let is_private =
+            self.directory.is_some() || self.peer_list_received_at.is_some_and(is_recent);
         is_private.then(|| self.keys())
     }
 
@@ -109,14 +116,15 @@ impl AddressClients {
         })
     }
 
+    /// Revokes the client `name`. With `disconnects`, all circuits close after a grace period.
     pub(crate) fn remove(&mut self, name: &str, disconnects: bool) -> Result<(), ClientsError> {
         self.edit(|book| {
             let found = book.clients().find(|(other, _)| *other == name);
             let (_, key) = found.ok_or(ClientsError::Unknown)?;
             // Remove every name with this key, or a copy of the client's file would keep its
             // access.
-            let same = book.clients().filter(|(_, other)| *other == key);
-            for name in same.map(|(name, _)| name.clone()).collect::<Vec<_>>() {
+            let same_key = book.clients().filter(|(_, other)| *other == key);
+            for name in same_key.map(|(name, _)| name.clone()).collect::<Vec<_>>() {
                 book.set(&name, None, disconnects);
             }
             Ok(())
@@ -127,8 +135,9 @@ impl AddressClients {
         self.directory.as_ref().map(|_| self.book.entries.clone())
     }
 
-    /// Merges another node's entries. For a public service, the entries are applied too, but the
-    /// result is [`ClientsError::Off`] if they change the descriptors.
+    /// Merges another node's entries. A public service merges them too, but only in memory. If that
+    /// changes who can read its descriptors, it returns [`ClientsError::Off`] to report that this
+    /// node lacks `[service.clients]`.
     pub(crate) fn merge(&mut self, theirs: &ClientEntries) -> Result<(), ClientsError> {
         if self.directory.is_some() {
             return self.edit(|book| {
@@ -136,20 +145,21 @@ impl AddressClients {
                 Ok(())
             });
         }
-        let before = self.published();
+        let before = self.descriptor_readers();
         self.change(|address| {
             address.merge_in_memory(theirs);
-            address.others_heard_at = Some(Instant::now());
+            address.peer_list_received_at = Some(Instant::now());
         });
-        if self.published() == before { Ok(()) } else { Err(ClientsError::Off) }
+        if self.descriptor_readers() == before { Ok(()) } else { Err(ClientsError::Off) }
     }
 
     pub(crate) fn revocations(&self) -> u64 {
         self.revocations
     }
 
-    /// The update for the old process of an upgrade; `None` for a public service.
-    pub(crate) fn update(&self) -> Option<ClientsUpdate> {
+    /// Returns the clients that the new process of an upgrade sends to the old process; `None` for
+    /// a public service.
+    pub(crate) fn update_for_old_process(&self) -> Option<ClientsUpdate> {
         Some(ClientsUpdate {
             service_name: self.service_name.clone(),
             directory: self.directory.clone()?,
@@ -157,10 +167,10 @@ impl AddressClients {
         })
     }
 
-    /// Applies the clients of the new process of an upgrade. That process owns the files, so none
-    /// is written. A public service becomes private until the next reload, even if the upgrade
-    /// fails.
-    pub(crate) fn follow_update(&mut self, update: &ClientsUpdate) {
+    /// In the old process of an upgrade, merges the clients that the new process has sent. The new
+    /// process owns the files, so none is written. A public service becomes private until the next
+    /// reload, even if the upgrade fails.
+    pub(crate) fn merge_from_new_process(&mut self, update: &ClientsUpdate) {
         self.change(|address| {
             if address.directory.is_none() {
                 address.service_name.clone_from(&update.service_name);
@@ -168,16 +178,17 @@ impl AddressClients {
             }
             address.merge_in_memory(&update.entries);
         });
-        // After a change of the service's name and directory, the new process has a new list, with
-        // no removal entry for a client that only this process knows.
-        let is_theirs = |key| update.entries.values().any(|entry| entry.key == Some(key));
-        if !self.book.clients().all(|(_, key)| is_theirs(key)) {
+        // If the service's name and directory were changed, the new process has started a new list.
+        // That list has no removal entry for a client that only this process knows, so replace the
+        // introduction points if there is such a client.
+        let is_in_update = |key| update.entries.values().any(|entry| entry.key == Some(key));
+        if !self.book.clients().all(|(_, key)| is_in_update(key)) {
             self.forms().for_each(|form| form.revoke(false));
         }
     }
 
     /// Merges the stored client list, which another process owns, into the list in memory.
-    pub(crate) fn follow_file(&mut self) -> Result<(), ClientsError> {
+    pub(crate) fn merge_stored_list(&mut self) -> Result<(), ClientsError> {
         let Some((_, path)) = self.paths() else { return Ok(()) };
         if let Some(stored) = ClientBook::load(&path)? {
             self.change(|address| address.merge_in_memory(&stored.entries));
@@ -196,13 +207,15 @@ impl AddressClients {
         Some((self.directory.clone()?, path))
     }
 
-    /// Runs `work`, and updates the descriptors, points and circuits of all forms to match.
+    /// Runs `work`, which may change the clients. If it does, all forms publish new descriptors. If
+    /// a client has lost access, they also replace their introduction points, and may close their
+    /// circuits.
     fn change<T>(&mut self, work: impl FnOnce(&mut AddressClients) -> T) -> T {
         let was_public = self.directory.is_none();
-        let old_keys = self.published();
+        let old_keys = self.descriptor_readers();
         let before = self.book.clone();
         let result = work(self);
-        let new_keys = self.published();
+        let new_keys = self.descriptor_readers();
         let has_turned_private = was_public && self.directory.is_some();
         for form in self.forms() {
             form.dispatcher.set_private(new_keys.is_some());
@@ -212,13 +225,14 @@ impl AddressClients {
         }
         self.forms().for_each(|form| form.republish());
         let Some(new_keys) = new_keys else { return result };
-        let gone: Vec<_> = before.clients().filter(|(_, key)| !new_keys.contains(key)).collect();
-        if has_turned_private || old_keys.is_none() || !gone.is_empty() {
+        let revoked: Vec<_> = before.clients().filter(|(_, key)| !new_keys.contains(key)).collect();
+        if has_turned_private || old_keys.is_none() || !revoked.is_empty() {
             let wants_disconnect =
                 |name: &String| self.book.entries.get(name).is_some_and(|entry| entry.disconnects);
-            // A circuit from the time when the service was public could open streams indefinitely.
+            // A service that becomes private closes all circuits. Otherwise a client from its
+            // public time could go on opening streams indefinitely.
             let disconnects =
-                has_turned_private || gone.iter().any(|(name, _)| wants_disconnect(name));
+                has_turned_private || revoked.iter().any(|(name, _)| wants_disconnect(name));
             self.forms().for_each(|form| form.revoke(disconnects));
             self.revocations += 1;
         }
@@ -227,7 +241,7 @@ impl AddressClients {
             service,
             "{} clients are authorized; {} were removed",
             new_keys.len(),
-            gone.len()
+            revoked.len()
         );
         result
     }
@@ -247,12 +261,13 @@ impl AddressClients {
         self.change(|address| address.store(book))
     }
 
-    /// Sets the directory. A different directory discards the clients in memory.
+    /// Sets the client directory. If it differs from the current one, the clients in memory are
+    /// discarded.
     fn set_directory(&mut self, directory: Option<PathBuf>) {
         if self.directory != directory {
             self.directory = directory;
             self.book = ClientBook::default();
-            self.others_heard_at = None;
+            self.peer_list_received_at = None;
         }
     }
 
@@ -261,14 +276,15 @@ impl AddressClients {
         self.book.trim();
     }
 
-    /// Reads the list's file, which another process may have written, and the directory.
+    /// Reads the stored client list, which another process may have written, and the client
+    /// directory. Stores the merged list if it has changed.
     fn load(&mut self, state_dir: &Path) -> Result<(), ClientsError> {
         self.state_dir = Some(state_dir.to_owned());
         let Some((directory, path)) = self.paths() else { return Ok(()) };
         let stored = ClientBook::load(&path)?;
         let mut book = stored.clone().unwrap_or_default();
         book.check_directory(&directory)?;
-        book.follow(read_directory(&directory)?, stored.is_none());
+        book.apply_directory(read_directory(&directory)?, stored.is_none());
         // Keep changes that are only in memory because they could not be written.
         book.merge(&self.book.entries);
         book.trim();
@@ -278,8 +294,8 @@ impl AddressClients {
         self.store(book)
     }
 
-    /// Applies `book` and writes it. If the write fails, the change stays in effect until the
-    /// process ends: a full disk must not prevent a revocation.
+    /// Makes `book` the current client list, and writes it to disk. If the write fails, the change
+    /// stays in effect until the process ends: a full disk must not prevent a revocation.
     fn store(&mut self, book: ClientBook) -> Result<(), ClientsError> {
         let (directory, path) = self.paths().ok_or(ClientsError::Off)?;
         let before = std::mem::replace(&mut self.book, book);

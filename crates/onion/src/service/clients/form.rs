@@ -1,6 +1,9 @@
-//! A form's handle on the authorized clients of its address, and the points and circuits that a
-//! revocation acts on. A *form* is the service under one configuration; a reload can create a new
-//! form.
+//! Gives a service access to the authorized clients of its onion address, and carries out
+//! revocations.
+//!
+//! After a reload, an old and a new configuration of a service can run side by side. Each is called
+//! a *form*, and all forms share one client list. To revoke a client, each form *retires* its
+//! introduction points: it replaces them, and the old points answer only for a grace period.
 
 use std::path::Path;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -17,25 +20,28 @@ use crate::config::ServiceSettings;
 use crate::limits::CLIENT_GRACE_SECONDS;
 use crate::rendezvous::dispatch::Dispatcher;
 
+/// How long retired introduction points still answer.
 const GRACE: Duration = Duration::from_secs(CLIENT_GRACE_SECONDS);
 
-/// The clients of a service, for all cores.
+/// One form's handle on the authorized clients. All cores may use it.
 #[derive(Debug)]
 pub(crate) struct ServiceClients {
-    /// Replaced once, when the form takes the place of an older one.
+    /// The clients that all forms of the address share. The outer mutex lets [`Self::join`] switch
+    /// once to the clients of an older form.
     address: Mutex<Arc<Mutex<AddressClients>>>,
     form: Arc<ServiceForm>,
 }
 
-/// The points and circuits of one form of a service.
+/// The part of a form that a change of the clients acts on: its descriptors, introduction points
+/// and circuits.
 #[derive(Debug)]
 pub(super) struct ServiceForm {
     pub(super) dispatcher: Arc<Dispatcher>,
     /// Whether the clients have changed since the publisher last asked.
     has_changed: AtomicBool,
-    /// When the first and the last pending grace period end. A revocation starts a grace period, in
-    /// which the retired points still answer; all circuits close after it.
-    disconnect_after: Mutex<Option<(Instant, Instant)>>,
+    /// Set while revocations wait to close all circuits. Holds the end of the earliest such
+    /// revocation's grace period, and the end of the latest one's.
+    pending_disconnects: Mutex<Option<(Instant, Instant)>>,
 }
 
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
@@ -46,8 +52,11 @@ impl ServiceClients {
     /// Creates the first form of an address. No client is authorized until the client list is read.
     pub(crate) fn new(settings: &ServiceSettings, dispatcher: Arc<Dispatcher>) -> ServiceClients {
         let has_changed = AtomicBool::new(false);
-        let form =
-            Arc::new(ServiceForm { dispatcher, has_changed, disconnect_after: Mutex::default() });
+        let form = Arc::new(ServiceForm {
+            dispatcher,
+            has_changed,
+            pending_disconnects: Mutex::default(),
+        });
         let mut address = AddressClients::new(settings);
         address.add_form(&form);
         ServiceClients { address: Mutex::new(Arc::new(Mutex::new(address))), form }
@@ -59,7 +68,8 @@ impl ServiceClients {
         work(&mut lock(&address))
     }
 
-    /// Share the clients of `other`, and apply `settings` to all forms. Blocks.
+    /// Switches this form to the client list of `other`, and applies the service name and client
+    /// directory of `settings` to all forms. Blocks.
     pub(crate) fn join(
         &self,
         other: &ServiceClients,
@@ -83,8 +93,8 @@ impl ServiceClients {
     }
 
     /// Returns the keys that descriptors are encrypted for; `None` for public descriptors.
-    pub(crate) fn published(&self) -> Option<Vec<ClientKey>> {
-        self.with(|address| address.published())
+    pub(crate) fn descriptor_readers(&self) -> Option<Vec<ClientKey>> {
+        self.with(|address| address.descriptor_readers())
     }
 
     /// Returns a digest of this node's authorized clients; zeros for a public service.
@@ -95,20 +105,21 @@ impl ServiceClients {
         Sha3_256::digest(keys.concat()).into()
     }
 
-    /// Retires the points if one of the `readers` is no longer authorized. These are the keys for
-    /// which earlier descriptors were encrypted; `None` stands for public descriptors.
+    /// Retires the introduction points if one of the `readers` is no longer authorized. `readers`
+    /// are the keys for which earlier descriptors were encrypted; `None` means that those
+    /// descriptors were public.
     pub(crate) fn retire_points_if_revoked(&self, readers: Option<&[ClientKey]>) {
-        let Some(authorized) = self.published() else { return };
+        let Some(authorized) = self.descriptor_readers() else { return };
         if readers.is_none_or(|readers| readers.iter().any(|key| !authorized.contains(key))) {
             self.form.revoke(false);
         }
     }
 
-    /// Closes all circuits if a disconnect is due, and returns whether it was. A disconnect is due
-    /// half a grace period after the grace period ends, so that few rendezvous are cut while they
-    /// are being built.
+    /// Closes all circuits if a revocation has requested that and the time has come. Returns
+    /// whether it closed them. It waits half a grace period beyond the end of the grace period, so
+    /// that few rendezvous circuits are cut while they are being built.
     pub(crate) fn disconnect_if_due(&self, now: Instant) -> bool {
-        let mut pending = lock(&self.form.disconnect_after);
+        let mut pending = lock(&self.form.pending_disconnects);
         let is_due = |grace_ends: Instant| grace_ends + GRACE / 2 <= now;
         let Some((first, last)) = pending.take_if(|(first, _)| is_due(*first)) else {
             return false;
@@ -131,7 +142,7 @@ impl ServiceForm {
     pub(super) fn revoke(&self, disconnects: bool) {
         let end = Instant::now() + GRACE;
         if disconnects {
-            let mut pending = lock(&self.disconnect_after);
+            let mut pending = lock(&self.pending_disconnects);
             *pending = Some((pending.map_or(end, |(first, _)| first), end));
         }
         self.dispatcher.table.retire_points(end);

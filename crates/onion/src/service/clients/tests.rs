@@ -79,10 +79,10 @@ fn a_node_without_the_table_publishes_for_the_clients_of_the_others() {
     private.add_client("alice", key).expect("it is new");
     let settings = ServiceSettings::for_tests("main");
     let public = Instances::new(1, 1).create_service(settings, Vec::new(), Arc::default(), None);
-    assert_eq!(public.clients.published(), None);
+    assert_eq!(public.clients.descriptor_readers(), None);
     let (theirs, retirements) = (private.client_entries().expect("some"), public.retirements());
     assert!(public.merge_clients(&theirs).is_err() && public.merge_clients(&theirs).is_ok());
-    assert_eq!(public.clients.published(), Some(vec![key]));
+    assert_eq!(public.clients.descriptor_readers(), Some(vec![key]));
     assert!(retirements.has_changed().expect("it lives"), "everybody knows its points");
 }
 
@@ -142,7 +142,7 @@ fn a_public_form_turns_private_with_its_successor_even_if_no_file_can_be_read() 
     let private = form("main", Some(place.path().join("clients")));
     let retirements = public.retirements();
     private.configure_clients(&public, place.path()).expect_err("the book is damaged");
-    assert_eq!(public.clients.published(), Some(Vec::new()));
+    assert_eq!(public.clients.descriptor_readers(), Some(Vec::new()));
     assert!(public.clients.take_change() && retirements.has_changed().expect("the form lives"));
     assert!(disconnects(&public) && !disconnects(&private));
 }
@@ -160,5 +160,5 @@ fn an_old_process_stays_private_after_a_failed_upgrade_until_its_next_reload() {
     old.read_clients(place.path()).expect("all files are right");
     assert_eq!(names(&old), ["alice", "carol"]);
     old.configure_clients(&old, place.path()).expect("a public service has no files");
-    assert_eq!(old.clients.published(), None);
+    assert_eq!(old.clients.descriptor_readers(), None);
 }

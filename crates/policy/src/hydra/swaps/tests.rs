@@ -6,7 +6,7 @@ use rand::rngs::SmallRng;
 use rand::{RngExt as _, SeedableRng as _};
 use rustbalance_types::role::Role;
 
-use super::{Refused, RoleChanges, SeenLocalInstance, Swaps, UpdatedHsDirs};
+use super::{LocalSnapshot, Refused, RoleChanges, Swaps, UpdatedHsDirs};
 use crate::hydra::peers::NodeStanding;
 use crate::hydra::{Hydra, HydraMode, HydraState};
 use crate::limits;
@@ -16,7 +16,7 @@ struct World {
     /// What is tested.
     swaps: Swaps,
     /// The instances.
-    seen: Vec<SeenLocalInstance>,
+    seen: Vec<LocalSnapshot>,
     /// The configuration.
     rules: Hydra,
     /// The time.
@@ -28,9 +28,9 @@ struct World {
 }
 
 /// An instance that stands by and has three points.
-fn standby(number: usize) -> SeenLocalInstance {
+fn standby(number: usize) -> LocalSnapshot {
     let (role, updated_hsdirs) = (Role::Standby, UpdatedHsDirs::All);
-    SeenLocalInstance {
+    LocalSnapshot {
         number,
         role,
         points: 3,

@@ -1,4 +1,5 @@
-//! An introduction point on an arti circuit. Its handler runs inside the circuit's reactor.
+//! Establishes an introduction point on a circuit that arti runs, and receives its INTRODUCE2
+//! messages. `point.rs` uses this on a core that does not have RustBalance's own circuit engine.
 
 use tokio::sync::oneshot;
 use tor_cell::relaycell::msg::{AnyRelayMsg, Introduce2, Unrecognized};
@@ -9,7 +10,7 @@ use tor_proto::{MetaCellDisposition, MsgHandler, TargetHop};
 
 use crate::circuits::CircuitError;
 
-/// Handles the messages of an introduction circuit.
+/// Handles the messages of an introduction circuit. It runs inside arti's reactor of that circuit.
 struct PointHandler<F> {
     /// Signalled when INTRO_ESTABLISHED arrives; `None` afterwards.
     established: Option<oneshot::Sender<()>>,
@@ -39,7 +40,8 @@ impl<F: FnMut(Introduce2) + Send> MsgHandler for PointHandler<F> {
     }
 }
 
-/// Send the ESTABLISH_INTRO that `encode` binds to this circuit, and wait for INTRO_ESTABLISHED.
+/// Send ESTABLISH_INTRO, and wait for INTRO_ESTABLISHED. `encode` builds the message's body from
+/// the MAC key that binds it to this circuit. `on_introduce` is called with each later INTRODUCE2.
 pub(super) async fn establish(
     tunnel: &ServiceOnionServiceIntroTunnel,
     encode: impl FnOnce(HsMacKey<'_>) -> Result<Vec<u8>, CircuitError>,

@@ -1,5 +1,8 @@
-//! An introduction point on a circuit of the engine. A task reads the circuit's INTRODUCE2 messages
-//! in batches and passes them on without waiting, so a flood does not stop the link.
+//! An introduction point whose circuit runs on RustBalance's own (*native*) circuit engine instead
+//! of arti. `point.rs` calls this module.
+//!
+//! A task reads the circuit's INTRODUCE2 messages in batches and passes them on without waiting, so
+//! a flood of introductions does not stall the link that carries the circuit.
 
 use std::sync::Arc;
 
@@ -19,12 +22,13 @@ use crate::load::CircuitLaunchError;
 /// A point's circuit. Dropping this closes the circuit, which ends the task that reads it.
 pub(super) struct NativePoint {
     pub(super) circuit: Arc<NativeCircuit>,
-    /// Empty for a circuit of one hop.
+    /// The relays before the point's relay. Empty for a circuit of one hop.
     pub(super) path: PointPath,
 }
 
 impl NativePoint {
-    /// Build the circuit through a guard.
+    /// Build a circuit to `relay` through a guard. Its path is recorded in `slot`, so that the
+    /// instance's other points prefer other vanguards.
     pub(super) async fn build(
         engine: &CoreEngine,
         netdir: &NetDir,
@@ -36,8 +40,9 @@ impl NativePoint {
             |error| {
                 tracing::debug!("no circuit to an introduction point: {error}");
                 match error {
-                    // The stem has failed, which says nothing about the point's relay. So report
-                    // `Braked`, the error for a build that was never started.
+                    // The circuit has failed in its stem, the hops before the point's relay. So
+                    // that the caller does not blame that relay, report `Braked` (throttled), the
+                    // error for a build that was never started.
                     NativeError::Guard
                     | NativeError::Stem(_)
                     | NO_GUARD
@@ -48,8 +53,9 @@ impl NativePoint {
         )
     }
 
-    /// Send the ESTABLISH_INTRO that `encode` binds to this circuit, and wait for
-    /// INTRO_ESTABLISHED.
+    /// Send ESTABLISH_INTRO, and wait for INTRO_ESTABLISHED. `encode` builds the message's body
+    /// from the MAC key that binds it to this circuit. A new task then calls `on_introduce` with
+    /// each INTRODUCE2.
     pub(super) async fn establish(
         &self,
         encode: impl FnOnce(HsMacKey<'_>) -> Result<Vec<u8>, CircuitError>,

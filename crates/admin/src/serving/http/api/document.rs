@@ -1,7 +1,7 @@
-//! The OpenAPI document and the API routes that it describes.
+//! Builds the router of the HTTP API, and the OpenAPI document that describes it.
 //!
-//! `docs/reference/openapi.json` is the same document, for readers without a running process. With
-//! `RUSTBALANCE_BLESS=1` in the environment the test at the end regenerates the file.
+//! `docs/reference/openapi.json` is a copy of the document, for readers without a running process.
+//! The test at the end regenerates the copy if `RUSTBALANCE_BLESS=1` is in the environment.
 
 use std::sync::Arc;
 
@@ -53,9 +53,9 @@ struct ApiDocument;
 /// Returns the routes of the API, and the document that describes them.
 pub(in super::super) fn routes() -> (Router<Arc<Site>>, OpenApi) {
     let mut document = ApiDocument::openapi();
-    let token = HttpBuilder::new().scheme(HttpAuthScheme::Bearer).build();
+    let bearer = HttpBuilder::new().scheme(HttpAuthScheme::Bearer).build();
     let components = document.components.get_or_insert_default();
-    components.add_security_scheme("token", SecurityScheme::Http(token));
+    components.add_security_scheme("token", SecurityScheme::Http(bearer));
     let routes = Router::new()
         .route("/api/v1/status", get(super::status))
         .route("/api/v1/descriptors", get(super::descriptors))
@@ -72,7 +72,7 @@ pub(in super::super) fn routes() -> (Router<Arc<Site>>, OpenApi) {
         .route("/api/v1/vault/order", post(super::keys::order_vault))
         .route("/api/v1/cluster/order", post(super::keys::order_cluster))
         .route("/api/v1/cluster/vault", post(super::keys::command_cluster_vault));
-    let text: Arc<str> = text(&document).into();
+    let text: Arc<str> = to_json(&document).into();
     let serve_document = move |_: Operator| {
         let text = text.to_string();
         async move { ([(header::CONTENT_TYPE, "application/json")], text) }
@@ -80,19 +80,19 @@ pub(in super::super) fn routes() -> (Router<Arc<Site>>, OpenApi) {
     (routes.route("/api/v1/openapi.json", get(serve_document)), document)
 }
 
-fn text(document: &OpenApi) -> String {
+fn to_json(document: &OpenApi) -> String {
     let text = document.to_pretty_json().expect("the document is plain data");
     text + "\n"
 }
 
 #[cfg(test)]
 mod tests {
-    use super::{routes, text};
+    use super::{routes, to_json};
 
     /// Proves that readers without a running process see the served document.
     #[test]
     fn the_document_in_the_repository_is_the_one_that_is_served() {
-        let served = text(&routes().1);
+        let served = to_json(&routes().1);
         let path = rustbalance_types::testing::repository().join("docs/reference/openapi.json");
         if std::env::var_os("RUSTBALANCE_BLESS").is_some() {
             std::fs::write(&path, &served).expect("the repository can be written");

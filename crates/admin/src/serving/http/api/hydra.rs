@@ -1,4 +1,7 @@
-//! Replacing an instance in the descriptors.
+//! The API handler for a swap that the operator requests.
+//!
+//! A *swap* replaces a published instance with a *standby*: an instance whose introduction points
+//! are not published yet. Swaps belong to Hydra, the component that detects floods.
 
 use axum::Json;
 use axum::extract::State;

@@ -1,5 +1,8 @@
-//! API handlers for sealed keys, authorized clients and cluster membership. Only the admin socket
-//! accepts these requests.
+//! API handlers for sealed (encrypted) keys, authorized clients and cluster membership. Only the
+//! admin socket accepts these requests: the argument [`LocalRequest`] refuses all others.
+//!
+//! In names and paths, *order* means command. The *vault* is the component that holds the master
+//! key.
 
 use axum::Json;
 use axum::extract::State;
@@ -82,6 +85,7 @@ pub(super) async fn command_clients(
     site.source.command_clients(command).await.map(Json).map_err(conflict)
 }
 
+/// Returns the 409 answer for a refused command.
 fn conflict(refused: impl std::error::Error) -> Refusal {
     Refusal::new(StatusCode::CONFLICT, refused.to_string())
 }

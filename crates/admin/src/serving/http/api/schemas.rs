@@ -12,26 +12,26 @@ use crate::serving::http::refusal::Refusal;
 pub(super) enum Refusals {
     /// The request is malformed
     #[response(status = 400, content_type = "application/problem+json")]
-    Wrong(Refusal),
+    BadRequest(Refusal),
     /// No token was shown, or a wrong one
     #[response(status = 401, content_type = "application/problem+json")]
     Unauthorized(Refusal),
     /// A change from another site or without the CSRF token, or a request that only the admin
     /// socket accepts
     #[response(status = 403, content_type = "application/problem+json")]
-    Foreign(Refusal),
+    Forbidden(Refusal),
     /// The request took too long
     #[response(status = 408, content_type = "application/problem+json")]
-    Late(Refusal),
+    RequestTimeout(Refusal),
     /// The body is larger than 64 kB
     #[response(status = 413, content_type = "application/problem+json")]
-    Large(Refusal),
+    PayloadTooLarge(Refusal),
     /// `Host` is not a name of the dashboard
     #[response(status = 421, content_type = "application/problem+json")]
     Misdirected(Refusal),
     /// Too many wrong tokens in a short time
     #[response(status = 429, content_type = "application/problem+json")]
-    TooMany(Refusal),
+    TooManyRequests(Refusal),
 }
 
 /// Declares schemas that have only a description; `docs/reference/` explains their fields.

@@ -1,4 +1,6 @@
-//! The last hour as charts, each with its numbers as text, and all of them as a table.
+//! Renders the dashboard's bar charts of the last hour: traffic, introductions, rendezvous and
+//! failures. A [`Series`] supplies the counts of each minute. A table below the charts repeats the
+//! numbers as text.
 
 use maud::{Markup, html};
 
@@ -6,28 +8,30 @@ use super::history::{Series, SeriesKind};
 use super::words::{bytes, count};
 use crate::limits;
 
-/// Height of a chart: `h48` of the style sheet.
+/// Height of a chart in pixels. It matches the style sheet's class `h48`.
 const HEIGHT: u64 = 48;
 
-/// Minutes in a row of the table.
+/// Number of minutes that one row of the table sums up.
 const ROW_MINUTES: usize = 5;
 
+/// Renders the charts as a section with its own heading.
 pub(super) fn section(series: &Series) -> Markup {
     html! {
         section #charts .charts aria-labelledby="charts-title" {
             h2 #charts-title { "Last hour" }
-            (row(series))
+            (charts_and_table(series))
         }
     }
 }
 
-pub(super) fn row(series: &Series) -> Markup {
+/// Renders the four charts side by side, and the table below them.
+pub(super) fn charts_and_table(series: &Series) -> Markup {
     html! {
         div .row {
-            (traffic(series))
-            (counted(series, "Introductions", SeriesKind::Introductions))
-            (counted(series, "Rendezvous", SeriesKind::Rendezvous))
-            (counted(series, "Failures", SeriesKind::Failures))
+            (traffic_chart(series))
+            (count_chart(series, "Introductions", SeriesKind::Introductions))
+            (count_chart(series, "Rendezvous", SeriesKind::Rendezvous))
+            (count_chart(series, "Failures", SeriesKind::Failures))
         }
         details .numbers {
             summary { "The charts as a table" }
@@ -36,23 +40,25 @@ pub(super) fn row(series: &Series) -> Markup {
     }
 }
 
-/// Bytes to clients above the line, bytes from clients below it.
-fn traffic(series: &Series) -> Markup {
-    // Both halves have one scale, so the line stands where the two peaks meet.
-    let (out, back) = (series.peak(SeriesKind::BytesOut), series.peak(SeriesKind::BytesIn));
-    let above = scaled(out, out.saturating_add(back), HEIGHT).clamp(2, HEIGHT - 2);
-    let a_second = |kind| format!("{}/s", bytes(series.last(kind) / 60));
+/// Renders the traffic chart: bytes to clients above a horizontal axis, bytes from clients below.
+fn traffic_chart(series: &Series) -> Markup {
+    // Both directions use the same scale, so the height is divided in the ratio of their peaks.
+    let peak_out = series.peak(SeriesKind::BytesOut);
+    let peak_in = series.peak(SeriesKind::BytesIn);
+    let height_out =
+        scaled(peak_out, peak_out.saturating_add(peak_in), HEIGHT).clamp(2, HEIGHT - 2);
+    let per_second = |kind| format!("{}/s", bytes(series.last_minute(kind) / 60));
     html! {
         figure .chart.traffic {
             figcaption {
                 h3 { "Traffic" }
                 p {
-                    b { (a_second(SeriesKind::BytesOut)) } " to clients, "
-                    b { (a_second(SeriesKind::BytesIn)) } " from them"
+                    b { (per_second(SeriesKind::BytesOut)) } " to clients, "
+                    b { (per_second(SeriesKind::BytesIn)) } " from them"
                 }
             }
-            (columns(series, SeriesKind::BytesOut, above))
-            (columns(series, SeriesKind::BytesIn, HEIGHT - above))
+            (bars(series, SeriesKind::BytesOut, height_out))
+            (bars(series, SeriesKind::BytesIn, HEIGHT - height_out))
             p .axis {
                 span { "1 h ago" }
                 span {
@@ -65,15 +71,15 @@ fn traffic(series: &Series) -> Markup {
     }
 }
 
-/// The chart of a count per minute.
-fn counted(series: &Series, title: &str, kind: SeriesKind) -> Markup {
+/// Renders the chart of one count per minute, such as introductions.
+fn count_chart(series: &Series, title: &str, kind: SeriesKind) -> Markup {
     html! {
         figure .chart.failures[kind == SeriesKind::Failures] {
             figcaption {
                 h3 { (title) }
-                p { b { (count(series.last(kind))) } "\u{a0}/min" }
+                p { b { (count(series.last_minute(kind))) } "\u{a0}/min" }
             }
-            (columns(series, kind, HEIGHT))
+            (bars(series, kind, HEIGHT))
             p .axis {
                 span { "1 h ago" }
                 span { (count(series.sum(kind))) " in all" }
@@ -83,31 +89,32 @@ fn counted(series: &Series, title: &str, kind: SeriesKind) -> Markup {
     }
 }
 
-/// A column for each minute, the newest at the right edge, the largest `tall` pixels high. The
-/// style sheet has a class for each height: neither `style` attributes nor SVG work everywhere.
-fn columns(series: &Series, kind: SeriesKind, tall: u64) -> Markup {
+/// Renders a bar for each minute, with the newest at the right edge. The highest bar is
+/// `height_max` pixels high. Each height is a class of the style sheet, because neither `style`
+/// attributes nor SVG work everywhere.
+fn bars(series: &Series, kind: SeriesKind, height_max: u64) -> Markup {
     let peak = series.peak(kind);
-    let missing = limits::PAGES_HISTORY_MINUTES.saturating_sub(series.minutes().len());
-    let heights = series.minutes().map(|minute| match minute.of(kind) {
+    let missing_minutes = limits::PAGES_HISTORY_MINUTES.saturating_sub(series.minutes().len());
+    let heights = series.minutes().map(|minute| match minute.get(kind) {
         0 => 0,
-        number => scaled(number, peak, tall).max(1),
+        number => scaled(number, peak, height_max).max(1),
     });
     html! {
-        div class={ "bars h" (tall) } aria-hidden="true" {
-            @for height in std::iter::repeat_n(0, missing).chain(heights) {
+        div class={ "bars h" (height_max) } aria-hidden="true" {
+            @for height in std::iter::repeat_n(0, missing_minutes).chain(heights) {
                 @if height == 0 { i {} } @else { i class={ "h" (height) } {} }
             }
         }
     }
 }
 
-/// The part of `room` that `number` takes if `most` takes all of it.
-fn scaled(number: u64, most: u64, room: u64) -> u64 {
-    let part = u128::from(number) * u128::from(room) / u128::from(most.max(1));
-    u64::try_from(part).unwrap_or(room).min(room)
+/// Scales `number` from the range `0..=number_max` to the range `0..=height_max`.
+fn scaled(number: u64, number_max: u64, height_max: u64) -> u64 {
+    let height = u128::from(number) * u128::from(height_max) / u128::from(number_max.max(1));
+    u64::try_from(height).unwrap_or(height_max).min(height_max)
 }
 
-/// The numbers, a row for a few minutes, the newest first.
+/// Renders the charts' numbers as a table, with a row for every [`ROW_MINUTES`], newest first.
 fn table(series: &Series) -> Markup {
     let minutes: Vec<_> = series.minutes().rev().collect();
     let kinds = [SeriesKind::Introductions, SeriesKind::Rendezvous, SeriesKind::Failures];
@@ -125,11 +132,11 @@ fn table(series: &Series) -> Markup {
                     }
                 }
                 tbody {
-                    @for (row, some) in minutes.chunks(ROW_MINUTES).enumerate() {
-                        @let sum = |kind| some.iter().map(|minute| minute.of(kind)).sum::<u64>();
+                    @for (row, chunk) in minutes.chunks(ROW_MINUTES).enumerate() {
+                        @let sum = |kind| chunk.iter().map(|minute| minute.get(kind)).sum::<u64>();
                         tr {
                             th scope="row" {
-                                (row * ROW_MINUTES) " to " (row * ROW_MINUTES + some.len())
+                                (row * ROW_MINUTES) " to " (row * ROW_MINUTES + chunk.len())
                             }
                             td .n { (bytes(sum(SeriesKind::BytesOut))) }
                             td .n { (bytes(sum(SeriesKind::BytesIn))) }

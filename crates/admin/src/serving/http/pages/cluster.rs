@@ -1,18 +1,24 @@
-//! The dashboard's cluster section: the nodes, and which node publishes.
+//! Renders the dashboard's cluster section: the nodes, and which node publishes the descriptors.
+//!
+//! A node is *published* if the descriptors list its introduction points; otherwise it is a
+//! *standby*. *Hydra* detects floods, and a *swap* replaces a flooded node with a standby.
+//! *Roulette* draws a new selection of published nodes for each *epoch*.
 
 use std::time::{Duration, SystemTime};
 
 use maud::{Markup, html};
 
 use super::csrf::csrf_field;
-use super::service::swaps;
-use super::words::{Tone, UNKNOWN, ahead, count, cut, known, length, pace, state};
+use super::service::swap_summary;
+use super::words::{
+    Tone, UNKNOWN, byte_rate, count, count_or_unknown, duration, state_label, time_until, truncate,
+};
 use crate::status::{
     HydraState, NodeRole, NodeState, NodeStatus, NodesHydraStatus, ProcessStatus, RouletteLevel,
     RouletteState, RouletteStatus,
 };
 
-/// Renders the cluster section; empty if this process is not a node.
+/// Renders the cluster section; empty if this process is not a cluster node.
 pub(super) fn nodes(status: &ProcessStatus, csrf: &str, now: SystemTime) -> Markup {
     let Some(cluster) = &status.cluster else { return html! {} };
     let sum = |rate: fn(&NodeStatus) -> Option<u64>| cluster.members.iter().filter_map(rate).sum();
@@ -23,22 +29,23 @@ pub(super) fn nodes(status: &ProcessStatus, csrf: &str, now: SystemTime) -> Mark
                 "This node is in no cluster. " code { "rustbalance cluster init" } " creates one, "
                 code { "cluster join" } " joins one."
             },
+            // This node has lost contact with the majority.
             (NodeRole::Island, _) => p .quiet {
                 "No quorum: more than half of the voting nodes do not answer."
             },
             (_, Some(publisher)) => p .quiet {
-                (cut(publisher)) " publishes"
+                (truncate(publisher)) " publishes"
                 @if let Some(next) = &cluster.next_draw_at {
-                    "; another node takes over " (ahead(next, now)) " at the latest"
+                    "; another node takes over " (time_until(next, now)) " at the latest"
                 }
                 "."
             },
             (_, None) => p .quiet { "No node publishes yet." },
         }
-        @if let Some(missing) = cluster.missing_nodes() { p .reason { (cut(&missing)) "." } }
+        @if let Some(missing) = cluster.missing_nodes() { p .reason { (truncate(&missing)) "." } }
         @if !cluster.lost.is_empty() {
             p .quiet {
-                "Lost: " (cut(&cluster.lost.join(", "))) ". Until they are back, or "
+                "Lost: " (truncate(&cluster.lost.join(", "))) ". Until they are back, or "
                 code { "rustbalance cluster evict" } " removes them, this "
                 "cluster publishes only where clients find nothing."
             }
@@ -60,16 +67,16 @@ pub(super) fn nodes(status: &ProcessStatus, csrf: &str, now: SystemTime) -> Mark
                     tfoot {
                         tr {
                             th scope="row" colspan="3" { "All nodes" }
-                            td .n { (pace(Some(sum(|node| node.bytes_out_per_second)))) }
-                            td .n { (pace(Some(sum(|node| node.bytes_in_per_second)))) }
+                            td .n { (byte_rate(Some(sum(|node| node.bytes_out_per_second)))) }
+                            td .n { (byte_rate(Some(sum(|node| node.bytes_in_per_second)))) }
                             td {}
                         }
                     }
                 }
             }
             @let hydra = &cluster.hydra;
-            (flood(hydra))
-            (swaps(hydra.mode, hydra.swaps_total, hydra.last_swap_at.as_deref(), now))
+            (flood_state(hydra))
+            (swap_summary(hydra.mode, hydra.swaps_total, hydra.last_swap_at.as_deref(), now))
             @if let Some(service) = status.services.first() {
                 (roulette(&service.roulette, csrf, now))
             }
@@ -77,20 +84,20 @@ pub(super) fn nodes(status: &ProcessStatus, csrf: &str, now: SystemTime) -> Mark
     }
 }
 
-/// Renders Hydra's flood state for the nodes; empty if there is no flood.
-fn flood(hydra: &NodesHydraStatus) -> Markup {
+/// Renders a line on the flood that Hydra has detected at the nodes; empty if there is none.
+fn flood_state(hydra: &NodesHydraStatus) -> Markup {
     let (tone, word) = match hydra.state {
         HydraState::Calm => return html! {},
         HydraState::Attack => (Tone::Bad, "flooded: replace the node"),
-        HydraState::Swapping => (Tone::Soon, "a node is being replaced"),
+        HydraState::Swapping => (Tone::Pending, "a node is being replaced"),
         HydraState::NoStandby => (Tone::Bad, "flooded, and no healthy standby node is ready"),
         HydraState::All => (Tone::Bad, "all published nodes are flooded"),
         HydraState::Exhausted => (Tone::Bad, "flooded, after too many swaps"),
     };
-    html! { p { (state(tone, word)) } }
+    html! { p { (state_label(tone, word)) } }
 }
 
-/// Renders Roulette's state, and the buttons for its level.
+/// Renders Roulette's state, and the buttons that set its level: how often it draws.
 fn roulette(roulette: &RouletteStatus, csrf: &str, now: SystemTime) -> Markup {
     let levels = [
         (RouletteLevel::Off, "off", "Off"),
@@ -105,8 +112,11 @@ fn roulette(roulette: &RouletteStatus, csrf: &str, now: SystemTime) -> Markup {
                 RouletteState::PoolTooSmall => "There are too few nodes, so all are published.",
                 RouletteState::PutOff => "The next draw waits for nodes with introduction points.",
                 RouletteState::Running => {
-                    "Epoch " (roulette.epoch) ". Published now: " (cut(&roulette.named.join(", ")))
-                    @if let Some(next) = &roulette.next_at { "; next draw " (ahead(next, now)) }
+                    "Epoch " (roulette.epoch) ". Published now: "
+                    (truncate(&roulette.named.join(", ")))
+                    @if let Some(next) = &roulette.next_at {
+                        "; next draw " (time_until(next, now))
+                    }
                     ". Introduction relays used today: " (roulette.relays_today) "."
                 },
             }
@@ -121,33 +131,35 @@ fn roulette(roulette: &RouletteStatus, csrf: &str, now: SystemTime) -> Markup {
     }
 }
 
+/// Renders a row of the table of nodes.
 fn node_row(node: &NodeStatus) -> Markup {
     let (tone, word) = match node.state {
-        NodeState::Joining => (Tone::Soon, node.word()),
+        NodeState::Joining => (Tone::Pending, node.word()),
         NodeState::Serving if node.reason.is_some() => (Tone::Warn, node.word()),
         NodeState::Serving => (Tone::Good, node.word()),
         NodeState::Suspect => (Tone::Bad, "not heard"),
-        NodeState::Leaving => (Tone::Idle, "leaving"),
+        NodeState::Leaving => (Tone::Inactive, "leaving"),
     };
-    let heard = match node.heard_ms {
-        Some(ms @ 10_000..) => format!("{} ago", length(Duration::from_millis(ms))),
+    let last_heard = match node.heard_ms {
+        Some(ms @ 10_000..) => format!("{} ago", duration(Duration::from_millis(ms))),
         Some(ms) => format!("{}\u{a0}ms ago", count(ms)),
         None if node.state == NodeState::Suspect => UNKNOWN.to_owned(),
         None => "this node".to_owned(),
     };
     html! {
         tr {
-            th scope="row" { (cut(&node.node)) }
+            th scope="row" { (truncate(&node.node)) }
             td {
-                (state(tone, word))
+                (state_label(tone, word))
+                // `named` means published.
                 @if !node.named { span .why { "standby" } }
                 @if node.flooded { span .why { "flooded" } }
-                @if let Some(reason) = &node.reason { span .why { (cut(reason)) } }
+                @if let Some(reason) = &node.reason { span .why { (truncate(reason)) } }
             }
-            td .n { (known(Some(node.points))) }
-            td .n { (pace(node.bytes_out_per_second)) }
-            td .n { (pace(node.bytes_in_per_second)) }
-            td .n { (heard) }
+            td .n { (count_or_unknown(Some(node.points))) }
+            td .n { (byte_rate(node.bytes_out_per_second)) }
+            td .n { (byte_rate(node.bytes_in_per_second)) }
+            td .n { (last_heard) }
         }
     }
 }

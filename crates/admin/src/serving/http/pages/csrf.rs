@@ -2,7 +2,8 @@
 
 use maud::{Markup, html};
 
-/// Renders a form's hidden CSRF field. If `csrf` is empty, `script.js` fills the field in.
+/// Renders a form's hidden CSRF field. `csrf` is empty in live updates, which all browsers share;
+/// `script.js` then fills the field in.
 pub(super) fn csrf_field(csrf: &str) -> Markup {
     html! { input type="hidden" name="csrf" value=(csrf); }
 }

@@ -1,31 +1,32 @@
-//! The dashboard's section on a service's descriptors, one for each live time period, and on their
-//! uploads.
+//! Renders the dashboard's section on a service's descriptors and their uploads to the HSDirs. A
+//! service has one descriptor for each time period that is in use.
 
 use std::time::SystemTime;
 
 use maud::{Markup, html};
 
 use super::view::PageView;
-use super::words::{Tone, UNKNOWN, ago, ahead, bytes, count, cut, state};
+use super::words::{Tone, UNKNOWN, ago, bytes, count, state_label, time_until, truncate};
 use crate::status::{
     DescriptorStatus, PublishedDescriptor, ServiceStatus, Share, UploadState, UploadStatus,
     VerificationStatus,
 };
 
-/// Leading characters of a relay's identity that are shown; enough to distinguish relays.
+/// A relay's identity is shortened to this many characters, enough to tell relays apart.
 const RELAY_CHARS: usize = 12;
 
-/// Renders a service's descriptors; if another node publishes them, only their revisions.
+/// Renders a service's descriptors. If another node of the cluster publishes them, only their
+/// revision counters are shown.
 pub(super) fn section(view: &PageView<'_>, service: &ServiceStatus, now: SystemTime) -> Markup {
-    let announced = view.status.cluster.iter().flat_map(|cluster| &cluster.published);
-    let own = view.published.iter().find(|published| published.service == service.name);
-    let descriptors = own.map_or(&[][..], |own| &own.descriptors);
+    let by_cluster = view.status.cluster.iter().flat_map(|cluster| &cluster.published);
+    let by_this_node = view.published.iter().find(|published| published.service == service.name);
+    let descriptors = by_this_node.map_or(&[][..], |published| &published.descriptors);
     html! {
         h3 { "Descriptors" }
         @if let Some(node) = &service.published_by {
             p {
-                "Published by " (cut(node)) "."
-                @for descriptor in announced.filter(|entry| entry.service == service.name) {
+                "Published by " (truncate(node)) "."
+                @for descriptor in by_cluster.filter(|entry| entry.service == service.name) {
                     " Time period " (descriptor.period)
                     ": revision " (count(descriptor.revision)) "."
                 }
@@ -62,10 +63,10 @@ fn table(descriptors: &[PublishedDescriptor], now: SystemTime) -> Markup {
             }
             tbody {
                 (row("Revision", &|column| html! { (count(column.descriptor.revision)) }))
-                (row("HSDirs", &|column| hsdirs(&column.descriptor)))
+                (row("HSDirs", &|column| hsdir_count(&column.descriptor)))
                 (row("Published", &|column| html! { (ago(&column.descriptor.published_at, now)) }))
                 (row("Next", &|column| match &column.descriptor.replaced_at {
-                    Some(at) => html! { (ahead(at, now)) },
+                    Some(at) => html! { (time_until(at, now)) },
                     None => html! { (UNKNOWN) },
                 }))
                 (row("Size", &|column| html! { (bytes(column.descriptor.size_bytes)) }))
@@ -77,15 +78,16 @@ fn table(descriptors: &[PublishedDescriptor], now: SystemTime) -> Markup {
 }
 
 /// Renders how many HSDirs have the descriptor.
-fn hsdirs(descriptor: &DescriptorStatus) -> Markup {
+fn hsdir_count(descriptor: &DescriptorStatus) -> Markup {
     let ok = descriptor.hsdirs_ok;
     let total = descriptor.hsdirs_total;
     let tone = if ok == total { Tone::Good } else { Tone::Warn };
-    state(tone, &format!("{ok}/{total} have it"))
+    state_label(tone, &format!("{ok}/{total} have it"))
 }
 
-/// Renders each instance's number of introduction points. If the descriptor has several variants,
-/// shows the instance's largest number in any variant.
+/// Renders each instance's number of introduction points in the descriptor. A descriptor can have
+/// several variants, which are different documents with the same revision counter. Then the
+/// instance's largest number in any variant is shown.
 fn points_by_instance(published: &PublishedDescriptor) -> Markup {
     let mut shares = std::collections::BTreeMap::<usize, usize>::new();
     let variants = published.documents.iter();
@@ -126,8 +128,8 @@ fn uploads(published: &PublishedDescriptor, now: SystemTime) -> Markup {
 fn upload_row(upload: &UploadStatus, now: SystemTime) -> Markup {
     let relay: String = upload.hsdir.relay.chars().take(RELAY_CHARS).collect();
     let (tone, word) = match upload.state {
-        UploadState::Waiting => (Tone::Soon, "waiting"),
-        UploadState::Running => (Tone::Soon, "uploading"),
+        UploadState::Waiting => (Tone::Pending, "waiting"),
+        UploadState::Running => (Tone::Pending, "uploading"),
         UploadState::Ok => (Tone::Good, "accepted"),
         UploadState::Failed => (Tone::Bad, "failed"),
     };
@@ -137,25 +139,25 @@ fn upload_row(upload: &UploadStatus, now: SystemTime) -> Markup {
             td .n { (upload.hsdir.replica) }
             td .n { (upload.hsdir.position) }
             td {
-                (state(tone, word))
+                (state_label(tone, word))
                 @if let Some(at) = &upload.uploaded_at { " " (ago(at, now)) }
                 @if upload.attempts > 1 { ", attempt " (upload.attempts) }
-                @if let Some(error) = &upload.error { span .why { (cut(error)) } }
+                @if let Some(error) = &upload.error { span .why { (truncate(error)) } }
             }
         }
     }
 }
 
-/// Renders the result of the last verification of the HSDirs.
-fn verification(found: &VerificationStatus, now: SystemTime) -> Markup {
+/// Renders the result of the last verification, which asked each HSDir for the descriptor it holds.
+fn verification(result: &VerificationStatus, now: SystemTime) -> Markup {
     html! {
         p .quiet {
-            @match &found.checked_at {
+            @match &result.checked_at {
                 Some(at) => {
-                    "Verified " (ago(at, now)) ": " (found.newest) " HSDirs held the newest"
-                    @if found.older > 0 { ", " (found.older) " an older one" }
-                    @if found.nothing > 0 { ", " (found.nothing) " none" }
-                    @if found.unreachable > 0 { ", " (found.unreachable) " did not answer" }
+                    "Verified " (ago(at, now)) ": " (result.newest) " HSDirs held the newest"
+                    @if result.older > 0 { ", " (result.older) " an older one" }
+                    @if result.nothing > 0 { ", " (result.nothing) " none" }
+                    @if result.unreachable > 0 { ", " (result.unreachable) " did not answer" }
                     "."
                 }
                 None => "Not verified yet.",

@@ -1,9 +1,9 @@
-//! What the status counted in each minute of the last hour, for the charts.
+//! Records the last hour of the process's counters, minute by minute, for the dashboard's charts.
 //!
-//! [`History::note`] gets the status every few seconds and keeps the differences of its counters:
-//! one column of numbers a minute, for the process and for each service, and the latest pace of
-//! each instance. A counter that is smaller than before (its instance left, or came back) adds
-//! nothing.
+//! The HTTP server passes the status to [`History::note`] every few seconds; each call is a
+//! *sample*. The increase of each counter since the previous sample is added to the current minute,
+//! for the whole process and for each service. The latest rates of each instance are kept too. A
+//! counter that has decreased, for example because its instance was restarted, adds nothing.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::{Duration, SystemTime};
@@ -11,44 +11,46 @@ use std::time::{Duration, SystemTime};
 use crate::limits;
 use crate::status::{CoreStatus, InstanceStatus, ProcessStatus, ServiceStatus};
 
-/// What is counted.
+/// The quantities that the history counts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum SeriesKind {
     /// Introductions that arrived.
     Introductions,
-    /// Rendezvous that were built.
+    /// Rendezvous circuits that were built.
     Rendezvous,
     /// Requests of clients that were not served.
     Failures,
-    /// Payload from clients.
+    /// Payload bytes from clients.
     BytesIn,
-    /// Payload to clients.
+    /// Payload bytes to clients.
     BytesOut,
     /// Introductions that could not be decrypted.
-    Invalid,
-    /// Introductions and cookies that had been seen before.
+    FailedDecryptions,
+    /// Introductions and rendezvous cookies that had been seen before.
     Replays,
-    /// Client circuits that were closed to make room.
-    Closed,
-    /// Clients that named an overused rendezvous point.
-    Overused,
-    /// Circuits with a dropped cell, and padded answers of HSDirs.
-    Signals,
-    /// Times without a link, or with only failing circuits.
+    /// Client circuits that were closed to free memory.
+    ClosedForMemory,
+    /// Clients that chose a rendezvous point which is chosen far more often than its consensus
+    /// weight explains.
+    OverusedRendezvous,
+    /// Traffic that may be an attacker's signal to a guard: circuits with a useless cell, and
+    /// oversized answers of HSDirs.
+    GuardSignals,
+    /// Periods without any link to a relay, or in which all circuits to clients failed.
     Outages,
     /// Streams that were refused because their circuit is banned, or broke a limit.
-    Refused,
+    RefusedStreams,
 }
 
 /// Number of [`SeriesKind`]s.
-const KINDS: usize = SeriesKind::Refused as usize + 1;
+const KINDS: usize = SeriesKind::RefusedStreams as usize + 1;
 
-/// A number of each kind.
+/// One count for each [`SeriesKind`].
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct SeriesCounts([u64; KINDS]);
 
 impl SeriesCounts {
-    pub(super) fn of(&self, kind: SeriesKind) -> u64 {
+    pub(super) fn get(&self, kind: SeriesKind) -> u64 {
         self.0[kind as usize]
     }
 
@@ -58,30 +60,30 @@ impl SeriesCounts {
     }
 
     fn add(&mut self, other: &SeriesCounts) {
-        self.0.iter_mut().zip(other.0).for_each(|(sum, one)| *sum = sum.saturating_add(one));
+        self.0.iter_mut().zip(other.0).for_each(|(sum, more)| *sum = sum.saturating_add(more));
     }
 
-    /// What came since `before`; nothing for a counter that went back.
+    /// Returns the increase of each count since `before`, or 0 where a count has decreased.
     fn since(&self, before: &SeriesCounts) -> SeriesCounts {
         SeriesCounts(std::array::from_fn(|kind| self.0[kind].saturating_sub(before.0[kind])))
     }
 }
 
-/// Minutes that are kept: those of the charts, and the one that has not ended.
+/// Number of minutes that are kept: the complete minutes of the charts, and the current minute.
 const MINUTES_MAX: usize = limits::PAGES_HISTORY_MINUTES + 1;
 
-/// The last hour, a column for each minute, the newest last.
+/// The counts of each minute of the last hour.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Series {
-    /// At most [`MINUTES_MAX`].
+    /// At most [`MINUTES_MAX`] entries, oldest first. The last entry is the current minute.
     minutes: VecDeque<SeriesCounts>,
 }
 
 impl Series {
-    /// Open `begun` new minutes, then add `counts` to the newest one.
-    fn add(&mut self, counts: &SeriesCounts, begun: usize) {
-        let begun = if self.minutes.is_empty() { 1 } else { begun };
-        for _ in 0..begun.min(MINUTES_MAX) {
+    /// Append `new_minutes` empty entries, then add `counts` to the newest minute.
+    fn add(&mut self, counts: &SeriesCounts, new_minutes: usize) {
+        let new_minutes = if self.minutes.is_empty() { 1 } else { new_minutes };
+        for _ in 0..new_minutes.min(MINUTES_MAX) {
             if self.minutes.len() == MINUTES_MAX {
                 self.minutes.pop_front();
             }
@@ -92,45 +94,46 @@ impl Series {
         }
     }
 
-    /// The minutes that have ended, the newest last.
+    /// Returns the complete minutes, oldest first.
     pub(super) fn minutes(
         &self,
     ) -> impl DoubleEndedIterator<Item = &SeriesCounts> + ExactSizeIterator {
         self.minutes.range(..self.minutes.len().saturating_sub(1))
     }
 
-    /// The number of this kind in the whole hour and the minute that has not ended.
+    /// Returns the total count of `kind` in the last hour, including the current minute.
     pub(super) fn sum(&self, kind: SeriesKind) -> u64 {
-        self.minutes.iter().map(|minute| minute.of(kind)).sum()
+        self.minutes.iter().map(|minute| minute.get(kind)).sum()
     }
 
-    /// The largest number of this kind in a minute that has ended.
+    /// Returns the largest count of `kind` in any complete minute.
     pub(super) fn peak(&self, kind: SeriesKind) -> u64 {
-        self.minutes().map(|minute| minute.of(kind)).max().unwrap_or_default()
+        self.minutes().map(|minute| minute.get(kind)).max().unwrap_or_default()
     }
 
-    /// The number of this kind in the last minute that has ended.
-    pub(super) fn last(&self, kind: SeriesKind) -> u64 {
-        self.minutes().next_back().map_or(0, |minute| minute.of(kind))
+    /// Returns the count of `kind` in the last complete minute.
+    pub(super) fn last_minute(&self, kind: SeriesKind) -> u64 {
+        self.minutes().next_back().map_or(0, |minute| minute.get(kind))
     }
 
-    /// The usual number of this kind in a minute: the median of those before the last few; `None`
-    /// while there are too few to tell.
+    /// Returns the usual count of `kind` in a minute: the median of the complete minutes, without
+    /// the last [`RECENT_MINUTES`]. Returns `None` if fewer than [`USUAL_MINUTES_MIN`] remain.
     pub(super) fn usual(&self, kind: SeriesKind) -> Option<u64> {
-        let mut before: Vec<u64> =
-            self.minutes().rev().skip(RECENT_MINUTES).map(|minute| minute.of(kind)).collect();
-        before.sort_unstable();
-        (before.len() >= USUAL_MINUTES_MIN).then(|| before[before.len() / 2])
+        let mut counts: Vec<u64> =
+            self.minutes().rev().skip(RECENT_MINUTES).map(|minute| minute.get(kind)).collect();
+        counts.sort_unstable();
+        (counts.len() >= USUAL_MINUTES_MIN).then(|| counts[counts.len() / 2])
     }
 }
 
-/// Minutes that are compared with the usual ones, and so are no part of them.
+/// [`Series::usual`] leaves out this many of the newest minutes, because the caller compares recent
+/// counts with its result.
 const RECENT_MINUTES: usize = 5;
 
-/// Minutes that it takes to know what is usual.
+/// Fewest minutes from which [`Series::usual`] takes a median.
 const USUAL_MINUTES_MIN: usize = 10;
 
-/// The latest pace of an instance.
+/// An instance's rates between the last two samples; `None` where a rate is unknown.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct InstanceRates {
     /// Payload from clients, in bytes a second.
@@ -141,171 +144,185 @@ pub(super) struct InstanceRates {
     pub(super) cpu_percent: Option<u64>,
 }
 
+/// The latest sample of one instance.
 #[derive(Clone, Debug, Default)]
-struct InstancePast {
-    counted: SeriesCounts,
-    /// The CPU time of its core, in milliseconds.
+struct InstanceSample {
+    /// The values of the instance's counters.
+    counters: SeriesCounts,
+    /// The CPU time of the instance's core, in milliseconds.
     cpu_ms: Option<u64>,
-    /// Its pace since the time before.
-    pace: InstanceRates,
+    /// The rates since the sample before this one.
+    rates: InstanceRates,
 }
 
+/// The history of one service.
 #[derive(Clone, Debug, Default)]
-struct ServicePast {
+struct ServiceHistory {
     series: Series,
-    /// Its own counters, those of no instance.
-    counted: Option<SeriesCounts>,
-    instances: BTreeMap<u16, InstancePast>,
+    /// The latest values of the counters that belong to the service and not to an instance.
+    counters: Option<SeriesCounts>,
+    /// The latest sample of each instance, by instance id.
+    instances: BTreeMap<u16, InstanceSample>,
 }
 
 /// The last hour of the process and of its services.
 #[derive(Debug, Default)]
 pub struct History {
-    /// When the status was last noted.
-    noted_at: Option<SystemTime>,
-    /// All services together, those that have gone as well.
+    /// The time of the latest sample.
+    sampled_at: Option<SystemTime>,
+    /// The sum over the whole process. It includes services that have been removed since.
     process: Series,
-    /// The process's own counters.
-    counted: Option<SeriesCounts>,
-    /// Services by name: those of the last status.
-    services: BTreeMap<String, ServicePast>,
+    /// The latest values of the counters that belong to the process and not to a service.
+    counters: Option<SeriesCounts>,
+    /// The history of each service in the latest sample, by service name.
+    services: BTreeMap<String, ServiceHistory>,
 }
 
 impl History {
-    /// A history that knows nothing yet.
+    /// Returns an empty history.
     pub fn new() -> History {
         History::default()
     }
 
-    /// Note the status at this time. The charts are right if this happens several times a minute.
+    /// Record a sample: `status`, taken at the time `at`. Call this several times a minute, so that
+    /// counts fall into the right minute.
     pub fn note(&mut self, at: SystemTime, status: &ProcessStatus) {
-        let (begun, passed) = self.turn_to(at);
-        let found = |check: &str| status.defence_total.get(check).copied().unwrap_or(0);
-        let own = SeriesCounts::default()
-            .with(SeriesKind::Closed, status.memory.circuits_closed_total)
-            .with(SeriesKind::Overused, found("rendezvous_point"))
-            .with(SeriesKind::Signals, found("dropped_cell") + found("hsdir_bytes"))
-            .with(SeriesKind::Outages, found("no_link") + found("circuits_failing"));
-        let mut gained = own.since(&self.counted.replace(own).unwrap_or(own));
-        let mut before = std::mem::take(&mut self.services);
+        let (new_minutes, elapsed) = self.advance_to(at);
+        // `defence_total` counts the findings of each check for guard discovery attacks.
+        let findings = |check: &str| status.defence_total.get(check).copied().unwrap_or(0);
+        let current = SeriesCounts::default()
+            .with(SeriesKind::ClosedForMemory, status.memory.circuits_closed_total)
+            .with(SeriesKind::OverusedRendezvous, findings("rendezvous_point"))
+            .with(SeriesKind::GuardSignals, findings("dropped_cell") + findings("hsdir_bytes"))
+            .with(SeriesKind::Outages, findings("no_link") + findings("circuits_failing"));
+        let mut increase = current.since(&self.counters.replace(current).unwrap_or(current));
+        let mut previous = std::mem::take(&mut self.services);
         for service in &status.services {
             if self.services.contains_key(&service.name) {
                 continue;
             }
-            let mut past = before.remove(&service.name).unwrap_or_default();
-            let of_service = past.note(service, &status.cores, passed);
-            past.series.add(&of_service, begun);
-            gained.add(&of_service);
-            self.services.insert(service.name.clone(), past);
+            let mut history = previous.remove(&service.name).unwrap_or_default();
+            let service_increase = history.record(service, &status.cores, elapsed);
+            history.series.add(&service_increase, new_minutes);
+            increase.add(&service_increase);
+            self.services.insert(service.name.clone(), history);
         }
-        self.process.add(&gained, begun);
+        self.process.add(&increase, new_minutes);
     }
 
-    /// Advance to `at`; returns how many minutes have begun, and how much time has passed. A clock
-    /// that was set back begins no minute.
-    fn turn_to(&mut self, at: SystemTime) -> (usize, Duration) {
-        let Some(before) = self.noted_at.replace(at) else { return (1, Duration::ZERO) };
+    /// Store `at` as the time of the latest sample. Returns how many minutes have begun since the
+    /// previous sample, and the time since then. Both are zero if the clock was set back.
+    fn advance_to(&mut self, at: SystemTime) -> (usize, Duration) {
+        let Some(before) = self.sampled_at.replace(at) else { return (1, Duration::ZERO) };
         let minute = |time: SystemTime| {
             time.duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default().as_secs() / 60
         };
-        let begun = minute(at).saturating_sub(minute(before));
-        let passed = at.duration_since(before).unwrap_or_default();
-        (usize::try_from(begun).unwrap_or(usize::MAX), passed)
+        let new_minutes = minute(at).saturating_sub(minute(before));
+        let elapsed = at.duration_since(before).unwrap_or_default();
+        (usize::try_from(new_minutes).unwrap_or(usize::MAX), elapsed)
     }
 
-    pub(super) fn process(&self) -> &Series {
+    /// Returns the last hour of the whole process.
+    pub(super) fn process_series(&self) -> &Series {
         &self.process
     }
 
-    pub(super) fn service(&self, name: &str) -> Option<&Series> {
-        self.services.get(name).map(|past| &past.series)
+    /// Returns the last hour of the service with this name.
+    pub(super) fn service_series(&self, name: &str) -> Option<&Series> {
+        self.services.get(name).map(|history| &history.series)
     }
 
-    /// The latest pace of an instance of a service.
-    pub(super) fn pace(&self, service: &str, instance: u16) -> InstanceRates {
-        let past = self.services.get(service).and_then(|past| past.instances.get(&instance));
-        past.map(|past| past.pace).unwrap_or_default()
+    /// Returns the latest rates of an instance of a service.
+    pub(super) fn instance_rates(&self, service: &str, instance: u16) -> InstanceRates {
+        let sample = self.services.get(service).and_then(|found| found.instances.get(&instance));
+        sample.map(|sample| sample.rates).unwrap_or_default()
     }
 }
 
-impl ServicePast {
-    /// Note the service's status, `passed` after the last one; returns what it has counted since.
-    fn note(
+impl ServiceHistory {
+    /// Record a sample of the service, taken `elapsed` after the previous sample. Returns the
+    /// increase of the counters of the service and its instances.
+    fn record(
         &mut self,
-        now: &ServiceStatus,
+        service: &ServiceStatus,
         cores: &[CoreStatus],
-        passed: Duration,
+        elapsed: Duration,
     ) -> SeriesCounts {
-        let limits = &now.circuits;
+        let circuits = &service.circuits;
         let refused = [
-            limits.refused_streams_total,
-            limits.refused_rate_total,
-            limits.refused_banned_total,
-            limits.ended_bytes_total,
+            circuits.refused_streams_total,
+            circuits.refused_rate_total,
+            circuits.refused_banned_total,
+            circuits.ended_bytes_total,
         ];
-        let own = SeriesCounts::default().with(SeriesKind::Refused, refused.iter().sum());
-        let mut gained = own.since(&self.counted.replace(own).unwrap_or(own));
-        let mut before = std::mem::take(&mut self.instances);
-        for instance in &now.instances {
-            let past = before.remove(&instance.id);
-            let is_its = |core: &&CoreStatus| core.core.is_some() && core.core == instance.core;
-            let cpu_ms = cores.iter().find(is_its).and_then(|core| core.cpu_ms);
-            let past = InstancePast::after(past.as_ref(), instance, cpu_ms, passed, &mut gained);
-            self.instances.insert(instance.id, past);
+        let current =
+            SeriesCounts::default().with(SeriesKind::RefusedStreams, refused.iter().sum());
+        let mut increase = current.since(&self.counters.replace(current).unwrap_or(current));
+        let mut previous = std::mem::take(&mut self.instances);
+        for instance in &service.instances {
+            let before = previous.remove(&instance.id);
+            let runs_instance =
+                |core: &&CoreStatus| core.core.is_some() && core.core == instance.core;
+            let cpu_ms = cores.iter().find(runs_instance).and_then(|core| core.cpu_ms);
+            let sample =
+                InstanceSample::new(before.as_ref(), instance, cpu_ms, elapsed, &mut increase);
+            self.instances.insert(instance.id, sample);
         }
-        gained
+        increase
     }
 }
 
-impl InstancePast {
-    /// The record of an instance, `passed` after `before`; what it has counted since is added to
-    /// `gained`. A new instance adds nothing: its counters may be older than this process's view.
-    fn after(
-        before: Option<&InstancePast>,
-        now: &InstanceStatus,
+impl InstanceSample {
+    /// Returns a sample of `instance`, taken `elapsed` after the sample `before`. Adds the increase
+    /// of the instance's counters to `increase`. The first sample of an instance adds nothing,
+    /// because the instance may have been counting since long before.
+    fn new(
+        before: Option<&InstanceSample>,
+        instance: &InstanceStatus,
         cpu_ms: Option<u64>,
-        passed: Duration,
-        gained: &mut SeriesCounts,
-    ) -> InstancePast {
-        let counted = counts(now);
+        elapsed: Duration,
+        increase: &mut SeriesCounts,
+    ) -> InstanceSample {
+        let counters = instance_counters(instance);
         let Some(before) = before else {
-            return InstancePast { counted, cpu_ms, pace: InstanceRates::default() };
+            return InstanceSample { counters, cpu_ms, rates: InstanceRates::default() };
         };
-        let since = counted.since(&before.counted);
-        gained.add(&since);
-        let passed_ms = u64::try_from(passed.as_millis()).unwrap_or(u64::MAX);
-        let in_a = |unit: u64, number: u64| {
-            (u128::from(number) * u128::from(unit)).checked_div(u128::from(passed_ms))
+        let delta = counters.since(&before.counters);
+        increase.add(&delta);
+        let elapsed_ms = u64::try_from(elapsed.as_millis()).unwrap_or(u64::MAX);
+        // Converts `number`, counted during `elapsed`, to a rate per `unit_ms` milliseconds.
+        let rate = |unit_ms: u64, number: u64| {
+            (u128::from(number) * u128::from(unit_ms)).checked_div(u128::from(elapsed_ms))
         };
-        let in_a = |unit, number| in_a(unit, number).and_then(|pace| u64::try_from(pace).ok());
-        let bytes = |total: Option<u64>, kind| total.and_then(|_| in_a(1000, since.of(kind)));
+        let rate = |unit_ms, number| rate(unit_ms, number).and_then(|big| u64::try_from(big).ok());
+        let bytes = |total: Option<u64>, kind| total.and_then(|_| rate(1000, delta.get(kind)));
         let busy_ms = cpu_ms.zip(before.cpu_ms).map(|(now, before)| now.saturating_sub(before));
-        let pace = InstanceRates {
-            bytes_in: bytes(now.bytes_in_total, SeriesKind::BytesIn),
-            bytes_out: bytes(now.bytes_out_total, SeriesKind::BytesOut),
-            cpu_percent: busy_ms.and_then(|busy| in_a(100, busy)).map(|share| share.min(100)),
+        let rates = InstanceRates {
+            bytes_in: bytes(instance.bytes_in_total, SeriesKind::BytesIn),
+            bytes_out: bytes(instance.bytes_out_total, SeriesKind::BytesOut),
+            cpu_percent: busy_ms.and_then(|busy| rate(100, busy)).map(|share| share.min(100)),
         };
-        InstancePast { counted, cpu_ms, pace }
+        InstanceSample { counters, cpu_ms, rates }
     }
 }
 
-/// The counters of an instance, by kind.
-fn counts(now: &InstanceStatus) -> SeriesCounts {
+/// Returns the values of an instance's counters, by kind.
+fn instance_counters(instance: &InstanceStatus) -> SeriesCounts {
     let sum = |parts: &[Option<u64>]| parts.iter().flatten().sum();
     let failures = [
-        now.rendezvous_failed_total,
-        now.queue_full_total,
-        now.introductions_no_directory_total,
-        now.introductions_panicked_total,
+        instance.rendezvous_failed_total,
+        instance.queue_full_total,
+        instance.introductions_no_directory_total,
+        instance.introductions_panicked_total,
     ];
     SeriesCounts::default()
-        .with(SeriesKind::Introductions, sum(&[now.introductions_total]))
-        .with(SeriesKind::Rendezvous, sum(&[now.rendezvous_total]))
+        .with(SeriesKind::Introductions, sum(&[instance.introductions_total]))
+        .with(SeriesKind::Rendezvous, sum(&[instance.rendezvous_total]))
         .with(SeriesKind::Failures, sum(&failures))
-        .with(SeriesKind::BytesIn, sum(&[now.bytes_in_total]))
-        .with(SeriesKind::BytesOut, sum(&[now.bytes_out_total]))
-        .with(SeriesKind::Invalid, sum(&[now.introductions_invalid_total]))
-        .with(SeriesKind::Replays, sum(&[now.replays_refused_total]))
+        .with(SeriesKind::BytesIn, sum(&[instance.bytes_in_total]))
+        .with(SeriesKind::BytesOut, sum(&[instance.bytes_out_total]))
+        .with(SeriesKind::FailedDecryptions, sum(&[instance.introductions_invalid_total]))
+        .with(SeriesKind::Replays, sum(&[instance.replays_refused_total]))
 }
 
 #[cfg(test)]

@@ -1,4 +1,5 @@
-//! The dashboard's process-wide sections: alarms, signs of an attack, links, figures, events.
+//! Renders the dashboard's sections on the whole process: its health, alarms, signs of an attack,
+//! links (TLS connections) to guards, details such as version and memory, and log events.
 
 use std::time::SystemTime;
 
@@ -7,57 +8,61 @@ use rustbalance_tor::status::LinkStatus;
 
 use super::history::{Series, SeriesKind};
 use super::view::PageView;
-use super::words::{Tone, UNKNOWN, ahead, bytes, count, cut, known, plural, state};
+use super::words::{
+    Tone, UNKNOWN, bytes, count, count_or_unknown, plural, state_label, time_until, truncate,
+};
 use crate::limits;
 use crate::status::{ClusterStatus, EventStatus, ProcessStatus, ServiceState};
 
 /// Introductions count as a flood above this multiple of their usual number.
 const FLOOD_FACTOR: u64 = 4;
 
-/// Up to this many introductions a minute never count as a flood: one core handles that many in a
-/// second.
+/// A minute with at most this many introductions never counts as a flood: one core handles that
+/// many in a second.
 const NO_FLOOD_MAX: u64 = 100;
 
 /// Up to this many failed decryptions, replays, refused streams or dropped cells in an hour are
 /// normal. For example, clients resend some introductions.
 const NORMAL_MAX: u64 = 100;
 
-/// Renders this node's health in one line: the state of its worst service, with the reason.
+/// Renders the process's health in one line. The line shows a problem of the cluster if there is
+/// one, and otherwise the state of the service that is worst off, with the reason.
 pub(super) fn health(status: &ProcessStatus) -> Markup {
-    let problem = status.cluster.iter().flat_map(ClusterStatus::problems).next();
+    let cluster_problem = status.cluster.iter().flat_map(ClusterStatus::problems).next();
     let unready = status.services.iter().filter(|service| service.state != ServiceState::Ready);
     let worst = unready.min_by_key(|service| service.state != ServiceState::Degraded);
     let (tone, word) = match worst.map(|service| service.state) {
-        _ if problem.is_some() => (Tone::Bad, "degraded"),
+        _ if cluster_problem.is_some() => (Tone::Bad, "degraded"),
         Some(ServiceState::Degraded) => (Tone::Bad, "degraded"),
-        Some(ServiceState::Draining) => (Tone::Idle, "draining"),
-        Some(_) => (Tone::Soon, "starting"),
+        Some(ServiceState::Draining) => (Tone::Inactive, "draining"),
+        Some(_) => (Tone::Pending, "starting"),
         None if status.services.is_empty() && status.cluster.is_none() => {
-            (Tone::Idle, "no service")
+            (Tone::Inactive, "no service")
         }
-        None if status.services.is_empty() => (Tone::Soon, "starting"),
+        None if status.services.is_empty() => (Tone::Pending, "starting"),
         None => (Tone::Good, "ready"),
     };
     let why =
         worst.and_then(|service| Some(format!("{}: {}", service.name, service.reason.as_ref()?)));
     html! {
         p #health .health {
-            @if let Some(cluster) = &status.cluster { b { (cut(&cluster.node)) } " " }
-            (state(tone, word))
-            @if let Some(why) = problem.or(why) { " " (cut(&why)) }
+            @if let Some(cluster) = &status.cluster { b { (truncate(&cluster.node)) } " " }
+            (state_label(tone, word))
+            @if let Some(why) = cluster_problem.or(why) { " " (truncate(&why)) }
         }
     }
 }
 
 /// Renders the alarms that need the operator's attention now.
 pub(super) fn alarms(status: &ProcessStatus, now: SystemTime) -> Markup {
+    // `alarm` is set if another process seems to publish descriptors with the service's key.
     let with_key_alarm = status.services.iter().filter(|service| service.verification.alarm);
     html! {
         @if let Some(trouble) = &status.network.trouble {
             p .notice.bad {
-                b { "Cannot reach the Tor network: " } (cut(trouble))
+                b { "Cannot reach the Tor network: " } (truncate(trouble))
                 @if let Some(at) = &status.network.next_try_at {
-                    " (next try " (ahead(at, now)) ")"
+                    " (next try " (time_until(at, now)) ")"
                 }
             }
         }
@@ -73,7 +78,7 @@ pub(super) fn alarms(status: &ProcessStatus, now: SystemTime) -> Markup {
     }
 }
 
-/// One sign of an attack.
+/// A row of the table "Signs of an attack": a count that an attack would raise.
 struct Sign {
     title: &'static str,
     number: String,
@@ -83,22 +88,24 @@ struct Sign {
 
 /// Renders the signs of an attack in the last hour.
 pub(super) fn attack_signs(view: &PageView<'_>) -> Markup {
-    let series = view.history.process();
+    let series = view.history.process_series();
     let banned = view.status.services.iter().map(|service| service.circuits.banned).sum();
     let introductions = series.sum(SeriesKind::Introductions);
-    let in_hour = |title, kind, normal_max: u64| {
+    let bad_introductions_max = NORMAL_MAX.max(introductions / 20);
+    // A sign from the last hour's count of `kind`; the count is high above `normal_max`.
+    let sign = |title, kind, normal_max: u64| {
         let number = series.sum(kind);
         Sign { title, number: count(number), high: number > normal_max }
     };
     let signs = [
         introductions_sign(series),
-        in_hour("Failed decryptions", SeriesKind::Invalid, NORMAL_MAX.max(introductions / 20)),
-        in_hour("Replays", SeriesKind::Replays, NORMAL_MAX.max(introductions / 20)),
-        in_hour("Circuits closed for memory", SeriesKind::Closed, 0),
-        in_hour("Streams refused by limits", SeriesKind::Refused, NORMAL_MAX),
-        in_hour("Uses of an overused rendezvous point", SeriesKind::Overused, 0),
-        in_hour("Dropped cells and padded answers", SeriesKind::Signals, NORMAL_MAX),
-        in_hour("Outages of links or circuits", SeriesKind::Outages, 0),
+        sign("Failed decryptions", SeriesKind::FailedDecryptions, bad_introductions_max),
+        sign("Replays", SeriesKind::Replays, bad_introductions_max),
+        sign("Circuits closed for memory", SeriesKind::ClosedForMemory, 0),
+        sign("Streams refused by limits", SeriesKind::RefusedStreams, NORMAL_MAX),
+        sign("Uses of an overused rendezvous point", SeriesKind::OverusedRendezvous, 0),
+        sign("Dropped cells and padded answers", SeriesKind::GuardSignals, NORMAL_MAX),
+        sign("Outages of links or circuits", SeriesKind::Outages, 0),
         Sign { title: "Circuits banned now", number: count(banned), high: false },
     ];
     html! {
@@ -117,8 +124,8 @@ pub(super) fn attack_signs(view: &PageView<'_>) -> Markup {
                         th scope="row" { (sign.title) }
                         td .n { (sign.number) }
                         td .n {
-                            @if sign.high { (state(Tone::Warn, "high")) }
-                            @else { (state(Tone::Plain, "normal")) }
+                            @if sign.high { (state_label(Tone::Warn, "high")) }
+                            @else { (state_label(Tone::Plain, "normal")) }
                         }
                     }
                 }
@@ -129,13 +136,13 @@ pub(super) fn attack_signs(view: &PageView<'_>) -> Markup {
 
 /// Compares the last minute's introductions with their usual number.
 fn introductions_sign(series: &Series) -> Sign {
-    let now = series.last(SeriesKind::Introductions);
+    let latest = series.last_minute(SeriesKind::Introductions);
     let usual = series.usual(SeriesKind::Introductions);
     let high =
-        usual.is_some_and(|usual| now > NO_FLOOD_MAX.max(usual.saturating_mul(FLOOD_FACTOR)));
+        usual.is_some_and(|usual| latest > NO_FLOOD_MAX.max(usual.saturating_mul(FLOOD_FACTOR)));
     let number = match usual {
-        Some(usual) => format!("{}, usually {}", count(now), count(usual)),
-        None => count(now),
+        Some(usual) => format!("{}, usually {}", count(latest), count(usual)),
+        None => count(latest),
     };
     Sign { title: "Introductions a minute", number, high }
 }
@@ -145,7 +152,7 @@ pub(super) fn links(status: &ProcessStatus) -> Markup {
     html! {
         @if status.single_onion {
             h2 { "Single onion mode" }
-            p { (state(Tone::Warn, "The location of this machine is public.")) }
+            p { (state_label(Tone::Warn, "The location of this machine is public.")) }
             p { "Direct links to relays: " (count(status.direct_links)) }
         }
         h2 { "Links to guards" }
@@ -171,7 +178,7 @@ pub(super) fn links(status: &ProcessStatus) -> Markup {
 }
 
 fn link_row(link: &LinkStatus) -> Markup {
-    let refused = link.creates_refused_total.unwrap_or_default() > 0;
+    let has_refusals = link.creates_refused_total.unwrap_or_default() > 0;
     html! {
         tr {
             th scope="row" {
@@ -181,10 +188,10 @@ fn link_row(link: &LinkStatus) -> Markup {
                     @if link.stack > 0 { ", stack " (link.stack) }
                 }
             }
-            td .n { (known(link.circuits)) }
+            td .n { (count_or_unknown(link.circuits)) }
             td .n { (bytes(link.bytes_in_total)) }
             td .n { (bytes(link.bytes_out_total)) }
-            td .n.bad[refused] { (known(link.creates_refused_total)) }
+            td .n.bad[has_refusals] { (count_or_unknown(link.creates_refused_total)) }
         }
     }
 }
@@ -192,7 +199,7 @@ fn link_row(link: &LinkStatus) -> Markup {
 /// Renders the process's version, id, memory, clock skew and other figures.
 pub(super) fn details(status: &ProcessStatus) -> Markup {
     let memory = &status.memory;
-    let held = memory.held_bytes.map_or_else(|| UNKNOWN.to_owned(), bytes);
+    let memory_used = memory.held_bytes.map_or_else(|| UNKNOWN.to_owned(), bytes);
     let skew = status.clock_skew_ms.map(|skew| match skew {
         0.. => format!("{}\u{a0}ms slow", count(skew.unsigned_abs())),
         _ => format!("{}\u{a0}ms fast", count(skew.unsigned_abs())),
@@ -204,7 +211,7 @@ pub(super) fn details(status: &ProcessStatus) -> Markup {
             div { dt { "Process id" } dd { (status.pid) } }
             div {
                 dt { "Memory" }
-                dd { (held) @if let Some(max) = memory.max_bytes { " of " (bytes(max)) } }
+                dd { (memory_used) @if let Some(max) = memory.max_bytes { " of " (bytes(max)) } }
             }
             div { dt { "Clock" } dd { (skew.as_deref().unwrap_or(UNKNOWN)) } }
             div { dt { "Tasks" } dd { (count(status.tasks)) } }
@@ -219,7 +226,7 @@ pub(super) fn details(status: &ProcessStatus) -> Markup {
     }
 }
 
-/// Renders the newest events, the newest first.
+/// Renders the recent log events, newest first.
 pub(super) fn events(events: &[EventStatus]) -> Markup {
     html! {
         h2 { "Events" }
@@ -244,10 +251,10 @@ fn event_entry(event: &EventStatus) -> Markup {
     let (day, time) = event.at.split_once('T').unwrap_or(("", &event.at));
     html! {
         time datetime=(event.at) title=(day) { (time.trim_end_matches('Z')) }
-        (state(tone, word))
+        (state_label(tone, word))
         p {
             @if let Some(service) = &event.service { b { (service) } " " }
-            (cut(&event.text))
+            (truncate(&event.text))
         }
     }
 }

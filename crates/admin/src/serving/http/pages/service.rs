@@ -1,4 +1,8 @@
-//! The dashboard's section for one service: its instances, descriptors and backends.
+//! Renders the dashboard's section for each service: its instances, descriptors, keys and backends.
+//!
+//! An *instance* is a set of introduction points and circuits that carries part of a service. A
+//! *standby* is an instance whose introduction points are not published. *Hydra* detects floods of
+//! introductions, and a *swap* replaces a flooded instance with a standby.
 
 use std::time::SystemTime;
 
@@ -7,7 +11,10 @@ use rustbalance_proxy::status::{BackendState, BackendStatus};
 
 use super::csrf::csrf_field;
 use super::view::PageView;
-use super::words::{Tone, UNKNOWN, ago, ahead, count, cut, known, pace, plural, state};
+use super::words::{
+    Tone, UNKNOWN, ago, byte_rate, count, count_or_unknown, plural, state_label, time_until,
+    truncate,
+};
 use super::{charts, descriptor, turbo};
 use crate::limits;
 use crate::status::{
@@ -19,32 +26,32 @@ use crate::status::{
 /// moves to the other column.
 const INSTANCE_ROWS_MAX: usize = 12;
 
-/// Renders all services. If there are many, only the services that are not ready are unfolded.
+/// Renders all services. If there are many, only the services that are not ready are expanded.
 pub(super) fn sections(view: &PageView<'_>, csrf: &str, now: SystemTime) -> Markup {
     let services = &view.status.services;
-    let few = services.len() <= limits::PAGES_SERVICES_OPEN_MAX;
+    let expand_all = services.len() <= limits::PAGES_SERVICES_OPEN_MAX;
     html! {
         @for (index, service) in services.iter().enumerate() {
             section .service.several[services.len() > 1] data-key=(service.name)
                 aria-labelledby={ "service-" (index) } {
-                details open[few || service.state != ServiceState::Ready] {
+                details open[expand_all || service.state != ServiceState::Ready] {
                     summary { (heading(view, service, index)) }
-                    @if let Some(reason) = &service.reason { p .reason { (cut(reason)) } }
-                    @if let Some(series) = view.history.service(&service.name)
+                    @if let Some(reason) = &service.reason { p .reason { (truncate(reason)) } }
+                    @if let Some(series) = view.history.service_series(&service.name)
                         && services.len() > 1 {
-                        div .charts { (charts::row(series)) }
+                        div .charts { (charts::charts_and_table(series)) }
                     }
                     div .columns {
-                        @let many = service.instances.len() > INSTANCE_ROWS_MAX;
+                        @let many_instances = service.instances.len() > INSTANCE_ROWS_MAX;
                         div {
                             (instances(view, service, csrf, now))
-                            @if !many { (backends(service, csrf)) }
+                            @if !many_instances { (backends(service, csrf)) }
                         }
                         div {
                             (descriptor::section(view, service, now))
                             @if let Some(status) = &service.pow { (pow(status, now)) }
                             (keys(&service.vault, now))
-                            @if many { (backends(service, csrf)) }
+                            @if many_instances { (backends(service, csrf)) }
                         }
                     }
                 }
@@ -53,41 +60,43 @@ pub(super) fn sections(view: &PageView<'_>, csrf: &str, now: SystemTime) -> Mark
     }
 }
 
-/// Renders a service's heading, which stays visible while the service is folded.
+/// Renders a service's heading, which stays visible while the service's section is collapsed.
 fn heading(view: &PageView<'_>, service: &ServiceStatus, index: usize) -> Markup {
     let serving =
         service.instances.iter().filter(|instance| instance.state == InstanceState::Serving);
     let streams = service.instances.iter().filter_map(|instance| instance.streams_open).sum();
-    let rates =
-        service.instances.iter().map(|instance| view.history.pace(&service.name, instance.id));
-    let out = rates.filter_map(|rate| rate.bytes_out).sum();
+    let rates = service
+        .instances
+        .iter()
+        .map(|instance| view.history.instance_rates(&service.name, instance.id));
+    let bytes_out = rates.filter_map(|rate| rate.bytes_out).sum();
     let (tone, word) = match service.state {
-        ServiceState::Starting => (Tone::Soon, "starting"),
-        ServiceState::Publishing => (Tone::Soon, "publishing"),
+        ServiceState::Starting => (Tone::Pending, "starting"),
+        ServiceState::Publishing => (Tone::Pending, "publishing"),
         ServiceState::Ready => (Tone::Good, "ready"),
         ServiceState::Degraded => (Tone::Bad, "degraded"),
-        ServiceState::Draining => (Tone::Idle, "draining"),
+        ServiceState::Draining => (Tone::Inactive, "draining"),
     };
     html! {
         h2 id={ "service-" (index) } { (service.name) }
-        (state(tone, word))
+        (state_label(tone, word))
         span .fact { (serving.count()) "/" (plural(service.instances.len() as u64, "instance")) }
         span .fact { (plural(streams, "stream")) }
-        span .fact { (pace(Some(out))) " to clients" }
+        span .fact { (byte_rate(Some(bytes_out))) " to clients" }
         @if view.status.services.len() > 1 { code .fact { (service.onion) } }
     }
 }
 
-/// Renders proof of work: the effort, the queue, and the counts of solutions and of unserved
-/// introductions.
+/// Renders the state of the proof-of-work defence: the suggested effort, the queue's length, and
+/// the counts of solutions and of introductions that were not served.
 fn pow(pow: &PowStatus, now: SystemTime) -> Markup {
     let tone = if pow.suggested_effort == 0 { Tone::Good } else { Tone::Warn };
     html! {
         h3 { "Proof of work" }
         p {
-            (state(tone, &format!("effort {}", pow.suggested_effort))) ", "
+            (state_label(tone, &format!("effort {}", pow.suggested_effort))) ", "
             (plural(pow.queue, "introduction")) " in the queue"
-            @if let Some(until) = &pow.seed_until { ". The seed expires " (ahead(until, now)) }
+            @if let Some(until) = &pow.seed_until { ". The seed expires " (time_until(until, now)) }
             "."
         }
         p .quiet {
@@ -119,12 +128,12 @@ fn keys(vault: &VaultStatus, now: SystemTime) -> Markup {
     html! {
         h3 { "Keys" }
         p {
-            (kind) " " (state(tone, word))
+            (kind) " " (state_label(tone, word))
             @if let Some(memory) = memory { ", " (memory) }
-            @if let Some(until) = &vault.until { ". Publishing ends " (ahead(until, now)) }
+            @if let Some(until) = &vault.until { ". Publishing ends " (time_until(until, now)) }
             "."
         }
-        @if let Some(reason) = &vault.reason { p .why { (cut(reason)) } }
+        @if let Some(reason) = &vault.reason { p .why { (truncate(reason)) } }
     }
 }
 
@@ -133,9 +142,9 @@ fn instances(view: &PageView<'_>, service: &ServiceStatus, csrf: &str, now: Syst
     let hydra = &service.hydra;
     html! {
         h3 { "Instances" }
-        (flood(hydra))
-        @if uses_hydra(hydra) {
-            (swaps(hydra.mode, hydra.swaps_total, hydra.last_swap_at.as_deref(), now))
+        (flood_state(hydra))
+        @if shows_hydra(hydra) {
+            (swap_summary(hydra.mode, hydra.swaps_total, hydra.last_swap_at.as_deref(), now))
         }
         @if service.instances.is_empty() {
             p .quiet { "None yet." }
@@ -166,12 +175,18 @@ fn instances(view: &PageView<'_>, service: &ServiceStatus, csrf: &str, now: Syst
 }
 
 /// Whether Hydra's figures are shown: an instance is a standby, is flooded or was replaced.
-fn uses_hydra(hydra: &HydraStatus) -> bool {
+fn shows_hydra(hydra: &HydraStatus) -> bool {
     !hydra.standby.is_empty() || hydra.state != HydraState::Calm || hydra.swaps_total > 0
 }
 
-/// Renders Hydra's mode, and its swaps of instances or nodes so far.
-pub(super) fn swaps(mode: HydraMode, total: u64, last: Option<&str>, now: SystemTime) -> Markup {
+/// Renders Hydra's mode, the `total` number of swaps so far, and the time of the `last` swap. The
+/// cluster section uses this too, for swaps of nodes.
+pub(super) fn swap_summary(
+    mode: HydraMode,
+    total: u64,
+    last: Option<&str>,
+    now: SystemTime,
+) -> Markup {
     let mode = HydraMode::ALL.iter().find(|(value, _)| *value == mode).map_or("", |(_, word)| word);
     html! {
         p .quiet {
@@ -182,23 +197,24 @@ pub(super) fn swaps(mode: HydraMode, total: u64, last: Option<&str>, now: System
     }
 }
 
-/// Renders Hydra's flood state for the instances; empty if there is no flood.
-fn flood(hydra: &HydraStatus) -> Markup {
+/// Renders a line on the flood that Hydra has detected at the instances; empty if there is none.
+fn flood_state(hydra: &HydraStatus) -> Markup {
     let (tone, word) = match hydra.state {
         HydraState::Calm => return html! {},
         HydraState::Attack => (Tone::Bad, "flooded: replace the instance"),
-        HydraState::Swapping => (Tone::Soon, "an instance is being replaced"),
+        HydraState::Swapping => (Tone::Pending, "an instance is being replaced"),
         HydraState::NoStandby => (Tone::Bad, "flooded, and no standby is ready"),
         HydraState::All => (Tone::Bad, "all instances are flooded"),
         HydraState::Exhausted => (Tone::Bad, "flooded, after too many swaps"),
     };
-    html! { p { (state(tone, word)) } }
+    html! { p { (state_label(tone, word)) } }
 }
 
-/// Renders an instance's role, and the button that replaces the instance with a standby.
+/// Renders an instance's usual rate of introductions, and its role unless it is published. For a
+/// published instance (`Named`), renders the button that replaces it, if there is a standby.
 fn role(service: &ServiceStatus, instance: &InstanceStatus, csrf: &str) -> Markup {
     html! {
-        @if let Some(usual) = instance.baseline_per_second.filter(|_| uses_hydra(&service.hydra)) {
+        @if let Some(usual) = instance.baseline_per_second.filter(|_| shows_hydra(&service.hydra)) {
             span .why { "baseline " (format!("{usual:.1}")) "\u{a0}introductions/s" }
         }
         @match instance.role {
@@ -224,7 +240,7 @@ fn instance_row(
     instance: &InstanceStatus,
     csrf: &str,
 ) -> Markup {
-    let rates = view.history.pace(&service.name, instance.id);
+    let rates = view.history.instance_rates(&service.name, instance.id);
     let engine = match instance.engine {
         Engine::Arti => "arti",
         Engine::Ctor => "C tor",
@@ -244,19 +260,19 @@ fn instance_row(
                 span .quiet {
                     (engine)
                     @if let Some(core) = instance.core { ", core " (core) }
-                    @if let Some(name) = &instance.name { ", " (cut(name)) }
+                    @if let Some(name) = &instance.name { ", " (truncate(name)) }
                 }
             }
             td {
-                (state(turbo::tone(instance.state), word))
-                @if let Some(reason) = &instance.reason { span .why { (cut(reason)) } }
+                (state_label(turbo::instance_tone(instance.state), word))
+                @if let Some(reason) = &instance.reason { span .why { (truncate(reason)) } }
                 (role(service, instance, csrf))
             }
             td .n { (count(instance.intro_points)) }
-            td .n { (known(instance.rendezvous_open)) }
-            td .n { (known(instance.streams_open)) }
-            td .n { (pace(rates.bytes_out)) }
-            td .n { (pace(rates.bytes_in)) }
+            td .n { (count_or_unknown(instance.rendezvous_open)) }
+            td .n { (count_or_unknown(instance.streams_open)) }
+            td .n { (byte_rate(rates.bytes_out)) }
+            td .n { (byte_rate(rates.bytes_in)) }
             td .n {
                 @match rates.cpu_percent {
                     Some(share) => {
@@ -302,8 +318,8 @@ fn backend_row(service: &ServiceStatus, backend: &BackendStatus, csrf: &str) -> 
     let (tone, word) = match backend.state {
         BackendState::Up => (Tone::Good, "up"),
         BackendState::Down => (Tone::Bad, "down"),
-        BackendState::Draining => (Tone::Idle, "draining"),
-        BackendState::Maintenance => (Tone::Idle, "maintenance"),
+        BackendState::Draining => (Tone::Inactive, "draining"),
+        BackendState::Maintenance => (Tone::Inactive, "maintenance"),
     };
     let commands: &[(&str, &str)] = match backend.state {
         BackendState::Up | BackendState::Down => {
@@ -317,11 +333,11 @@ fn backend_row(service: &ServiceStatus, backend: &BackendStatus, csrf: &str) -> 
         tr data-key={ (backend.virtual_port) " " (backend.address) } {
             th .address scope="row" {
                 span .quiet { (backend.virtual_port) " → " }
-                span .address { (cut(&backend.address)) }
+                span .address { (truncate(&backend.address)) }
             }
             td {
-                (state(tone, word))
-                @if let Some(failure) = failure { span .why { (cut(failure)) } }
+                (state_label(tone, word))
+                @if let Some(failure) = failure { span .why { (truncate(failure)) } }
             }
             td {
                 form .commands method="post" action="/actions/backend" {
@@ -331,7 +347,7 @@ fn backend_row(service: &ServiceStatus, backend: &BackendStatus, csrf: &str) -> 
                     input type="hidden" name="address" value=(backend.address);
                     @for (command, word) in commands {
                         button .plain name="order" value=(command)
-                            aria-label={ (word) " " (cut(&backend.address)) } { (word) }
+                            aria-label={ (word) " " (truncate(&backend.address)) } { (word) }
                     }
                 }
             }

@@ -1,4 +1,6 @@
-//! The dashboard's Turbo section: the switch, the number of instances, and the status lines.
+//! Renders the dashboard's Turbo section. *Turbo* runs several instances in one process, each with
+//! its own introduction points and circuits. The section has a form that switches Turbo on or off
+//! and sets the number of instances, and a status line for each service.
 
 use std::collections::BTreeMap;
 
@@ -10,14 +12,14 @@ use crate::limits;
 use crate::status::{ChosenBy, Engine, InstanceState, ProcessStatus, ServiceStatus, TurboStatus};
 
 /// With up to this many services, each has a status line of its own. With more, services with the
-/// same summary share a line, and each shows its address in its own section.
-const LINES_MAX: usize = 3;
+/// same status text share a line, and their onion addresses appear only in their own sections.
+const STATUS_LINES_MAX: usize = 3;
 
-/// The smallest upper end of the slider, however few CPUs there are.
+/// The slider goes up to at least this number of instances, however few CPUs there are.
 const SLIDER_END_MIN: u16 = 4;
 
 /// Most labels that fit below the slider.
-const SCALE_NUMBERS_MAX: u16 = 12;
+const SCALE_LABELS_MAX: u16 = 12;
 
 /// Renders the section at the top of the dashboard.
 pub(super) fn section(status: &ProcessStatus, csrf: &str) -> Markup {
@@ -34,7 +36,9 @@ pub(super) fn section(status: &ProcessStatus, csrf: &str) -> Markup {
             div #status-lines role="status" {
                 @match status.services.len() {
                     0 => p .line { b { "Status:" } " No service yet." },
-                    1..=LINES_MAX => @for service in &status.services { (line(service)) },
+                    1..=STATUS_LINES_MAX => @for service in &status.services {
+                        (status_line(service))
+                    },
                     _ => (grouped_lines(&status.services)),
                 }
             }
@@ -42,12 +46,13 @@ pub(super) fn section(status: &ProcessStatus, csrf: &str) -> Markup {
     }
 }
 
-/// Renders the Turbo form. `script.js` keeps slider and number equal; without it, the server finds
-/// out which of the two the operator has changed from the hidden field `shown`, which keeps the
-/// original number.
+/// Renders the Turbo form, which has both a slider and a number field for the number of instances.
+///
+/// `script.js` keeps the two equal. Without JavaScript they can differ, so the hidden field `shown`
+/// holds the original number. From that the server can tell which of the two was changed.
 fn controls(turbo: &TurboStatus, csrf: &str) -> Markup {
-    let wanted_end = turbo.cores.saturating_mul(2).max(turbo.instances).max(SLIDER_END_MIN);
-    let end = wanted_end.min(turbo.instances_max);
+    let preferred_end = turbo.cores.saturating_mul(2).max(turbo.instances).max(SLIDER_END_MIN);
+    let slider_end = preferred_end.min(turbo.instances_max);
     html! {
         div .controls {
             form #turbo-form method="post" action="/actions/turbo" {
@@ -61,11 +66,11 @@ fn controls(turbo: &TurboStatus, csrf: &str) -> Markup {
                     label for="turbo-instances" { "Number of Instances:" }
                     input type="hidden" name="shown" value=(turbo.instances);
                     div .slider {
-                        input #turbo-slider type="range" name="slider" min="1" max=(end)
+                        input #turbo-slider type="range" name="slider" min="1" max=(slider_end)
                             value=(turbo.instances) autocomplete="off"
                             aria-label="Number of Instances";
                         div .scale aria-hidden="true" {
-                            @for number in scale(end) { span { (number) } }
+                            @for number in scale_labels(slider_end) { span { (number) } }
                         }
                     }
                     input #turbo-instances type="number" name="instances" min="1"
@@ -87,23 +92,24 @@ fn controls(turbo: &TurboStatus, csrf: &str) -> Markup {
 
 /// Returns the labels below a slider that ends at `end`, evenly spaced. Without JavaScript nothing
 /// else shows the slider's value.
-fn scale(end: u16) -> impl Iterator<Item = u16> {
+fn scale_labels(end: u16) -> impl Iterator<Item = u16> {
     let span = end.saturating_sub(1);
-    let gaps = (1..SCALE_NUMBERS_MAX).rev().find(|gaps| span.is_multiple_of(*gaps)).unwrap_or(1);
+    let gaps = (1..SCALE_LABELS_MAX).rev().find(|gaps| span.is_multiple_of(*gaps)).unwrap_or(1);
     (1..=end).step_by(usize::from(span / gaps).max(1))
 }
 
-/// Renders the progress towards the chosen number of instances, and where the choice comes from.
+/// Renders the progress towards the chosen number of instances, or, once it is reached, whether
+/// the operator or the configuration chose that number.
 fn progress(turbo: &TurboStatus) -> Markup {
-    let wanted = if turbo.enabled { turbo.instances } else { 1 };
+    let target = if turbo.enabled { turbo.instances } else { 1 };
     let cores = turbo.cores;
     html! {
         @if turbo.leaving > 0 {
             (plural(turbo.leaving.into(), "instance")) " leaving: open streams go on."
         } @else if !turbo.settled {
-            (turbo.serving) " of " (plural(wanted.into(), "instance")) " ready."
-        } @else if wanted > cores && cores > 0 {
-            (wanted) " instances share " (plural(cores.into(), "core")) "."
+            (turbo.serving) " of " (plural(target.into(), "instance")) " ready."
+        } @else if target > cores && cores > 0 {
+            (target) " instances share " (plural(cores.into(), "core")) "."
         } @else if turbo.chosen_by == ChosenBy::Operator {
             "Overrides the configuration, also after a restart."
         } @else {
@@ -115,19 +121,19 @@ fn progress(turbo: &TurboStatus) -> Markup {
 /// Renders a row of boxes, one for each instance of this machine. A box's colour is the worst state
 /// that the instance has at any service.
 fn state_boxes(status: &ProcessStatus) -> Markup {
-    let mut cells = BTreeMap::<u16, InstanceState>::new();
+    let mut worst_states = BTreeMap::<u16, InstanceState>::new();
     let is_local = |engine| matches!(engine, Engine::Arti | Engine::Ctor);
     let instances = status.services.iter().flat_map(|service| &service.instances);
     for instance in instances.filter(|instance| is_local(instance.engine)) {
-        let cell = cells.entry(instance.id).or_insert(instance.state);
-        if severity(instance.state) > severity(*cell) {
-            *cell = instance.state;
+        let worst = worst_states.entry(instance.id).or_insert(instance.state);
+        if severity(instance.state) > severity(*worst) {
+            *worst = instance.state;
         }
     }
     html! {
-        @if !cells.is_empty() && cells.len() <= limits::PAGES_STRIP_MAX {
+        @if !worst_states.is_empty() && worst_states.len() <= limits::PAGES_STRIP_MAX {
             div .strip aria-hidden="true" {
-                @for state in cells.values() { i class=(tone(*state).class()) {} }
+                @for state in worst_states.values() { i class=(instance_tone(*state).class()) {} }
             }
         }
     }
@@ -144,18 +150,18 @@ fn severity(state: InstanceState) -> u8 {
 }
 
 /// Returns the colour in which an instance's state is shown.
-pub(super) fn tone(state: InstanceState) -> words::Tone {
+pub(super) fn instance_tone(state: InstanceState) -> words::Tone {
     match state {
         InstanceState::Serving => words::Tone::Good,
-        InstanceState::Draining => words::Tone::Idle,
-        InstanceState::Starting => words::Tone::Soon,
+        InstanceState::Draining => words::Tone::Inactive,
+        InstanceState::Starting => words::Tone::Pending,
         InstanceState::Failed => words::Tone::Bad,
     }
 }
 
-/// Renders the status line of a service: its summary, with the address in a form that can be
-/// copied.
-fn line(service: &ServiceStatus) -> Markup {
+/// Renders the status line of a service: its summary text, and a button that copies the onion
+/// address.
+fn status_line(service: &ServiceStatus) -> Markup {
     let (text, address) = match service.summary.split_once(&service.onion) {
         Some((text, _)) if !service.onion.is_empty() => (text, Some(&service.onion)),
         _ => (&*service.summary, None),
@@ -171,10 +177,11 @@ fn line(service: &ServiceStatus) -> Markup {
     }
 }
 
-/// Renders the status lines of many services: one line for each distinct summary.
+/// Renders the status lines of many services: one line for each distinct summary text.
 fn grouped_lines(services: &[ServiceStatus]) -> Markup {
     let mut names_by_summary = BTreeMap::<&str, Vec<&str>>::new();
     for service in services {
+        // A summary reads `Aggregating 4/4 Instances. Master Onion: ...`; drop the address.
         let text = service.summary.split(" Master Onion").next().unwrap_or_default();
         names_by_summary.entry(text).or_default().push(&service.name);
     }
@@ -182,7 +189,7 @@ fn grouped_lines(services: &[ServiceStatus]) -> Markup {
         @for (text, names) in names_by_summary {
             p .line data-key=(text) {
                 b { "Status:" } " " (text) " " (plural(names.len() as u64, "service"))
-                @if names.len() <= LINES_MAX { ": " (names.join(", ")) }
+                @if names.len() <= STATUS_LINES_MAX { ": " (names.join(", ")) }
                 "."
             }
         }

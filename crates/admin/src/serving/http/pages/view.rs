@@ -6,12 +6,12 @@ use crate::status::{EventStatus, ProcessStatus, PublishedStatus};
 /// One snapshot of the process, for the dashboard.
 #[derive(Clone, Copy, Debug)]
 pub struct PageView<'a> {
-    /// The status document.
+    /// The status of the process and its services.
     pub status: &'a ProcessStatus,
-    /// The published descriptors, HSDir by HSDir.
+    /// The published descriptors of each service, with the state of the upload to each HSDir.
     pub published: &'a [PublishedStatus],
     /// The last hour's samples, for the charts.
     pub history: &'a History,
-    /// The newest events, the oldest first.
+    /// The recent log events, oldest first.
     pub events: &'a [EventStatus],
 }

@@ -1,4 +1,5 @@
-//! How the pages write numbers, sizes, times and states: with units, and with words beside colours.
+//! Formats numbers, sizes, times and states for the dashboard's pages. Sizes and times get their
+//! units. A state is always shown as a word, never as a colour alone.
 
 use std::time::{Duration, SystemTime};
 
@@ -7,18 +8,18 @@ use rustbalance_types::clock;
 
 use crate::limits;
 
-/// What stands where a value is not known.
+/// The placeholder for an unknown value.
 pub(super) const UNKNOWN: &str = "–";
 
-/// Between a number and its unit, so that they stay on one line.
-const SPACE: char = '\u{a0}';
+/// A no-break space, which keeps a number and its unit on one line.
+const NBSP: char = '\u{a0}';
 
-/// A number with separators: `12,345`.
+/// Formats a number with thousands separators: `12,345`.
 pub(super) fn count(number: u64) -> String {
     let digits = number.to_string();
     let mut text = String::with_capacity(digits.len() * 4 / 3);
-    for (at, digit) in digits.char_indices() {
-        if at > 0 && (digits.len() - at).is_multiple_of(3) {
+    for (index, digit) in digits.char_indices() {
+        if index > 0 && (digits.len() - index).is_multiple_of(3) {
             text.push(',');
         }
         text.push(digit);
@@ -26,12 +27,12 @@ pub(super) fn count(number: u64) -> String {
     text
 }
 
-/// As [`count`], for a number that may not be known.
-pub(super) fn known(number: Option<u64>) -> String {
+/// Formats a number as [`count`] does, or returns [`UNKNOWN`] for `None`.
+pub(super) fn count_or_unknown(number: Option<u64>) -> String {
     number.map_or_else(|| UNKNOWN.to_owned(), count)
 }
 
-/// A size with three digits: `1.23 MB`.
+/// Formats a size with three significant digits: `1.23 MB`.
 pub(super) fn bytes(number: u64) -> String {
     const UNITS: [&str; 6] = ["B", "kB", "MB", "GB", "TB", "PB"];
     let mut value = number as f64;
@@ -40,90 +41,91 @@ pub(super) fn bytes(number: u64) -> String {
         value /= 1000.0;
         unit += 1;
     }
-    let digits = match (unit, value) {
+    let decimals = match (unit, value) {
         (0, _) | (_, 99.95..) => 0,
         (_, 9.995..) => 1,
         _ => 2,
     };
-    format!("{value:.digits$}{SPACE}{}", UNITS[unit])
+    format!("{value:.decimals$}{NBSP}{}", UNITS[unit])
 }
 
-/// Bytes a second, which may not be known.
-pub(super) fn pace(number: Option<u64>) -> String {
+/// Formats a rate in bytes a second, or returns [`UNKNOWN`] for `None`.
+pub(super) fn byte_rate(number: Option<u64>) -> String {
     number.map_or_else(|| UNKNOWN.to_owned(), |number| format!("{}/s", bytes(number)))
 }
 
-/// A length of time with its largest two units at the most: `3 h 12 min`.
-pub(super) fn length(time: Duration) -> String {
+/// Formats a duration with at most two units: `3 h 12 min`.
+pub(super) fn duration(time: Duration) -> String {
     let seconds = time.as_secs();
     let (minutes, hours, days) = (seconds / 60, seconds / 3600, seconds / 86_400);
-    let both = |large, unit, small, smaller| match small {
-        0 => format!("{large}{SPACE}{unit}"),
-        _ => format!("{large}{SPACE}{unit} {small}{SPACE}{smaller}"),
+    let two_units = |large, large_unit, small, small_unit| match small {
+        0 => format!("{large}{NBSP}{large_unit}"),
+        _ => format!("{large}{NBSP}{large_unit} {small}{NBSP}{small_unit}"),
     };
     match (days, hours, minutes) {
-        (0, 0, 0) => format!("{seconds}{SPACE}s"),
-        (0, 0, _) => format!("{minutes}{SPACE}min"),
-        (0, _, _) => both(hours, "h", minutes % 60, "min"),
-        _ => both(days, "d", hours % 24, "h"),
+        (0, 0, 0) => format!("{seconds}{NBSP}s"),
+        (0, 0, _) => format!("{minutes}{NBSP}min"),
+        (0, _, _) => two_units(hours, "h", minutes % 60, "min"),
+        _ => two_units(days, "d", hours % 24, "h"),
     }
 }
 
-/// How long ago a time of the status was: `12 min ago`.
+/// Formats the time since the RFC 3339 timestamp `at`: `12 min ago`.
 pub(super) fn ago(at: &str, now: SystemTime) -> String {
     let Some(at) = clock::unix_seconds(at) else { return UNKNOWN.to_owned() };
     let age = now.duration_since(SystemTime::UNIX_EPOCH + Duration::from_secs(at));
-    format!("{} ago", length(age.unwrap_or_default()))
+    format!("{} ago", duration(age.unwrap_or_default()))
 }
 
-/// In how long a time of the status comes: `in 12 min`.
-pub(super) fn ahead(at: &str, now: SystemTime) -> String {
+/// Formats the time until the RFC 3339 timestamp `at`: `in 12 min`.
+pub(super) fn time_until(at: &str, now: SystemTime) -> String {
     let Some(at) = clock::unix_seconds(at) else { return UNKNOWN.to_owned() };
     let wait = (SystemTime::UNIX_EPOCH + Duration::from_secs(at)).duration_since(now);
     match wait.unwrap_or_default() {
         Duration::ZERO => "now".to_owned(),
-        wait => format!("in {}", length(wait)),
+        wait => format!("in {}", duration(wait)),
     }
 }
 
-/// A noun after its number: `1 instance`, `2 instances`.
-pub(super) fn plural(number: u64, one: &str) -> String {
+/// Formats a number with its noun: `1 instance`, `2 instances`.
+pub(super) fn plural(number: u64, singular: &str) -> String {
     let ending = if number == 1 { "" } else { "s" };
-    format!("{}{SPACE}{one}{ending}", count(number))
+    format!("{}{NBSP}{singular}{ending}", count(number))
 }
 
-/// A text from outside, cut to a bound.
-pub(super) fn cut(text: &str) -> String {
+/// Truncates a text, such as an error message, to [`limits::PAGES_TEXT_CHARS_MAX`] characters.
+pub(super) fn truncate(text: &str) -> String {
     match text.char_indices().nth(limits::PAGES_TEXT_CHARS_MAX) {
         Some((end, _)) => format!("{}…", &text[..end]),
         None => text.to_owned(),
     }
 }
 
-/// How good a state is: its colour, and the form of its mark.
+/// How good or bad a state is. The tone selects the state's colour, and the shape of the small mark
+/// beside the state's word.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Tone {
-    /// As it should be.
+    /// Works as it should.
     Good,
     /// Starting, or in progress.
-    Soon,
-    /// Out of service because the operator said so.
-    Idle,
-    /// Unremarkable: a word without a mark.
+    Pending,
+    /// Out of service on the operator's command.
+    Inactive,
+    /// Neither good nor bad; shown without a mark.
     Plain,
     /// Needs attention.
     Warn,
-    /// It does not work.
+    /// Does not work.
     Bad,
 }
 
 impl Tone {
-    /// Its class in the style sheet.
+    /// Returns the tone's CSS class.
     pub(super) fn class(self) -> &'static str {
         match self {
             Tone::Good => "good",
-            Tone::Soon => "soon",
-            Tone::Idle => "idle",
+            Tone::Pending => "soon",
+            Tone::Inactive => "idle",
             Tone::Plain => "plain",
             Tone::Warn => "warn",
             Tone::Bad => "bad",
@@ -131,8 +133,8 @@ impl Tone {
     }
 }
 
-/// A state: a mark and its word.
-pub(super) fn state(tone: Tone, word: &str) -> Markup {
+/// Renders `word`, the name of a state, with the colour and the mark of `tone`.
+pub(super) fn state_label(tone: Tone, word: &str) -> Markup {
     html! { span class={ "state " (tone.class()) } { (word) } }
 }
 
@@ -140,7 +142,7 @@ pub(super) fn state(tone: Tone, word: &str) -> Markup {
 mod tests {
     use std::time::{Duration, SystemTime};
 
-    use super::{ago, ahead, bytes, count, cut, length, plural};
+    use super::{ago, bytes, count, duration, plural, time_until, truncate};
     use crate::limits;
 
     #[test]
@@ -156,20 +158,20 @@ mod tests {
 
     #[test]
     fn times_are_told_from_now() {
-        let lengths = [5, 65, 3600, 7260, 90_000].map(|s| length(Duration::from_secs(s)));
+        let lengths = [5, 65, 3600, 7260, 90_000].map(|s| duration(Duration::from_secs(s)));
         let plain = lengths.map(|text| text.replace('\u{a0}', " "));
         assert_eq!(plain, ["5 s", "1 min", "1 h", "2 h 1 min", "1 d 1 h"]);
         let now = SystemTime::UNIX_EPOCH + Duration::from_secs(1_000_000_000);
         assert_eq!(ago("2001-09-09T01:45:40Z", now), "1\u{a0}min ago");
         assert_eq!(ago("2001-09-09T01:47:40Z", now), "0\u{a0}s ago", "from the future");
-        assert_eq!(ahead("2001-09-09T01:47:40Z", now), "in 1\u{a0}min");
-        assert_eq!(ahead("2001-09-09T01:45:40Z", now), "now");
+        assert_eq!(time_until("2001-09-09T01:47:40Z", now), "in 1\u{a0}min");
+        assert_eq!(time_until("2001-09-09T01:45:40Z", now), "now");
         assert_eq!(ago("<b>", now), "–");
     }
 
     #[test]
     fn a_long_text_is_cut_between_characters() {
-        let text = cut(&"ä".repeat(limits::PAGES_TEXT_CHARS_MAX + 1));
+        let text = truncate(&"ä".repeat(limits::PAGES_TEXT_CHARS_MAX + 1));
         assert_eq!(text.chars().count(), limits::PAGES_TEXT_CHARS_MAX + 1);
         assert!(text.ends_with('…'));
     }

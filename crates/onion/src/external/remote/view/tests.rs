@@ -16,7 +16,7 @@ fn found(revision: u64, points: &[IntroPointDesc]) -> Foreign {
 
 /// How many points may be published.
 fn published(view: &RemoteView, failures: u32, now: Instant) -> usize {
-    view.verdict(failures, now).map(|(points, _)| points.len()).unwrap_or_default()
+    view.publishable_points(failures, now).map(|(points, _)| points.len()).unwrap_or_default()
 }
 
 #[test]
@@ -24,12 +24,12 @@ fn an_older_copy_says_nothing_and_a_newer_one_brings_news() {
     let (now, mut view) = (Instant::now(), RemoteView::default());
     let old: Vec<IntroPointDesc> = (0..3).map(point).collect();
     let new: Vec<IntroPointDesc> = (3..6).map(point).collect();
-    assert!(view.verdict(0, now).is_err());
+    assert!(view.publishable_points(0, now).is_err());
     assert!(view.note_descriptor(1, found(10, &old), now));
     assert!(!view.note_descriptor(1, found(11, &old), now), "published again");
     assert!(view.note_descriptor(1, found(12, &new), now));
     assert!(!view.note_descriptor(1, found(11, &old), now), "an HSDir that was left behind");
-    let (points, offered) = view.verdict(0, now).expect("it serves");
+    let (points, offered) = view.publishable_points(0, now).expect("it serves");
     assert!(points.iter().any(|one| one.ipt_sid_key() == new[0].ipt_sid_key()));
     assert_eq!(
         (offered, view.revision_in(1), view.revision_in(2)),
@@ -48,7 +48,7 @@ fn points_that_are_gone_leave_and_come_back_when_their_relay_has_them_again() {
     assert!(!view.note_presence(&points[0], Presence::Gone), "that is known");
     assert!(!view.note_presence(&points[1], Presence::Unknown));
     assert_eq!(published(&view, 0, now), 2);
-    assert!(!view.is_there(&points[0]) && view.is_there(&points[1]));
+    assert!(!view.is_present(&points[0]) && view.is_present(&points[1]));
     view.note_descriptor(1, found(10, &points), now);
     assert_eq!(published(&view, 0, now), 2, "the descriptor knows no better than the relay");
     view.note_presence(&points[0], Presence::There);
@@ -56,7 +56,7 @@ fn points_that_are_gone_leave_and_come_back_when_their_relay_has_them_again() {
     for point in &points {
         assert!(view.note_presence(point, Presence::Gone));
     }
-    let reason = view.verdict(0, now).expect_err("nothing is left");
+    let reason = view.publishable_points(0, now).expect_err("nothing is left");
     assert!(reason.contains("gone"), "{reason}");
     assert!(!view.note_presence(&point(9), Presence::Gone), "no point of its");
 }
@@ -79,11 +79,11 @@ fn without_a_fresh_descriptor_it_serves_while_relays_confirm_its_points() {
 #[test]
 fn every_point_has_its_turn_and_no_more_are_asked_for_at_a_time() {
     let (now, mut view) = (Instant::now(), RemoteView::default());
-    assert!(view.take_probes().is_empty());
+    assert!(view.next_points_to_probe().is_empty());
     let points: Vec<IntroPointDesc> = (0..20).map(point).collect();
     view.note_descriptor(1, found(10, &points), now);
     let turns = 20_usize.div_ceil(limits::PROBES_AT_ONCE_MAX);
-    let asked: Vec<IntroPointDesc> = (0..turns).flat_map(|_| view.take_probes()).collect();
+    let asked: Vec<IntroPointDesc> = (0..turns).flat_map(|_| view.next_points_to_probe()).collect();
     assert!(asked.len() <= turns * limits::PROBES_AT_ONCE_MAX);
     let was_asked =
         |one: &IntroPointDesc| asked.iter().any(|other| other.ipt_sid_key() == one.ipt_sid_key());

@@ -416,7 +416,7 @@ impl World {
             return UploadEnd::NoReceipt(None);
         }
         self.count("uploads");
-        UploadEnd::Taken
+        UploadEnd::Accepted
     }
 
     /// Apply an event now.
@@ -432,7 +432,7 @@ impl World {
                 let end = self.upload(&attempt);
                 drop(slot);
                 let error = Some("it did not come to that".to_owned());
-                self.apply(process, Event::Done(UploadDone { name: attempt.name, end, error }));
+                self.apply(process, Event::UploadEnded(UploadDone { id: attempt.id, end, error }));
             }
             Happening::Asked(process, question, to_answer, slot) => {
                 self.count("answers");

@@ -19,7 +19,7 @@ use crate::publish::hsdir::{Held, HeldDescriptor};
 use crate::publish::published::{Digest, Published};
 use crate::publish::publisher::now::Now;
 use crate::publish::publisher::round::{
-    FollowUp, Round, UploadDone, UploadEnd, UploadName, next_revision,
+    FollowUp, Round, UploadDone, UploadEnd, UploadId, next_revision,
 };
 use crate::publish::revision::Revisions;
 use crate::status::HeldState;
@@ -67,7 +67,7 @@ impl Bench {
             periods.map(|one| one.expect("any key can be blinded")).collect();
         let path = directory.path().join("revisions-main.json");
         let mut revisions = Revisions::load(&path).expect("no file is an empty one");
-        let published = Published::load(&revisions.beside("published"));
+        let published = Published::load(&revisions.sibling_path("published"));
         let rounds = build(&periods, &mut revisions, &netdir);
         let mut bench =
             Bench { _directory: directory, netdir, periods, revisions, published, rounds };
@@ -88,7 +88,7 @@ impl Bench {
         for round in &mut self.rounds {
             self.published.record(round.digests(), 1);
             while let Some(attempt) = round.take_due(now) {
-                let done = UploadDone { name: attempt.name, end: UploadEnd::Taken, error: None };
+                let done = UploadDone { id: attempt.id, end: UploadEnd::Accepted, error: None };
                 assert_eq!(round.note_done(done, at(now), rng), FollowUp::None);
             }
         }
@@ -118,11 +118,11 @@ impl Bench {
         mut answer: impl FnMut(&Question) -> Held,
     ) -> Vec<Remedy> {
         let rng = &mut rand::rng();
-        verifier.begin(scope, self.questions(), Some(self.current()), 0, at(now), rng);
+        verifier.begin_check(scope, self.questions(), Some(self.current()), 0, at(now), rng);
         let mut remedies = Vec::new();
         while let Some((question, to_answer)) = verifier.take_question() {
             let held = to_answer(answer(&question));
-            remedies.extend(verifier.note(held, |_| None, &self.published, at(now), rng));
+            remedies.extend(verifier.note_answer(held, |_| None, &self.published, at(now), rng));
         }
         remedies
     }
@@ -167,7 +167,7 @@ fn faithful_hsdirs_are_all_good() {
     let bench = Bench::new();
     let mut verifier = Verifier::new(None, None);
     assert!(bench.check(&mut verifier, |question| bench.faithful(question)).is_empty());
-    let last = verifier.last().expect("a check was made");
+    let last = verifier.last_full_check().expect("a check was made");
     assert!(last.is_good(), "{last:?}");
     assert_eq!(last.hsdirs.len(), 16, "eight for each of two periods");
     assert_eq!(last.hsdirs.iter().filter(|one| one.hsdir.asked).count(), 12);
@@ -184,12 +184,12 @@ fn an_hsdir_that_lost_the_descriptor_gets_it_again() {
         false => bench.faithful(question),
     });
     let [Remedy::Upload(name)] = remedies[..] else { panic!("{remedies:?}") };
-    assert!(!verifier.last().expect("a check was made").is_good());
+    assert!(!verifier.last_full_check().expect("a check was made").is_good());
     let now = Instant::now();
     let lose = |bench: &mut Bench| {
         bench.rounds.iter_mut().for_each(|round| round.note_lost(name, now));
         let due = bench.rounds.iter_mut().filter_map(|round| round.take_due(now));
-        due.map(|attempt| attempt.name).collect::<Vec<UploadName>>()
+        due.map(|attempt| attempt.id).collect::<Vec<UploadId>>()
     };
     assert_eq!(lose(&mut bench), [name], "one upload is due");
     // When there is a newer round, the loss of the old one needs no remedy.
@@ -205,7 +205,7 @@ fn what_a_predecessor_published_is_older_and_no_alarm() {
     let mut verifier = Verifier::new(None, None);
     let old = || HeldDescriptor { digest: before, revision: Some(1), points: vec![] };
     bench.check(&mut verifier, |_| Held::Descriptor(old()));
-    assert_eq!(verifier.last().expect("a check was made").count(HeldState::Older), 16);
+    assert_eq!(verifier.last_full_check().expect("a check was made").count(HeldState::Older), 16);
     assert!(verifier.alarm().is_none());
 }
 
@@ -220,7 +220,7 @@ fn a_foreign_descriptor_is_an_alarm_and_is_exceeded_until_checks_are_clean() {
         false => bench.faithful(question),
     });
     assert!(
-        matches!(remedies[..], [Remedy::Exceed(_, counter)] if counter == high),
+        matches!(remedies[..], [Remedy::ExceedCounter(_, counter)] if counter == high),
         "{remedies:?}"
     );
     assert!(verifier.alarm().is_some_and(|text| text.contains("another publisher holds")));
@@ -252,13 +252,14 @@ fn without_a_history_only_a_newer_foreign_descriptor_is_an_alarm() {
 fn while_a_node_is_silent_a_foreign_descriptor_may_be_its_own_for_an_hour() {
     let bench = Bench::new();
     let high = u64::from(u32::MAX) << 8;
-    let count = |verifier: &Verifier, state| verifier.last().expect("it ended").count(state);
+    let count =
+        |verifier: &Verifier, state| verifier.last_full_check().expect("it ended").count(state);
     for comes_back in [true, false] {
         let mut verifier = Verifier::new(None, None);
         let begun = Instant::now();
         verifier.set_all_nodes_answer(false);
         let remedies = bench.ask(&mut verifier, Scope::All, begun, |_| foreign(high));
-        assert!(matches!(remedies[0], Remedy::Exceed(_, counter) if counter == high));
+        assert!(matches!(remedies[0], Remedy::ExceedCounter(_, counter) if counter == high));
         assert_eq!(count(&verifier, HeldState::Unclaimed), 16);
         assert!(verifier.alarm().is_none() && verifier.foreign_total() == 0);
         let next = verifier.next_check().expect("it checks again");
@@ -291,26 +292,26 @@ fn checks_of_all_come_where_it_is_configured_sooner_during_an_alarm_and_at_once_
     let now = Instant::now();
     let hour = Duration::from_secs(3600);
     let mut verifier = Verifier::new(Some(hour), None);
-    assert!(verifier.next_check().is_none() && verifier.due(0, now + hour * 2).is_none());
+    assert!(verifier.next_check().is_none() && verifier.due_scope(0, now + hour * 2).is_none());
     verifier.note_published(now, &mut rand::rng());
     let next = verifier.next_check().expect("it is due some time");
     assert!((hour * 3 / 4..=hour * 5 / 4).contains(&(next - now)));
-    assert_eq!((verifier.due(0, now), verifier.due(0, next)), (None, Some(Scope::All)));
+    assert_eq!((verifier.due_scope(0, now), verifier.due_scope(0, next)), (None, Some(Scope::All)));
     let rng = &mut rand::rng();
     // Requested: due at once, until a check that began later has answered.
-    assert_eq!(verifier.due(1, now), Some(Scope::All));
-    verifier.begin(Scope::All, bench.questions(), None, 1, at(now), rng);
-    assert_eq!(verifier.due(1, now), None, "it is under way");
+    assert_eq!(verifier.due_scope(1, now), Some(Scope::All));
+    verifier.begin_check(Scope::All, bench.questions(), None, 1, at(now), rng);
+    assert_eq!(verifier.due_scope(1, now), None, "it is under way");
     while let Some((_, to_answer)) = verifier.take_question() {
         let answer = to_answer(foreign(1));
-        let _ = verifier.note(answer, |_| None, &bench.published, at(now), rng);
+        let _ = verifier.note_answer(answer, |_| None, &bench.published, at(now), rng);
     }
-    assert_eq!((verifier.due(1, now), verifier.due(2, now)), (None, Some(Scope::All)));
+    assert_eq!((verifier.due_scope(1, now), verifier.due_scope(2, now)), (None, Some(Scope::All)));
     let alarmed = Duration::from_secs(limits::ALARM_CHECK_SECONDS) * 5 / 4;
     let next = verifier.next_check().expect("it is due some time");
     assert!(next - now <= alarmed, "the alarm brings the check forward that was planned before");
-    verifier.begin(Scope::All, bench.questions(), None, 2, at(now), rng);
-    verifier.give_up(now, false);
+    verifier.begin_check(Scope::All, bench.questions(), None, 2, at(now), rng);
+    verifier.stop_checks(now, false);
     assert!(verifier.next_check().is_none(), "another process publishes");
     verifier.note_published(now, &mut rand::rng());
     let next = verifier.next_check().expect("it is due some time");
@@ -325,9 +326,9 @@ fn the_time_to_the_next_theft_check_is_counted_while_this_node_publishes() {
     let mut verifier = Verifier::new(None, Some(hour * 4));
     verifier.note_published(start, &mut rand::rng());
     let left = verifier.next_check().expect("it is due some time") - start;
-    verifier.give_up(start + hour, true);
+    verifier.stop_checks(start + hour, true);
     // Also where it is told again and again.
-    verifier.give_up(start + hour * 2, true);
+    verifier.stop_checks(start + hour * 2, true);
     assert!(verifier.next_check().is_none());
     verifier.note_published(start + hour * 9, &mut rand::rng());
     assert_eq!(verifier.next_check(), Some(start + hour * 8 + left));
@@ -347,9 +348,9 @@ fn by_default_one_hsdir_of_the_current_period_is_asked_every_few_hours() {
         let next = verifier.next_check().expect("it is due some time");
         assert!((every / 2..=every * 3 / 2).contains(&(next - now)), "{:?}", next - now);
         now = next;
-        assert_eq!(verifier.due(0, now), Some(Scope::One));
+        assert_eq!(verifier.due_scope(0, now), Some(Scope::OneHsDir));
         let mut questions = 0;
-        let remedies = bench.ask(&mut verifier, Scope::One, now, |question| {
+        let remedies = bench.ask(&mut verifier, Scope::OneHsDir, now, |question| {
             assert_eq!(question.period, bench.current());
             asked.insert(question.position.relay.clone());
             questions += 1;
@@ -361,7 +362,7 @@ fn by_default_one_hsdir_of_the_current_period_is_asked_every_few_hours() {
     assert!((8..=24).contains(&checks), "{checks}");
     assert!(asked.len() > 1, "they are chosen at random: {asked:?} of {checks}");
     assert_eq!(verifier.partial_checks().0, checks);
-    assert!(verifier.last().is_none() && verifier.alarm().is_none());
+    assert!(verifier.last_full_check().is_none() && verifier.alarm().is_none());
 }
 
 #[test]
@@ -371,21 +372,22 @@ fn one_foreign_answer_is_an_alarm_and_all_are_asked_until_it_is_over() {
     let mut verifier = Verifier::new(None, Some(Duration::from_secs(4 * 3600)));
     verifier.note_published(start, &mut rand::rng());
     let mut now = verifier.next_check().expect("it is due some time");
-    let remedies = bench.ask(&mut verifier, Scope::One, now, |_| foreign(u64::from(u32::MAX) << 8));
-    assert!(matches!(remedies[..], [Remedy::Exceed(..)]), "{remedies:?}");
+    let remedies =
+        bench.ask(&mut verifier, Scope::OneHsDir, now, |_| foreign(u64::from(u32::MAX) << 8));
+    assert!(matches!(remedies[..], [Remedy::ExceedCounter(..)]), "{remedies:?}");
     assert!(verifier.alarm().is_some() && verifier.foreign_total() == 1);
     for _ in 0..limits::ALARM_CLEAN_CHECKS {
         let next = verifier.next_check().expect("it is due some time");
         assert!(next - now <= Duration::from_secs(limits::ALARM_CHECK_SECONDS) * 5 / 4);
         now = next;
-        assert_eq!(verifier.due(0, now), Some(Scope::All));
+        assert_eq!(verifier.due_scope(0, now), Some(Scope::All));
         assert!(verifier.alarm().is_some());
         bench.ask(&mut verifier, Scope::All, now, |question| bench.faithful(question));
     }
     assert!(verifier.alarm().is_none());
     let next = verifier.next_check().expect("it is due some time");
     assert!(next - now >= Duration::from_secs(2 * 3600), "as few as before are asked");
-    assert_eq!(verifier.due(0, next), Some(Scope::One));
+    assert_eq!(verifier.due_scope(0, next), Some(Scope::OneHsDir));
 }
 
 #[test]
@@ -397,18 +399,20 @@ fn an_hsdir_that_held_a_higher_counter_is_checked_once_later_and_no_other_is() {
     let attempt = bench.rounds[0].take_due(now).expect("uploads are due");
     let Held::Descriptor(other) = foreign(u64::from(u32::MAX)) else { panic!("it is one") };
     let end = UploadEnd::Refused(Some((attempt.keys.blinded, other)));
-    let done = UploadDone { name: attempt.name, end, error: Some("refused".to_owned()) };
+    let done = UploadDone { id: attempt.id, end, error: Some("refused".to_owned()) };
     let follow_up = bench.rounds[0].note_done(done, at(now), &mut rand::rng());
-    let FollowUp::HigherCounter { first: true, relay } = follow_up else { panic!("{follow_up:?}") };
+    let FollowUp::HigherCounter { is_first_refusal: true, relay } = follow_up else {
+        panic!("{follow_up:?}")
+    };
     verifier.note_suspect(bench.rounds[0].period(), relay.clone(), now, &mut rand::rng());
-    assert_eq!(verifier.due(0, now), None, "the next round has to come there first");
+    assert_eq!(verifier.due_scope(0, now), None, "the next round has to come there first");
     let next = verifier.next_check().expect("it is due some time");
     assert!(next - now >= Duration::from_secs(limits::SUSPECT_POLL_SECONDS_MIN));
     // It has not taken the newest descriptor yet: it is asked later.
     now = next;
-    assert_eq!(verifier.due(0, now), Some(Scope::SuspectHsDirs));
+    assert_eq!(verifier.due_scope(0, now), Some(Scope::SuspectHsDirs));
     bench.ask(&mut verifier, Scope::SuspectHsDirs, now, |_| panic!("there is nothing to ask"));
-    assert_eq!(verifier.due(0, now), None);
+    assert_eq!(verifier.due_scope(0, now), None);
     bench.publish();
     now = verifier.next_check().expect("it is due some time");
     let mut asked = Vec::new();
@@ -417,10 +421,10 @@ fn an_hsdir_that_held_a_higher_counter_is_checked_once_later_and_no_other_is() {
         foreign(u64::from(u32::MAX) << 8)
     });
     assert_eq!(asked, [relay]);
-    assert!(matches!(remedies[..], [Remedy::Exceed(..)]), "{remedies:?}");
+    assert!(matches!(remedies[..], [Remedy::ExceedCounter(..)]), "{remedies:?}");
     assert!(verifier.alarm().is_some(), "the other publisher goes on");
     // Nothing more is due but the check of the alarm.
-    assert_eq!(verifier.due(0, now + Duration::from_secs(300)), None);
+    assert_eq!(verifier.due_scope(0, now + Duration::from_secs(300)), None);
 }
 
 #[test]
@@ -435,14 +439,14 @@ fn a_lost_receipt_is_made_up_for_by_what_the_hsdir_holds() {
     for end in [UploadEnd::NoReceipt as fn(_) -> _, UploadEnd::Refused] {
         let attempt = round.take_due(now).expect("uploads are due");
         let end = end(Some((attempt.keys.blinded, ours.clone())));
-        let done = UploadDone { name: attempt.name, end, error: Some("no receipt".to_owned()) };
+        let done = UploadDone { id: attempt.id, end, error: Some("no receipt".to_owned()) };
         assert_eq!(round.note_done(done, at(now), &mut rand::rng()), FollowUp::None);
     }
     assert_eq!(round.status().hsdirs_ok, 2, "{:#?}", round.status());
     // When the HSDir holds nothing, the upload is repeated, and no new round is needed.
     let attempt = round.take_due(now).expect("uploads are due");
     let end = UploadEnd::NoReceipt(None);
-    let done = UploadDone { name: attempt.name, end, error: Some("no receipt".to_owned()) };
+    let done = UploadDone { id: attempt.id, end, error: Some("no receipt".to_owned()) };
     assert_eq!(round.note_done(done, at(now), &mut rand::rng()), FollowUp::None);
     assert_eq!(round.status().hsdirs_ok, 2);
     assert!(round.next_attempt().is_some() && !round.was_refused());

@@ -1,4 +1,4 @@
-//! The client's side of an introduction, for `speed` and for tests.
+//! Makes INTRODUCE2 messages as a client would, for tests and for the benchmark in `crate::speed`.
 
 use tor_bytes::Reader;
 use tor_cell::relaycell::hs::AuthKeyType;
@@ -8,8 +8,8 @@ use tor_proto::client::circuit::handshake::hs_ntor::{HsNtorClientState, HsNtorSe
 
 use crate::intro_point::PointKeys;
 
-/// Returns the handshake state of a client that found `point` in a descriptor of the period with
-/// this subcredential.
+/// Returns the handshake state of a client that found the introduction point `point` in a
+/// descriptor of the time period with this subcredential.
 pub(super) fn client(point: &PointKeys, subcredential: Subcredential) -> HsNtorClientState {
     let key = point.ntor.public().clone();
     let service = HsNtorServiceInfo::new(key, point.session_id(), subcredential);
@@ -23,23 +23,24 @@ pub(super) fn forwarded_body(
     point: &PointKeys,
     plaintext: &[u8],
 ) -> Vec<u8> {
-    let encoded = |encrypted: Vec<u8>| {
-        let session = point.session_id().as_bytes().to_vec();
-        let message = Introduce1::new(AuthKeyType::ED25519_SHA3_256, session, encrypted);
+    let encode = |encrypted: Vec<u8>| {
+        let auth_key = point.session_id().as_bytes().to_vec();
+        let message = Introduce1::new(AuthKeyType::ED25519_SHA3_256, auth_key, encrypted);
         let mut bytes = Vec::new();
         message.encode_onto(&mut bytes).expect("an INTRODUCE1 has no field that can be too long");
         bytes
     };
-    let header = encoded(Vec::new());
-    encoded(client.client_send_intro(&header, plaintext).expect("a point's key has no small order"))
+    let header = encode(Vec::new());
+    encode(client.client_send_intro(&header, plaintext).expect("a point's key has no small order"))
 }
 
 /// Parses the body of an INTRODUCE2; `None` if it is malformed.
-pub(crate) fn parsed(body: &[u8]) -> Option<Introduce2> {
+pub(crate) fn parse_introduce2(body: &[u8]) -> Option<Introduce2> {
     Introduce2::decode_from_reader(&mut Reader::from_slice(body)).ok()
 }
 
-/// The body of an INTRODUCE2 from a new client, with this plaintext, through this point.
+/// Returns the body of an INTRODUCE2 in which a new client sends `plaintext` through the
+/// introduction point `point`.
 pub(crate) fn introduce2(
     point: &PointKeys,
     subcredential: Subcredential,

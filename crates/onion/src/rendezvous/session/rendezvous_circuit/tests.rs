@@ -5,14 +5,15 @@ use std::sync::Arc;
 use tor_hscrypto::Subcredential;
 use tor_proto::client::circuit::handshake::KeyGenerator as _;
 
-use super::client::{client, forwarded_body, introduce2, parsed};
+use super::client::{client, forwarded_body, introduce2, parse_introduce2};
 use crate::intro_point::PointKeys;
 use crate::rendezvous_request::handshake::{ClientHandshake, HOP_KEY_BYTES};
 
 /// A handshake with a new client.
 pub(crate) fn handshake() -> ClientHandshake {
     let (point, subcredential) = (PointKeys::generate(), Subcredential::from([1; 32]));
-    let message = parsed(&introduce2(&point, subcredential, b"")).expect("it is well-formed");
+    let message =
+        parse_introduce2(&introduce2(&point, subcredential, b"")).expect("it is well-formed");
     let received = ClientHandshake::receive(&point, &[subcredential], &message);
     received.expect("it decrypts").0
 }
@@ -23,8 +24,8 @@ fn both_ends_have_the_same_keys_in_every_live_period() {
     let live = [[1; 32], [2; 32]].map(Subcredential::from);
     for subcredential in live {
         let client = client(&point, subcredential);
-        let message =
-            parsed(&forwarded_body(&client, &point, b"hello")).expect("it is well-formed");
+        let message = parse_introduce2(&forwarded_body(&client, &point, b"hello"))
+            .expect("it is well-formed");
         let received = ClientHandshake::receive(&point, &live, &message);
         let (ours, plaintext) = received.expect("it decrypts");
         assert!(plaintext.starts_with(b"hello"));
@@ -40,7 +41,7 @@ fn another_period_another_point_and_another_message_do_not_decrypt() {
     let (point, other) = (PointKeys::generate(), PointKeys::generate());
     let [live, old] = [[1; 32], [2; 32]].map(Subcredential::from);
     let decrypts = |keys: &Arc<PointKeys>, body: &[u8]| {
-        let message = parsed(body).expect("it is well-formed");
+        let message = parse_introduce2(body).expect("it is well-formed");
         ClientHandshake::receive(keys, &[live], &message).is_some()
     };
     let body = introduce2(&point, live, b"hello");
@@ -48,7 +49,7 @@ fn another_period_another_point_and_another_message_do_not_decrypt() {
     assert!(!decrypts(&other, &body));
     assert!(!decrypts(&point, &introduce2(&point, old, b"hello")));
     assert!(!decrypts(&point, &introduce2(&other, live, b"hello")));
-    let message = parsed(&body).expect("it is well-formed");
+    let message = parse_introduce2(&body).expect("it is well-formed");
     assert!(ClientHandshake::receive(&point, &[], &message).is_none());
 }
 

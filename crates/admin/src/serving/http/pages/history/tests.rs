@@ -44,11 +44,11 @@ fn a_day_is_as_large_as_an_hour() {
     for tick in 0..24 * 360 {
         history.note(at(tick * 10), &status(&[("main", &[(0, tick, 0, 0)])]));
     }
-    let series = history.service("main").expect("it was noted");
+    let series = history.service_series("main").expect("it was noted");
     assert_eq!(series.minutes.len(), MINUTES_MAX);
-    assert_eq!(history.process().minutes.len(), MINUTES_MAX);
+    assert_eq!(history.process_series().minutes.len(), MINUTES_MAX);
     assert_eq!(series.minutes().len(), 60);
-    assert!(series.minutes().all(|minute| minute.of(SeriesKind::Introductions) == 6));
+    assert!(series.minutes().all(|minute| minute.get(SeriesKind::Introductions) == 6));
     assert_eq!(series.usual(SeriesKind::Introductions), Some(6));
 }
 
@@ -57,7 +57,7 @@ fn what_was_counted_before_the_first_note_is_in_no_minute() {
     let mut history = History::new();
     history.note(at(0), &status(&[("main", &[(0, 1_000_000, 0, 0)])]));
     history.note(at(10), &status(&[("main", &[(0, 1_000_003, 0, 0)])]));
-    assert_eq!(history.process().sum(SeriesKind::Introductions), 3);
+    assert_eq!(history.process_series().sum(SeriesKind::Introductions), 3);
 }
 
 #[test]
@@ -69,7 +69,7 @@ fn counters_that_go_back_add_nothing_and_go_on_from_there() {
     history.note(at(20), &status(&[("main", &[(0, 102, 0, 0), (1, 5, 0, 0)])]));
     history.note(at(30), &status(&[("main", &[(0, 50, 0, 0), (1, 7, 0, 0)])]));
     history.note(at(40), &status(&[("main", &[(0, 51, 0, 0), (1, 7, 0, 0)])]));
-    assert_eq!(history.process().sum(SeriesKind::Introductions), 1 + 1 + 2 + 1);
+    assert_eq!(history.process_series().sum(SeriesKind::Introductions), 1 + 1 + 2 + 1);
 }
 
 #[test]
@@ -78,8 +78,8 @@ fn a_service_that_has_gone_stays_in_the_hour_of_the_process_alone() {
     history.note(at(0), &status(&[("a", &[(0, 0, 0, 0)]), ("b", &[(0, 0, 0, 0)])]));
     history.note(at(10), &status(&[("a", &[(0, 1, 0, 0)]), ("b", &[(0, 5, 0, 0)])]));
     history.note(at(20), &status(&[("a", &[(0, 1, 0, 0)])]));
-    assert_eq!(history.process().sum(SeriesKind::Introductions), 6);
-    assert!(history.service("b").is_none());
+    assert_eq!(history.process_series().sum(SeriesKind::Introductions), 6);
+    assert!(history.service_series("b").is_none());
     assert_eq!(history.services.len(), 1);
 }
 
@@ -89,12 +89,12 @@ fn a_clock_that_jumps_neither_loses_nor_repeats_a_count() {
     let times = [0, 10, 4000, 4010, 20, 30, 90, 10_000_000];
     for (count, seconds) in (0..).zip(times) {
         history.note(at(seconds), &status(&[("main", &[(0, count, 0, 0)])]));
-        assert!(history.process().minutes.len() <= MINUTES_MAX);
+        assert!(history.process_series().minutes.len() <= MINUTES_MAX);
     }
     let last = SeriesCounts::default().with(SeriesKind::Introductions, 1);
-    assert_eq!(history.process().minutes.back(), Some(&last));
+    assert_eq!(history.process_series().minutes.back(), Some(&last));
     assert_eq!(
-        history.process().sum(SeriesKind::Introductions),
+        history.process_series().sum(SeriesKind::Introductions),
         1,
         "the rest is older than an hour"
     );
@@ -104,13 +104,13 @@ fn a_clock_that_jumps_neither_loses_nor_repeats_a_count() {
 fn the_pace_of_an_instance_is_that_since_the_last_note() {
     let mut history = History::new();
     history.note(at(0), &status(&[("main", &[(0, 0, 1000, 500)])]));
-    assert_eq!(history.pace("main", 0), InstanceRates::default());
+    assert_eq!(history.instance_rates("main", 0), InstanceRates::default());
     history.note(at(10), &status(&[("main", &[(0, 0, 51_000, 3_000)])]));
-    let pace = history.pace("main", 0);
+    let pace = history.instance_rates("main", 0);
     assert_eq!((pace.bytes_out, pace.cpu_percent), (Some(5000), Some(25)));
     assert_eq!(pace.bytes_in, None, "it is not counted for this instance");
-    assert_eq!(history.pace("main", 7), InstanceRates::default());
+    assert_eq!(history.instance_rates("main", 7), InstanceRates::default());
     // Two notes at the same moment: no division by nothing.
     history.note(at(10), &status(&[("main", &[(0, 0, 52_000, 3_000)])]));
-    assert_eq!(history.pace("main", 0).bytes_out, None);
+    assert_eq!(history.instance_rates("main", 0).bytes_out, None);
 }

@@ -1,5 +1,6 @@
-//! Tracks the established introduction point in each slot of an instance. Only these points may be
-//! published.
+//! Reports an instance's established introduction points to the service's instance table, from
+//! which descriptors are built. Only reported points can be published. An instance has a fixed
+//! number of *slots*, and each slot has at most one point.
 
 use std::sync::{Arc, Mutex, PoisonError};
 
@@ -8,34 +9,35 @@ use tor_netdoc::doc::hsdesc::IntroPointDesc;
 
 use crate::table::{InstanceTable, LocalInstance};
 
-/// Reports each change of an instance's points to the table.
-pub(super) struct ShownPoints {
+/// The points that one instance has reported to the table.
+pub(super) struct ReportedPoints {
     table: Arc<InstanceTable>,
+    /// The instance's entry in `table`.
     local: Arc<LocalInstance>,
     /// The established point of each slot.
     established: Mutex<Vec<Option<IntroPointDesc>>>,
 }
 
-impl ShownPoints {
+impl ReportedPoints {
     pub(super) fn new(
         table: &Arc<InstanceTable>,
         local: &Arc<LocalInstance>,
         slots: usize,
-    ) -> ShownPoints {
+    ) -> ReportedPoints {
         let established = Mutex::new(vec![None; slots]);
-        ShownPoints { table: Arc::clone(table), local: Arc::clone(local), established }
+        ReportedPoints { table: Arc::clone(table), local: Arc::clone(local), established }
     }
 
     /// Sets or clears the point of a slot, and updates the table if that is a change.
-    pub(super) fn announce(&self, slot: usize, point: Option<IntroPointDesc>) {
+    pub(super) fn set_point(&self, slot: usize, point: Option<IntroPointDesc>) {
         let points = {
             let mut established = self.established.lock().unwrap_or_else(PoisonError::into_inner);
-            let same = match (&established[slot], &point) {
+            let is_unchanged = match (&established[slot], &point) {
                 (None, None) => true,
                 (Some(old), Some(new)) => old.ipt_sid_key() == new.ipt_sid_key(),
                 _ => false,
             };
-            if same {
+            if is_unchanged {
                 return;
             }
             established[slot] = point;
@@ -44,7 +46,8 @@ impl ShownPoints {
         self.table.set_points(&self.local, points);
     }
 
-    /// Takes a slot's point out of the descriptor, unless `still_answers` is true for its key.
+    /// Takes a slot's point out of the descriptor, unless clients can still use it. `still_answers`
+    /// decides that from the point's authentication key.
     pub(super) fn withdraw(
         &self,
         slot: usize,
@@ -52,7 +55,7 @@ impl ShownPoints {
     ) {
         let point = self.established.lock().unwrap_or_else(PoisonError::into_inner)[slot].clone();
         if point.is_some_and(|point| !still_answers(point.ipt_sid_key())) {
-            self.announce(slot, None);
+            self.set_point(slot, None);
         }
     }
 }
@@ -63,7 +66,7 @@ mod tests {
 
     use futures::FutureExt as _;
 
-    use super::ShownPoints;
+    use super::ReportedPoints;
     use crate::Service;
     use crate::descriptor::point_id;
     use crate::descriptor::tests::point;
@@ -78,20 +81,20 @@ mod tests {
     fn the_publisher_hears_of_what_is_news_and_of_every_slot_that_is_up() {
         let service = service(1);
         let local = Arc::clone(&service.local_instances()[0]);
-        let shown = ShownPoints::new(&service.table, &local, 3);
+        let reported = ReportedPoints::new(&service.table, &local, 3);
         let names = || local.points().iter().map(point_id).collect::<Vec<_>>();
         let (first, second) = (point(1), point(2));
-        shown.announce(2, None);
+        reported.set_point(2, None);
         assert!(!is_woken(&service), "nothing was up");
-        shown.announce(2, Some(second.clone()));
+        reported.set_point(2, Some(second.clone()));
         assert!(is_woken(&service));
-        shown.announce(0, Some(first.clone()));
+        reported.set_point(0, Some(first.clone()));
         assert!(is_woken(&service));
         assert_eq!(names(), [point_id(&first), point_id(&second)]);
-        shown.announce(0, Some(first.clone()));
+        reported.set_point(0, Some(first.clone()));
         assert!(!is_woken(&service), "it is back with the same keys");
         let other = point(3);
-        shown.announce(0, Some(other.clone()));
+        reported.set_point(0, Some(other.clone()));
         assert!(is_woken(&service));
         assert_eq!(names(), [point_id(&other), point_id(&second)]);
     }
@@ -100,15 +103,15 @@ mod tests {
     fn a_point_leaves_the_descriptor_unless_it_still_answers() {
         let service = service(1);
         let local = Arc::clone(&service.local_instances()[0]);
-        let shown = ShownPoints::new(&service.table, &local, 2);
+        let reported = ReportedPoints::new(&service.table, &local, 2);
         let old = point(1);
-        shown.withdraw(0, |_| panic!("there is nothing to ask about"));
-        shown.announce(0, Some(old.clone()));
+        reported.withdraw(0, |_| panic!("there is nothing to ask about"));
+        reported.set_point(0, Some(old.clone()));
         assert!(is_woken(&service));
-        shown.withdraw(0, |name| name == old.ipt_sid_key());
+        reported.withdraw(0, |name| name == old.ipt_sid_key());
         assert!(!is_woken(&service));
         assert_eq!(local.points().len(), 1);
-        shown.withdraw(0, |_| false);
+        reported.withdraw(0, |_| false);
         assert!(is_woken(&service));
         assert!(local.points().is_empty());
     }
