@@ -123,12 +123,14 @@ impl Control {
         let address = onion.trim_end_matches(".onion");
         self.command("SETEVENTS HS_DESC HS_DESC_CONTENT")?;
         self.command(&format!("HSFETCH {address}"))?;
+        // tor reports every descriptor that it fetches, also for other controllers and requests.
+        let wanted_event = format!("HS_DESC_CONTENT {address} ");
         loop {
             let (code, _, text) = self.reply_line()?;
             if code != "650" {
                 continue;
             }
-            if text.starts_with("HS_DESC_CONTENT") {
+            if text.starts_with(&wanted_event) {
                 let document = text.split_once('\n').map(|(_, rest)| rest.trim().to_owned());
                 match document {
                     Some(document) if !document.is_empty() => return Ok(document),
