@@ -2,9 +2,11 @@
 //! written against such a release use them.
 //!
 //! Each module lists its names, because a glob or a re-exported module would also publish every
-//! item added later. Rust allows a method or a `Deref` only in the crate of its type, so those that
-//! are kept for compatibility are in that crate's `compat.rs`. `tests/no_network/released/` tests
-//! all these paths, and `CHANGELOG.md` lists the items that were not kept.
+//! item added later. Old methods and `Deref` implementations cannot be defined here, because Rust
+//! allows them only in the crate of their type. They are in that crate's `compat.rs`.
+//!
+//! `tests/no_network/released/` tests all these paths, and `CHANGELOG.md` lists the items that were
+//! not kept.
 
 #![expect(missing_docs, reason = "hidden, and documented where each item is")]
 

@@ -16,8 +16,8 @@ use std::process::ExitCode;
 static ALLOCATOR: rustbalance_cli::Allocator = rustbalance_cli::Allocator;
 
 /// A constructor that turns transparent huge pages off. It runs before mimalloc's constructor
-/// (priority 101), which allocates the first memory, because a huge page that the process already
-/// has would stay.
+/// (priority 101), which allocates the first memory. Later would be too late: the process keeps any
+/// huge page that it already has.
 #[used]
 // SAFETY: the C library calls each function of this section once, before `main` and in the order of
 // their numbers, with arguments that this one leaves alone (ELF gABI, "Initialization and

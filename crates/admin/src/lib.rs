@@ -19,11 +19,14 @@
 //!
 //! - An *instance* is a set of introduction points and circuits that carries part of a service.
 //! - *Turbo* runs several instances in one process.
-//! - A *standby* is an instance, or a node of a cluster, whose introduction points are not
-//!   published. In a *swap* it replaces a published instance or node.
+//! - A *cluster* is a set of machines, the *nodes*, that serve the same onion services.
+//! - A *standby* is an instance or a node whose introduction points are not published. In a *swap*
+//!   a standby replaces a published instance or node.
 //! - *Roulette* publishes a different selection of a cluster's nodes at intervals.
 //! - *Credentials* are the keys that publishing needs for some time periods, without the master
 //!   key.
+//! - Keys are *sealed* if their file is encrypted, and *unsealed* if their file is not encrypted.
+//!   To *lock* sealed keys is to wipe the decrypted keys from memory.
 
 #[cfg(feature = "admin")]
 mod clients;
@@ -41,9 +44,12 @@ pub use rustbalance_types::log_book::LevelRefused;
 pub use rustbalance_types::secret::SecretText;
 pub use rustbalance_types::stream::CircuitId;
 
-/// A change of the number of in-process instances, for `Running::turbo`. The choice is stored in
-/// the state directory and overrides the configuration until [`TurboCommand::Reset`], or until
-/// a configuration with a different `[turbo]` section is applied.
+/// A command that changes the number of in-process instances. A program that embeds RustBalance
+/// passes it to `Running::turbo`.
+///
+/// The chosen number is stored in the state directory, and overrides the configuration. The
+/// override ends with [`TurboCommand::Reset`], or when a configuration with a different `[turbo]`
+/// section is applied.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum TurboCommand {

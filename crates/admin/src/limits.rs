@@ -1,31 +1,34 @@
-//! The bounds of this crate, and the relations between them.
+//! The bounds of the admin interfaces, and the relations between these bounds. The interfaces are
+//! the admin socket (a unix socket for commands), the HTTP server, and the dashboard's pages.
+//!
+//! In an *upgrade*, a new RustBalance process takes the services over from the old process.
 
 pub(crate) use rustbalance_policy::limits::*;
 pub(crate) use rustbalance_types::limits::*;
 
-/// Besides HTTP, the admin socket accepts requests that are a line of JSON. This is the longest
-/// such line, and the longest passphrase that may follow a line.
+/// Longest request on the admin socket that is a line of JSON instead of HTTP. The line that
+/// unlocks encrypted keys is followed by a passphrase, which has the same limit.
 pub const ADMIN_REQUEST_BYTES_MAX: usize = 4 << 10;
 
 /// Longest answer that the client of the admin socket reads.
 pub const ADMIN_ANSWER_BYTES_MAX: usize = 64 << 20;
 
-/// Time limit of a connection to the admin socket, from its first byte to the end of the answer.
+/// Time limit of one step on the admin socket, such as reading a request or writing an answer.
 pub const ADMIN_SECONDS_MAX: u64 = 10;
 
 /// Time limit of an upgrade, from the new process's request until its descriptors are published.
 /// The new process fetches a directory and builds circuits in this time.
 pub const HANDOVER_SECONDS_MAX: u64 = 1_800;
 
-/// Longest revocation line; a longer line is answered with an error. With such a line the new
-/// process of an upgrade makes the old process remove authorized clients, set a verdict on a
-/// circuit, or close a circuit. A list of 1,024 authorized clients takes 400 kB at most.
+/// Longest *revocation*: a line of JSON that the new process of an upgrade sends to the old
+/// process. A revocation removes authorized clients, or bans, prefers or closes a circuit. A longer
+/// line is answered with an error. A list of 1,024 authorized clients takes 400 kB at most.
 #[cfg(feature = "admin")]
 pub(crate) const REVOCATION_BYTES_MAX: u64 = 1 << 20;
 
-/// How long the new process of an upgrade waits for the old one to answer a revocation; then the
-/// operator's command fails. It exceeds the time that a managed C tor daemon may take to close a
-/// circuit.
+/// How long the new process of an upgrade waits for the answer to a revocation. After this time the
+/// operator's command fails. The old process may have to ask one of its C tor daemons to close a
+/// circuit, so this time is longer than the daemon may take for that.
 pub(crate) const REVOCATION_SECONDS_MAX: u64 = 5;
 
 const _: () = assert!(REVOCATION_SECONDS_MAX < HTTP_REQUEST_SECONDS_MAX);
@@ -33,10 +36,13 @@ const _: () = assert!(REVOCATION_SECONDS_MAX < HTTP_REQUEST_SECONDS_MAX);
 /// Most concurrent connections to the admin socket.
 pub const ADMIN_CONNECTIONS_MAX: usize = 16;
 
-/// Interval between attempts to bind the OnionBalance-compatible status socket.
+/// Interval between attempts to bind the OnionBalance-compatible status socket. The check that a
+/// socket's file still exists has the same interval. A cluster node also waits this long before it
+/// tries again to take part in its cluster after an error.
 pub const SOCKET_RETRY_SECONDS: u64 = 10;
 
-/// How long a cluster command may take: a joining node first receives the Raft log.
+/// Time limit of a command about the cluster. The limit is long because a node that joins has to
+/// receive the Raft log before the command ends.
 pub const CLUSTER_COMMAND_SECONDS_MAX: u64 = 60;
 
 /// Most concurrent HTTP connections. At the limit, a new connection evicts the longest-idle
@@ -109,8 +115,8 @@ pub const HTTP_NAME_CHARS_MAX: usize = 512;
 /// Minutes of history in the dashboard's charts; each minute is one column.
 pub const PAGES_HISTORY_MINUTES: usize = 60;
 
-/// Most events on the dashboard, which shows the newest; `rustbalance events` prints older events
-/// too.
+/// The dashboard shows at most this many log events, the newest ones. `rustbalance events` prints
+/// older events too.
 pub const PAGES_EVENTS_MAX: usize = 100;
 
 /// With up to this many services, the dashboard shows the section of each service expanded. With
@@ -124,16 +130,18 @@ pub const PAGES_STRIP_MAX: usize = 64;
 /// The dashboard truncates error messages, reasons and event texts to this many characters.
 pub const PAGES_TEXT_CHARS_MAX: usize = 500;
 
-/// Longest lifetime of a verdict, which bans or prefers a client's circuit. It is a day, because no
-/// client's circuit lives longer.
+/// Longest lifetime of a *verdict*: a mark that bans or prefers a client's circuit. The limit is a
+/// day, because no client's circuit lives longer.
 pub const VERDICT_SECONDS_MAX: u64 = 24 * 3600;
 
-/// How long unlocking sealed keys may take: scrypt takes seconds for each service.
+/// Time limit for unlocking keys that are stored encrypted. scrypt takes seconds for each service.
 pub const UNLOCK_SECONDS_MAX: u64 = 120;
 
-/// Time limit of `rustbalance descriptor verify`: four rounds of HSDir queries, and a margin.
+/// Time limit of `rustbalance descriptor verify`, which asks the HSDirs which descriptors they
+/// hold. The limit allows for four rounds of queries, and a margin.
 pub const VERIFY_SECONDS_WAIT_MAX: u64 = 180;
 
+// A ticket, the text that admits a machine to a cluster, fits into the body of a request.
 const _: () = assert!(CLUSTER_TICKET_BYTES_MAX < HTTP_BODY_BYTES_MAX);
 // All stored log events fit into one answer, even if JSON escapes each byte as six bytes.
 const _: () = assert!(EVENTS_MAX * EVENT_TEXT_BYTES_MAX * 6 <= ADMIN_ANSWER_BYTES_MAX);

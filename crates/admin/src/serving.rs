@@ -3,13 +3,13 @@
 //!
 //! The admin socket is a unix socket in the state directory. Its mode is 0600, so only a user who
 //! may read the master key can connect. It serves the API of [`http`], which the `rustbalance`
-//! subcommands call through [`client`]. Two kinds of request begin with a line of JSON instead of
-//! HTTP:
+//! subcommands call through [`client`]. These requests begin with a line of JSON instead of HTTP:
 //!
 //! - The requests that a new process sends to the old one in an upgrade ([`upgrade`],
 //!   [`revocations`]).
 //! - Requests that carry a secret (`{"command":"unlock"}`, [`services`]). An HTTP server would
 //!   leave copies of the secret in its buffers.
+//! - `{"command":"status"}`, and the deprecated requests in the module `deprecated_lines`.
 //!
 //! A request's length and duration and the number of connections are bounded. The server runs on
 //! the control core, the thread that carries no client traffic.
@@ -73,9 +73,9 @@ pub trait StatusSource: Send + Sync + 'static {
         None
     }
 
-    /// Revoke the authorized clients of the address `onion` that the new process of an upgrade has
-    /// revoked. Called in the old process. Returns whether this process serves `onion`; by default
-    /// `false`.
+    /// Called in the old process of an upgrade, after the new process has removed authorized
+    /// clients of the service with the address `onion`. Revokes each client of that service that is
+    /// not in `update`. Returns whether this process serves `onion`; by default `false`.
     #[doc(hidden)]
     fn follow_clients(&self, onion: &str, update: &ClientsUpdate) -> bool {
         let _ = (onion, update);

@@ -1,7 +1,8 @@
 //! The types of the status document, which `rustbalance status --json` prints.
 //!
 //! `docs/reference/status.md` explains each field. An unknown value is `null`. The types here are
-//! released and never get new fields: a new field goes into [`StatusExtension`].
+//! part of the library's public API, so they never get new fields. A new field goes into
+//! [`StatusExtension`].
 //!
 //! An *instance* is a set of introduction points and circuits that carries part of a service. It is
 //! *local* if it runs in this process, on one of the threads that carry clients (the *data cores*).
@@ -49,9 +50,9 @@ pub struct ProcessStatus {
     /// Log lines that were lost because no program read them.
     #[serde(default)]
     pub log_lines_lost_total: u64,
-    /// Whether in-process instances run.
+    /// Whether local instances run.
     pub turbo: bool,
-    /// The target number of in-process instances, and the progress towards it.
+    /// The target number of local instances, and the progress towards it.
     #[serde(default)]
     pub turbo_status: TurboStatus,
     /// The I/O back end of the data cores: `uring`, `epoll`, or `mixed`.
@@ -178,9 +179,8 @@ pub struct CoreStatus {
 pub struct DaemonStatus {
     /// The daemon's name, which is also the `name` of its instances.
     pub name: String,
-    /// The guards to which the daemon has links, each identified by a number. A number means the
-    /// same guard for all daemons, but is unrelated to the guard numbers in
-    /// [`ProcessStatus::links`].
+    /// The guards to which the daemon has links, each identified by a number. All daemons use the
+    /// same number for the same guard. [`ProcessStatus::links`] numbers its guards independently.
     pub guards: Vec<u64>,
 }
 
@@ -288,8 +288,8 @@ pub struct ServiceStatus {
 pub struct ClientsStatus {
     /// The number of authorized clients.
     pub count: u64,
-    /// The number of `auth-client` lines in the descriptor, including the service's own line and
-    /// the lines that are padding.
+    /// The number of `auth-client` lines in the descriptor. Besides the clients' lines, this counts
+    /// one line for the service itself, and the lines that are padding.
     pub lines: u64,
 }
 
@@ -392,8 +392,8 @@ pub struct VerifiedStatus {
 }
 
 impl ProcessStatus {
-    /// Whether clients can connect: every service has a descriptor on its HSDirs.
-    /// [`FullStatus::is_ready`] leaves out the services that were added at run time.
+    /// Whether clients can connect: every service has a descriptor on its HSDirs. Services that
+    /// were added at run time count here, unlike in [`FullStatus::is_ready`].
     pub fn is_ready(&self) -> bool {
         let has_keys = self.cluster.iter().all(|cluster| cluster.services_without_keys.is_empty());
         has_keys && !self.services.is_empty() && self.services.iter().all(ServiceStatus::is_ready)
@@ -534,7 +534,7 @@ pub struct InstanceStatus {
     /// Requests for a rendezvous that wait in the instance's queue.
     #[serde(default)]
     pub rendezvous_waiting: Option<u64>,
-    /// Times from the request to the open rendezvous.
+    /// A histogram of the time from a client's request until its rendezvous is open.
     #[serde(default)]
     pub rendezvous_times: Option<Durations>,
 }

@@ -80,6 +80,8 @@ impl Buffer {
     /// vector. `Vec` must never reallocate by itself, which would leave an unwiped copy behind.
     fn grow(&mut self, more: usize, memory: &mut Memory) {
         let queued = self.as_slice().len();
+        // Reuse this vector if the queued bytes fit into the consumed part before `start`, and if
+        // the move leaves room for `more` bytes.
         if queued <= self.start && queued + more <= self.capacity() {
             let (free, used) = self.bytes.split_at_mut(std::mem::take(&mut self.start));
             copy::fill(free, used);

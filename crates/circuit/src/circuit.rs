@@ -28,7 +28,8 @@ pub(crate) const SLOT_BYTES: usize = 64;
 /// tor. Without random bytes, a client that knows the content of its download could compute the
 /// SENDME tags, and acknowledge cells that it has not read.
 const CELLS_BETWEEN_PADDING: std::ops::Range<u16> = 50..100;
-/// Bytes of data in a DATA cell that leaves room for random padding.
+/// Bytes of data in a DATA cell with random padding. The data is followed by a gap of zero bytes,
+/// and by 16 random bytes.
 const PADDED_CELL_DATA_BYTES: usize = DATA_BYTES_MAX - message::PADDING_GAP_BYTES - 16;
 
 /// A circuit that has not closed.
@@ -39,8 +40,9 @@ pub(crate) struct Circuit {
     pub(crate) id: u32,
     /// The layer of each relay that has completed its handshake, the guard first.
     pub(crate) layers: Vec<RelayLayer>,
-    /// While the circuit is being extended: the handshake with the next relay, and the value of the
-    /// consensus parameter `cc_sendme_inc`.
+    /// While the circuit is being created or extended: the handshake with the next relay, and the
+    /// consensus parameter `cc_sendme_inc`. If the relay grants congestion control, its answer is
+    /// checked against that parameter.
     pub(crate) pending_handshake: Option<(Box<Handshake>, u8)>,
     /// KH of the last relay: the handshake's output that authenticates an ESTABLISH_INTRO.
     pub(crate) binding: Binding,
@@ -83,7 +85,8 @@ pub(crate) struct Client {
     queue: CellQueue,
     /// When the link last took cells from the queue, or when the empty queue received a cell.
     pub(crate) served_at: Instant,
-    /// Whether the circuit is in one of its link's queues of circuits that have cells to send.
+    /// A link has queues of the circuits that have cells to send. This flag is set while the
+    /// circuit is in one of these queues.
     pub(crate) is_scheduled: bool,
     /// If the last queued cell is DATA: its stream ID, and the bytes that still fit into it.
     /// Otherwise `(0, 0)`.
@@ -194,13 +197,15 @@ impl Client {
     /// circuit's SENDMEs if no stream holds them back any more.
     pub(crate) fn update_overfull(&mut self, stream: &mut Stream, memory: &mut Memory) {
         let is_overfull = stream.is_overfull();
+        // `holds_sendmes` records whether `overfull_streams` counts this stream.
         let was_overfull = std::mem::replace(&mut stream.holds_sendmes, is_overfull);
         self.overfull_streams =
             self.overfull_streams + u32::from(is_overfull) - u32::from(was_overfull);
         self.queue_sendmes(memory);
     }
 
-    /// Queue the SENDMEs, XON or XOFF that are due for a stream's amount of unread bytes.
+    /// Queue the flow-control messages that are due after `stream`'s number of unread bytes has
+    /// changed: SENDME, XON or XOFF.
     pub(crate) fn queue_flow_control(&mut self, stream: &mut Stream, memory: &mut Memory) {
         self.update_overfull(stream, memory);
         while let Some((command, data)) = stream.next_signal() {
@@ -239,7 +244,8 @@ impl Client {
                 room = PADDED_CELL_DATA_BYTES;
                 self.cells_until_padding = rng.random_range(CELLS_BETWEEN_PADDING);
             }
-            // A run of full cells is queued by reference; otherwise one cell is copied.
+            // In a shared write, the full cells up to the next padded cell are queued together, by
+            // reference. In every other case, this iteration copies one cell.
             let owner = owner.filter(|_| full_cells > 0);
             let count = owner.map_or(1, |_| full_cells);
             let data;
@@ -253,6 +259,8 @@ impl Client {
             cells += count;
         }
         if owner.is_some() {
+            // The queue keeps the whole buffer of `owner` alive. Count that buffer as used memory,
+            // with the largest size that it may have.
             self.queue.charge_shared(limits::SHARED_BUFFER_BYTES_MAX, memory);
         }
         self.window.note_queued(cells);

@@ -45,9 +45,12 @@ pub(crate) struct Window {
     received_cells: u32,
     /// The tags of the SENDMEs that are due for received cells, and that we have not queued yet.
     owed_sendmes: VecDeque<Tag>,
-    /// Whether the window was too small for the last write to a stream. If so, the whole window is
-    /// reported to Vegas as in use. `in_flight` would mislead then: several SENDMEs may arrive
-    /// before the next write, which would make the window look unused.
+    /// Whether the window was too small for the last write to a stream.
+    ///
+    /// Vegas grows the window only while the window is fully used. `in_flight` normally measures
+    /// that use. But several SENDMEs may arrive before the next write, and then the window looks
+    /// unused although a writer is waiting. So while this flag is set, the whole window counts as
+    /// used.
     pub(crate) is_limiting: bool,
 }
 
@@ -98,8 +101,8 @@ impl Window {
         self.room().min(self.pacer.room(now) as usize)
     }
 
-    /// Returns the time at which pacing will allow enough cells to wake a blocked stream; `None` if
-    /// it allows them already.
+    /// A blocked stream is woken once pacing allows [`limits::PACED_CELLS_MIN`] cells. Returns when
+    /// that will be; `None` if pacing allows that many cells already.
     pub(crate) fn paced_until(&self, now: Instant) -> Option<Instant> {
         self.pacer.waits_until(now)
     }
@@ -118,6 +121,7 @@ impl Window {
     pub(crate) fn note_sent(&mut self, tag: &Tag, now: Instant) {
         self.queued_cells -= 1;
         self.in_flight += 1;
+        // The client answers every `increment`-th cell with a SENDME that carries the cell's tag.
         if self.in_flight.is_multiple_of(self.increment) {
             self.expected_sendmes.push_back((*tag, now));
         }

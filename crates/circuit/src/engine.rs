@@ -9,6 +9,9 @@
 //! * [`Engine::establish`] makes its last relay an introduction point. After
 //!   [`Event::Established`], [`Engine::poll_introduction`] returns the introductions.
 //!
+//! The client at the far end of a rendezvous circuit shares one more layer of encryption with the
+//! service: the *virtual hop*.
+//!
 //! After any call, the caller takes the events with [`Engine::poll_event`]. For each link for which
 //! [`Engine::has_cells`] is true, it takes a batch of cells with [`Engine::transmit`], and sends
 //! it. Streams' cells are encrypted only in that call. So a link that accepts no cells blocks the
@@ -79,8 +82,8 @@ struct Link {
     control_cells: VecDeque<Cell>,
     /// Circuits that have cells for their clients, in round-robin order.
     ready: VecDeque<CircuitKey>,
-    /// Circuits that were idle and have few cells, like the sparse flows of fq_codel. They are
-    /// served before the circuits in `ready`.
+    /// Circuits that were idle and now have a few cells to send, like the sparse flows of fq_codel.
+    /// They are served before the circuits in `ready`.
     sparse: VecDeque<CircuitKey>,
     /// Whether the link is in the engine's `sendable`.
     is_in_sendable: bool,
@@ -99,7 +102,7 @@ impl Link {
 /// The stream or circuit that a timer wakes.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Timer {
-    /// Wakes a stream that has waited for the rate limit of its client's XON.
+    /// Wakes a stream whose write was blocked by a rate limit. The client sets that limit with XON.
     Rate(StreamKey),
     /// Wakes the streams of a circuit whose writes are blocked.
     Writers(CircuitKey),
@@ -116,8 +119,8 @@ struct Batch {
     cells: Vec<Cell>,
     /// For each circuit, its range of cells (a *run*) and the keys of its virtual hop.
     runs: Vec<Run>,
-    /// The circuit of each run. Inbound, also the cause for which the circuit must be closed once
-    /// the run's cells are handled, if there is one.
+    /// The circuit of each run. An inbound run may also have a cause: the circuit is closed with
+    /// that cause once the run's cells are handled.
     circuits: Vec<(CircuitKey, Option<CloseCause>)>,
     /// The tag of each cell: the digest with which a SENDME acknowledges it.
     tags: Vec<Tag>,
@@ -301,6 +304,7 @@ fn client(circuits: &mut Table<Circuit>, key: CircuitKey) -> Option<&mut Client>
 }
 
 /// If pacing delays a circuit's blocked writers, set a timer for when the circuit may send again.
+/// *Pacing* spreads the cells of a large congestion window over time.
 fn set_pacing_timer(
     key: CircuitKey,
     client: &mut Client,

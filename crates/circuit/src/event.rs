@@ -122,8 +122,8 @@ pub enum CloseCause {
     /// An XON or XOFF arrived although we have not sent enough data to cause it.
     #[error("a wrong XON or XOFF")]
     XonXoff,
-    /// The client has sent more DATA than its window allows, or more than
-    /// [`crate::limits::IN_FLIGHT_CELLS_MAX`] cells after it should have stopped.
+    /// The client has sent more DATA than its window allows. Or it has sent more than
+    /// [`crate::limits::IN_FLIGHT_CELLS_MAX`] cells after our END, or while we held back SENDMEs.
     #[error("data beyond the window")]
     Window,
     /// More cells of the circuit wait for the link than [`crate::limits::QUEUED_CELLS_MAX`].

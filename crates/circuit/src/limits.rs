@@ -4,19 +4,20 @@
 //! room, the engine takes cells from the link's circuits round-robin, and encrypts them as one
 //! *batch*. A *writer* or *reader* is the caller that writes to a stream or reads from it.
 
-/// The smallest round-robin quantum: a circuit may add at least this many cells to a batch at a
-/// time. With fewer, the vector (SIMD) code is poorly used.
+/// A circuit's *quantum* is the number of cells that it may add to a batch in one round-robin turn.
+/// This is the smallest quantum. With fewer cells, the vector (SIMD) code is poorly used.
 pub const QUANTUM_CELLS_MIN: usize = 8;
 
 /// Most cells that a circuit queues for the link before writes to its streams block: 64 KiB.
 pub const QUEUED_DATA_CELLS_MAX: usize = 127;
 
-/// Blocked writers are woken when their circuit's queue has at most this many cells. So writes are
-/// few and large, and few cells are moved within the queue.
+/// Blocked writers are woken when their circuit's queue has at most this many cells. A low value
+/// makes writes few and large. It also leaves few cells to move when the queue's buffer is
+/// compacted.
 pub(crate) const QUEUED_DATA_CELLS_LOW: usize = 16;
 
-/// Most DATA cells that a circuit with congestion control sends at once: half as many as a relay
-/// queues for a circuit. Further cells are *paced*: spread over time.
+/// Most DATA cells that a circuit with congestion control sends at once. Further cells are *paced*:
+/// spread over time. A relay closes a circuit that has twice this many cells in the relay's queue.
 pub const BURST_CELLS_MAX: u32 = 500;
 
 /// The writers of a paced circuit are woken when it may send this many cells.
@@ -38,22 +39,23 @@ pub const SHARED_BUFFER_BYTES_MAX: usize = 64 * 1024;
 /// instead of shared.
 pub(crate) const SHARED_BYTES_MAX: usize = 2 * SHARED_BUFFER_BYTES_MAX;
 
-/// For this long after a batch, slow downloads (see `SLOW_ROUND_TRIP_MS`) wait for cells of other
-/// circuits. All these cells are then encrypted together, and written to the link at once. C tor's
-/// scheduler writes to its links at this interval too (`KISTSchedRunInterval`).
+/// A *slow download* is a circuit that sends much data and has a long round trip. For this long
+/// after a batch, slow downloads wait for cells of other circuits. All these cells are then
+/// encrypted together, and written to the link at once. C tor's scheduler writes to its links at
+/// this interval too (`KISTSchedRunInterval`).
 pub const GATHER_MS: u64 = 2;
 
 /// Slow downloads stop waiting when this many circuits have cells: as many as the 256-bit vector
 /// code hashes at once.
 pub(crate) const GATHERED_CIRCUITS: usize = 4;
 
-/// A download counts as *slow* if its circuit's shortest round trip is at least this long. A delay
+/// A download counts as slow if its circuit's shortest round trip is at least this long. A delay
 /// of [`GATHER_MS`] then hardly matters.
 pub(crate) const SLOW_ROUND_TRIP_MS: u64 = 20 * GATHER_MS;
 
-/// A reader takes a stream's buffer without a copy if its length is in this range. Fewer bytes are
-/// cheaper to copy. More are not handed over at once, because flow control no longer counts bytes
-/// that the reader has taken.
+/// A reader takes a stream's buffer of unread bytes without a copy if the buffer's length is in
+/// this range. A shorter buffer is cheaper to copy. A longer buffer is not handed over whole,
+/// because flow control no longer counts bytes that the reader has taken.
 pub(crate) const TAKE_UNREAD_BYTES: std::ops::RangeInclusive<usize> = 4 * 1024..=128 * 1024;
 
 /// How many received cells are decrypted together: few enough to stay in the processor's cache.
@@ -70,8 +72,8 @@ pub const QUEUED_CELLS_MAX: usize = 4096;
 pub const AFTER_XOFF_BYTES_MAX: usize = 1024 * 1024;
 
 /// DATA cells that a client may still send while our SENDMEs are held back, or on a stream after
-/// our END. The value exceeds the congestion window at 30 Mbit/s over a round trip of a second. A
-/// further cell closes the circuit.
+/// our END. One more cell closes the circuit. A client that sends 30 Mbit/s with a round trip of
+/// one second has fewer cells than this in flight.
 pub const IN_FLIGHT_CELLS_MAX: u16 = 8192;
 
 /// For this long after our END, the client's cells for the stream are silently dropped, provided
@@ -82,8 +84,9 @@ pub const HALF_CLOSED_SECONDS: u64 = 120;
 /// control.
 pub(crate) const BLOCKED_MS: u64 = 100;
 
-/// The blocked writers of a circuit are woken in order, as many as there is room for. The remaining
-/// writers are considered again after this time, even if those before them have written nothing.
+/// When a circuit can queue more cells, its blocked writers are woken in order, at most one writer
+/// for each cell. After this time the engine tries to wake the remaining writers, even if the woken
+/// writers have written nothing.
 pub(crate) const TURN_MS_MAX: u64 = 100;
 
 /// The most empty buffers that an engine keeps for reuse; further buffers are freed.
@@ -92,8 +95,9 @@ pub(crate) const SPARE_BUFFERS_MAX: usize = 32;
 /// An empty buffer that is larger than this is freed, not kept for reuse.
 pub(crate) const SPARE_BUFFER_BYTES_MAX: usize = 256 * 1024;
 
-/// A full buffer with fewer bytes than this grows about fourfold, which saves copies. A larger
-/// buffer grows to less than three times its content.
+/// Decides how much a full buffer grows. If it holds fewer bytes than this, its capacity grows
+/// about fourfold, which saves copies. Otherwise its new capacity is less than three times the
+/// bytes that it holds.
 pub(crate) const SMALL_BUFFER_BYTES: usize = 64 * 1024;
 
 /// An engine above its memory limit closes circuits, the largest first, until it uses this

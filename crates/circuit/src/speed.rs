@@ -22,7 +22,7 @@ use crate::{Engine, Event, LinkKey, StreamKey};
 
 /// The number of circuits that send at once, each with one stream.
 const CIRCUITS: usize = 8;
-/// Bytes of one write: as many as a real stream reads at a time from the server behind it.
+/// Bytes of one write: as many as a running service reads at a time from its backend server.
 const WRITE_BYTES: usize = 32 * 1024;
 /// Cells of one batch: as many as a running service writes to a relay's connection at a time.
 const BATCH_CELLS: usize = 252;

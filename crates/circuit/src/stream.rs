@@ -21,8 +21,9 @@ const UNREAD_BYTES_MAX: usize = 10 * DATA_BYTES_MAX;
 /// The consensus parameters `cc_xoff_*` count cells of this many bytes. A cell of any format holds
 /// at least that much data.
 const XOFF_UNIT_BYTES: u64 = 488;
-/// Under the rate limit of an XON, a stream waits until it may send this many bytes at once. The
-/// step is smaller if the rate is low or the stream has less to send.
+/// Under the rate limit of an XON, a stream waits until it may send a number of bytes at once: one
+/// *step*. This is the largest step. A step is smaller if the rate is low or the stream has less to
+/// send.
 const RATE_STEP_BYTES: u64 = 16 * DATA_BYTES_MAX as u64;
 
 /// The state of a stream, from the client's BEGIN until the caller ends the stream.
@@ -37,7 +38,8 @@ pub(crate) struct Stream {
     pub(crate) flow: Flow,
     /// The reason why the stream can no longer receive or send; `None` while it is open.
     pub(crate) end: Option<StreamError>,
-    /// Whether our CONNECTED is queued. C tor drops a SENDME or XOFF that arrives before CONNECTED.
+    /// Whether the caller has accepted the stream, which queues our CONNECTED. Until then we send
+    /// no signal, because C tor drops a SENDME or XOFF that arrives before CONNECTED.
     pub(crate) is_accepted: bool,
     /// Whether the circuit withholds its SENDMEs because this stream has too much unread data (see
     /// [`Stream::is_overfull`]).
@@ -86,7 +88,7 @@ pub(crate) struct XonXoff {
     sent_bytes: u64,
     /// XOFFs received.
     xoffs: u64,
-    /// XONs received without a preceding XOFF.
+    /// *Advisory* XONs received. Such an XON follows no XOFF, and only changes the rate limit.
     advisory_xons: u64,
 }
 
@@ -160,7 +162,8 @@ impl Stream {
         }
     }
 
-    /// Whether the client has kept sending well beyond the point at which it had to stop.
+    /// Whether an open stream's unread bytes exceed our threshold for XOFF by more than
+    /// [`limits::AFTER_XOFF_BYTES_MAX`]. The client has then kept sending in spite of the XOFF.
     pub(crate) fn is_overfull(&self) -> bool {
         let Flow::XonXoff(flow) = &self.flow else { return false };
         let bytes_max = flow.unread_bytes_max + limits::AFTER_XOFF_BYTES_MAX;
@@ -251,7 +254,8 @@ impl Flow {
         }
     }
 
-    /// Records that the stream has started `cells` new cells and queued `bytes` bytes.
+    /// Records that a write has queued `bytes` bytes. `cells` counts only the new cells: some of
+    /// the bytes may have gone into a cell that was already queued.
     pub(crate) fn note_sent(&mut self, cells: usize, bytes: usize) {
         match self {
             Flow::Windows { package, .. } => *package -= cells as u16,
@@ -313,8 +317,8 @@ impl Signal {
 
 impl XonXoff {
     /// Returns how many further XOFFs the client may send. A client sends XOFF when its unread data
-    /// passes a threshold. We take the lowest threshold that a client may use, and allow one XOFF
-    /// each time that we have sent half as many bytes.
+    /// passes a threshold. `bytes_per_xoff` is half of the lowest threshold that a client may use.
+    /// We allow one XOFF for every `bytes_per_xoff` bytes that we have sent.
     fn xoffs_left(&self, vegas: &VegasParameters) -> u64 {
         let bytes_per_xoff =
             u64::from(vegas.xoff_client.min(vegas.xoff_exit)) * XOFF_UNIT_BYTES / 2;

@@ -34,8 +34,9 @@ pub fn run(args: &AdminArgs) -> ExitCode {
     }
 }
 
-/// Loads the configuration, or the default one if no file is given. Without `--state-dir`, its
-/// state directory is that of the process that runs this configuration, if there is one.
+/// Loads the configuration, or the default one if no file is given. `--state-dir` overrides the
+/// state directory. Without that flag, if a process runs this configuration, the result has the
+/// state directory of that process.
 fn load_config(args: &TokenArgs) -> Result<Config, TargetError> {
     let config = configuration::from_files(args.config.as_deref(), args.onionbalance.as_deref());
     let config = config.unwrap_or_else(|| Ok(Config::from_backends(&[], true).into()));

@@ -72,7 +72,8 @@ fn check(args: &CheckArgs, out: &mut impl Write, err: &mut impl Write) -> std::i
     if args.explain {
         write!(out, "{}", explain::explain(&config))?;
         writeln!(out, "\n# What keeps other users from the keys:")?;
-        // `preflight::problems` has already read the keys without an error.
+        // `preflight::problems` has already read the keys without an error. A closed `Unlocker`
+        // decrypts no key file.
         let keys = existing_keys(&config, &Unlocker::closed()).unwrap_or_default();
         for (service, key) in config.services.iter().zip(keys) {
             let name = &service.settings.name;

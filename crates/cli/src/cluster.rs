@@ -1,9 +1,9 @@
 //! `rustbalance cluster`: shows and manages the cluster of machines that serve one onion address.
 //!
 //! Each machine is a *node*, and one node at a time, the *publisher*, uploads the descriptors. A
-//! node is *published* while those list its introduction points; otherwise it is a *standby*.
-//! *Roulette* changes the published nodes by a random *draw* after each interval (*epoch*). *Hydra*
-//! detects that a node is flooded, and *swaps* it for a standby.
+//! node is *published* (in the status: `named`) while the descriptors list its introduction points.
+//! Otherwise it is a *standby*. *Roulette* changes the published nodes by a random *draw* after
+//! each interval (*epoch*). *Hydra* detects that a node is flooded, and *swaps* it for a standby.
 
 use std::fs::File;
 use std::io::Read as _;
@@ -87,7 +87,8 @@ pub(crate) fn run(args: &ClusterArgs) -> ExitCode {
     }
 }
 
-/// Whether the running process is in a cluster that has no node of this name or number.
+/// Whether the running process is in a cluster in which `node` is neither a node's name nor its
+/// member number (the field `member`).
 fn is_unknown_node(target: &Target, node: &str) -> bool {
     let status = socket(target).ok().and_then(|socket| client::status(&socket).ok());
     let members = status.and_then(|status| status.process.cluster).map(|cluster| cluster.members);
@@ -179,8 +180,8 @@ fn show_status(target: &Target, as_json: bool) -> ExitCode {
     show_and_judge(target, ask, render, is_healthy)
 }
 
-/// Whether the cluster has no publisher, and no node has usable keys. Only nodes whose key state is
-/// known count, and there must be at least one of them.
+/// Whether the cluster has no publisher, and no node can sign descriptors ([`KeysState::Open`]).
+/// Ignores nodes whose key state is unknown. Returns false if no node's key state is known.
 fn lacks_keys(status: &ClusterStatus) -> bool {
     let mut key_states = status.members.iter().filter_map(|member| member.keys).peekable();
     status.publisher.is_none()

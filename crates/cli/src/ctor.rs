@@ -30,8 +30,9 @@ pub fn run(args: &CtorArgs) -> ExitCode {
     }
 }
 
-/// Returns the part of the configuration that the generated files can express, which is the part
-/// that [`Config`] has fields for. Adds a warning for each configuration key that is left out.
+/// Returns the part of the configuration that the generated files can express. A [`FullConfig`] is
+/// a [`Config`] plus further settings, and the files cannot express those further settings. Adds a
+/// warning for each configuration key that is left out.
 fn supported_config(full: FullConfig) -> Config {
     let mut config = full.config.clone();
     for Problem { key, .. } in Config::try_from(full).err().iter().flat_map(ConfigError::problems) {

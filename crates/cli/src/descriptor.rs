@@ -2,7 +2,8 @@
 //! `verify` makes the process fetch them back from the HSDirs, and prints what each HSDir holds.
 //!
 //! A descriptor lists introduction points (*points*) of several *instances*, each of which carries
-//! a part of the service.
+//! a part of the service. A service has an *alarm* if another process seems to publish with the
+//! service's key.
 
 use std::io::Write as _;
 use std::process::ExitCode;

@@ -31,6 +31,8 @@ pub(crate) fn run(args: &DoctorArgs) -> ExitCode {
     let config = loaded.as_ref().map_or(Some(&defaults), |loaded| loaded.as_ref().ok());
     let capacity = config.map(|config| {
         let cpus = std::thread::available_parallelism().map_or(1, usize::from);
+        // `turbo` sets the number of Tor instances. The instances run on *stacks* (arti's link,
+        // guard and circuit managers). Each stack has its own set of guards, which bound its rate.
         let turbo = &sizing::with_auto_counted(config).turbo;
         let stacks = turbo.stack_count(turbo.instance_count(cpus));
         capacity::capacity(config, turbo.guard_sets(stacks).into(), args.rate)
@@ -74,6 +76,7 @@ fn configuration_findings(loaded: Option<Result<Config, ConfigError>>) -> Vec<Fi
     findings.extend(key_findings(&config));
     let log = crate::logging::check(&config.log).err();
     findings.extend(log.map(|text| finding(Grade::Fail, "log", text)));
+    // Check that each core that carries data can get an io_uring.
     findings.push(machine::rings(sizing::plan(&config).data.len()));
     let cpus = std::thread::available_parallelism().map_or(1, usize::from);
     findings.push(guards(&sizing::with_auto_counted(&config), cpus));
@@ -86,6 +89,7 @@ fn configuration_findings(loaded: Option<Result<Config, ConfigError>>) -> Vec<Fi
 /// cluster node, also warns of each master key that is not sealed (encrypted on disk). Skips the
 /// check if a key file is unreadable, because [`preflight`] reports that.
 fn key_findings(config: &Config) -> Vec<Finding> {
+    // A closed `Unlocker` decrypts nothing, so `Found::Keys` comes only from an unsealed file.
     let keys = preflight::existing_keys(config, &Unlocker::closed()).unwrap_or_default();
     let check_keys = |(service, keys): (&Service, Option<Found>)| {
         let Some(Found::Keys(keys)) = keys else { return None };

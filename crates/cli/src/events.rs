@@ -80,7 +80,7 @@ struct EventCursor {
 }
 
 impl EventCursor {
-    /// Returns the event number for the next request, which fetches all events with a higher one.
+    /// Returns the event number to send in the next request. The answer has all later events.
     fn request_after(&self) -> u64 {
         self.last.as_ref().map_or(0, |last| last.number.saturating_sub(1))
     }

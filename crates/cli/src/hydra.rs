@@ -190,6 +190,8 @@ enum SwapProgress {
 fn progress(services: &[ServiceStatus], number: u16) -> SwapProgress {
     let progress_of_service = |service: &ServiceStatus| {
         let role = local_instance(service, number).and_then(|instance| instance.role);
+        // `Named`: the descriptors list the instance's introduction points. `Grace`: the points
+        // were published, and still answer for a while. In both cases the instance is not replaced.
         match role {
             _ if service.hydra.state == HydraState::Swapping => SwapProgress::Running,
             Some(InstanceRole::Named | InstanceRole::Grace) => SwapProgress::Undone,

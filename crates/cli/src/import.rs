@@ -154,8 +154,8 @@ fn private_service_warning(file: &Path, key: &Path) -> Option<String> {
         .map(|clients| format!("{}: {}", file.display(), clients.warning()))
 }
 
-/// Returns the path that the new configuration names for a key that is a bare Ed25519 seed. That
-/// path is in the seed's directory, and is meant for a copy of the key in tor's format.
+/// Returns the key path for the new configuration if the old key file, `seed`, is a bare Ed25519
+/// seed. The path is in the same directory. A copy of the key in tor's format has to be put there.
 fn converted_seed_path(seed: &Path) -> PathBuf {
     seed.with_file_name("hs_ed25519_secret_key")
 }

@@ -115,9 +115,9 @@ fn make_unlocker(opening: &OpeningArgs) -> anyhow::Result<Unlocker> {
     passphrase::unlocker(&unlock, opening.passphrase_fd)
 }
 
-/// Returns the key file that the command copies or derives from. The caller warns if authorized
-/// clients are stored next to that file, because they are not copied. Returns `None` if there is no
-/// such file, or if the command does copy the clients.
+/// Returns the key file that the command copies or derives from. Authorized clients that are stored
+/// next to that file are not copied, so the caller warns about them. Returns `None` if the command
+/// has no source file, or if it imports a whole directory.
 fn source_file(command: &KeySubcommand) -> Option<&Path> {
     match command {
         // A directory's clients are copied with its key.
@@ -193,6 +193,7 @@ fn import(
 /// Reads a key in any format from a file, or from standard input if `source` is `-`. The returned
 /// format is `None` for a bare seed or a key in the control port's format.
 pub(crate) fn read_key(source: &Path) -> anyhow::Result<(MasterKey, Option<KeyFormat>)> {
+    // If a file with the name `-` exists, that file is read.
     let is_stdin = source == Path::new("-") && source.symlink_metadata().is_err();
     let (bytes, protection) = match is_stdin {
         true => {

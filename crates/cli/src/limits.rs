@@ -11,8 +11,8 @@ pub(crate) use rustbalance_policy::limits::*;
 pub(crate) use rustbalance_types::limits::*;
 pub(crate) use rustbalance_vault::limits::*;
 
-/// How long a data core or the control core may hang before the process exits, so that its
-/// supervisor restarts it. With `WatchdogSec=30`, systemd's watchdog acts first.
+/// How long a core (a worker thread) may hang. After this time the process exits, so that its
+/// supervisor can restart the process. With `WatchdogSec=30`, systemd's watchdog acts first.
 pub const CORE_HUNG_SECONDS_MAX: u64 = 60;
 
 /// The longest log filter that `rustbalance log` may set, in bytes. The filter has to fit into the
@@ -68,5 +68,7 @@ pub const LOG_FIELD_BYTES_MAX: usize = 32 * 1024;
 /// How long an exiting process waits for its last log lines to be written.
 pub const LOG_FLUSH_MS_MAX: u64 = 1000;
 
+// A core counts as hung after `CORE_HUNG_POLLS` missed checks in a row; one miss must not suffice.
+// `30 / 4` is how many seconds a check for systemd's watchdog waits, with `WatchdogSec=30`.
 const _: () = assert!(CORE_HUNG_POLLS > 1 && CORE_HUNG_SECONDS_MAX > 2 * 30 / 4);
 const _: () = assert!(LOG_DIRECTIVES_BYTES_MAX < HTTP_BODY_BYTES_MAX);

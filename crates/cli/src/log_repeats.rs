@@ -75,6 +75,7 @@ impl<S: Subscriber> Layer<S> for RepeatLimiter {
         if let Some(at) = text.0.find(GUARD_FAILURE) {
             text.0.truncate(at + GUARD_FAILURE.len());
         }
+        // `say` returns `Some` if the line is to be logged. Otherwise it counts a repeat.
         self.causes.say(&text.0, now).is_some()
     }
 }

@@ -91,8 +91,10 @@ fn split_by_crate(directive: &str) -> Option<String> {
     Some(directives.collect::<Vec<_>>().join(","))
 }
 
-/// Replaces each target of release 9a7d4dd with its current path. A submodule may since have moved
-/// out of the target's module. In that case, adds a directive for the submodule's new path.
+/// Replaces each target of release 9a7d4dd with its current path.
+///
+/// A target also selects its submodules. If a submodule has since moved to another parent, the new
+/// target no longer selects it. This function then adds a directive for the submodule's new path.
 fn follow_moves(directives: &str) -> String {
     let rename = |directive: &str| match target_and_rest(directive) {
         Some((target, rest)) => format!("{PREFIX}{}{rest}", current_path(target)),

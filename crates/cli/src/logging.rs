@@ -174,7 +174,7 @@ pub(crate) fn override_level(directives: &str) -> Result<(), String> {
     let filter = parse_directives(directives)?;
     let Some(handle) = FILTER.get() else { return Err("the log has not begun".to_owned()) };
     let text = format!("the operator sets the log's level: {filter}");
-    // Log the change under whichever of the two filters lets it through.
+    // Log the message before the change if the old filter lets it through, and else afterwards.
     let passes_old_filter = tracing::enabled!(target: "rustbalance", tracing::Level::INFO);
     if passes_old_filter {
         inform(&text);
@@ -204,7 +204,8 @@ fn parse_directives(directives: &str) -> Result<EnvFilter, String> {
             _ => {}
         }
     }
-    // A regular expression for a field's value could keep the control core busy indefinitely.
+    // A directive can match a field's value by a regular expression. Turn that off, because such an
+    // expression could keep a thread of the service busy indefinitely.
     let filter = EnvFilter::builder().with_regex(false).parse(translate(&parts.join(",")));
     filter.map_err(|error| format!("{error} in {directives:?}"))
 }

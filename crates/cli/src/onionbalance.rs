@@ -58,6 +58,7 @@ pub(crate) fn config(file: Option<&Path>, args: &RunArgs) -> Result<FullConfig, 
 /// file lists. Returns `None` if the command line asks for none.
 fn in_process_instances(args: &RunArgs) -> Result<Option<InProcess>, Vec<String>> {
     let target = match (args.hello, args.backend.is_empty()) {
+        // With `--hello`, the instances serve the built-in test page.
         (true, _) => LocalPorts::Hello,
         (false, false) => LocalPorts::Backends(args.backend.clone()),
         (false, true) if args.instances.is_none() => return Ok(None),

@@ -1,6 +1,6 @@
 //! File descriptors that `rustbalance run` inherits. systemd passes sockets (`sd_listen_fds(3)`).
 //! In an upgrade, the old process passes these sockets on to its successor by the same protocol. It
-//! adds one descriptor that holds the sealed (encrypted) keys that it has unlocked.
+//! adds one descriptor with the *unlocked keys*: the decrypted contents of encrypted key files.
 //!
 //! systemd sets `LISTEN_FDS` and `LISTEN_FDNAMES`, and puts the receiver's PID into `LISTEN_PID`.
 //! The old process of an upgrade cannot know its successor's PID in advance. So it puts its own PID

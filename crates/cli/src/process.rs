@@ -58,6 +58,7 @@ pub(crate) fn start_successor(
         .env_remove("WATCHDOG_PID");
     let prepared =
         running.open_keys().and_then(|keys| passed::pass_to_successor(&mut command, sockets, keys));
+    // This process has switched huge pages off. The child must not inherit that setting.
     let started = prepared.and_then(|()| with_huge_pages(|| command.spawn()));
     let mut child = match started {
         Ok(child) => child,

@@ -107,8 +107,8 @@ fn serve(
     runtime.block_on(serving)
 }
 
-/// With `--take-over`, fails if the process to be replaced runs another configuration. The check is
-/// skipped if that process has started this one, or if the operator has given `--state-dir`.
+/// With `--take-over`, fails if the old process runs another configuration. The check is skipped if
+/// the old process is the parent of this process, or if the operator has given `--state-dir`.
 fn check_predecessor(args: &RunArgs, config: &FullConfig) -> Result<(), String> {
     let predecessor = || ProcessId::listening_on(&config.admin_socket()).ok();
     if !args.take_over || args.state_dir.is_some() || predecessor() == Some(ProcessId::own_parent())
@@ -184,6 +184,7 @@ async fn main_loop(
         printer.print(&current);
         systemd.notify(&current, running);
         reports.progress(&current);
+        // `ended` is an error message, or empty after an orderly end.
         if let Some(ended) = current.ended {
             return if ended.is_empty() { Ok(()) } else { Err(ended) };
         }
@@ -198,9 +199,10 @@ async fn main_loop(
             Some(status) = successor_exits.recv() => {
                 systemd.forget_status();
                 live_successors -= 1;
-                // After the hand-over the successor is the unit's main process, but systemd sees
-                // its exit only when this process exits too. If another successor still runs, the
-                // one that has exited was a duplicate that never took over.
+                // After the hand-over, the successor is the main process of the systemd unit. But
+                // systemd notices the successor's exit only when this process exits too, so end
+                // this process. Do not end it while another successor runs: the successor that has
+                // exited was then a duplicate, which never took over.
                 if live_successors == 0 && current.handed_over && is_supervised() {
                     if ExitStatus::success(&status) { running.drain() } else { running.stop() }
                 }

@@ -17,7 +17,8 @@ use serde::Serialize;
 
 use crate::args::{EXIT_FAILED, SpeedArgs};
 
-/// The total duration of the throughput measurements; the introduction measurements take as long.
+/// The total duration of the throughput measurements. The introduction measurements then take the
+/// same time again.
 const TOTAL_TIME: Duration = Duration::from_secs(4);
 
 /// The circuit lengths that are measured, in relays: 5 with full vanguards, 1 in single onion mode.
@@ -84,6 +85,7 @@ pub(crate) fn run(args: &SpeedArgs) -> ExitCode {
 }
 
 fn measure_all() -> anyhow::Result<SpeedReport> {
+    // `Backend` is an implementation of the ciphers, not a server behind an onion service.
     let backend = Backend::detect();
     let topology = available_topology();
     let cpus = topology.order();
@@ -146,8 +148,9 @@ fn measure_throughput(
     })
 }
 
-/// Measures on all these CPUs at once how fast a flood is refused, and then how fast new clients
-/// are served. Each of the two measurements lasts for `time`.
+/// Takes two measurements on all of `cpus` at once, each for `time`. First, how fast a service with
+/// a full client queue refuses introductions. Second, how fast a service accepts new clients when
+/// no client has to wait in the queue.
 fn measure_introductions(
     backend: Backend,
     cpus: &[Option<usize>],

@@ -30,6 +30,8 @@ fn format_readiness(status: &FullStatus) -> String {
     if status.is_ready() {
         return "ready\n".to_owned();
     }
+    // `extension` has further fields of each service. `added` marks a service that was added at run
+    // time, and so is not in the configuration.
     let services = status.services.iter().zip(&status.extension.services);
     let not_ready = services.filter(|(service, extension)| !extension.added && !service.is_ready());
     let lines = not_ready.map(|(service, _)| {

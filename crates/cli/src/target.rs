@@ -98,7 +98,7 @@ pub(crate) fn refuse_other_process(config: &Config) -> Result<(), TargetError> {
     let socket = config.admin_socket();
     let (path, file_name) = (socket.display(), file.display());
     match runs_file(&socket, file) {
-        // The two errors are ignored here: the command's own request will hit and report them.
+        // Ignore a failure to connect: the command's own request will fail too, and report that.
         Ok(Some(true) | None)
         | Err(AskError::NotListening { .. } | AskError::NotAllowed { .. }) => Ok(()),
         Ok(Some(false)) => Err(TargetError::of_configuration(format!(

@@ -180,6 +180,7 @@ impl TurboWait {
                 "another command has set the number of instances to {now_wanted} meanwhile"
             )));
         }
+        // `settled`: the wanted number of instances serve, and are in every published descriptor.
         if self.last_status.settled {
             return Some(Ok(()));
         }

@@ -123,8 +123,8 @@ impl Upgrade {
 
     /// Returns the new process once it has taken over. An error says why the upgrade has failed.
     fn poll(&mut self) -> anyhow::Result<Option<ProcessId>> {
-        // Check this before reading the reports, so that the last report of a process that has
-        // ended is not missed.
+        // Check whether the new process has ended before reading its reports. In the other order, a
+        // report that it sends just before it ends could be missed.
         let has_ended = match self.new {
             Some(new) => !new.is_alive(),
             None => self.logged_failure().is_some(),
@@ -160,6 +160,7 @@ impl Upgrade {
             |service: &Value| service["state"] == "ready" || service["added"] == true;
         let all_published = |status: Value| {
             let services = status["services"].as_array();
+            // A process without services has to report that it is ready itself.
             let is_nonempty_or_ready =
                 |services: &[Value]| !services.is_empty() || status["ready"] == true;
             services.is_some_and(|services| {

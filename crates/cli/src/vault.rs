@@ -19,6 +19,7 @@ use crate::status::{json, show, show_and_judge, table};
 pub(crate) fn run(args: &VaultArgs) -> ExitCode {
     match &args.command {
         VaultSubcommand::Status { json: as_json, target } => show_status(target, *as_json),
+        // `all` also erases the keys of the current time periods, which stops publishing.
         VaultSubcommand::Lock { all, target, cluster: true } => {
             send_to_cluster(target, &ClusterVaultCommand::Lock { all: *all })
         }
@@ -49,6 +50,7 @@ pub(crate) fn send_to_cluster(target: &Target, command: &ClusterVaultCommand) ->
     let render = |answer: &ClusterVaultAnswer| {
         let lists = [
             (&answer.nodes, outcome),
+            // A key is *sealed* if its file is encrypted. Only such keys are locked or wiped.
             (&answer.unsealed, "has keys that are NOT SEALED, which stay open and on its disk"),
             (&answer.files_left, "locked, but a FILE IS LEFT; its log names the file"),
             (&answer.unreached, "NOT REACHED; the node obeys when it hears of this"),

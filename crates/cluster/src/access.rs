@@ -1,7 +1,9 @@
 //! Access control for requests between the nodes of a cluster. Every request passes [`access`]
-//! before it is handled. This holds whether the receiver is a member of a cluster, or is still
-//! searching for its cluster after a restart. `docs/cluster.md` has the same rules as a table, and
-//! the tests check that table row by row.
+//! before it is handled. `docs/cluster.md` has the same rules as a table, and the tests check that
+//! table row by row.
+//!
+//! A *member* is one process of a machine that the cluster has admitted. A restarted process is not
+//! a member until it has rejoined. The rules also apply to the requests that it receives meanwhile.
 //!
 //! The TLS handshake proves only that the peer has a machine's key. A copy of the machine's state
 //! directory has that key too. So a request may change state only if its sender is also known to be
@@ -56,8 +58,8 @@ pub(crate) fn access(request: &Request, caller: Caller) -> Access {
         Request::Moved(_) => [Refused, Answered, Answered],
         // The receiver connects to the sender's stored address, and gets the report again there.
         Request::Vault(VaultCall::Report(_)) => [Refused, Answered, Answered],
-        // The receiver accepts the keys only together with a new statement, signed by the service's
-        // master key, that the receiver may have them.
+        // The handler checks further. The keys must come with a new permission for the receiver to
+        // have them, and the service's master key must have signed that permission.
         Request::Vault(VaultCall::Keys(_)) => [Refused, Granted, Granted],
         // These ask whether the receiver still runs, and for its token.
         Request::Lives | Request::Token => [Refused, Refused, Answered],

@@ -1,5 +1,6 @@
-//! The clocks of a cluster's node: the time since boot, which times timeouts and the permission to
-//! publish descriptors, and the wall clock. Also detects jumps of the wall clock.
+//! The two clocks of a cluster's node: the wall clock, and the time since boot. The time since boot
+//! decides when a timeout ends, and when the permission to publish descriptors expires. This file
+//! also detects jumps of the wall clock.
 
 use std::time::Duration;
 

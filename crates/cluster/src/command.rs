@@ -4,7 +4,7 @@
 //! * A *ticket* is a one-time text that admits a new machine.
 //! * The *publisher* is the one member that may upload descriptors. Its permission to do so is the
 //!   *publish permit*.
-//! * A cluster that has lost its majority is *refounded*: its machines found a new cluster.
+//! * A cluster that has lost its majority is *refounded*: its machines create a new cluster.
 //!
 //! The log stores a command as JSON text, which is parsed only when the command is applied. So a
 //! member of an earlier version can store and replicate a command that it does not know. It skips
@@ -19,8 +19,8 @@ use serde::{Deserialize, Serialize};
 /// A member's ID: the log index of its admission. A restarted process is a new member.
 pub type MemberId = u64;
 
-/// Identifies a publish permit by the log index at which it was assigned. A permit with a higher
-/// token revokes all earlier permits.
+/// The *token* of a publish permit: the log index at which the permit was assigned. A permit with a
+/// higher token revokes all earlier permits.
 pub type FencingToken = u64;
 
 /// Identifies a descriptor: 16 bytes of a digest of the descriptor's signed part.
@@ -92,8 +92,8 @@ pub enum Command {
     },
     /// Gives the publish permit to a member.
     Assign {
-        /// The token that the proposer expects the current permit to have. The command is refused
-        /// if the token differs.
+        /// The token of the current permit, as the proposer of this command knows it. The command
+        /// is refused if the current permit has another token.
         expect: Option<FencingToken>,
         /// The member that may publish.
         to: MemberId,

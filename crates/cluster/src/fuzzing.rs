@@ -150,7 +150,11 @@ pub fn ticket(data: &[u8]) -> bool {
     assert!(changed == text || Ticket::read(&changed).is_err(), "a change is not noticed");
 
     let now = SystemTime::UNIX_EPOCH + Duration::from_secs(NOW_SECONDS);
-    // Compare `Ticket::check` with the rules stated here, for a new and for an evicted machine.
+    // Compare `Ticket::check` with the rules stated here, for a new and for an evicted machine:
+    // * A ticket that names a machine (`holder`) admits only that machine.
+    // * A ticket that names no machine must grant no keys.
+    // * An evicted machine needs a ticket that was made after the eviction. `after` is the log
+    //   index at which the ticket was made, and the eviction is the last entry of `STATE`.
     for machine in [Name32([9; 32]), EVICTED] {
         let is_valid = ticket.cluster == ROUTE.cluster
             && ticket.until > NOW_SECONDS

@@ -1,58 +1,64 @@
 //! The limits and timeouts of a cluster, and assertions of the relations between them.
 //!
-//! A *member* is one process of a machine in the cluster. A *ticket* is a one-time text that admits
-//! a machine. The *publisher* is the member that holds the *publish permit*, the permission to
-//! upload descriptors. A *link* is a TLS connection between machines; a *frame* is a message on it.
+//! * A *member* is one process of a machine in the cluster. A machine is also called a *node*.
+//! * The members replicate their shared state through a Raft log, whose entries are *commands*.
+//! * A *ticket* is a one-time text that admits a machine. After an *eviction*, the machine needs a
+//!   new ticket.
+//! * The *publisher* is the member that holds the *publish permit*, the permission to upload
+//!   descriptors.
+//! * A *link* is a TLS connection between machines. A *frame* is a message on a link.
 
 pub(crate) use rustbalance_policy::limits::*;
 pub(crate) use rustbalance_types::limits::*;
 
 // The replicated state.
 
-/// Machines that the cluster remembers, so that they can rejoin without a ticket. Beyond this
-/// number, the machine with the oldest admission is forgotten.
+/// The most machines that the cluster remembers, so that they can rejoin without a ticket. Beyond
+/// this number, the machine with the oldest admission is forgotten.
 pub const CLUSTER_MACHINES_MAX: usize = 256;
-/// Addresses of a member.
+/// The most addresses of one member.
 pub const CLUSTER_ADDRESSES_MAX: usize = 4;
-/// Bytes of a member's name, and of each address.
+/// The longest name or address of a member, in bytes.
 pub const CLUSTER_TEXT_BYTES_MAX: usize = 128;
-/// Used tickets that the cluster remembers until they expire, to prevent their reuse. While the
-/// list is full, no further ticket is accepted.
+/// The most used tickets that the cluster remembers. A used ticket is remembered until it expires,
+/// to prevent its reuse. While the list is full, no further ticket is accepted.
 pub const CLUSTER_TICKETS_MAX: usize = 256;
 /// A ticket's lifetime, unless the operator gives one.
 pub const CLUSTER_TICKET_SECONDS_DEFAULT: u64 = 600;
-/// Blinded keys whose last revision counter is stored. There is room for the time periods in use,
-/// and for as many earlier periods. Beyond that, the least recently used key is dropped.
+/// The most blinded keys whose last revision counter is stored. A service has one blinded key for
+/// each time period. There is room for the periods in use, and for the same number of earlier
+/// periods. Beyond that, the least recently used key is dropped.
 pub const CLUSTER_KEYS_MAX: usize = 2 * SERVICES_MAX * PERIODS_LIVE_MAX;
-/// The most by which one log command may raise a revision counter, so that a member cannot use up
-/// all counters at once. C tor's counters have 33 bits at most, so they fit into one step.
-/// Exhausting 64 bits in steps of this size takes hours.
+/// The largest step by which one command may raise a revision counter. Without this limit, a member
+/// could set the counter to its maximum, and no later descriptor could have a higher counter. In
+/// steps of this size, reaching the 64-bit maximum takes hours. One step is enough to reach any
+/// counter that C tor has published, because those have at most 33 bits.
 pub const CLUSTER_COUNTER_LEAP_MAX: u64 = 1 << 40;
-/// Descriptors that one log command records. This is enough for one *round*: the descriptors of a
-/// time period that are built and uploaded together.
+/// The most descriptors that one command records. This is enough for one *round*: the descriptors
+/// of a time period that are built and uploaded together.
 pub const CLUSTER_DOCUMENTS_MAX: usize = DOCUMENTS_PER_PERIOD_MAX;
-/// Digests of descriptors that the replicated state keeps for each blinded key; the oldest is
-/// dropped first. Each member also keeps digests on its disk, up to `PUBLISHED_KEPT_MAX`.
+/// The most digests of descriptors that the replicated state keeps for each blinded key. The oldest
+/// is dropped first. Each member also keeps digests on its disk, up to `PUBLISHED_KEPT_MAX`.
 pub const CLUSTER_DOCUMENTS_KNOWN_MAX: usize = 256;
-/// Rounds of descriptors that a machine stores on disk, in case the Raft log is lost. This covers
-/// three hours for several services, if the publisher changes every ten minutes.
+/// The most rounds that a machine stores on disk, in case the Raft log is lost. This covers three
+/// hours for several services, if the publisher changes every ten minutes.
 pub const CLUSTER_ROUNDS_KEPT_MAX: usize = 1024;
 
 // Raft.
 
-/// Members that vote. The other members only replicate the log, and are promoted when there are
-/// fewer voters than this.
+/// The most members that vote. The other members only replicate the log. One of them becomes a
+/// voter when there are fewer voters than this.
 pub const CLUSTER_VOTERS_MAX: usize = 5;
 /// A voter that is silent for this long loses its vote, if another member can take its place.
 pub const CLUSTER_VOTER_SILENCE_SECONDS: u64 = 10;
 /// The longest command that a member may ask the leader to write into the log.
 pub const CLUSTER_COMMAND_BYTES_MAX: usize = 64 << 10;
-/// Log entries in one request to another member.
+/// The most log entries in one request to another member.
 pub const CLUSTER_ENTRIES_MAX: u64 = 64;
-/// The interval of the leader's heartbeats. `openraft` wakes five times as often.
+/// The interval of the leader's heartbeats. `openraft` wakes up five times in each interval.
 pub const CLUSTER_HEARTBEAT_MS: u64 = 300;
-/// The shortest election timeout. The timeout starts to run only when no heartbeat has arrived for
-/// `CLUSTER_ELECTION_MS_MAX`.
+/// The shortest election timeout. After the last heartbeat, a member first waits for
+/// `CLUSTER_ELECTION_MS_MAX`. Only then does its election timeout start to run.
 pub const CLUSTER_ELECTION_MS_MIN: u64 = 450;
 /// The longest election timeout.
 pub const CLUSTER_ELECTION_MS_MAX: u64 = 900;
@@ -61,11 +67,11 @@ pub const CLUSTER_SNAPSHOT_MS_MAX: u64 = 10_000;
 
 // Links.
 
-/// Concurrent incoming links from members; a further link is closed. Each member keeps two links to
-/// every other member, and opens temporary links for some requests.
+/// The most incoming links from members at one time; a further link is closed. Each member keeps
+/// two links to every other member, and opens temporary links for some requests.
 pub const CLUSTER_LINKS_MAX: usize = 4 * CLUSTER_MEMBERS_MAX;
-/// Concurrent incoming links from unknown peers; a further link is closed. A peer is unknown if its
-/// key is not a member's or, before the handshake, if its address is not a member's.
+/// The most incoming links from non-members at one time; a further link is closed. Before the
+/// handshake, a member is recognized by its IP address. Afterwards, it is recognized by its key.
 pub const CLUSTER_STRANGERS_MAX: usize = 32;
 /// The longest frame between members, sized for a snapshot of the state.
 pub const CLUSTER_FRAME_BYTES_MAX: u32 = 16 << 20;
@@ -82,12 +88,12 @@ pub const CLUSTER_REPORT_MS: u64 = 500;
 /// points.
 pub const CLUSTER_SERVES_BYTES_MAX: usize = 1 << 20;
 
-/// The longest list, for one service, of the introduction points in the descriptors that HSDirs
-/// have accepted from a member. A longer list is ignored. The descriptors of all time periods in
-/// use hold fewer points than this.
+/// A member tells the other members which introduction points are in the descriptors that HSDirs
+/// have accepted from it. This is the longest such list for one service; a longer list is ignored.
+/// The descriptors of all time periods in use hold fewer points than this.
 pub(crate) const CLUSTER_ACCEPTED_POINTS_MAX: usize = 1024;
-/// A member that was silent for this long is not a candidate when the leader chooses the publisher
-/// or the published nodes.
+/// The leader chooses the publisher, and the nodes whose introduction points are published. A
+/// member that was silent for this long is not a candidate in either choice.
 pub const CLUSTER_SILENCE_MS: u64 = 1500;
 /// The introduction points of a member that was silent for this long are removed from the
 /// descriptor.
@@ -106,7 +112,8 @@ pub const CLUSTER_LEAVE_SECONDS_MAX: u64 = 5;
 pub const CLUSTER_CLOCK_JUMP_SECONDS: u64 = 10;
 /// How often a machine that searches for its former cluster polls that cluster's machines.
 pub const CLUSTER_GATHER_MS: u64 = 500;
-/// How often a member checks whether the absent machines have formed a second cluster.
+/// How often a member checks whether machines that are absent from its cluster have formed a second
+/// cluster.
 pub const CLUSTER_OTHERS_SECONDS: u64 = 10;
 
 // Vaults, which hold a node's service keys. In a call, two vaults exchange status reports.
@@ -122,14 +129,16 @@ pub(crate) const VAULT_CALL_SECONDS_MAX: u64 = 10;
 /// A process that was suspended for longer than this assumes that it may have missed the eviction
 /// of a machine.
 pub(crate) const VAULT_PAUSE_SECONDS_MAX: u64 = 30;
-/// Another node's evictions, locks and wipes are ignored if their timestamps are more than this far
-/// in the future. The newest timestamp wins, so such an event could not be overridden.
+/// How far in the future the timestamp of another node's eviction, lock or wipe may be. An event
+/// with a later timestamp is ignored. The newest timestamp wins, so no real event could override an
+/// event that is dated far in the future.
 pub(crate) const VAULT_CLOCK_AHEAD_MS_MAX: u64 = 24 * 3600 * 1000;
-/// Evictions that a node records. Beyond this number the oldest eviction is dropped. Every grant (a
-/// signed permission to have keys) from before the dropped eviction then becomes void.
+/// The most evictions that a node records. Beyond this number, the oldest eviction is dropped.
+/// Every *grant* (a signed permission to have keys) from before that eviction then becomes void,
+/// whichever machine holds the grant.
 pub(crate) const VAULT_EVICTIONS_MAX: usize = 1024;
-/// Recent hand-overs of keys that a node lists in its report, so that the other nodes can log them.
-/// A node that has missed more hand-overs than this logs only the newest.
+/// The most hand-overs of keys that a node lists in its report, so that the other nodes can log
+/// them. A node that has missed more hand-overs than this logs only the newest.
 pub(crate) const VAULT_HAND_OVERS_MAX: usize = CLUSTER_MEMBERS_MAX;
 
 // A descriptor's record takes 40 bytes of a snapshot, which has to fit into a frame.

@@ -58,7 +58,7 @@ const HEADER_BYTES: usize = 1 + 16 + 8 + 8 + 4;
 /// The DER prefix of a 32-byte Ed25519 key in a SubjectPublicKeyInfo (RFC 8410).
 const ED25519_PREFIX: [u8; 12] = [0x30, 0x2a, 0x30, 5, 6, 3, 0x2b, 0x65, 0x70, 3, 0x21, 0];
 
-/// A cluster's random identifier. If the same machines found a cluster again, the ID is new.
+/// A cluster's random identifier. A new cluster gets a new ID, even if it has the same machines.
 pub type ClusterId = [u8; 16];
 
 /// Why a link could not be made, or has ended.

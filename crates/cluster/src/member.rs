@@ -152,10 +152,11 @@ impl Host {
     }
 
     /// Undoes this machine's admission after its member has failed to start. Only the leader can
-    /// commit the removal, so this tries each member in the list that came with `welcome`.
+    /// commit the removal, so this tries each of the members, which `welcome.told` lists.
     async fn undo_admission(&self, endpoints: &[PeerEndpoint], welcome: &Welcome) {
         let cluster = welcome.cluster;
         let member = welcome.id;
+        // After `Evict` the machine needs a ticket again. After `Remove` it may rejoin without one.
         let command = match self.arrival.ticket {
             Some(_) => Command::Evict { member },
             None => Command::Remove { member },
@@ -202,8 +203,8 @@ pub struct Member {
     asker: Arc<Asker>,
     pace: Pace,
     keeper: Arc<dyn Keeper>,
-    /// The list of members that another member has sent, and the sender's ID. The list is used
-    /// while the local log is behind it.
+    /// The list of members that another member has sent, and the sender's ID (`None` for the list
+    /// with which this member started). The list is used while it is newer than the local log.
     peer_list: Arc<Mutex<(MemberList, Option<MemberId>)>>,
     /// Each other member's last report.
     last_reports: Arc<Mutex<BTreeMap<MemberId, ReceivedReport>>>,
@@ -213,8 +214,8 @@ pub struct Member {
     answered_at: Arc<Mutex<BTreeMap<MemberId, Duration>>>,
     /// The onion addresses and introduction points of each other member.
     served: Arc<watch::Sender<BTreeMap<MemberId, Serves>>>,
-    /// Each member's use of proof of work, client authorization and anonymity, including this
-    /// member's. A member's entry is updated before its entry in `served`.
+    /// The *protections* of each member, including this one: its use of proof of work, client
+    /// authorization and anonymity. A member's entry is updated before its entry in `served`.
     protections: Arc<Mutex<BTreeMap<MemberId, Arc<ServiceProtections>>>>,
     /// For each member, including this one: the introduction points in the descriptors that it has
     /// uploaded and that HSDirs have accepted.
@@ -231,6 +232,7 @@ pub struct Member {
     to_leader: Arc<Mutex<Option<(MemberId, MemberClient)>>>,
     /// Connections on which this member asks other members to serve some of its onion clients.
     referral_links: Arc<tokio::sync::Mutex<BTreeMap<MemberId, MemberClient>>>,
+    /// The same counter as [`Host::wrong_frames`].
     wrong_frames: Arc<AtomicU64>,
 }
 

@@ -135,8 +135,8 @@ pub struct Membership {
     isolations: AtomicU64,
     /// Whether the operator's `leave` is in progress.
     is_leaving: AtomicBool,
-    /// The record of recently published descriptors, which this machine passes on to the next
-    /// cluster that it joins. [`Membership::run`] writes it to disk.
+    /// The *rounds*: the record of recently published descriptors. This machine passes it on to the
+    /// next cluster that it joins. [`Membership::run`] writes it to disk.
     rounds: watch::Sender<Rounds>,
     /// Caches the names of the machines that are absent and may rejoin.
     names: NameCache,
@@ -197,8 +197,8 @@ impl Membership {
     /// # Errors
     /// [`CommandError`] if the machine cannot continue.
     pub async fn run(&self, listener: &std::net::TcpListener) -> Result<(), CommandError> {
-        // Load the rounds here and not in `new`: at that time this machine's previous process may
-        // still have been writing the file.
+        // Load the rounds here and not in `new`. When `new` runs, this machine's previous process
+        // may still be writing the file.
         let stored = Rounds::load(&self.state_dir);
         self.rounds.send_modify(|rounds| rounds.merge(stored));
         tokio::select! {
@@ -329,6 +329,7 @@ impl Membership {
         ticket: String,
         listener: &std::net::TcpListener,
     ) -> Result<Member, MemberError> {
+        // `doors` has the endpoints of the cluster's machines.
         let endpoints = Ticket::read(&ticket)?.doors;
         let mut host = self.host.clone();
         host.arrival.ticket = Some(ticket);
@@ -400,9 +401,9 @@ impl Membership {
         self.rounds.send_modify(|rounds| rounds.note(key, counter, documents));
     }
 
-    /// Returns this machine's index among the last stored voters, sorted by identity key. If it was
-    /// not a voter, returns its index among all machines. In a network partition, a machine with a
-    /// lower rank probes the HSDirs earlier.
+    /// Returns this machine's *rank*: its index among the last stored voters, sorted by identity
+    /// key. A machine that was not a voter gets its index among all machines. In a network
+    /// partition, a machine with a lower rank probes the HSDirs earlier.
     pub fn rank(&self) -> u64 {
         let Ok(Some(stored)) = StoredMembership::load(&self.state_dir) else { return 0 };
         let me = self.identity();
@@ -477,8 +478,8 @@ impl Membership {
         }
     }
 
-    /// Makes a ticket that admits another machine. `grant` selects the service keys to which the
-    /// ticket entitles. `holder` is the identity key of the only machine that may use it.
+    /// Makes a ticket that admits another machine. `grant` says which service keys that machine
+    /// receives. `holder` is the identity key of the only machine that may use the ticket.
     pub fn ticket(
         &self,
         lifetime: Duration,
@@ -533,7 +534,8 @@ impl Membership {
         let timeout = node.member().pace().ms(CLUSTER_SILENCE_MS);
         if tokio::time::timeout(timeout, others_have_majority).await.is_ok() {
             match node.leave(true).await {
-                // Wait to lose the vote: an absent voter would raise the needed majority.
+                // Wait until this member is no longer a voter. An absent voter would raise the
+                // number of votes that a majority needs.
                 Ok(()) => node.be_voted_out().await,
                 Err(error) => tracing::debug!("the other nodes were not told: {error}"),
             }
@@ -554,8 +556,9 @@ impl Membership {
         self.names.names_of_away_machines(&self.state_dir, state)
     }
 
-    /// Replaces a node whose introduction points are published with a standby node. `name` is a
-    /// node's name or member number. Returns the Raft log index of the change.
+    /// Takes a node's introduction points out of the descriptors, and lists those of a standby node
+    /// instead. `name` is the replaced node's name or member number. Returns the Raft log index of
+    /// the change.
     pub async fn replace(&self, name: &str) -> Result<u64, CommandError> {
         let node = self.node()?;
         let state = node.member().current();
@@ -569,7 +572,8 @@ impl Membership {
         Ok(node.replace(id).await?)
     }
 
-    /// Sets Roulette's level: how often the nodes whose points are published are drawn anew.
+    /// Sets the level of Roulette, which draws at random the nodes whose introduction points are
+    /// published. The level says how often Roulette draws.
     pub async fn set_level(&self, level: Level) -> Result<(), CommandError> {
         Ok(self.node()?.set_level(level).await?)
     }

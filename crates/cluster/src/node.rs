@@ -85,6 +85,7 @@ pub enum End {
 /// The last observed publish permit, and when this machine first saw it.
 #[derive(Clone, Copy, Debug)]
 struct SeenPublisher {
+    /// Identifies the permit: the log index of its assignment.
     token: FencingToken,
     monotonic: Duration,
     wall_clock: SystemTime,
@@ -96,6 +97,7 @@ struct SeenPublisher {
 pub struct Node {
     member: Member,
     waits: Waits,
+    /// The time limits of the publish permit.
     times: Times,
     report: watch::Sender<Report>,
     /// The services that this member serves.
@@ -207,22 +209,22 @@ impl Node {
         self.set_report(|report| &mut report.hands_in, false);
     }
 
-    /// Whether the log records every descriptor of the cluster, so that any other descriptor must
-    /// have been made with a stolen key. That holds if every member answers and has called
-    /// [`Self::note_handed_in`], and [`Self::has_lost_some`] is false.
+    /// Whether the log records every descriptor of the cluster. If so, any other descriptor was
+    /// made with a stolen key. The log is complete if no machine is lost ([`Self::has_lost_some`]),
+    /// and every member answers and has added its earlier descriptors ([`Self::note_handed_in`]).
     pub fn hears_all(&self) -> bool {
         let silence_max = self.member.pace().ms(CLUSTER_POINTS_SILENCE_MS);
         let heard = self.member.heard(silence_max);
         let state = self.member.current();
-        let has_reported_rounds = |report: &Report| !report.hands_in;
+        let has_added_descriptors = |report: &Report| !report.hands_in;
         let is_up_to_date = |id: &MemberId| match *id == self.member.id() {
-            true => has_reported_rounds(&self.report.borrow()),
-            false => heard.get(id).is_some_and(has_reported_rounds),
+            true => has_added_descriptors(&self.report.borrow()),
+            false => heard.get(id).is_some_and(has_added_descriptors),
         };
         state.lost().is_empty() && state.members().keys().all(is_up_to_date)
     }
 
-    /// Returns when the next publisher is due, and how often a publisher was replaced early.
+    /// Returns when the next publisher is due, and how often a publisher's term was cut short.
     pub fn turns(&self) -> (Option<SystemTime>, u64) {
         let seen = *self.seen_publisher.lock().unwrap_or_else(PoisonError::into_inner);
         let next = seen.map(|seen| seen.wall_clock + self.waits.rotation);
@@ -255,8 +257,8 @@ impl Node {
         let _ = tokio::time::timeout(LEAVE_TIMEOUT, voted_out).await;
     }
 
-    /// Whether this member's lease is valid by its own clock. The permit may have been revoked all
-    /// the same: only a successful [`Node::announce`] allows an upload.
+    /// Whether this member's lease is valid by its own clock. Even then the permit may have been
+    /// revoked: only a successful [`Node::announce`] allows an upload.
     pub fn is_publisher(&self) -> bool {
         self.lease.borrow().token(clock::now()).is_some()
     }
@@ -321,8 +323,8 @@ impl Node {
         end
     }
 
-    /// Returns once, for as long as [`Waits::island`], this member has had no quorum or the cluster
-    /// has had too few members to publish.
+    /// Returns when this member has been isolated for [`Waits::island`]. It is isolated while it
+    /// has no quorum, or while the cluster has too few members to publish.
     async fn wait_for_isolation(&self) {
         let mut since = None;
         loop {
@@ -416,7 +418,7 @@ impl Node {
         }
     }
 
-    /// Give votes to reachable members, and take them from members that have long been silent.
+    /// Make reachable members voters, if necessary in place of voters that have long been silent.
     async fn update_voters(&self, heard: &BTreeMap<MemberId, Report>) {
         let silence = Duration::from_secs(CLUSTER_VOTER_SILENCE_SECONDS);
         let alive = self.member.heard(silence);

@@ -62,7 +62,9 @@ impl Protections {
 }
 
 /// Whether a node with the protections `own` can build descriptors that have every protection in
-/// `required`. An address that is missing from `own` is one that the node has not reported on.
+/// `required`. If an address is missing from `own`, the node has not reported its protections for
+/// that address. The node then qualifies only if neither proof of work nor client authorization is
+/// required there.
 pub(crate) fn can_publish(own: &ServiceProtections, required: &ServiceProtections) -> bool {
     required.iter().all(|(onion, required)| match own.get(onion) {
         Some(own) => own.writes_puzzles || !required.pow,

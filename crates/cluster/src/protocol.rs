@@ -33,15 +33,15 @@ pub struct Report {
     /// Whether the member's introduction points are flooded.
     #[serde(default)]
     pub flooded: bool,
-    /// Whether the member is still adding to the Raft log its record of the descriptors that were
-    /// published before it joined.
+    /// A new member has a record of the descriptors that were published before it joined. This flag
+    /// is set until the member has added that record to the Raft log.
     #[serde(default)]
     pub hands_in: bool,
     /// Set only by the leader: why the descriptors still list the points of a flooded member.
     #[serde(default)]
     pub kept: Option<Kept>,
-    /// Set only by the leader: whether Roulette's next draw of the published members is postponed,
-    /// because too few members are ready.
+    /// Set only by the leader: whether Roulette's next draw is postponed, because too few members
+    /// are ready. Roulette draws the members whose introduction points the descriptors list.
     #[serde(default)]
     pub puts_off: bool,
 }
@@ -85,12 +85,14 @@ pub struct Served {
     /// detection. It is rounded down to a power of two, or to 0 if it is below 1.
     #[serde(default)]
     pub usual_introductions: u32,
-    /// Identifies the selection of nodes whose points the accepted descriptors list, by its Raft
-    /// log index. Only the member that published last sets it, once half of the HSDirs that clients
-    /// ask have accepted its descriptors.
+    /// The Raft log index of the *selection* for which HSDirs have accepted descriptors. The
+    /// selection is the set of nodes whose points the descriptors list. Only the member that
+    /// published last sets this field. It does so once half of the HSDirs that clients ask have
+    /// accepted its descriptors.
     #[serde(default)]
     pub accepted: Option<u64>,
-    /// Whether too many of the introduction points are still being set up.
+    /// Whether the member is not ready to be selected, because too many of its introduction points
+    /// are still being set up.
     #[serde(default)]
     pub lacks_points: bool,
     /// The proof-of-work effort that the member's load requires, if it is above 0.
@@ -170,8 +172,8 @@ pub(crate) enum Request {
         /// Whether another member has forwarded this request. It is forwarded only once.
         passed_on: bool,
     },
-    /// Send the service keys that the sender's ticket grants; answered with the keys, or with the
-    /// reason for the refusal.
+    /// Asks for the service keys that the sender's ticket grants; answered with the keys, or with
+    /// the reason for the refusal.
     Keys(KeyRequest),
     /// Serve clients whose introductions the sender has received; answered with whether each is
     /// served.
@@ -269,7 +271,7 @@ pub(crate) enum MeetAnswer {
         /// The log index of the last change of members or voters that the machine knows of.
         changed: u64,
     },
-    /// The machine is a member of this cluster, which the asker can join only with a ticket.
+    /// The machine is a member of the cluster with this ID. The asker needs a ticket to join it.
     Stranger(ClusterId),
     /// The machine is a member, but cannot answer now: it has no leader or quorum, or its log is
     /// behind.

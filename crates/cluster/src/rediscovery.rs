@@ -11,8 +11,9 @@
 //! | otherwise, most former voters are waiting | the machine with the newest state refounds |
 //! | otherwise | keep polling, until a timeout |
 //!
-//! A cluster that was refounded by a majority publishes nothing until that many machines have
-//! joined it ([`Founding::members_min`]). A waiting machine joins at most one cluster.
+//! A cluster that was refounded by a majority publishes nothing until it has as many members as a
+//! majority of the former voters ([`Founding::members_min`]). A waiting machine joins at most one
+//! cluster.
 //!
 //! After the timeout the waiting machines refound the cluster without a majority, and record the
 //! absent machines as *lost* ([`Founding::lost`]). Those may still run a cluster of their own, so
@@ -176,9 +177,9 @@ fn decide(
     if let Some((_, _, endpoint)) = best {
         return Some(Step::Join(endpoint.clone()));
     }
-    // The answer `Stranger` means that this machine needs a ticket. If it comes from this machine's
-    // former cluster, it proves an eviction. If it comes from another cluster, it proves one only
-    // if most of the former voters give that answer.
+    // The answer `Stranger` means that this machine needs a ticket. One such answer from this
+    // machine's former cluster proves an eviction. Such answers from another cluster prove an
+    // eviction only if most of the former voters give them.
     let refuses = |(endpoint, answer): &&(&PeerEndpoint, MeetAnswer)| {
         matches!(answer, MeetAnswer::Stranger(_)) && membership.voters.contains(&endpoint.machine)
     };
@@ -195,7 +196,8 @@ fn decide(
         _ => None,
     });
     // Only the waiting machine with the newest state may refound, because it knows the latest
-    // voters and evictions. In a tie, the lowest key wins.
+    // voters and evictions. The newest state has the highest `changed`: the log index of the last
+    // change of members or voters. In a tie, the lowest key wins.
     let waiting: BTreeSet<(u64, Reverse<Name32>)> =
         waiting.chain([(membership.changed, Reverse(me))]).collect();
     if waiting.last().is_none_or(|(_, best)| best.0 != me) {
@@ -308,6 +310,7 @@ async fn answer_peers(
             answer_link(stream, &host, &known, &moves, own_answer).await
         }
     };
+    // During rediscovery, no IP address counts as that of a member.
     accept_links(listener, |_| false, serve).await
 }
 

@@ -1,5 +1,6 @@
 //! Rotates the publish permit: the right of one member of the cluster, the publisher, to upload
-//! descriptors. The permit is a lease: it ends unless the publisher renews it.
+//! descriptors. The permit is a lease: it ends unless the publisher renews it. Each assignment of
+//! the permit has its own number, the *token*.
 //!
 //! * The Raft leader runs [`Rotation`], which decides when to assign the permit anew: when the
 //!   publisher has not renewed it in time, reports that it cannot publish, or has published for
@@ -31,8 +32,8 @@ pub struct Times {
 #[derive(Debug)]
 pub struct Rotation {
     times: Times,
-    /// The lease at the last call of [`Self::decide`], the time when the leader first saw its
-    /// token, and the time when the leader saw its last renewal.
+    /// What the leader had observed at the last call of [`Self::decide`]: the lease, when it first
+    /// saw the lease's token, and when it saw the lease's last renewal.
     observed_lease: Option<(Lease, Duration, Duration)>,
 }
 
@@ -66,8 +67,8 @@ impl Rotation {
         let is_due = self.observed_lease.is_none_or(|(current, since, renewed)| {
             let is_time_to_rotate = now.saturating_sub(since) >= rotation;
             // With enough able members the leader should not publish, so that one crash never takes
-            // both roles. It may have the permit because it founded the cluster, or because it was
-            // elected while it published.
+            // both roles. The leader can have the permit nevertheless, if it founded the cluster or
+            // was elected while it published.
             let is_on_leader = current.holder == leader && able.len() >= MEMBERS_WITHOUT_LEADER;
             let has_expired = now.saturating_sub(renewed) >= lease;
             unable.contains(&current.holder) || has_expired || is_time_to_rotate || is_on_leader

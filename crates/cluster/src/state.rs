@@ -8,7 +8,7 @@
 //! | publish permit | the right to upload descriptors, which one member has at a time |
 //! | ledger | the highest revision counter, and the descriptors' digests, for each blinded key |
 //! | selection | the machines whose introduction points the descriptors list |
-//! | used tickets | a ticket is a one-time text that admits a new machine |
+//! | used tickets | the tickets (one-time texts) that have already admitted a machine |
 //!
 //! The permit's token is the log index of its assignment. A command with an older token is refused.
 //!
@@ -384,6 +384,7 @@ impl State {
     /// Record a ticket as used. Fails if it has expired or was used before, or if the list is full.
     fn use_ticket(&mut self, ticket: UsedTicket) -> Result<(), Rejection> {
         let UsedTicket { nonce, until, at, .. } = ticket;
+        // `until` is when the ticket's record expires, and `at` is when the ticket was presented.
         if until <= at {
             return Err(Rejection::TicketExpired);
         }
@@ -421,9 +422,10 @@ impl State {
 
     /// Replace the selection with `new`, unless it has changed after log index `expect`.
     fn select(&mut self, index: u64, expect: u64, new: Selection) -> Result<Outcome, Rejection> {
-        // Compare with `<`, not `!=`, because this member may have missed the last change: earlier
-        // versions ignore this command, and this member may have got its state from one. Missing a
-        // change does no harm, because each command carries the whole selection.
+        // Compare with `<`, not `!=`, because this member may have missed the last change. Earlier
+        // versions ignore this command, and this member may have got its state from a member that
+        // runs such a version. Missing a change does no harm, because each command carries the
+        // whole selection.
         if expect < self.naming.changed {
             return Err(Rejection::Changed);
         }

@@ -74,7 +74,8 @@ struct World {
     flooded: BTreeMap<Name32, Duration>,
     /// The number of the machine that joined last.
     last_machine: u8,
-    /// The uploads under way, each with its arrival time, revision counter and permit's token.
+    /// The uploads under way, each with its arrival time, its revision counter, and the token of
+    /// its publisher's permit. A later permit has a higher token.
     uploads: Vec<(Duration, u64, FencingToken)>,
     /// The revision counter and the permit's token of the descriptor that the HSDir has.
     at_hsdir: (u64, FencingToken),

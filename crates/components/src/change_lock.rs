@@ -86,7 +86,8 @@ impl ChangeLock {
     }
 
     /// Take the lock in order to change a service's authorized clients. Unlike [`Self::begin`],
-    /// this succeeds in a stopping process, which still accepts new clients.
+    /// this succeeds at the stage [`RunCommand::Stopping`], where the process still accepts new
+    /// clients.
     ///
     /// # Errors
     /// When the process no longer accepts new clients, or is handing over.

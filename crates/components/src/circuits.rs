@@ -50,6 +50,7 @@ pub fn set_verdict(
     lifetime: Duration,
 ) -> usize {
     let circuit = resolve_id(registry, circuit);
+    // In the ID of a listener's circuit, `instance` is above the numbers of all real instances.
     let is_in_process = circuit.instance < limits::LISTEN_INSTANCE_FIRST;
     let may_have_circuit =
         |form: &ServiceShared| !is_in_process || form.service.has_circuit(circuit);
@@ -72,7 +73,8 @@ pub fn set_verdict(
     }
     let closes_on_ban = |listener: &&Arc<ClientListener>| {
         let has_same_name = |form: &&Arc<ServiceShared>| form.name() == listener.config().service;
-        // The listener's service decides: its running form, or else its draining forms.
+        // Use the setting of the listener's service. Take it from the running form, or from the
+        // draining forms if no form is running.
         match served.iter().find(has_same_name) {
             Some(form) => form.plane.closes_circuits(),
             None => forms.iter().filter(has_same_name).any(|form| form.plane.closes_circuits()),

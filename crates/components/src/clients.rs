@@ -49,8 +49,9 @@ pub fn read_all(registry: &ServiceRegistry) {
     }
 }
 
-/// Close all circuits of each service in which a revocation has scheduled a disconnect that is due
-/// at `now`. This includes the forms that a reload has replaced, and those that are draining.
+/// Revoking a client can schedule a *disconnect*, which closes all circuits of the service. This
+/// carries out the disconnects that are due at `now`. It includes the forms that a reload has
+/// replaced, and those that are draining.
 pub fn disconnect_due(registry: &ServiceRegistry, now: Instant) {
     for form in registry.all().iter().filter(|form| form.service.disconnect_if_due(now)) {
         tracing::info!(service = form.name(), "closed the circuits of a revoked descriptor");
@@ -71,6 +72,7 @@ pub fn command(
     | ClientsCommand::Add { service, .. }
     | ClientsCommand::Remove { service, .. }) = command;
     let mut matching = registry.served();
+    // Without a name, take the services with client authorization, except those added at run time.
     matching.retain(|form| match service {
         Some(name) => form.name() == name,
         None => form.service.is_private() && !form.is_added,

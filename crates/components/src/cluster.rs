@@ -13,8 +13,10 @@
 //! * clients that another node should serve (`onion::rendezvous::referral`);
 //! * this node's services, with their introduction points.
 //!
-//! In return, each service learns whether it has the permit, and gets the other nodes as external
-//! instances.
+//! In return, each service learns whether it has the permit. Each other node becomes an *external
+//! instance* of the service: a source of introduction points outside this process.
+//!
+//! A *cluster-wide* service is one that all nodes serve. That is every service but the dashboard's.
 
 use std::net::{SocketAddr, TcpListener};
 use std::path::Path;
@@ -434,8 +436,8 @@ fn report(service: &Arc<ServiceShared>, hydra: &Hydra, bytes_max: usize) -> Serv
     }
 }
 
-/// Truncates a list of encoded introduction points to as many as the descriptors of one time period
-/// can list, and as fit into `bytes`.
+/// Truncates a list of encoded introduction points. The result fits into `bytes`, and has no more
+/// points than the descriptors of one time period can list.
 fn publishable(
     points: impl Iterator<Item = String>,
     per_descriptor_max: u8,
@@ -448,6 +450,7 @@ fn publishable(
 
 /// Whether this node can sign descriptors of a service, for at least one current time period.
 fn can_sign(service: &ServiceShared) -> bool {
+    // `live` has the time periods that are published now. They are unknown without a Tor directory.
     let has_directory = service.publisher.borrow().live.is_some();
     has_directory && !service.service.publish_right.is_withheld(Reason::NoKeys)
 }
@@ -455,6 +458,7 @@ fn can_sign(service: &ServiceShared) -> bool {
 /// Whether both the relays and another node report that this machine's clock is slow. Both must
 /// agree, so that a lying guard alone cannot stop this node from publishing.
 fn is_clock_behind(node: &Node, services: &[Arc<ServiceShared>]) -> bool {
+    // `ahead_ms` is how far the clock of the relays, or of another node, is ahead of this one.
     let exceeds_limit = |ahead_ms: i64| ahead_ms >= limits::CLOCK_SKEW_PUBLISH_MS_MAX.cast_signed();
     let skews = services.iter().map(|service| service.publisher.borrow().clock_skew_ms);
     node.member().clocks().values().any(|(_, ahead_ms)| exceeds_limit(*ahead_ms))
@@ -470,17 +474,18 @@ impl LocalNode {
         let mut grace = self.grace.clone();
         let mut last_logged = None;
         loop {
-            // If clients may know points of this machine, also from an earlier process, those
-            // points need a grace period before they close. Check at every poll, because a node
-            // that starts with locked keys reads its stored points only later.
+            // Clients may know the points that this process or an earlier one has published. Such
+            // points stay open for a grace period after the node ceases to be selected. Check at
+            // every poll, because a node that starts with locked keys reads its stored points only
+            // later.
             if service.service.has_inheritable_points() {
                 grace.note_published();
             }
             let node = self.membership.node().ok();
             let lease = node.as_ref().map(|node| node.tenure());
             self.set_permit(service);
-            // Read the replicated state before `follow_peers` does, so that the selection that the
-            // service gets there is never older than `state`.
+            // `follow_peers` reads the replicated state too, and tells the service which nodes are
+            // selected. Read `state` first, so that the service's view is never older than `state`.
             let state = node.as_ref().map(|node| node.member().current());
             let difference = self.follow_peers(service, node.as_deref(), &mut peers);
             if let Some(difference) = difference.as_ref().filter(|_| difference != last_logged) {
@@ -520,7 +525,8 @@ impl LocalNode {
             {
                 None
             }
-            // The cluster was founded again without some nodes, and those may be publishing.
+            // This node is the publisher, but the cluster was founded again without some nodes.
+            // Those nodes may be publishing too.
             MembershipStage::Member(node) if node.is_publisher() => Some(Reason::Alone),
             MembershipStage::Member(_) => Some(Reason::NotDrawn),
         };
@@ -530,7 +536,7 @@ impl LocalNode {
             permit.withhold(reason);
         }
         let reasons = [Reason::NotJoined, Reason::Alone, Reason::NotDrawn];
-        // The other two reasons no longer apply.
+        // Clear each of these reasons, except the one that applies now.
         let cleared = reasons.into_iter().filter(|candidate| Some(*candidate) != reason);
         cleared.for_each(|reason| permit.give_back(reason));
     }

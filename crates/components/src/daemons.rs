@@ -129,7 +129,7 @@ pub struct Daemons {
     /// Each daemon's guards, and its queue of circuits to close.
     known: KnownDaemons,
     registry: Arc<ServiceRegistry>,
-    /// The wanted number of daemons.
+    /// How many daemons should run.
     wanted_count: watch::Sender<u16>,
 }
 
@@ -161,8 +161,9 @@ impl Daemons {
         self.wanted_count.subscribe()
     }
 
-    /// The channel that holds the numbers of the existing daemons. [`Self::run`] starts a daemon
-    /// when its number is added, and stops the daemon when its number is removed.
+    /// The channel that holds the numbers of the existing daemons. Each daemon is identified by its
+    /// number, counted from 1. [`Self::run`] starts a daemon when its number is added, and stops
+    /// the daemon when its number is removed.
     pub fn numbers_channel(&self) -> &watch::Sender<BTreeSet<u16>> {
         &self.registry.common().daemons
     }
@@ -259,7 +260,7 @@ impl Daemons {
         loop {
             let current = numbers.borrow_and_update().clone();
             for number in &current {
-                // A daemon that is still ending is started again only after its end.
+                // A daemon that is still ending has an entry, so it restarts only after its end.
                 stop_senders.entry(*number).or_insert_with(|| {
                     let (sender, receiver) = watch::channel(false);
                     running.push(self.run_one(*number, stack, command.clone(), receiver));

@@ -191,7 +191,8 @@ impl MachineHealth {
     fn check(&mut self, service: &ServiceShared, overload: &Overload, now: Instant) {
         let was_healthy = self.backends.reported && self.memory.reported;
         let has_backend = has_backend(&service.plane.status());
-        // Without a backend, refer clients to other nodes at once: that needs no new descriptor.
+        // Without a backend, pass new clients to other nodes of the cluster at once (*referrals*).
+        // Unlike giving up a share, that needs no new descriptor.
         service.service.referrals.prefer(!has_backend);
         let backends = self.backends.note(has_backend, now);
         let memory = self.memory.note(!overload.is_short(), now);
@@ -250,6 +251,8 @@ fn check_instances(
     };
     let serves: Vec<bool> = watched.iter().map(serves).collect();
     // A C tor daemon has its own guards and queues, so only faults of the whole machine affect it.
+    // Those faults set `local_percent` to 0. An external instance takes a share only if it is
+    // published (`is_named`), and is not about to end (`leaves`).
     let has_share = |external: &Arc<ExternalInstance>| {
         let is_local = external.config.engine == Engine::Ctor;
         let can_serve = !is_local || service.service.local_percent() > 0;

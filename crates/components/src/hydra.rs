@@ -149,8 +149,9 @@ impl Hydra {
     ) -> Result<SwapAnswer, SwapRefused> {
         let Ok(_change_guard) = self.change_lock.begin() else { return Err(SwapRefused::Ending) };
         let mut services = registry.served();
-        // If no service is named, skip those that limit their number of point holders
-        // (`intro_instances`) and cannot swap this instance.
+        // A request without a service's name applies to all services, with one exception. A service
+        // that limits its number of point holders (`intro_instances`) is skipped if it cannot swap
+        // this instance.
         services.retain(|service| match &request.service {
             Some(name) => service.name() == name,
             None => service.intro_instances.is_none() || can_swap(service, request.instance),
@@ -191,6 +192,8 @@ impl Hydra {
         self.with_watch(service, |watch| {
             let is_handled = matches!(watch.state, HydraState::Calm | HydraState::Swapping);
             let flooded = watch.detectors.iter().any(|(_, detector)| detector.is_flooded());
+            // A flood does not count while proof of work replaces all points. Nor does it count if
+            // this node is published, and its own swaps deal with the flood.
             flooded && !watch.is_renewing && !(is_handled && service.service.is_named_here())
         })
     }
@@ -321,7 +324,8 @@ impl ServiceWatch {
         let locals = service.service.local_instances();
         let sum =
             |counter: fn(&LocalInstance) -> u64| locals.iter().map(|local| counter(local)).sum();
-        // Any core may serve the clients of an instance's points, so sum over all instances.
+        // A client that arrives through one instance's points may be served by any instance. So the
+        // counts of rendezvous are summed over all instances.
         let rendezvous = sum(|local| local.counters.rendezvous_total());
         // Do not count the attempts that this process itself throttled (`braked`) or gave up.
         let failed = sum(|local| {
@@ -402,10 +406,13 @@ impl ServiceWatch {
             is_published_by_another: publisher.by_another,
             announced_at: service.peer_state.announced_at(),
             // How many HSDirs have descriptors without this instance. If another node publishes
-            // (`by_another`), only that node's reports can show this.
+            // (`by_another`), only that node's reports can show this. A report means that at least
+            // half of the HSDirs have accepted the descriptors.
             updated_hsdirs: match publisher.by_another {
                 true if service.peer_state.have_hsdirs_dropped_node() => UpdatedHsDirs::Half,
                 true if service.service.have_hsdirs_dropped(local) => UpdatedHsDirs::Half,
+                // Every node reports its accepted descriptors, and no report shows that the HSDirs
+                // have dropped this instance.
                 true if service.peer_state.all_report_points() => UpdatedHsDirs::Zero,
                 // The publisher runs an earlier release. It learns of changed points at once, but
                 // does not report which descriptors the HSDirs have accepted.
@@ -501,6 +508,7 @@ fn hsdirs_without(descriptors: &[DescriptorStatus], instance: usize) -> UpdatedH
         // Every HSDir that clients ask has accepted the descriptor.
         _ if descriptor.is_with_clients() => UpdatedHsDirs::All,
         _ if descriptor.is_accepted() => UpdatedHsDirs::Half,
+        // `reach` begins with the number of those HSDirs that have accepted the descriptor.
         (0, _) => UpdatedHsDirs::Zero,
         _ => UpdatedHsDirs::Some,
     };

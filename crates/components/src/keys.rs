@@ -1,7 +1,7 @@
 //! Holds the keys of this process's services while they run.
 //!
-//! A *sealed* master key is stored encrypted, and is *locked* until it is opened. *Credentials* are
-//! the keys that publishing needs for some time periods, without the master key.
+//! A *sealed* master key is stored encrypted. It is *locked* until it is opened (decrypted).
+//! *Credentials* are the keys that publishing needs for some time periods, without the master key.
 //!
 //! | module | job |
 //! |---|---|

@@ -20,13 +20,13 @@ pub(crate) use rustbalance_vault::limits::*;
 pub const HEALTH_POLL_MS: u64 = 1_000;
 
 /// How long an instance counts as overloaded after it dropped an introduction. A change of health
-/// must last `HEALTH_MS` to cause a new descriptor. This time is shorter, so one burst alone causes
-/// none.
+/// causes a new descriptor only if it lasts for `HEALTH_MS`. The overload from a single burst of
+/// dropped introductions ends sooner, and so causes no new descriptor.
 pub const OVERLOAD_DROPPED_MS: u64 = 5_000;
 
 /// An instance has to be without overload for this long before it gets back its share of the
-/// published introduction points. The wait is long because clients return within seconds of a
-/// publication, and each further change costs one more descriptor.
+/// published introduction points. The wait is long because clients come back within seconds of the
+/// new descriptor, and may overload the instance again. Each such change costs one more descriptor.
 pub const OVERLOAD_RECOVERY_MS: u64 = 60_000;
 
 const _: () = assert!(HEALTH_POLL_MS < OVERLOAD_DROPPED_MS && OVERLOAD_DROPPED_MS < HEALTH_MS);
@@ -54,11 +54,14 @@ pub const MEMORY_TRIM_WORTH_ONE_OF: u64 = 50;
 /// Below this percentage of the budget, a process that refuses new clients accepts them again.
 pub const MEMORY_ACCEPT_AGAIN_PERCENT: u64 = 85;
 
-/// From this percentage of the budget on, arti's memory quota is set to its minimum. At that point,
-/// closing the circuits that seem largest has not been enough. The small quota may cost a link to a
-/// relay, but that is better than the process being killed.
+/// From this percentage of the budget on, arti's quota for queued data is set to its minimum. The
+/// process gets this far only if closing the circuits with the most memory has not been enough.
+/// Under the small quota, arti may close a connection to a relay. That is better than the process
+/// being killed.
 pub const MEMORY_OVERRUN_PERCENT: u64 = 110;
 
+// From `SHORT_PERCENT` of the budget on, circuits without a stream are closed. From
+// `MEMORY_REFUSE_PERCENT` on, new clients may be refused.
 const _: () = assert!(SHORT_PERCENT < MEMORY_TRIM_PERCENT);
 const _: () = assert!(SHORT_PERCENT < MEMORY_ACCEPT_AGAIN_PERCENT);
 const _: () = assert!(MEMORY_ACCEPT_AGAIN_PERCENT < MEMORY_REFUSE_PERCENT);
@@ -71,14 +74,15 @@ pub const TURBO_POLL_MS: u64 = 200;
 /// Pause after an instance could not be added.
 pub const TURBO_RETRY_SECONDS: u64 = 5;
 
-/// How long an instance that is being removed waits until every HSDir that clients ask has a
-/// descriptor without it. After this time, half of each time period's HSDirs are enough, as they
-/// are for a service to count as `ready`.
+/// An instance that is being removed first waits until the HSDirs have descriptors that omit it.
+/// For this long, it waits for all HSDirs that clients ask. Afterwards, half of each time period's
+/// HSDirs are enough. A service needs the same half to count as `ready`.
 pub const TURBO_UPLOADS_SECONDS_MAX: u64 = 10;
 
-/// The longest time that an instance that is being removed waits for descriptors without it. Then
-/// it closes its introduction points anyway. The time is long because, after many rounds of
-/// uploads, the publisher starts only one round a minute, and that round takes time too.
+/// The longest total wait for descriptors that omit an instance that is being removed. Afterwards
+/// the instance closes its introduction points anyway. The wait is long because uploads are
+/// rate-limited: after many rounds of uploads, the publisher starts only one round a minute. The
+/// round itself takes time too.
 pub const TURBO_LEAVE_SECONDS_MAX: u64 = 180;
 
 /// How often Hydra, the flood detection, checks the instances.
@@ -92,8 +96,8 @@ const _: () = assert!(2 * PUBLISH_ROUND_INTERVAL_SECONDS < TURBO_LEAVE_SECONDS_M
 
 // C tor daemons
 
-/// The maximum number of queued requests that a daemon close a circuit. If the queue is full, the
-/// circuit stays open, and only the stream that caused the request ends.
+/// The capacity of each daemon's queue of circuits to close. If the queue is full, a further
+/// circuit stays open. Only the stream for which the circuit was to be closed ends.
 pub const CTOR_CLOSES_MAX: usize = 256;
 
 /// Longest wait for a daemon to confirm that it has closed a circuit.
@@ -107,22 +111,23 @@ pub const CTOR_QUIET_MS: u64 = 2_000;
 /// How often a passphrase may be tried in a minute, while the service runs.
 pub const UNLOCK_TRIES_A_MINUTE: usize = 5;
 
-/// The number of time periods after the current one for which a joining node gets credentials, with
-/// which it can publish without the master key.
+/// A joining node gets credentials for the current time period and for this many later ones.
+/// Credentials let a node publish without the master key.
 pub const CLUSTER_CREDENTIALS_PERIODS: u32 = 30;
 
 /// A node asks for new credentials when its credentials cover fewer time periods than this.
 #[cfg(feature = "cluster")]
 pub(crate) const CLUSTER_RENEWAL_PERIODS: u32 = 20;
 
-/// How long a node that could not write its revision counters leaves publishing to other nodes.
-/// Only the publishing node writes the counters, so the node cannot notice sooner that its disk has
-/// room again.
+/// After a node has failed to write its revision counters, it lets other nodes publish for this
+/// long. The wait is a fixed time because only the publishing node writes the counters. A node that
+/// does not publish cannot notice that its disk has room again.
 pub const CLUSTER_DISK_SECONDS: u64 = 600;
 
-/// How long `cluster swap` waits for new descriptors: the publisher may have to wait for its next
-/// round of uploads.
+/// How long the command `cluster swap`, which replaces a published node with a standby node, waits
+/// for new descriptors. The publisher may have to wait for its next round of uploads.
 pub const CLUSTER_SWAP_SECONDS_MAX: u64 = 50;
 
+// A swap may first wait for a standby node's fresh introduction points, and then for the uploads.
 const _: () =
     assert!(HYDRA_FRESH_POINTS_SECONDS_MAX + HYDRA_UPLOADS_SECONDS_MAX <= CLUSTER_SWAP_SECONDS_MAX);

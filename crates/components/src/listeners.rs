@@ -99,8 +99,8 @@ impl Listeners {
     }
 
     /// Bind the listeners of `configs`, and those of the C tor daemons. `occupied` says what to do
-    /// if another process listens at one of the addresses. The current listeners stay as they are
-    /// until [`Listeners::apply`].
+    /// if another process listens at one of the addresses: fail (`Refuse`), or take the address
+    /// over (`Replace`). The current listeners stay as they are until [`Listeners::apply`].
     ///
     /// # Errors
     /// When a listener cannot be opened.
@@ -121,13 +121,14 @@ impl Listeners {
         let existing = self.all();
         let registry = Arc::clone(&self.registry);
         let overload = Arc::clone(&self.overload);
+        // Finds the proxy of the named service (its `plane`), for a new connection.
         let find_proxy: Arc<FindPlane> = Arc::new(move |service: &str| {
             // Memory is short: new connections are refused, as at introduction points.
             if overload.refuses() {
                 return None;
             }
-            // A renamed or draining service is not in `served`. So also search `forms`, which
-            // includes the older configurations of each service.
+            // `served` lacks a service that was renamed or that drains. So also search `forms`,
+            // which has each service with its older configurations too.
             let served = registry.configured();
             let forms = registry.all_configured();
             let mut candidates = served.iter().chain(forms.iter().rev());
@@ -148,6 +149,7 @@ impl Listeners {
             // bound again.
             let mut existing = existing.iter().filter(|listener| listener.is_in_place());
             let kept = existing.clone().find(|listener| listener.config() == config);
+            // With `Occupied::Replace`, even an unchanged listener is bound again.
             if let Some(listener) = kept.filter(|_| occupied == Occupied::Refuse) {
                 return Ok(PlannedListener::Kept(Arc::clone(listener)));
             }

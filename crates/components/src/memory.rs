@@ -64,7 +64,8 @@ struct BudgetState {
     held_before_trim: Option<u64>,
     /// The pause before the next trim.
     pause: Duration,
-    /// Whether the last check closed circuits. The kernel gets their memory back only later.
+    /// Whether the last check closed (evicted) circuits. The kernel gets their memory back only
+    /// later.
     evicted: bool,
     /// Whether the last search for idle circuits found some.
     found_idle_circuits: bool,
@@ -88,6 +89,7 @@ impl BudgetState {
     /// Choose the actions for a process that uses `held` bytes. `refusing` says whether new clients
     /// are refused now.
     fn check(&mut self, now: Instant, held: u64, refusing: bool) -> MemoryAction {
+        // While clients are refused, memory counts as scarce down to a lower percentage.
         let scarce_percent = match refusing {
             true => limits::MEMORY_ACCEPT_AGAIN_PERCENT,
             false => limits::MEMORY_REFUSE_PERCENT,
@@ -114,6 +116,7 @@ impl BudgetState {
         }
         // Unless memory is full, wait one check for the last eviction and trim to take effect.
         let close_idle = shortage.is_some() && (full || !evicted);
+        // Close the largest circuits only if the last check trimmed, and memory is still scarce.
         let close_largest = shortage >= Some(Shortage::Scarce) && before.is_some();
         MemoryAction { shortage, trim, close_idle, close_largest }
     }
@@ -164,6 +167,7 @@ impl Memory {
             own_bytes: resident.map(|resident| resident.own),
             shared_bytes: resident.map(|resident| resident.shared),
             files_bytes: resident.map(|resident| resident.files),
+            // `is_short` is true only while new clients are refused.
             refusing: self.overload.is_short(),
             refused_total: self.overload.refused_total(),
             circuits_closed_total: closed(Unused) + closed(Idle) + closed(Bytes),
@@ -200,6 +204,8 @@ impl Memory {
                 && let Some(held) = memory::held_bytes()
             {
                 let is_overrun = state.bytes_above(held, limits::MEMORY_OVERRUN_PERCENT) > 0;
+                // Adjust arti's quota to the number of circuits and streams. An overrun lowers the
+                // quota.
                 queues.follow(eviction::circuits_and_streams(&services), is_overrun);
                 let has_clients = listeners.handoff.is_busy()
                     || services.iter().any(|service| service.open_circuits() > 0);
@@ -219,6 +225,7 @@ impl Memory {
         cores: &Cores,
     ) {
         let overload = &self.overload;
+        // `Overload::is_short` means that new clients are refused. It is not `Shortage::Short`.
         let refusing = overload.is_short();
         let action = state.check(Instant::now(), held, refusing);
         overload::set_scarce(action.shortage >= Some(Shortage::Scarce));
@@ -236,6 +243,7 @@ impl Memory {
         }
         let mut evicted = 0;
         if let Some(shortage) = action.shortage.filter(|_| action.close_idle) {
+            // Close idle circuits until the memory in use is down to this goal.
             let bytes = state.bytes_above(held, limits::SHORT_GOAL_PERCENT);
             evicted = eviction::evict_idle(services, shortage, bytes);
             state.note_evicted(evicted);

@@ -4,6 +4,9 @@
 //! service is being reconfigured, its address has two *forms*, the old and the new. Once the new
 //! form has published, the old one serves the clients that still arrive, then drains, stops and
 //! leaves the registry.
+//!
+//! A *configured* service is in the configuration. An *added* service is not: it was created at run
+//! time. [`ServiceRegistry::add`] puts services of both kinds into the registry.
 
 #[cfg(any(test, feature = "fault-injection"))]
 pub mod testing;
@@ -135,11 +138,12 @@ impl ServiceShared {
         };
         let revisions = Revisions::load(&revisions_file(&directory, &settings.name))?;
         let onion = keys.onion_address().to_string();
-        // A service is in single onion mode exactly if the process is. Such a process has no
+        // The process's mode overrides the service's setting. A process in single onion mode has no
         // vanguards, so it cannot serve an anonymous service.
         let configured = settings.single_onion.take();
         settings.single_onion = common.is_single_onion.then(|| configured.unwrap_or_default());
-        // `begin` records the address on disk, which must not happen for an added service.
+        // Both calls return the warning about single onion mode. `begin` also records the address
+        // on disk, which must not happen for an added service.
         let warning = match is_added {
             true => Ok(crate::single_onion::warning(&common.state_dir, &settings, &onion)),
             false => crate::single_onion::begin(&common.state_dir, &settings, &onion),
@@ -258,7 +262,7 @@ pub(crate) fn daemon_config(number: u16) -> ExternalConfig {
     ExternalConfig { engine: Engine::Ctor, label, address: None, weight: 1 }
 }
 
-/// The running services, in the order in which they were added.
+/// The running services, in the order in which they entered the registry.
 pub struct ServiceRegistry {
     current: watch::Sender<Vec<Arc<ServiceShared>>>,
     common: Common,
@@ -282,7 +286,7 @@ impl ServiceRegistry {
     }
 
     /// Make a configured service. `replaces` has the earlier forms that it replaces, if any. The
-    /// service is not served until it is [added](Self::add).
+    /// service is not served until it is passed to [`Self::add`].
     ///
     /// # Errors
     /// When its revision counters cannot be read.
@@ -442,8 +446,8 @@ impl ServiceRegistry {
         self.current.send_modify(|current| current.retain(|form| !Arc::ptr_eq(form, ended)));
     }
 
-    /// Call `make_task` for each service when it is added, and run the returned future. Never
-    /// returns.
+    /// Call `make_task` for each service when it enters the registry, and run the returned future.
+    /// Never returns.
     pub async fn for_each<F: Future<Output = ()>>(
         &self,
         make_task: impl FnMut(Arc<ServiceShared>) -> F,

@@ -53,6 +53,8 @@ impl ServedAddresses {
         match file_version::read(&record_file(state_dir)) {
             Ok(text) => serde_json::from_slice(&text).unwrap_or_else(|_| empty_record(true)),
             Err(error) if error.kind() == io::ErrorKind::NotFound => {
+                // There is no record. Revision counters, or a cluster's `published.json`, show that
+                // addresses were served from this directory anyway.
                 let mut files = std::fs::read_dir(state_dir).into_iter().flatten().flatten();
                 empty_record(files.any(|entry| {
                     let name = entry.file_name().to_string_lossy().into_owned();

@@ -136,6 +136,8 @@ impl Turbo {
             TurboCommand::Reset => None,
         };
         let path = choice::path(&self.state_dir);
+        // `configured.0` is the number of instances as written in `[turbo]`. The stored choice
+        // holds only while that number stays the same.
         choice::save(&path, chosen, before.configured.0)
             .map_err(|source| TurboRefused::Unsaved { path, source })?;
         self.set_target(TurboOptions { chosen, ..before });
@@ -177,6 +179,9 @@ impl Turbo {
                 let Some(local) = form.service.local_instance_of(entry) else { return false };
                 let has_points = !local.points().is_empty();
                 match local.role() {
+                    // `Named` means that descriptors are to list the instance's points. That
+                    // happens only if this machine is selected for the descriptors
+                    // (`is_named_here`).
                     Role::Named if form.service.is_named_here() => {
                         has_points && is_published(form, number)
                     }
@@ -283,8 +288,8 @@ impl Turbo {
                     }
                     break;
                 }
-                // If only some instances keep a service's introduction points, choose others in
-                // place of those that drain.
+                // A service may keep introduction points on only some instances, its *holders*.
+                // Choose new holders in place of those that drain.
                 self.instances.replace_holders();
             }
             runtime::sleep(Duration::from_millis(limits::TURBO_POLL_MS)).await;
@@ -361,10 +366,13 @@ fn is_published(service: &ServiceShared, instance: usize) -> bool {
 }
 
 /// Whether the HSDirs that clients ask have descriptors without this instance. Also true if the
-/// service is ending, or if the instance has `waited` for the maximum time.
+/// service is ending, or if the instance has waited for the maximum time. `waited` is the time
+/// since its removal began.
 fn is_out_of_descriptors(service: &ServiceShared, instance: usize, waited: Duration) -> bool {
     let timeout = Duration::from_secs(limits::TURBO_LEAVE_SECONDS_MAX);
     let half_is_enough = waited >= Duration::from_secs(limits::TURBO_UPLOADS_SECONDS_MAX);
+    // `names`: the descriptor lists the instance. `is_with_clients`: all HSDirs that clients ask
+    // have accepted the descriptor.
     let omits_instance = |descriptor: &DescriptorStatus| {
         !descriptor.names(instance)
             && (descriptor.is_with_clients()

@@ -1,4 +1,6 @@
 //! Parses backend and listener addresses, and explains why a text is not a valid address.
+//!
+//! In an [`AddressError`], the field `right` is the corrected address that the message suggests.
 
 mod error;
 pub(crate) mod quoted;
@@ -21,8 +23,9 @@ const LOCALHOST: &str = "localhost";
 const EXAMPLE_PORT: &str = "8080";
 
 /// Parse a backend address: `IP:port`, `[v6]:port`, `localhost:port`, `unix:/path`, `unix:"/path"`
-/// as in a torrc, `unix:@abstract` or `<56 characters>.onion:port`. A relative path starts at
-/// `base`. `allowed` lists, in lower case, the host names that may be looked up.
+/// as in a torrc, `unix:@abstract` or `<56 characters>.onion:port`. `handler:NAME` is a backend
+/// inside a program that embeds RustBalance. A relative path starts at `base`. `allowed` lists, in
+/// lower case, the host names that may be looked up.
 ///
 /// # Errors
 /// [`AddressError`]; other host names are refused.

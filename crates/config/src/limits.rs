@@ -8,7 +8,7 @@
 //! * A *node* is one machine of a cluster. The *publisher* is the node that uploads descriptors.
 //! * *Hydra* replaces a flooded instance in the descriptor with a standby. This is a *swap*.
 //! * *Roulette* changes which nodes are in the descriptors once per *epoch*.
-//! * A *round* builds the descriptors of a time period once, and uploads them.
+//! * A *round* is one pass of building a time period's descriptors and uploading them.
 
 pub(crate) use rustbalance_ctor::limits::*;
 pub(crate) use rustbalance_onion::limits::*;
@@ -101,8 +101,8 @@ pub const THEFT_CHECK_SECONDS_MAX: u64 = 7 * 24 * 3600;
 /// Largest weight of a remote instance.
 pub const REMOTE_WEIGHT_MAX: u16 = 100;
 
-/// The smallest `remote_interval_min_s` that causes no warning. Each poll of a remote instance
-/// builds some circuits.
+/// The smallest `remote_interval_min_s` that causes no warning. That key is the shortest time
+/// between two polls of a remote instance, and each poll builds some circuits.
 pub const REMOTE_INTERVAL_SECONDS_CALM_MIN: u64 = 15;
 
 /// The longest time between two fetches of a remote instance's descriptor. It is well below the
@@ -152,8 +152,9 @@ pub const CHECK_FALL_DEFAULT: u32 = 3;
 /// The largest `rise` and `fall`.
 pub const CHECK_RISE_FALL_MAX: u32 = 100;
 
-/// How long a change in an instance's health must last before the published introduction points are
-/// redistributed among the instances. It is longer than a backend's restart.
+/// How long an instance must be unhealthy before other instances supply its share of the published
+/// introduction points. An instance is unhealthy if it is overloaded, or if no backend is up. The
+/// time is longer than a backend needs to restart.
 pub const HEALTH_MS: u64 = 10_000;
 
 /// The longest configurable time between two look-ups of a backend's name.
@@ -179,9 +180,11 @@ const _: () = assert!(BACKEND_CONNECT_SECONDS_DEFAULT <= BACKEND_CONNECT_SECONDS
 const _: () = assert!(BACKEND_CONNECT_SECONDS_MAX <= BACKEND_ATTEMPTS_SECONDS_MAX);
 const _: () = assert!(ONION_CONNECT_SECONDS_DEFAULT <= BACKEND_CONNECT_SECONDS_MAX);
 const _: () = assert!(ONION_CHECK_SECONDS_DEFAULT <= BACKEND_CONNECT_SECONDS_MAX);
+// A backend that has refused a stream is probed again before the instances count as unhealthy.
 const _: () = assert!(BACKEND_RETRY_MS < HEALTH_MS);
-// Hydra detects a steady flood within twice its hold time (`hold_s`). That time equals `HEALTH_MS`,
-// so that Hydra reacts to a flood before the introduction points are redistributed.
+// The hold time (`hold_s`) is how long a high rate must last to count as a flood. Hydra detects a
+// steady flood within twice the hold time. Twice the longest hold time equals `HEALTH_MS`. So Hydra
+// reacts to a flood before the flooded instance counts as unhealthy.
 const _: () = assert!(HYDRA_HOLD_SECONDS_MAX == HEALTH_MS / 2000);
 
 // The cluster.
@@ -202,8 +205,8 @@ pub const ROULETTE_EPOCH_SECONDS_DEFAULT: u64 = 600;
 /// The default number of nodes that Roulette publishes at a time.
 pub const ROULETTE_DRAW_DEFAULT: u16 = 3;
 
-/// The largest `draw`: the number of nodes that Roulette publishes at a time. The cluster needs
-/// twice that many nodes.
+/// The largest `draw`: the number of nodes that Roulette publishes at a time. Roulette makes a
+/// selection only if the cluster has at least twice `draw` nodes.
 pub const ROULETTE_DRAW_MAX: u16 = CLUSTER_MEMBERS_MAX as u16 / 2;
 
 // C tor daemons: those that this process runs (`[ctor]`), and those for which the command
@@ -277,6 +280,7 @@ const _: () = assert!(TORRC_DEPTH_MAX <= TORRC_FILES_MAX && TORRC_FILES_MAX <= T
 
 // Relations between the limits of the crates that this crate depends on.
 
+// The default hold time is shorter than the window in which Hydra measures the harm of a flood.
 const _: () = assert!(HYDRA_HOLD_SECONDS_DEFAULT < HYDRA_HARM_SECONDS_MAX);
 const _: () = assert!(HYDRA_HOLD_SECONDS_DEFAULT <= HYDRA_HOLD_SECONDS_MAX);
 // After a swap, Hydra waits for the HSDirs to accept the new descriptors. An upload that hangs must
@@ -284,12 +288,13 @@ const _: () = assert!(HYDRA_HOLD_SECONDS_DEFAULT <= HYDRA_HOLD_SECONDS_MAX);
 const _: () = assert!(
     HYDRA_ALL_UPLOADS_SECONDS_MAX * 1000 > UPLOAD_ATTEMPT_MS_MAX + 2 * UPLOAD_BACKOFF_MS_MIN
 );
-// Each swap removes an instance from the descriptor, and so needs its own round of uploads. The
-// burst of rounds that is reserved for lost instances must therefore cover a burst of swaps.
+// Rounds are rate-limited, but `LOSS_ROUNDS_BURST` rounds may follow each other quickly when
+// instances are lost. Each swap removes an instance from the descriptor, and needs one such round.
+// Up to `HYDRA_SWAPS_BURST` swaps may follow each other without a pause.
 const _: () = assert!(HYDRA_SWAPS_BURST <= LOSS_ROUNDS_BURST);
-// The rate limit on rounds of uploads must allow a round for each swap and each Roulette epoch. If
-// it does, the list in which a service remembers its own descriptors (`PUBLISHED_KEPT_MAX` entries)
-// also has room for the descriptors of those rounds.
+// The rate limit on rounds must allow a round for each swap and each Roulette epoch in an hour.
+// A service also keeps a list of the descriptors that it has published. The size of that list
+// (`PUBLISHED_KEPT_MAX`) follows from the same rate limit, so the list has room for these rounds.
 const _: () = assert!(
     HYDRA_SWAPS_PER_HOUR_MAX as u64 + 3600 / ROULETTE_EPOCH_SECONDS_MIN
         <= 3600 / PUBLISH_ROUND_INTERVAL_SECONDS

@@ -52,7 +52,7 @@ impl FullConfig {
     /// [`ConfigError::Wrong`] with every problem.
     pub fn from_text(text: &str, file: &Path) -> Result<FullConfig, ConfigError> {
         let (raw, problems) = raw::read(text);
-        // Only syntax errors have no key.
+        // A syntax error is the only kind of problem whose `key` is empty.
         let has_syntax_error = problems.iter().any(|problem| problem.key.is_empty());
         if has_syntax_error {
             return Err(ConfigError::wrong(file, problems));
@@ -85,6 +85,7 @@ impl TryFrom<FullConfig> for Config {
         };
         let reduced = FullConfig::from(full.config.clone());
         let mut keys = differing_keys("", &to_toml(&full), Some(&to_toml(&reduced)));
+        // If the comparison names no key, report one problem for the file as a whole.
         if keys.is_empty() {
             keys.push(String::new());
         }

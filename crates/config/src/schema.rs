@@ -96,10 +96,11 @@ pub(crate) enum Toml {
 pub(crate) enum Effect {
     /// At a reload (SIGHUP).
     Reload,
-    /// When the process is restarted or upgraded. A reload succeeds, and reports the change as
-    /// pending.
+    /// At a restart, or in an upgrade, where a new process takes over from the running one. A
+    /// reload succeeds, and reports the change as pending.
     Restart,
-    /// Only when the process is started anew. A reload refuses the change.
+    /// Only after the process has been stopped and started again. A reload refuses the change, and
+    /// so does an upgrade.
     Start,
 }
 

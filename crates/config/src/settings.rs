@@ -119,7 +119,8 @@ pub struct Vault {
     /// Whether a service may start only if its master key is in protected memory: memory that no
     /// other process can read, or that is not swapped.
     pub requires_memory: bool,
-    /// For how many time periods a service with a sealed key stores credentials.
+    /// For how many time periods a service with a sealed key stores credentials on disk. After a
+    /// start, they let the service publish before the operator has unlocked the key.
     pub stored_periods: u32,
     /// Whether a restarted node gets its keys from another node only after the operator has run
     /// `rustbalance cluster approve`.
@@ -192,8 +193,9 @@ impl Turbo {
         .max(1)
     }
 
-    /// Returns the largest number of guard sets to which one source address connects. Each of the
-    /// `stacks` Tor stacks has one set, and the stacks are spread evenly over the addresses.
+    /// Returns the number of guard sets that `stacks` Tor stacks use. The stacks are spread evenly
+    /// over the source addresses. Stacks with the same address have separate sets, and stacks with
+    /// different addresses can share a set.
     pub fn guard_sets(&self, stacks: u16) -> u16 {
         let sources = u16::try_from(self.source_addresses.len()).unwrap_or(u16::MAX).max(1);
         stacks.div_ceil(sources)

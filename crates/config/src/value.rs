@@ -2,9 +2,9 @@
 //! declared default if the file does not set the key.
 //!
 //! For each key with a constant default, [`crate::declaration::table`] generates a method that
-//! returns its `KeyValue`, and [`crate::checked`] calls that method. If `checked` used a default of
-//! its own instead, the compiler would report the method as dead code. So the declared default
-//! cannot differ from the one in effect.
+//! returns its `KeyValue`. [`crate::checked`] gets the key's value from that method, so the default
+//! in effect is the declared one. The compiler enforces this: it reports a method that `checked`
+//! does not call as dead code.
 
 use crate::kinds::{KeyType, Scalar};
 use crate::reader::At;

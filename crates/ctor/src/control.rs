@@ -2,7 +2,7 @@
 //!
 //! [`crate::daemon`] uses it. The client authenticates with the daemon's cookie file. It then sends
 //! one command at a time, and reads the reply. tor may also send asynchronous events (code 650).
-//! The client remembers whether an event concerned an introduction circuit, and ignores all others.
+//! The client notes the events about introduction circuits, and ignores all other events.
 //!
 //! The size of a reply and the wait for it are limited. After a reply that cannot be parsed, the
 //! connection is unusable. Errors quote the daemon only if it refuses a command: then they contain

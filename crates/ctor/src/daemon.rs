@@ -54,7 +54,7 @@ pub struct Carried {
     pub name: String,
     /// The service's onion address, with `.onion`: the `MasterOnionAddress` of the instance.
     pub master: String,
-    /// The service's part of the torrc. Its directory is [`DaemonSettings::service_dir`].
+    /// The instance's section of the torrc. Its directory is [`DaemonSettings::service_dir`].
     pub service: HiddenService,
 }
 
@@ -134,7 +134,8 @@ enum DaemonError {
     Ended {
         /// The exit status.
         exit_status: String,
-        /// The daemon's last warning, if it ended before its control port answered.
+        /// `: ` and the daemon's last warning, if the daemon ended before its control port
+        /// answered. Otherwise empty.
         last_warning: String,
     },
     /// The control connection failed.
@@ -231,7 +232,8 @@ pub async fn run(
 ///
 /// In an upgrade, this waits until the old process has ended its daemon. Without the wait, the new
 /// tor would exit because the old tor still uses the directory. This process would also connect to
-/// the old tor's control port, take ownership of that tor, and so end it too.
+/// the old tor's control port and send `TAKEOWNERSHIP`. The old tor would then exit as soon as
+/// that connection closed.
 async fn lock_directory(
     directory: &Path,
     report: &mut impl FnMut(DaemonReport<'_>),
@@ -311,7 +313,7 @@ enum DaemonEnd {
     Control(DaemonError),
 }
 
-/// Waits until the daemon's control port has answered.
+/// Waits until the daemon's control port has answered. Never returns if connecting has failed.
 async fn wait_until_up(is_up: &watch::Receiver<bool>) {
     let mut is_up = is_up.clone();
     if is_up.wait_for(|up| *up).await.is_err() {
@@ -395,7 +397,7 @@ async fn poll_control(
 }
 
 /// Connects to the control port of a daemon that was just started. Takes ownership of the daemon,
-/// and subscribes to its circuit events.
+/// which makes it exit when this connection closes. Also subscribes to its circuit events.
 async fn connect(settings: &DaemonSettings) -> Result<Control, DaemonError> {
     let timeout = Duration::from_secs(limits::CTOR_START_SECONDS_MAX);
     let deadline = Instant::now() + timeout;
@@ -414,7 +416,6 @@ async fn connect(settings: &DaemonSettings) -> Result<Control, DaemonError> {
         }
         tokio::time::sleep(Duration::from_millis(limits::CTOR_CONNECT_POLL_MS)).await;
     };
-    // From now on the daemon ends when this connection closes.
     control.command("TAKEOWNERSHIP").await?;
     control.command("SETEVENTS CIRC").await?;
     Ok(control)

@@ -54,15 +54,16 @@ pub const CTOR_REPLY_BYTES_MAX: usize = 256 * 1024;
 pub const CTOR_REFUSAL_CHARS_MAX: usize = 200;
 
 /// The timeout for a reply from a daemon's control port. A healthy tor replies at once, from
-/// memory. A daemon that misses the timeout counts as failed. The timeout is short enough that a
-/// descriptor without that daemon's introduction points can follow within 10 s.
+/// memory. A daemon that misses the timeout counts as failed, and the service then publishes a
+/// descriptor without that daemon's introduction points. The timeout is short enough for this to
+/// happen within 10 s.
 pub const CTOR_ANSWER_MS_MAX: u64 = 8_000;
 
 /// How often a daemon is asked for its descriptors.
 pub const CTOR_POLL_MS: u64 = 1_000;
 
-/// The minimum time between two polls for descriptors. A daemon is polled early when one of its
-/// introduction circuits opens or closes.
+/// The minimum time between two polls for descriptors. It limits the extra polls that happen when
+/// one of the daemon's introduction circuits opens or closes.
 pub const CTOR_POLL_MS_MIN: u64 = 200;
 
 /// How often a daemon is asked which guards it has links to.

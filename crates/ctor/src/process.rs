@@ -1,8 +1,8 @@
 //! Runs one C tor process for `daemon`: finds the program, starts it, reads its log, and stops it.
 //!
 //! tor gets its torrc, an empty defaults torrc, and a clean environment. If it inherited our
-//! environment, it would send its own readiness notification to systemd, which would take it for
-//! ours.
+//! environment, it would send its own readiness notification to systemd. systemd would then assume
+//! that RustBalance is ready.
 //!
 //! tor exits when RustBalance does, for two reasons: it polls for our PID
 //! (`__OwningControllerProcess`), and it exits when the control connection that owns it closes.

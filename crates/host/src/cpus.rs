@@ -24,7 +24,7 @@ const SEPARATE_CPUS_MIN: usize = 4;
 pub struct Plan {
     /// The control core's CPU; `None` leaves it to the scheduler.
     pub control: Option<usize>,
-    /// The CPU of each data core that exists at the start.
+    /// The CPU of each data core that is created at startup.
     pub data: Vec<usize>,
     /// All CPUs that data cores may get, in the order of assignment. If this is empty, no thread is
     /// pinned, and only the length of `data` matters.
@@ -67,11 +67,13 @@ pub fn quota_cpus() -> Option<f64> {
 /// Decides which CPU runs which core. `explicit` lists the CPUs that the operator has chosen for
 /// the data cores (`turbo.cores`). `instances` is the number of data cores.
 ///
-/// If both are `None`, each physical core except the control core's gets one data core. That number
-/// is then lowered so that a quarter of the CPUs stays free and the cgroup's quota is not exceeded.
+/// If both are `None`, there is one data core for each physical CPU core, less one for the control
+/// core. That number is then lowered so that a quarter of the CPUs stays free and the cgroup's
+/// quota is not exceeded. With fewer than four CPUs, each CPU gets a data core, up to the quota.
 ///
-/// If the quota is below the number of CPUs, threads are pinned only if `explicit` is given: such a
-/// process shares its CPUs with other processes, which would all choose the same CPUs.
+/// A quota below the number of CPUs suggests that other processes use the same CPUs. If each of
+/// them pinned its threads, all would choose the same few CPUs. So with such a quota the control
+/// core is never pinned, and the data cores are pinned only if `explicit` is given.
 pub fn plan(instances: Option<usize>, explicit: Option<&[usize]>) -> Plan {
     remember_available_cores();
     plan_for_topology(&available_topology(), quota_cpus(), instances, explicit)

@@ -20,7 +20,8 @@ use crate::topology::Topology;
 /// The configured number of instances, and the operator's override.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct TurboOptions {
-    /// The kind of instance whose number can change: in-process (`Arti`) or C tor daemons (`Ctor`).
+    /// The kind of instance that the numbers below count: instances on data cores (`Arti`), or C
+    /// tor daemons (`Ctor`).
     pub engine: Engine,
     /// The number as written in `[turbo]`, and the setting that it resolves to on this machine.
     pub configured: (ConfiguredCount, TurboSetting),
@@ -72,6 +73,7 @@ pub fn with_auto_counted(config: &Config) -> Config {
 fn effective_turbo(config: &Config) -> Turbo {
     let chosen = turbo_options(config).and_then(|turbo| turbo.chosen);
     match chosen {
+        // With `instances = 0`, the override counts C tor daemons, and leaves `[turbo]` as it is.
         Some(chosen) if config.turbo.instances != InstanceCount::Fixed(0) => Turbo {
             enabled: true,
             instances: InstanceCount::Fixed(chosen.count()),

@@ -42,6 +42,7 @@ pub const APPLY_COMMAND: &str = "sudo rustbalance tune apply";
 /// wanted value.
 pub fn pending_changes(config: Option<&Config>) -> Vec<String> {
     let machine = Machine::at(Path::new("/"), config);
+    // `false` leaves out the changes that may take a network card's link down.
     let mut lines = plan(&Profile::built_in(), &machine, false);
     lines.retain(|line| line.step == TuneStep::Change);
     lines.dedup_by(|line, previous| line.name == previous.name);

@@ -66,7 +66,8 @@ impl FirstHopObserver {
         FirstHopObserver { record, ..FirstHopObserver::default() }
     }
 
-    /// Records that bytes have arrived from the relay.
+    /// Records that bytes have arrived from the relay. This clears `silent_since`, the time of the
+    /// first CREATE that was sent after the relay's last byte.
     pub(crate) fn note_alive(&mut self) {
         if self.first_hop.silent_since.take().is_some() {
             self.update_record();
@@ -127,8 +128,11 @@ impl FirstHopObserver {
         self.update_record();
     }
 
-    /// Updates the times in `first_hop` that depend on the unanswered CREATEs: `late_at` if the
-    /// oldest was overdue, and `asked_at`. Then copies `first_hop` to the shared record.
+    /// Updates two times in `first_hop`, and copies `first_hop` to the shared record.
+    ///
+    /// `asked_at` is when the oldest unanswered CREATE was sent. `late_at` is when a CREATE was
+    /// last found to be overdue. That check uses the previous `asked_at`, so it also covers a
+    /// CREATE whose late answer has just arrived.
     fn update_record(&mut self) {
         let now = time::now();
         if self.first_hop.is_late(now) {

@@ -19,12 +19,15 @@ pub fn tls_record(input: &[u8]) -> bool {
     if let Some(mut imported) = RecordLayer::import(input) {
         let _ = imported.open(&mut steps.to_vec(), &mut Plaintext::default());
     }
+    // The TLS 1.3 suites have the numbers 0x1301 to 0x1303. A secret is as long as its suite's
+    // hash.
     let keys = || {
         let secret = vec![7; [32, 48, 32][usize::from(suite % 3)]];
         let suite = TlsSuite::new(0x1301 + u16::from(suite % 3)).expect("there are three suites");
         TrafficKeys::new(suite, secret.into(), 0)
     };
     let (wire, sent) = simulate_relay(keys(), steps);
+    // Each run yields the decrypted data, and either the layer's final state or its error.
     let [whole, in_pieces] = [usize::MAX, usize::from(*piece_size) + 1].map(|piece_bytes| {
         let mut layer = RecordLayer::new(keys(), keys());
         let mut data = Vec::new();
@@ -50,8 +53,11 @@ pub fn tls_record(input: &[u8]) -> bool {
 /// in them.
 fn simulate_relay(mut keys: TrafficKeys, mut steps: &[u8]) -> (Vec<u8>, Vec<u8>) {
     let (mut wire, mut sent): (Vec<u8>, Vec<u8>) = Default::default();
-    // `argument` is a record's content type or, for a bit flip, the distance from the end of
-    // `wire`.
+    // A step is three bytes, followed by `length` bytes of content. `operation % 8` selects it:
+    // * 0 updates the keys.
+    // * 1 sends the content unencrypted.
+    // * 2 flips a bit in the byte that is `argument` bytes before the last byte of `wire`.
+    // * Any other value encrypts the content as a record of the content type `argument`.
     while let [operation, argument, length, rest @ ..] = steps {
         let content;
         (content, steps) = rest.split_at(rest.len().min((*length).into()));

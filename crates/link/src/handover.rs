@@ -122,8 +122,9 @@ impl InheritedLinks {
         Ok(inherited)
     }
 
-    /// Whether a link to a guard has closed before this process took it over. After such a loss,
-    /// this process opens no link to a guard until `self` is dropped.
+    /// Whether a link to a guard has closed before this process took it over. The old process then
+    /// dials that guard again. To avoid a second link, this process opens no link to a guard until
+    /// `self` is dropped.
     pub fn has_lost_guard(&self) -> bool {
         self.lost_guard.get().is_some()
     }
@@ -150,9 +151,11 @@ impl InheritedLinks {
 /// recorded handshake is replayed to arti. A link that arti does not accept is closed.
 pub fn verify_inherited(stack: u16, mut dial: impl FnMut(InheritedLink)) {
     for (record, link) in shared_links().filter(|(record, _)| record.stack == stack) {
+        // `unverified_relay` is set only on an inherited link that arti has not yet been given.
         let relay = link.unverified_relay.lock().unwrap_or_else(PoisonError::into_inner).take();
         let Some(relay) = relay else { continue };
         let replay = link.with_connection(|connection| {
+            // The transcript is the recorded handshake. `age` is the time since it ended.
             let transcript = connection.transcript();
             let age = transcript.ended_at.map(|at| at.elapsed()).unwrap_or_default();
             let pipe = LinkPipe::new(Arc::clone(&link));
@@ -206,8 +209,9 @@ fn receive_offers(stream: &UnixStream) -> io::Result<Vec<(LinkOffer, [OwnedFd; 2
 }
 
 /// Starts this process's guest end of an offered link, on the calling core. Cells pass through the
-/// socket `unix` until this process takes over `tcp`, the socket to the relay. `lost` is set if the
-/// link closes before that.
+/// socket `unix` until this process takes over `tcp`, the socket to the relay. If the link closes
+/// before that, it sets `lost`. `lost` refers to [`InheritedLinks::lost_guard`] for a link to a
+/// guard, and to nothing for any other link.
 fn inherit(
     offer: LinkOffer,
     [unix, tcp]: [OwnedFd; 2],

@@ -31,12 +31,13 @@ pub const BATCH_CELLS_MAX: usize = 4 * WRITE_CELLS_MAX;
 /// and a KeyUpdate.
 pub(crate) const BATCH_TLS_BYTES_MAX: usize = 256;
 
-/// The maximum number of batches that an engine may queue for a link that runs on another core. At
-/// the limit the engine stops encrypting cells. A deeper queue would hide the link's speed from
-/// congestion control.
+/// One core does a link's I/O, and the engines of other cores queue their batches for that core.
+/// This is the maximum number of batches that one engine may queue. At the limit the engine stops
+/// encrypting cells. A deeper queue would hide the link's speed from congestion control.
 pub(crate) const BATCHES_OUTWARD_MAX: usize = 2;
 
-/// Reading from a link pauses while this many bytes wait for one engine or for arti.
+/// Reading from a link pauses while one engine, or arti, has this many received bytes that it has
+/// not yet taken.
 pub(crate) const UNDELIVERED_BYTES_MAX: usize = 1024 * CELL_BYTES;
 
 /// Received cells are queued for an engine in *runs* of consecutive cells. Up to this many queued
@@ -51,7 +52,7 @@ pub(crate) const ARTI_BYTES_MAX: usize = 64 * 1024;
 pub(crate) const IO_CALLS_PER_POLL_MAX: usize = 16;
 
 /// The maximum number of engines on one link: for each core, one running and one shutting down. A
-/// further engine gets no circuit on the link.
+/// further engine gets no circuit on the link. `INSTANCES_MAX` is the maximum number of such cores.
 pub(crate) const ENGINES_MAX: usize = 2 * INSTANCES_MAX as usize;
 
 /// For this long after a DESTROY, the circuit's ID is not reused, and cells that arrive for it are

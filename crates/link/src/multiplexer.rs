@@ -103,8 +103,10 @@ impl Multiplexer {
         sink: &mut impl CellSink,
     ) {
         self.outward.read(bytes, |cell| {
+            // After `take_over_padding`, arti's own PADDING cells are dropped.
             let is_dropped = self.padding.note_arti_cell(cell.command == command::PADDING, now);
             if self.is_inherited && matches!(cell.command, command::VERSIONS | command::NETINFO) {
+                // Report the handshake cell as sent, but do not send it.
                 sink.sent(cell);
             } else if !is_dropped && self.ids.admit(LinkParty::Arti, cell, now, sink) {
                 wire.extend_from_slice(cell.bytes);
@@ -223,8 +225,8 @@ impl Ids {
         while let Some(&(until, id)) = self.held.front()
             && until <= now
         {
-            // A held ID may have an owner again, if an upgrade has imported the other process's
-            // IDs.
+            // In an upgrade, this process imports the IDs of the other process. That can give a
+            // held ID an owner again, and such an ID must stay in `owners`.
             if self.owners.get(&id) == Some(&None) {
                 self.owners.remove(&id);
             }

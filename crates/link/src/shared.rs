@@ -41,18 +41,20 @@ pub use self::port::LinkPort;
 use self::task::LinkTask;
 use crate::tls::TlsSession;
 
-/// Set when an inherited link to a guard closes while the old process still has its socket. The old
-/// process then dials the guard again. The stored `DialHold` keeps this process from dialling too.
+/// Set when an inherited link to a guard closes while the old process still has the link's socket.
+/// The old process then dials the guard again, so this process must not. As long as the stored
+/// `DialHold` exists, this process opens no connection to a guard.
 pub(crate) type LostGuardLink = OnceLock<Option<DialHold>>;
 
 /// The state that a link's task shares with arti and the engines.
 pub struct SharedLink {
     /// The core that runs the task.
     owner: CoreId,
-    /// The socket and its protocol state; `None` once the task has ended. The `owner` core locks
-    /// it, and other cores do so to attach an engine. Only the link's task may wake other tasks
-    /// while holding this lock, because on a core that is shutting down, a wake drops the woken
-    /// task.
+    /// The socket and its protocol state; `None` once the task has ended. Normally the `owner` core
+    /// takes this lock. Other cores take it to attach an engine.
+    ///
+    /// Only the link's task may wake other tasks while holding this lock. On a core that is
+    /// shutting down, a wake drops the woken task, and dropping the link's task takes this lock.
     connection: Mutex<Option<Box<LinkConnection>>>,
     /// Messages from the ports to the task, each with its port's number. The queue stays short,
     /// because the number of ports is limited, and each port has only a few *credits*. A port
@@ -100,6 +102,7 @@ impl SharedLink {
         mut connection: LinkConnection,
         lost_guard_link: Weak<LostGuardLink>,
     ) -> Arc<SharedLink> {
+        // The link's entry in the process's list of links, through which `find` looks it up.
         let link_entry = connection.stream.record();
         let inward = std::mem::take(&mut connection.parties.for_arti).into();
         let data_core = link_entry.as_ref().and_then(|entry| entry.data_core());

@@ -6,7 +6,8 @@
 //!
 //! An added service is an ordinary member of the registry, with a directory of its own ([`files`]).
 //! Its key is in memory only, so the service ends with the last process that has the key. A reload
-//! does not change an added service, and the readiness of the process does not depend on it.
+//! does not change an added service. The process counts as ready whether or not its added services
+//! are published.
 
 pub(crate) mod files;
 mod request;
@@ -34,6 +35,7 @@ use crate::handlers::missing_handlers;
 /// The added services of a process.
 pub(crate) struct AddedServices {
     registry: Arc<ServiceRegistry>,
+    /// Allows one change of the services at a time, and none while the process ends or hands over.
     change_lock: Arc<ChangeLock>,
     /// Whether the whole process is to serve, drain or stop.
     command: watch::Receiver<RunCommand>,
@@ -174,6 +176,8 @@ impl AddedServices {
         let checked = definition.check(key, &config, &common.handlers)?;
         self.check_can_serve(&checked)?;
         self.check_count(config.extension.added_services_max())?;
+        // An existing key may have been served anonymously. Single onion mode would then reveal the
+        // location behind that address.
         if !is_new_key {
             let onion = checked.options.keys.onion_address().to_string();
             let refusal =
@@ -275,14 +279,16 @@ impl AddedServices {
     /// Remove the files of all added services when the process ends, unless the other process of an
     /// upgrade may still serve them.
     pub(crate) fn erase_files_at_end(&self) {
+        // `owns_points` is false in a new process that has not finished taking over.
         if self.registry.owns_points() && !self.change_lock.is_handing_over() {
             files::erase_all_but(&self.registry.common().state_dir, &[]);
         }
     }
 
-    /// Take the lock for changing services. Fails during an upgrade, since a change would be lost
-    /// if the upgrade failed. In the new process, `owns_points` is false until the old process can
-    /// no longer take the services back.
+    /// Take the lock for changing services. Fails in both processes during an upgrade, since a
+    /// change would be lost if the upgrade failed. In the new process, the upgrade counts as over
+    /// once the old process can no longer take the services back. `owns_points` is true from then
+    /// on.
     fn lock_changes(&self) -> Result<MutexGuard<'_, ()>, ServiceError> {
         let guard = self.change_lock.begin().map_err(change_refused)?;
         self.registry.owns_points().then_some(guard).ok_or(ServiceError::Upgrading)

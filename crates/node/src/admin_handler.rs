@@ -202,10 +202,12 @@ impl StatusSource for AdminHandler {
         futures::future::join_all(checks).boxed()
     }
 
+    /// Change the number of instances (sets of introduction points and circuits).
     fn order_turbo(&self, command: TurboCommand) -> Result<TurboStatus, TurboRefused> {
         self.components.turbo.command(command)
     }
 
+    /// Replace a published instance of a service with a standby instance.
     fn swap(&self, request: &SwapRequest) -> Result<SwapAnswer, SwapRefused> {
         self.components.hydra.swap(&self.components.registry, request)
     }
@@ -318,6 +320,7 @@ fn command_vault(vault: &Vault, command: &VaultCommand) -> Result<VaultAnswer, V
     let refused = |error: VaultError| VaultRefused(error.to_string());
     let answer_with = |services| VaultAnswer { services, ..VaultAnswer::default() };
     match command {
+        // With `all`, the credentials for publishing without the master keys are dropped too.
         VaultCommand::Lock { all } => vault.lock(*all).map(answer_with).map_err(refused),
         VaultCommand::Unlock { passphrase } => {
             let passphrase = passphrase.as_ref().map(|text| {
@@ -388,7 +391,8 @@ async fn verify(shared: &ServiceShared) -> VerifiedStatus {
     let is_published = !publisher.borrow().descriptors.is_empty();
     let request_number = shared.service.want_check();
     let wait_max = Duration::from_secs(limits::VERIFY_SECONDS_WAIT_MAX);
-    // `answers` is the number of the latest request that a verification answers.
+    // Requests for a verification are numbered. `found.answers` is the number of the latest request
+    // that the result `found` covers.
     let checked = publisher.wait_for(|status| {
         status.verification.as_ref().is_some_and(|found| found.answers >= request_number)
     });
@@ -420,7 +424,8 @@ async fn verify(shared: &ServiceShared) -> VerifiedStatus {
 }
 
 /// Find the process to take over from in an upgrade: the one that listens on this configuration's
-/// admin socket. It shares its links to relays only if `link_settings` match its own.
+/// admin socket. `link_settings` are the settings with which this process opens links to relays.
+/// The old process shares its links only if it has the same settings.
 ///
 /// # Errors
 /// A sentence for the operator that says what prevents the upgrade.

@@ -4,7 +4,8 @@
 //!
 //! In the table, `start` and `reload` are modules of this crate. A *data core* is a thread that
 //! carries clients, and the *control core* is the thread that publishes. An *instance* is a set of
-//! introduction points and circuits that carries part of a service.
+//! introduction points and circuits that carries part of a service. A *standby* instance is kept
+//! out of the descriptors, ready to replace a flooded one.
 //!
 //! | component | what it holds | written by |
 //! |---|---|---|

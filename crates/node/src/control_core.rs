@@ -51,7 +51,8 @@ pub(crate) struct ControlCore {
     /// The CPU that the thread is pinned to, if any.
     pub(crate) cpu: Option<usize>,
     pub(crate) arti: ArtiSettings,
-    /// Whether the process is a node of a cluster, whose services may still lack their keys.
+    /// Whether the process is a node of a cluster. A node may start before it has any service,
+    /// since the keys may come from another node later.
     pub(crate) is_node: bool,
     /// How long open streams may continue when a service or the process ends.
     pub(crate) drain_timeout: Duration,
@@ -153,6 +154,7 @@ impl ControlCore {
             }
             cluster.run(registry, hydra).await;
         };
+        // Start and stop managed C tor daemons when the operator changes their number.
         let follow_daemon_count = turbo.follow_daemons(listeners);
         let (end_daemons, daemons_end) = watch::channel(false);
         let daemons = daemons.run(&stack, owns_dir(), self.components.command.clone(), daemons_end);
@@ -234,9 +236,9 @@ impl ControlCore {
         });
     }
 
-    /// Enforce two kinds of deadline: close the circuits of revoked clients, and drop the copies of
-    /// keys that the new process of an upgrade has had time to read. This is a separate task, so
-    /// that it runs in every state of a service or an upgrade.
+    /// Enforce two kinds of deadline. Close the circuits of revoked clients. Drop the copy of the
+    /// keys that was made for the new process of an upgrade, once that process has had time to read
+    /// it. This is a separate task, so that it runs in every state of a service or an upgrade.
     fn watch_deadlines(&self) {
         let registry = Arc::clone(&self.components.registry);
         let vault = Arc::clone(&self.components.vault);
@@ -326,12 +328,16 @@ impl ControlCore {
             let _ = tokio::time::timeout(self.drain_timeout, draining).await;
         };
         let Components { stacks, memory, vault, cluster, hydra, .. } = &self.components;
+        // `hydra` replaces flooded instances. First it decides which instances are published, and
+        // which stand by as replacements.
         hydra.assign_first_roles(&service);
-        // In a cluster, the fence must approve each upload of a descriptor.
+        // In a cluster, several nodes have the service's key. The fence is the cluster's check that
+        // must approve each upload of a descriptor.
         let fence = cluster.fence(&service);
         let observer = self.components.control_port.observer(service.keys.borrow().onion_address());
         tokio::select! {
             () = cluster.run_service(&service) => {}
+            // Renews the stored credentials, which let the service publish with locked keys.
             () = renewal::run(&service, vault) => {}
             () = publish_service(&service, control_part, fence, observer, stack, pool) => {}
             () = hydra.watch(&service) => {}
@@ -441,8 +447,9 @@ impl ControlCore {
     /// Whether every configured service is up, or waits only for its cluster.
     fn is_up_or_standing_by(&self, publishers: &[PublisherStatus]) -> bool {
         match publishers.is_empty() {
-            // In an upgrade, `true` lets this process replace the old one. A process without a
-            // service must not replace a process that may have services.
+            // In an upgrade, `true` lets this process replace the old one. The old process may have
+            // services, so a process without any may replace it only as a node of a cluster, and
+            // only once it holds the state directory.
             true => self.is_node && *self.owns_state_dir.borrow(),
             false => publishers.iter().all(|publisher| publisher.is_up || publisher.stands_by),
         }
@@ -476,6 +483,8 @@ async fn publish_service(
     }
     let onion = Arc::clone(&service.service);
     let (publisher, mut status) = Publisher::new(onion, service.keys.subscribe(), revisions);
+    // The key of a service that was added at run time may have been used elsewhere before. So the
+    // publisher has no history of the descriptors that the HSDirs may hold.
     let publisher = publisher.beside(fence).without_history(service.is_added).observed_by(observer);
     let forward_status = async {
         while status.changed().await.is_ok() {
@@ -490,9 +499,10 @@ async fn publish_service(
     futures::future::join(publisher.run(stack, pool), forward_status).await;
 }
 
-/// Wait until the service has keys to publish with. A form that is created while the keys are
-/// locked has none. Meanwhile the old form keeps publishing with the keys that it has, but its
-/// descriptors admit the authorized clients of the new form.
+/// Wait until the service has keys to publish with. If the operator has locked the keys
+/// (`vault lock`), a new form has none, unless credentials for publishing are stored on disk.
+/// During the wait, the old form keeps publishing with the keys that it has. Its descriptors
+/// already admit the authorized clients of the new form.
 async fn wait_for_keys(service: &ServiceShared) {
     let has_keys = |keys: &Arc<ServiceKeys>| match &**keys {
         ServiceKeys::Locked(locked) => locked.stored.is_some(),

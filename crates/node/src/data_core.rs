@@ -319,15 +319,17 @@ impl DataCore {
         };
         let mut command = self.command.clone();
         // The instance closes its introduction points when the service's command reaches
-        // `close_at_command`, normally `Drain`. But a restarted core may find that the service is
-        // no longer published. Then the condition holds at once, and no point is established.
+        // `close_at_command`, normally `Drain`. But after a restart of this core, the service may
+        // be ending already. `close_at_command` is then `Serve`, the lowest command. That counts as
+        // reached at once, so no point is established.
         let close_at_command = match service.command() {
             RunCommand::Serve => RunCommand::Drain,
             _ => RunCommand::Serve,
         };
-        // The points also close when the instance reaches `close_at_stage`. Normally that is
-        // `Leaves`: no descriptor lists the points any more. If the instance is draining already,
-        // the condition holds at once.
+        // The points also close when the instance's own shutdown reaches `close_at_stage`. The
+        // stages are `Serves`, `Drains`, `Leaves` and `Gone`. Normally the points close at
+        // `Leaves`, when no descriptor lists them any more. If the instance is past `Serves`
+        // already, they close at once.
         let close_at_stage = match entry.stage() {
             Stage::Serves => Stage::Leaves,
             _ => Stage::Drains,

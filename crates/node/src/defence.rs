@@ -3,7 +3,8 @@
 //! discovery.
 //!
 //! This file collects the counts from which [`Outages`] detects an outage, and logs when an outage
-//! ends. It also reports path bias: most circuits through one guard fail at a later hop.
+//! ends. It also reports *path bias*, which means that most circuits through one guard fail at a
+//! later hop.
 
 use std::time::{Duration, Instant};
 
@@ -66,9 +67,10 @@ struct Recovery {
 }
 
 impl Recovery {
-    /// Returns the length of an outage in the first call after a link and an introduction point are
-    /// back. `established` is the total of points established so far. The time from the start until
-    /// the first point does not count as an outage.
+    /// Returns the length of an outage that has just ended, once for each outage. An outage ends
+    /// when a link is open and an introduction point has been established again. `established` is
+    /// the total of points established so far. The time from the process's start until its first
+    /// point does not count as an outage.
     fn check(&mut self, has_link: bool, established: u64, now: Instant) -> Option<Duration> {
         if !has_link && established > 0 {
             self.outage.get_or_insert((now, established));

@@ -205,14 +205,19 @@ impl Launch {
         let arti = with_bounded_queues(arti, memory_max);
         let stacks = if in_process { stack_count(&config, &plan) } else { 1 };
         let predecessor = find_predecessor(&config, &arti, stacks, take_over, &mut notify)?;
+        // In an upgrade the old process still holds the locks. So open the state directory without
+        // locking it, and let arti only read its state for now.
         let (state_dir, arti) = match &predecessor {
             Some(_) => (StateDir::beside(&config.state_dir), arti.sharing_state()),
             None => (StateDir::take(&config.state_dir), arti),
         };
         let state_dir = state_dir.map_err(|error| LaunchError::Config(vec![error.to_string()]))?;
         if predecessor.is_none() {
+            // `rustbalance turbo` stores the operator's choice of the number of instances in a
+            // file. Log that choice if it still applies; otherwise remove the file.
             choice::log_or_remove(&config.state_dir, turbo.and_then(|turbo| turbo.chosen));
         }
+        // The names of the services that the old process serves.
         let predecessors = predecessor.as_ref().map(admin_handler::served_by);
         let sealed_keys =
             SealedKeysContext { unlocker: &unlocker, served: Vec::new(), predecessors };
@@ -304,8 +309,8 @@ fn daemon_options(
     Ok(daemons)
 }
 
-/// Returns a warning for each already bound socket that was passed to the process, as by systemd,
-/// and that no listener uses.
+/// Returns a warning for each passed socket that no listener uses. A passed socket is one that the
+/// caller or systemd has bound for this process.
 pub(crate) fn unused_socket_warnings(sockets: &PassedSockets, config: &Config) -> Vec<String> {
     let warning = |socket: &PassedSocket| {
         format!(
@@ -368,8 +373,9 @@ pub(crate) fn cluster_keyed_services(config: &Config) -> Vec<FromCluster> {
 }
 
 /// Returns the options of each service, and generates missing keys. `loaded_keys` has one entry for
-/// each configured service, `None` if it has no key yet. Omits services that still wait for keys
-/// from another node.
+/// each configured service, `None` if it has no key yet. `sealed_keys` decides whether a service
+/// can run although its encrypted key file could not be opened. Omits services that still wait for
+/// keys from another node.
 pub(crate) fn service_options(
     config: &Config,
     loaded_keys: Vec<Option<Found>>,

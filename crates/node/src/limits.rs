@@ -17,10 +17,10 @@ pub const DRAIN_QUIET_MS: u64 = 3_000;
 /// That allows a few padding cells, but not the 31 or more cells that follow a client's SENDME.
 pub const DRAIN_QUIET_BYTES: u64 = 8 * 600;
 
-/// With the configuration key `drain_serves_new`: how long the remaining clients are served after
-/// the process has stopped accepting new clients. In a restart the service is unavailable for this
-/// long, so the time is short. It has to cover the three round trips of a rendezvous and its first
-/// response.
+/// With the configuration key `drain_serves_new`, a stopping process accepts new clients until the
+/// streams that were already open have ended. It then refuses new clients, and serves the remaining
+/// ones for at most this long. The time has to cover the three round trips of a rendezvous and its
+/// first response. It is kept short, because in a restart the service is unavailable meanwhile.
 pub(crate) const DRAIN_LAST_CLIENTS_MS: u64 = 2_000;
 
 // Upgrade: a new process takes over from an old one. The limits are in the order of the steps.
@@ -37,9 +37,10 @@ pub const HANDOVER_POINTS_SECONDS_MAX: u64 = 60;
 /// published.
 pub const HANDOVER_PUBLISH_SECONDS_MAX: u64 = 120;
 
-/// Upper bound for each of the two waits above. They are extended when a new process has many
-/// circuits to build, because the guards' rate limit slows it down. Up to 90 s of this bound allow
-/// for clients' circuits, which count against the same rate limit.
+/// The waits of [`HANDOVER_POINTS_SECONDS_MAX`] and [`HANDOVER_PUBLISH_SECONDS_MAX`] are extended
+/// when a new process has many circuits to build, because the guards' rate limit slows it down.
+/// This is the upper bound for each extended wait. It includes up to 90 s for clients' circuits,
+/// which count against the same rate limit.
 pub const HANDOVER_SLOW_SECONDS_MAX: u64 = 690;
 
 /// Longest time that a new process waits for its remaining uploads after it has published, before
@@ -59,11 +60,12 @@ pub const HANDOVER_END_MS_MAX: u64 = 1_000;
 /// reported to the old process.
 pub const REVOCATIONS_POLL_MS: u64 = 100;
 
-/// In an upgrade the two processes share the guards' rate limit for new circuits. The remaining
-/// process keeps to its share for this long after the other process has ended, because a guard may
-/// notice only that late that the other's links are gone.
+/// In an upgrade each of the two processes may be limited to a share of the guards' rate limit for
+/// new circuits. After one process has ended, the remaining process keeps to its share for this
+/// long. A guard may need this time to notice that the links of the ended process are gone.
 pub const SHARE_AFTER_MS: u64 = 3_000;
 
+// The waits fit into `HANDOVER_SECONDS_MAX`, the time limit of a whole upgrade.
 const _: () =
     assert!(HANDOVER_POINTS_SECONDS_MAX + HANDOVER_PUBLISH_SECONDS_MAX < HANDOVER_SECONDS_MAX);
 const _: () = assert!(
@@ -71,9 +73,9 @@ const _: () = assert!(
         && HANDOVER_PUBLISH_SECONDS_MAX <= HANDOVER_SLOW_SECONDS_MAX
         && HANDOVER_POINTS_SECONDS_MAX <= HANDOVER_SLOW_SECONDS_MAX
 );
-// `HANDOVER_REST_MS_MAX` is long enough for a guard's allowance to refill by
-// `GUARD_CREATES_RESERVE` circuits, even while the old process builds one circuit every
-// `SHARE_PAUSE_MS_OLD`.
+// Both processes leave a reserve of a guard's allowance unused: `GUARD_CREATES_RESERVE` circuits.
+// `HANDOVER_REST_MS_MAX` is long enough for that reserve to refill from zero, even while the old
+// process builds one circuit every `SHARE_PAUSE_MS_OLD`.
 const _: () = assert!(
     GUARD_CREATES_RESERVE * 1_000 * SHARE_PAUSE_MS_OLD
         <= HANDOVER_REST_MS_MAX * (GUARD_CREATES_PER_SECOND * SHARE_PAUSE_MS_OLD - 1_000)
@@ -85,13 +87,15 @@ const _: () = assert!(
 /// (`hsdir_n_replicas`), and four HSDirs for each replica (`hsdir_spread_store`).
 pub const HSDIRS_OF_A_SERVICE: u64 = 16;
 
-// A round uploads the descriptors to their HSDirs. The queue of upload results has room for the
-// results of all rounds in a burst, and of the rounds in the following minute.
+// A round uploads the descriptors to their HSDirs. `UPLOADS_ENDED_MAX` is the capacity of the queue
+// of upload results. That queue has room for the results of all rounds that may follow each other
+// in a burst, and of the rounds in the following minute.
 const _: () = assert!(
     UPLOADS_ENDED_MAX as u64
         >= HSDIRS_OF_A_SERVICE * (PUBLISH_ROUNDS_BURST + LOSS_ROUNDS_BURST + 3) as u64
 );
-// The queue of HSDirs' answers has room for two checks that each ask every HSDir.
+// A check asks every HSDir which descriptor it holds. The queue of the answers has room for two
+// checks.
 const _: () = assert!(ANSWERS_WAITING_MAX as u64 >= 2 * HSDIRS_OF_A_SERVICE);
 
 // The process
@@ -119,6 +123,7 @@ pub(crate) const CONTROL_OVERLAP_MS: u64 = 1_000;
 /// close circuits earlier, when the process's total memory reaches `SHORT_PERCENT` of the budget.
 pub const MEMORY_QUEUES_PERCENT: u64 = 90;
 
+// `MEMORY_REFUSE_PERCENT` is the percentage of the budget from which new clients are refused.
 const _: () = assert!(MEMORY_QUEUES_PERCENT >= MEMORY_REFUSE_PERCENT);
 
 /// The largest valid size of a `hostname_file`, which holds an onion address and a newline. A

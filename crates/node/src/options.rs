@@ -56,8 +56,8 @@ pub struct Options {
     /// Whether each data core runs an instance of every service at the start. If not, data cores
     /// only serve the clients that arrive at `listens`.
     pub in_process: bool,
-    /// The number of instances, which the operator can change at run time; `None` if the number is
-    /// fixed.
+    /// The configured number of instances, and the operator's override from `rustbalance turbo`;
+    /// `None` if the number cannot be changed at run time.
     pub turbo: Option<TurboOptions>,
     /// The settings for detecting and replacing flooded instances.
     pub hydra: Hydra,

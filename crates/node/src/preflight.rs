@@ -84,8 +84,8 @@ pub fn problems_without_control_port(config: &Config) -> Vec<StartProblem> {
     let (mut problems, _) =
         check(&config.clone().into(), &handlers, &sockets, StartKind::Normal, &Unlocker::closed());
     if problems.iter().any(|problem| problem.lasts == Lasts::Running) {
-        // An address in use is then no problem of its own: the running process most likely holds
-        // the listeners' and the dashboard's addresses.
+        // The running process most likely holds the listeners' and the dashboard's addresses, so do
+        // not report these addresses as separate problems.
         problems.retain(|problem| ![LISTENER, DASHBOARD].contains(&problem.what));
     }
     problems.extend(unlock_problem(config));
@@ -115,9 +115,11 @@ pub fn cluster_warning(config: &Config, problems: &[StartProblem]) -> Option<Str
     (!is_running).then(|| cluster::address_problem(&config.cluster)).flatten()
 }
 
-/// Check the file that `[vault] unlock` names for decrypting sealed keys. Returns a problem only if
-/// that file is unusable and a service's key needs it.
+/// Check the file that `[vault] unlock` names for decrypting sealed (encrypted) key files. Returns
+/// a problem only if that file is unusable and a service's key needs it.
 fn unlock_problem(config: &Config) -> Option<StartProblem> {
+    // A closed `Unlocker` decrypts nothing, so it reports every sealed file as `Found::Sealed`.
+    // `is_in_memory` marks a placeholder file for credentials that a node keeps in memory only.
     let is_sealed = |source: &KeySource| {
         matches!(Unlocker::closed().load(source), Ok(Found::Sealed(_)))
             && !is_in_memory(source.path())
@@ -235,17 +237,18 @@ fn check_arti(config: &FullConfig) -> Result<ArtiSettings, Vec<String>> {
     })
 }
 
-/// Check that at least one instance would serve. `[hydra] standby` keeps some instances
-/// unpublished, as replacements for flooded ones. The configuration alone cannot decide this,
-/// because the number of instances may depend on the machine, the command line or `rustbalance
-/// turbo`.
+/// Check that at least one instance (a set of introduction points and circuits) would serve.
+/// `[hydra] standby` keeps some instances unpublished, as replacements for flooded ones. This
+/// cannot be checked when the configuration is parsed, because the number of instances may depend
+/// on the machine, the command line or `rustbalance turbo`.
 pub(crate) fn check_standby(config: &Config) -> Result<(), Vec<String>> {
     let standby = config.hydra.standby;
     if standby == 0 {
         return Ok(());
     }
-    // The number chosen with `rustbalance turbo` counts only if it exceeds the configured number:
-    // `turbo off` must not make the next start fail.
+    // `configured.1` is the configured number. `setting()` is the number chosen with
+    // `rustbalance turbo`, if there is one. Use the larger: `turbo off` must not make the next
+    // start fail.
     let instances = turbo_options(config)
         .map_or(0, |turbo| turbo.configured.1.count().max(turbo.setting().count()));
     if standby < instances {
@@ -311,6 +314,7 @@ pub fn existing_keys(
         clients::problems(config, service).into_iter().for_each(|text| fail(Lasts::Always, text));
         match unlocker.load(&source) {
             Ok(found) => {
+                // Refuse single onion mode for an address that may have been served anonymously.
                 if let Found::Keys(keys) = &found
                     && let onion = keys.onion_address().to_string()
                     && let Some(text) = refusal(&config.state_dir, &service.settings, &onion)

@@ -116,6 +116,7 @@ impl Running {
         }
         let lock_count = *self.components.vault.lock_count();
         let unlocker = self.components.vault.unlocker();
+        // Encrypted key files are opened as the new `[vault] unlock` says.
         unlocker.follow(&config.vault.unlock);
         let keys = existing_keys(config, unlocker).map_err(|problems| {
             LaunchError::Config(problems.into_iter().map(|problem| problem.text).collect())
@@ -181,8 +182,9 @@ impl Running {
     /// The part of [`Running::apply`] that runs under the [`ChangeLock`], which allows one change
     /// at a time. It changes nothing until its checks have passed.
     ///
-    /// `lock_count` is how often the operator had locked the vault (wiped the opened keys from
-    /// memory) before `keys` were read. If that has happened again since, the change is refused.
+    /// Locking the vault wipes the decrypted keys from memory. `lock_count` is how often the vault
+    /// had been locked before `keys` were read. If the count has risen since, the change is
+    /// refused.
     fn apply_locked(
         &self,
         config: &FullConfig,
@@ -223,6 +225,8 @@ impl Running {
         if !conflicts.is_empty() {
             return Err(LaunchError::Config(conflicts));
         }
+        // The extension holds the settings that `Config` lacks. `change_services` reads them, so
+        // they are set first, and restored if it fails.
         let old_extension = self.components.extension.send_replace(config.extension.clone());
         let mut changes = change_services(registry, wanted).map_err(|error| {
             self.components.extension.send_replace(old_extension);
@@ -233,6 +237,8 @@ impl Running {
         self.components.hydra.configure(config.hydra);
         added.set_config(config);
         drop(lock_count_guard);
+        // `turbo` changes the number of instances at run time. Its engine is the kind of instance
+        // whose number it changes: in-process instances, or C tor daemons (`Engine::Ctor`).
         let turbo = &self.components.turbo;
         let options = turbo_options(config);
         if turbo.engine() != options.map(|options| options.engine) {

@@ -103,9 +103,9 @@ impl Running {
         self.full_status().process
     }
 
-    /// Replace a published instance with a standby instance, whose introduction points are up but
-    /// not published, as `rustbalance hydra swap` does. Returns at once; the status shows the
-    /// progress.
+    /// Replace a published instance with a standby instance, as `rustbalance hydra swap` does. An
+    /// instance is a set of introduction points and circuits. The points of a standby instance are
+    /// established, but not published. Returns at once; the status shows the progress.
     ///
     /// # Errors
     /// [`SwapRefused`]; nothing has changed then.
@@ -127,11 +127,12 @@ impl Running {
         self.components.turbo.command(command)
     }
 
-    /// Erase from memory the keys that were decrypted from sealed key files, as `rustbalance vault
-    /// lock` does. Returns the names of the services whose keys were erased.
+    /// Erase from memory the keys that were decrypted from sealed (encrypted) key files, as
+    /// `rustbalance vault lock` does. Returns the names of the services whose keys were erased.
     ///
-    /// Descriptors are still published for the time periods that have already begun. With `all`,
-    /// nothing is published any more.
+    /// Without `all`, descriptors are still published for the time periods that have already begun.
+    /// With `all`, the credentials for these periods are erased too, and nothing is published any
+    /// more.
     ///
     /// # Errors
     /// [`VaultError::NothingSealed`] or [`VaultError::HandingOver`]. [`VaultError::Left`] means
@@ -315,6 +316,7 @@ impl Running {
         self.command.send_if_modified(|command| {
             let before = *command;
             *command = match before {
+                // In `Stopping`, unlike in `Drain`, new clients are still accepted.
                 RunCommand::Serve | RunCommand::Stopping if serves_new => RunCommand::Stopping,
                 _ => before.max(RunCommand::Drain),
             };

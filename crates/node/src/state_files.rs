@@ -97,12 +97,14 @@ impl FileProblems {
         use rustbalance_cluster::ledger::check_rounds;
 
         self.refusals.extend(check_identity(state_dir).err().map(|error| error.to_string()));
+        // The vault record lists the cluster's machines, and which of them were granted keys.
         self.refusals.extend(VaultRecord::load(state_dir).err().map(|error| error.to_string()));
         match StoredMembership::load(state_dir) {
             Ok(_) => {}
             Err(FileError::Io { path, source, .. }) => self.record_optional(&path, Err(source)),
             Err(error) => self.warnings.push(error.to_string()),
         }
+        // The cluster's record of published descriptors, `published.json`.
         let (path, read) = check_rounds(state_dir);
         self.record_optional(&path, read);
     }

@@ -59,7 +59,7 @@ pub(crate) fn full_status(components: &Components) -> FullStatus {
 /// Whether clients can connect to every configured service; services that were added at run time do
 /// not count. Computes the value of [`FullStatus::is_ready`].
 fn is_ready(status: &FullStatus, components: &Components) -> bool {
-    // Services cannot be added to a cluster node at run time, so there is none to leave out.
+    // A cluster node has no services that were added at run time, so all its services count.
     if status.cluster.is_some() {
         return status.process.is_ready();
     }
@@ -200,7 +200,8 @@ fn service_state(
         return (ServiceState::Starting, Some(text));
     }
     let PublisherStatus { state, reason, keys, .. } = shared.publisher.borrow().clone();
-    // If missing keys are the publisher's reason, prefer the cluster's message about them.
+    // `advice` is the cluster's message about missing keys. It replaces the publisher's `reason`
+    // only if that reason is about the keys too.
     let advice = components
         .cluster
         .key_advice(shared)
@@ -208,7 +209,7 @@ fn service_state(
     if !matches!(state, ServiceState::Ready | ServiceState::Degraded) {
         return (state, reason);
     }
-    // Nodes may differ in anonymity, client authorization or proof of work.
+    // A message if the cluster's nodes differ in anonymity, client authorization or proof of work.
     let mismatch = components.cluster.protection_difference(shared);
     let reasons =
         [advice.or(reason), health::closed_ports(shared), missing_nodes.cloned(), mismatch];
@@ -232,6 +233,7 @@ fn service_status(
     let reason = reasons.reduce(|reason, warning| format!("{reason}; {warning}"));
     let locals = shared.service.local_instances();
     let externals = shared.service.external_instances();
+    // The latest check, which has asked all HSDirs which descriptor they hold.
     let check = publisher.verification.as_ref();
     let hsdirs_with = |state| check.map_or(0, |check| check.count(state));
     let verification = VerificationStatus {
@@ -245,14 +247,16 @@ fn service_status(
         unreachable: hsdirs_with(HeldState::Unreachable),
         foreign_total: publisher.foreign_total,
         alarm: publisher.alarm.is_some(),
-        // A "look" asks only some HSDirs which descriptor they hold; a check asks all.
+        // A "look" is like a check, but asks only some of the HSDirs.
         looks_total: publisher.looks_total,
         looked_at: publisher.looked_at.clone(),
     };
     let (published, wanted) = instance_counts(&publisher, &shared.service);
+    // Also count the instances of nodes that are selected, but do not answer.
     let wanted = wanted + components.cluster.silent_instances(shared);
     let keys = Arc::clone(&shared.keys.borrow());
     let local_statuses = locals.iter().map(|local| InstanceStatus {
+        // The instance's usual rate of introductions, against which floods are detected.
         baseline_per_second: components.hydra.baseline(shared, local),
         ..local_status(&components.cores, &shared.service, local, draining)
     });
@@ -283,6 +287,7 @@ fn service_status(
         vault: vault_status(&keys, &publisher.keys, components.cluster.key_advice(shared)),
         hydra: components.hydra.status(shared),
         pow: shared.service.pow.as_ref().map(|pow| pow.status()),
+        // Roulette rotates which nodes of a cluster are selected for the descriptors.
         roulette: RouletteStatus {
             relays_today: shared.service.relays_today() as u64,
             ..components.cluster.roulette()
@@ -313,12 +318,14 @@ fn vault_status(keys: &ServiceKeys, reported: &KeysStatus, advice: Option<String
     }
 }
 
-/// Returns two counts: the instances that have introduction points in every published descriptor,
-/// and the instances that should have. A draining instance counts until clients get descriptors
-/// without it. Instances that are kept in reserve (standby) or have been replaced do not count.
+/// Returns two counts of instances: `(published, wanted)`. A published instance has introduction
+/// points in every published descriptor. A wanted instance is meant to have such points. A draining
+/// instance is in both counts until clients get descriptors without it. Instances that are kept in
+/// reserve (standby) or have been replaced are in neither count.
 fn instance_counts(publisher: &PublisherStatus, service: &Service) -> (usize, usize) {
     let locals = service.local_instances();
-    // Whether this machine's own instances are selected for the descriptors.
+    // Whether this machine's own instances are selected for the descriptors. A node of a cluster is
+    // left out if it lacks a protection that the cluster requires.
     let is_selected_here = service.is_named_here() && !service.cluster_terms().is_left_out;
     let externals = service.external_instances();
     let is_selected = |external: &Arc<ExternalInstance>| service.names_external(external);
@@ -406,6 +413,7 @@ fn local_status(
         baseline_per_second: None,
         name: None,
         address: None,
+        // Set if the instance has left its places in the descriptors to the other instances.
         reason: local.given_up().map(str::to_owned),
         received_at: None,
         changed_at: None,

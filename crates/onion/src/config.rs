@@ -26,7 +26,7 @@ pub struct ServiceSettings {
     /// Whether different HSDirs get different descriptors if the service has more introduction
     /// points than fit in one descriptor.
     pub distinct_descriptors: bool,
-    /// The rate limit for INTRODUCE2 cells that each introduction point is asked to enforce, if the
+    /// The rate limit for INTRODUCE2 cells. Each introduction point is asked to enforce it, if the
     /// relay supports the DoS extension (rend-spec-v3, EST_INTRO_DOS_EXT). With `None` the relay
     /// uses its default.
     pub intro_dos: Option<IntroDos>,
@@ -107,7 +107,8 @@ pub struct DefenceSettings {
     pub rendezvous_use_ratio: u32,
     /// Whether the service refuses to build circuits to an overused rendezvous point.
     pub closes_overused: bool,
-    /// The maximum size of an HSDir's answer, unless the answer is the signed descriptor.
+    /// An HSDir's answer of more than this many bytes is reported as a possible attack. A correctly
+    /// signed descriptor is never reported, whatever its size.
     pub hsdir_bytes_max: u64,
     /// A client's circuit is closed when its streams have carried this many bytes.
     pub circuit_bytes_max: u64,

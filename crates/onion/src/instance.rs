@@ -56,7 +56,8 @@ impl Instance {
             Some(_) => Backlog::with_limit(limits::POW_BACKLOG_MAX, &self.local.counters),
             None => Backlog::new(&self.local.counters),
         };
-        // Reset the flag: after a restart of the core, the points of the previous run are gone.
+        // Record that the instance has no open points. After a restart of the core, the table may
+        // still say that it has.
         self.local.set_keeps_points(false);
         self.local.set_alive(true);
         let context = Arc::new(RendezvousContext {
@@ -72,8 +73,8 @@ impl Instance {
         );
     }
 
-    /// Keeps points established until `leaving` completes. While the instance's role is `Closed`,
-    /// it has no points.
+    /// Keeps points established until `leaving` completes. The role `Closed` tells an instance to
+    /// have no points. With that role the points close, and new ones open when the role changes.
     async fn keep_points_while_wanted(
         &self,
         introductions: &Arc<Backlog>,
@@ -106,17 +107,19 @@ impl Instance {
     /// reason is a behaviour of C tor: if a relay gets two DESTROYs at once for circuits with the
     /// same next relay, it forwards the second only when it next sends something to that next
     /// relay. Until then the point acknowledges introductions that never reach us, and each such
-    /// client waits for several seconds. An instance whose points are no longer published closes
-    /// them more slowly.
+    /// client waits for several seconds.
+    ///
+    /// The points close more slowly if no descriptor lists them any more ([`closes_slowly`]).
     async fn keep_points(&self, introductions: &Arc<Backlog>, leaving: impl Future<Output = ()>) {
         let Service { settings, table, reservations, .. } = &*self.service;
         let points =
             Points::new(settings, table, reservations, &self.local, &self.pool, introductions);
         let slots = usize::from(settings.intro_points_per_instance);
         let leaving = leaving.inspect(|()| {
-            // If the instance is being removed, mark its stored points as ended, so that they are
-            // never established again. If instead the process ends or a reload replaces the
-            // service, the points stay stored, and the next process or configuration reuses them.
+            // From `Stage::Leaves` on, the instance is being removed. Tell the point store
+            // (`form_points`) never to establish the instance's points again. If instead the
+            // process ends or a reload replaces the service, the points stay stored, and the next
+            // process or configuration reuses them.
             if self.local.entry.stage() >= Stage::Leaves {
                 table.form_points().follow_role(self.local.entry.number, Role::Closed);
             }

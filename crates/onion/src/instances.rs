@@ -19,11 +19,11 @@
 //! cores run the instances in the list. There may be more instances than data cores.
 //!
 //! **Numbers.** A new instance gets the smallest free number, from 0. A service's [external
-//! instances](crate::external) are numbered after the largest possible local number, so no number
-//! ever shifts. If the process starts without local instances, the external instances come first,
-//! from 0. The number of a removed instance is reused. A client circuit's id still stays unique: it
-//! consists of the instance's number and a serial number, and a process never reuses a serial
-//! number.
+//! instances](crate::external) are numbered after the largest number that an in-process instance
+//! can have, so no number ever shifts. If the process starts without in-process instances, the
+//! external instances come first, from 0. The number of a removed instance is reused. A client
+//! circuit's id still stays unique: it consists of the instance's number and a serial number, and a
+//! process never reuses a serial number.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
@@ -207,6 +207,7 @@ impl Instances {
     /// The numbers that instances may have, in the order in which they are assigned.
     fn possible_numbers(&self) -> impl Iterator<Item = u16> + use<> {
         let externals_max = u16::try_from(limits::EXTERNAL_INSTANCES_MAX).unwrap_or(u16::MAX);
+        // If the external instances are numbered from 0, skip the numbers that they may have.
         let first = if self.first_external == 0 { externals_max } else { 0 };
         first..first.saturating_add(limits::INSTANCES_MAX)
     }

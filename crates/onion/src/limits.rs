@@ -56,9 +56,9 @@ pub const CIRCUITS_FAILING_SECONDS_DEFAULT: u64 = 30;
 /// cannot fill the log.
 pub(crate) const DEFENCE_WARNING_SECONDS: u64 = 600;
 
-/// An instance that is being removed closes its introduction points one by one, within this time. A
-/// relay may delay a DESTROY cell that closely follows another. There is no hurry, because no
-/// client is sent to these points any more.
+/// An instance that is being removed closes its introduction points one by one, within this time.
+/// The points close apart because a relay may delay a DESTROY cell that closely follows another.
+/// The time can be long, because no descriptor lists these points any more.
 pub const POINTS_LEAVE_MS_MAX: u64 = 60_000;
 /// The longest pause between closing two of the points, within [`POINTS_LEAVE_MS_MAX`].
 pub const POINT_LEAVE_GAP_MS_MAX: u64 = 1_000;

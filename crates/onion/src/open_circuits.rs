@@ -110,12 +110,14 @@ pub(crate) struct OpenCircuit {
     opened_ms: u64,
     /// When a stream last began or ended; 0 while there was none.
     last_used_ms: AtomicU64,
-    /// Whether a stream has ended whose last cells [`Self::wait_for_delivery`] has not begun to
-    /// wait for.
+    /// Set when a stream ends. Cleared when [`Self::wait_for_delivery`] begins to wait for the
+    /// acknowledgement of that stream's last cells.
     has_stream_ended: AtomicBool,
     /// Since when the circuit is *delivering*: it waits for the client to acknowledge the last
-    /// cells of ended streams. The time may be earlier than the end of those streams. 0 while not
-    /// delivering.
+    /// cells of ended streams. 0 while not delivering.
+    ///
+    /// A stream that ends during one wait is covered by the next wait. The time is then the start
+    /// of the earlier wait, and so precedes the end of that stream.
     delivering_since_ms: AtomicU64,
     /// How long the circuit may be without a stream during a shortage.
     idle_ms_max: u64,
@@ -130,11 +132,13 @@ pub(crate) struct OpenCircuit {
 /// The order of eviction: circuits of earlier variants close first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum EvictionRank {
-    /// A circuit that never had a stream: the oldest first.
+    /// A circuit that never had a stream, and is at least [`limits::CIRCUIT_UNUSED_MS`] old: the
+    /// oldest first.
     Unused,
     /// A circuit whose streams have ended: the longest idle first.
     Idle,
-    /// A circuit that never had a stream, and whose client may still begin one: the oldest first.
+    /// A younger circuit that never had a stream, and whose client may still begin one: the oldest
+    /// first.
     Young,
     /// A circuit with a blocked stream that transfers nothing: the most stuck bytes first.
     Stuck,
@@ -209,6 +213,8 @@ impl OpenCircuit {
             return;
         }
         let _delivering = Delivering(&self.delivering_since_ms);
+        // To eviction, the wait looks like a blocked stream. That stream counts as transferring
+        // whenever the counts of cells change.
         let flow = self.open_flow();
         let mut wait_began_ms = now_ms();
         while self.has_stream_ended.swap(false, Ordering::Relaxed) {
@@ -253,8 +259,8 @@ impl OpenCircuit {
         let last_used_ms = self.last_used_ms.load(Ordering::Relaxed);
         if self.streams() > 0 || self.delivering_since_ms().is_some() {
             let StreamActivity { queued_bytes, stuck_bytes, quiet_ms } = self.poll(now_ms);
-            // A stream that still waits for a backend has no `Flow`. So a circuit counts as quiet
-            // for no longer than since a stream last began or ended.
+            // A stream that still waits for a backend has no `Flow`, so the poll misses it. The
+            // beginning or end of any stream therefore counts as activity too.
             let quiet_ms = quiet_ms.min(self.idle_ms(now_ms));
             return match () {
                 () if is_scarce && stuck_bytes > 0 => {

@@ -52,8 +52,8 @@ pub(crate) struct RendezvousContext {
 /// Why a rendezvous failed. Counted; logged at debug, since clients can cause all of these.
 #[derive(Debug, thiserror::Error)]
 enum RendezvousError {
-    /// No circuit can end at this rendezvous point. Only a request from another node fails here;
-    /// our own are refused earlier.
+    /// No circuit can end at this rendezvous point. Only a request from another node fails with
+    /// this error. This node checks the points of its own clients before it queues their requests.
     #[error("unusable rendezvous point")]
     BadPoint,
     /// Clients choose this rendezvous point too often, and `[defence]` refuses such points.
@@ -84,6 +84,7 @@ pub(crate) async fn run(
     let local = &context.local;
     let slots = Slots::new(context.settings.rendezvous_building_max, &local.counters);
     let build_times = Arc::new(BuildTimes::new());
+    // Record whether our own (native) circuit engine builds the circuits, rather than arti.
     if rustbalance_tor::stack::native::pool_engine(pool).is_some() {
         local.circuits.set_native();
     }
@@ -141,10 +142,12 @@ async fn connect_in_time(
     Some(session)
 }
 
-/// Returns `request` if it is recent enough for its client to be still waiting. Otherwise takes
-/// requests from `queue` until one is recent enough or none is left, and returns the newest. The
-/// other requests are passed to `on_skipped`. Without this, an overloaded core would give each slot
-/// to a client that has already left.
+/// Returns the request that gets the next slot. That is `request`, if it is so recent that its
+/// client probably still waits. Otherwise takes requests from `queue` until one is recent enough or
+/// none is left, and returns the newest. The other requests are passed to `on_skipped`.
+///
+/// Without this skipping, an overloaded core would give each slot to a client that has already
+/// left.
 fn skip_stale_requests(
     mut request: RendezvousRequest,
     queue: &Mailbox<RendezvousRequest>,

@@ -123,8 +123,8 @@ impl Service {
         }
     }
 
-    /// Whether a client has yet to acknowledge cells of a stream that has been closed for at least
-    /// the duration `ago`.
+    /// Whether any stream was closed at least the duration `ago` before now, and still has cells
+    /// that its client has not acknowledged.
     #[doc(hidden)]
     pub fn is_delivering(&self, ago: std::time::Duration) -> bool {
         self.table.local_instances().iter().any(|local| local.circuits.is_delivering(ago))

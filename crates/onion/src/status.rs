@@ -254,7 +254,7 @@ pub struct HeldStatus {
     /// How many of these points belong to each instance. Counts only points that our current
     /// descriptors list too.
     pub points: Vec<Share>,
-    /// Why the state is not known, or not as it should be.
+    /// The error, if the state is [`HeldState::Unreachable`] or [`HeldState::Unreadable`].
     pub error: Option<String>,
 }
 
@@ -383,7 +383,8 @@ pub struct PublisherStatus {
     pub looked_at: Option<String>,
     /// The upload attempts so far, by outcome.
     pub uploads: UploadCounts,
-    /// When the next descriptor is replaced, unless something changes before.
+    /// The earliest time at which a published descriptor is due for replacement, even if nothing
+    /// changes.
     pub republish_at: Option<Instant>,
     /// When writing a revision counter to disk last failed, as on a full disk. Cleared as soon as a
     /// descriptor is built.

@@ -3,7 +3,8 @@
 //! An *instance* is a set of introduction points that carries part of a service. A *local* instance
 //! runs on a data core of this process. An *external* instance is a managed C tor daemon, a remote
 //! instance or another node. An instance's *share* is its part of the points in the descriptors. In
-//! identifiers, *named* means selected for the descriptors.
+//! identifiers, *named* means selected for the descriptors. A *standby* has points, but is not
+//! selected. A *holder* is a local instance that is chosen to have points at all.
 //!
 //! | shared state | written by | read by |
 //! |---|---|---|
@@ -71,8 +72,8 @@ pub struct InstanceTable {
     local_percent: AtomicU8,
     /// Whether the instances on this machine are selected for the descriptors.
     is_selected_here: AtomicBool,
-    /// Retired points are being replaced, and still answer for a grace period. This is when the
-    /// latest grace period ends. Written by the control core.
+    /// When the grace period of the most recently retired points ends. A *retired* point is being
+    /// replaced, and still answers during its grace period. Written by the control core.
     grace_ends: watch::Sender<Instant>,
     /// Wakes the publisher when the points or the share of an instance change.
     points_changed: Notify,
@@ -85,8 +86,8 @@ pub struct InstanceTable {
     /// How often this process has established a point, including again at the same relay.
     established_total: AtomicU64,
     /// The handle on the stored points of the onion address. After a reload, the old and the new
-    /// version (*form*) of the service share those points. The new form's handle is then replaced
-    /// once, before any core runs it.
+    /// version (*form*) of the service share those points. For that, this field of the new form is
+    /// overwritten once, before any core runs the new form.
     pub(crate) form_points: Mutex<FormPoints>,
     /// The keys of points that are established, but were never published.
     unpublished: UnpublishedKeys,
@@ -185,9 +186,9 @@ impl InstanceTable {
     }
 
     /// Returns every instance with its points and its share, sorted by number. The publisher builds
-    /// the descriptors from this list, and uses a draining instance only if no other exists. If
-    /// this node lacks a protection that the cluster requires, such as proof of work, only other
-    /// nodes are listed.
+    /// the descriptors from this list. A draining instance has the share 0, and is published only
+    /// if no other instance exists. If this node lacks a protection that the cluster requires, such
+    /// as proof of work, only other nodes are listed.
     pub(crate) fn instance_points(&self) -> Vec<InstancePoints<IntroPointDesc>> {
         let local_percent = if self.is_named_here() { self.local_percent() } else { 0 };
         let entry = |instance, points, weight: u16, percent: u8| {
@@ -218,8 +219,8 @@ impl InstanceTable {
     }
 
     /// Replaces the points of an instance, and wakes the publisher if the instance is published.
-    /// The new points are discarded if the instance is being removed (`Stage::Leaves` or later), or
-    /// has the role `Closed`.
+    /// The new points are discarded if the instance has to close its points. That is so if it is
+    /// being removed (`Stage::Leaves` or later), or has the role `Closed`.
     pub(crate) fn set_points(&self, local: &LocalInstance, mut points: Vec<IntroPointDesc>) {
         // Lock before reading the role: the control core sets the role, and then clears the points.
         let mut current = local.points.lock().unwrap_or_else(PoisonError::into_inner);
@@ -253,7 +254,7 @@ impl InstanceTable {
         self.local_percent.load(Ordering::Relaxed)
     }
 
-    /// If `why` has a reason, gives the share of `local` to the other instances. If `why` is
+    /// Makes `local` give up its share to the other instances, for the reason `why`. If `why` is
     /// `None`, gives the share back to `local`. Returns whether the share has moved. Only the
     /// control core calls this.
     pub fn set_given_up(&self, local: &LocalInstance, why: Option<&'static str>) -> bool {
@@ -359,7 +360,8 @@ impl InstanceTable {
         self.has_points_at(&self.local_instances())
     }
 
-    /// Like [`Self::has_points_everywhere`], but of the local instances checks only `locals`.
+    /// Like [`Self::has_points_everywhere`], but ignores the local instances that are not in
+    /// `locals`.
     fn has_points_at(&self, locals: &[Arc<LocalInstance>]) -> bool {
         let is_pending = |external: &Arc<ExternalInstance>| {
             let report = external.now();

@@ -20,9 +20,9 @@ pub const HYDRA_RATE_FLOOR_DEFAULT: u32 = 5;
 pub const HYDRA_RATE_FLOOR_MAX: u32 = 100_000;
 /// The half-life of the baseline's moving average.
 pub const HYDRA_HALF_LIFE_SECONDS_DEFAULT: u64 = 1800;
-/// The shortest half-life. Until a flood is detected, it raises the baseline. Detection may take
-/// twice `HYDRA_HOLD_SECONDS_MAX`, and with this half-life the baseline rises by only a fortieth of
-/// the flood's rate in that time.
+/// The shortest half-life. A flood raises the baseline until the flood is detected, which may take
+/// twice `HYDRA_HOLD_SECONDS_MAX`. With this half-life, the baseline rises by only a fortieth of
+/// the flood's rate before the detection.
 pub const HYDRA_HALF_LIFE_SECONDS_MIN: u64 = 300;
 /// The longest half-life.
 pub const HYDRA_HALF_LIFE_SECONDS_MAX: u64 = 86_400;
@@ -30,13 +30,13 @@ pub const HYDRA_HALF_LIFE_SECONDS_MAX: u64 = 86_400;
 pub const HYDRA_PEER_BASELINE_SECONDS: u64 = HYDRA_HALF_LIFE_SECONDS_DEFAULT;
 /// The *hold time*: how long a high rate has to last to count as a flood.
 pub const HYDRA_HOLD_SECONDS_DEFAULT: u64 = 5;
-/// The longest hold time. A steady flood is detected within twice this time. `components::health`
-/// waits that long before it reacts to an unhealthy instance. So Hydra, which can bring in a
-/// standby, reacts to a flood first.
+/// The longest hold time. A steady flood is detected within twice the hold time.
+/// `components::health` waits for twice this maximum before it reacts to an unhealthy instance. So
+/// Hydra, which can bring in a standby, reacts to a flood first.
 pub const HYDRA_HOLD_SECONDS_MAX: u64 = 5;
-/// The divisor for pauses in a flood: a pause's length is divided by this number, and then
-/// subtracted from the flood's measured duration. So bursts are not detected if the pauses are this
-/// many times as long as the bursts.
+/// The divisor for pauses in a flood. The detector measures how long the rate has been high. During
+/// a pause, it subtracts the pause's length divided by this number. So bursts are not detected if
+/// the pauses are this many times as long as the bursts.
 pub const HYDRA_PAUSES_PART: u32 = 4;
 /// A high rate is a flood only if it does *harm*. It counts as harm if this percentage of
 /// introductions, or of rendezvous, fails.
@@ -66,42 +66,43 @@ pub const HYDRA_SWAPS_BURST: u32 = 2;
 pub const HYDRA_SWAPS_PER_HOUR_DEFAULT: u32 = 12;
 /// The most swaps in an hour that can be configured.
 pub const HYDRA_SWAPS_PER_HOUR_MAX: u32 = 48;
-/// After a swap, a flooded instance keeps its points open until half of the HSDirs that clients ask
-/// have descriptors without these points. This is the longest wait for that half. Afterwards one
-/// HSDir of each time period is enough.
+/// After a swap, a flooded instance keeps its points open until enough HSDirs have descriptors
+/// without these points. For this long, half of the HSDirs that clients ask are needed. Afterwards
+/// one HSDir of each time period is enough.
 pub const HYDRA_UPLOADS_SECONDS_MAX: u64 = 10;
-/// An instance that is replaced without a flood keeps its points open until all HSDirs that clients
-/// ask have descriptors without these points. This is the longest wait for all of them. Afterwards
-/// half are enough. After another `HYDRA_UPLOADS_SECONDS_MAX`, one HSDir of each time period is
-/// enough.
+/// An instance that is replaced without a flood waits for more HSDirs before it closes its points.
+/// For this long, all HSDirs that clients ask must have descriptors without these points. Then half
+/// of those HSDirs are needed, for another `HYDRA_UPLOADS_SECONDS_MAX`. Afterwards one HSDir of
+/// each time period is enough.
 pub const HYDRA_ALL_UPLOADS_SECONDS_MAX: u64 = 40;
-/// A replaced node sets up fresh points, and then is a standby. If no other node is on standby, a
-/// swap command waits for those points, for at most this long after the previous swap. Afterwards
-/// the command is refused.
+/// The longest wait for a replaced node's fresh points, counted from the swap that replaced the
+/// node. With fresh points, the node is a standby. If there is no other standby, a new swap command
+/// waits for that node. The command is refused once this time has passed.
 pub const HYDRA_FRESH_POINTS_SECONDS_MAX: u64 = 30;
 
 // Roulette.
 
-/// The shortest epoch. A new epoch can make a client fetch the descriptor again. C tor's client
-/// asks each HSDir only once in 15 minutes for one descriptor, unless a request succeeds in between
-/// (`REND_HID_SERV_ACCESS_PERIOD`, `hs_common.h`). The client can ask six HSDirs, and epochs of
-/// this length use up at most three of them.
+/// The shortest epoch. A new epoch can make a client fetch the descriptor again, and C tor's client
+/// limits such fetches. It asks each HSDir only once in 15 minutes for one descriptor, unless a
+/// request succeeds in between (`REND_HID_SERV_ACCESS_PERIOD`, `hs_common.h`). The client can ask
+/// six HSDirs. With epochs of this length, it needs at most three of the six in 15 minutes.
 pub const ROULETTE_EPOCH_SECONDS_MIN: u64 = 300;
 /// The longest epoch.
 pub const ROULETTE_EPOCH_SECONDS_MAX: u64 = 86_400;
 /// The next epoch's nodes should have their introduction points when this percentage of the current
-/// epoch has passed. If they are late, the next epoch is postponed until their points have been up
-/// for the remaining percentage of an epoch's length.
+/// epoch has passed. So their points should be up for the remaining 20 % of an epoch's length
+/// before they are published. If a node is late, the next epoch is postponed until the node's
+/// points have been up for that long.
 pub const ROULETTE_READY_PERCENT: u32 = 80;
-/// The longest delay of an epoch, in percent of its length. Afterwards newly drawn nodes replace
-/// the nodes that are not ready.
+/// The longest postponement of an epoch, in percent of its length. Afterwards, the epoch's nodes
+/// that are not ready are replaced by other nodes, chosen at random.
 pub const ROULETTE_PUT_OFF_PERCENT_MAX: u32 = 50;
 /// How long an epoch lasts at Roulette's fastest level, `panic`.
 pub const ROULETTE_PANIC_SECONDS: u64 = ROULETTE_EPOCH_SECONDS_MIN;
 /// How long a node's old introduction points answer at the level `panic`, if they are not reused.
 pub const ROULETTE_PANIC_GRACE_SECONDS: u64 = 60;
-/// A machine that has left the cluster may return within this time, as in an upgrade. Until then
-/// Roulette's draw counts it as a member.
+/// A machine that has left the cluster may return within this time, as in an upgrade. During this
+/// time, Roulette still counts the machine as a member when it chooses the nodes of an epoch.
 pub const CLUSTER_RETURN_SECONDS: u64 = 30;
 
 // Bounds of a cluster that the configuration and the command line need too.

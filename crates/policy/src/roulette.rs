@@ -104,12 +104,12 @@ impl Selection {
     }
 
     /// Returns this selection with `machine` replaced by a standby; `None` if `machine` is not
-    /// published or no standby qualifies. The standby must be in `able`, and have at least as many
-    /// points as `machine`.
+    /// published or no standby qualifies. The standby must be in `able`, the machines that are able
+    /// to serve. It must also have at least as many introduction points as `machine`.
     ///
     /// Standbys that are still in the deck are preferred. Of these, the one with the fewest points
-    /// is taken, which saves larger standbys for larger machines. If only a machine of the next
-    /// epoch qualifies, it exchanges epochs with `machine`.
+    /// is taken, which saves larger standbys for larger machines. A standby that is drawn for the
+    /// next epoch is the last choice. If it is taken, `machine` takes its place in the next epoch.
     pub fn without(
         &self,
         machine: Name32,
@@ -120,8 +120,9 @@ impl Selection {
         let has_enough_points = |id: &Name32| points.get(id) >= points.get(&machine);
         let standby = able.iter().filter(|id| !self.names(**id) && has_enough_points(id));
         let mut standby = shuffled(standby.copied(), rng);
-        // The standby with the highest rank is taken. If `machine` has no points now, it may have
-        // had many, so the largest standby replaces it.
+        // The standbys are sorted so that the best is last. Normally a standby with fewer points is
+        // better. But if `machine` has no points now, it may have had many, so a standby with more
+        // points is better.
         let size_rank = |id: &Name32| {
             let count = points.get(id).copied().unwrap_or_default();
             if points.contains_key(&machine) { usize::MAX - count } else { count }
@@ -213,8 +214,8 @@ pub enum Kept {
 #[derive(Debug)]
 pub struct Scheduler {
     rules: Rules,
-    /// The current epoch's number, when this scheduler first saw that epoch, and the random factor
-    /// by which the epoch is lengthened.
+    /// Three facts about the current epoch: its number, the time at which this scheduler first saw
+    /// it, and the random factor by which it is lengthened.
     epoch_timing: Option<(u64, Duration, f64)>,
     /// When each machine was last seen as a member. A machine that has left stays here for a short
     /// time.
@@ -337,6 +338,7 @@ impl Scheduler {
         let is_first = selection.next.is_empty();
         let is_any_able = selection.named.iter().any(|id| able.contains(id));
         let is_over = is_first || !is_any_able || now >= end && !is_postponed;
+        // Assume that a due epoch cannot begin. The flag is cleared below if the draw succeeds.
         self.is_put_off = !is_first && (is_over || now >= end);
         if draw == 0 {
             return None;
@@ -354,8 +356,9 @@ impl Scheduler {
                 ..selection.clone()
             });
         }
-        // The new epoch excludes the machines of the last one. The exception is the first draw
-        // after a change of level, when so many may be published that too few others remain.
+        // The new epoch excludes the machines of the last one. There is one exception, at the first
+        // draw after a change of level. Most machines may be published then. If too few unpublished
+        // machines remain for a draw, no machine is excluded.
         let others = healthy.iter().filter(|id| !selection.named.contains(id)).count();
         let last = if is_first && others < draw { Vec::new() } else { selection.named.clone() };
         // Take the machines that are on time first, then late ones. Take flooded machines only if

@@ -61,7 +61,9 @@ pub(crate) struct Backend {
     /// Consecutive failures to connect: the failure that began the back-off, plus the failed
     /// trials since.
     failed_in_a_row: AtomicU32,
-    /// The end of the back-off, in [`now_ms`]: until then no stream tries the backend.
+    /// The end of the back-off, in [`now_ms`]: until then no stream tries the backend. 0 means no
+    /// back-off. A time in the past means that the next stream is the trial. The trial moves this
+    /// time forward, so that other streams keep skipping the backend.
     back_off_until_ms: AtomicU64,
     /// Whether health checks have marked the backend down.
     checked_down: AtomicBool,
@@ -215,7 +217,8 @@ impl Backend {
     }
 
     /// Makes the calling stream the trial, if the back-off that ends at `until` is over and no
-    /// other stream was faster. Returns the time until which other streams skip the backend.
+    /// other stream has become the trial. Returns the time until which other streams skip the
+    /// backend.
     fn claim_trial(&self, until: u64) -> Option<u64> {
         let now = now_ms();
         let new_until = now + self.back_off_ms();
@@ -229,7 +232,8 @@ impl Backend {
         until_ms.compare_exchange(until, new_until, Ordering::Relaxed, Ordering::Relaxed).is_ok()
     }
 
-    /// Let the next stream try the backend, unless another core has changed the back-off meanwhile.
+    /// Ends the back-off now, so that the next stream becomes the trial. Does nothing if the
+    /// back-off no longer ends at `until`, because another core has changed it.
     fn end_back_off(&self, until: u64) {
         self.replace_back_off(until, now_ms());
     }

@@ -20,9 +20,9 @@
 //!
 //! **Idle timeout.** A stream is idle while neither socket accepts or delivers bytes. A whole
 //! answer may be in the kernel's send buffer while the client reads slowly, and a reset would
-//! discard it. So when the timeout expires, that buffer is checked ([`KernelSocket::unsent`]). If
-//! the buffer holds bytes, the timeout restarts, and it restarts again as long as the buffer
-//! shrinks.
+//! discard it. So when the timeout expires, that buffer is checked ([`KernelSocket::unsent`]). At
+//! the first expiry, the timeout restarts if the buffer holds any bytes. At each further expiry, it
+//! restarts only if the buffer has shrunk.
 
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
@@ -50,7 +50,7 @@ enum Side {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum ForwardPhase {
     Open,
-    /// The source has sent its last byte.
+    /// The source has sent its last byte, or the sink (the backend) accepts no more bytes.
     Closed,
 }
 
@@ -196,6 +196,7 @@ impl ForwardDirection {
             }
             _ => {}
         }
+        // Release the pipe if it has received no bytes.
         if !matches!(&spliced, Poll::Ready(Ok(1..))) {
             self.pipe = None;
         }
@@ -215,7 +216,8 @@ struct Forward {
     timeouts: IdleTimeouts,
     /// Whether one direction has ended.
     is_half_closed: bool,
-    /// The idle timer; `None` without an idle timeout.
+    /// Runs the idle timeout, or the half-close timeout once one direction has ended. `None` while
+    /// no timeout applies.
     idle: Option<IdleTimer>,
     /// Unsent bytes of the client's and the backend's socket when the timeout last expired; `None`
     /// if bytes were forwarded since.

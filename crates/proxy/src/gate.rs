@@ -11,10 +11,11 @@
 //! Without limits and verdicts the table is not used, so it costs neither time nor memory. When a
 //! circuit closes, its gate and its verdict are removed.
 //!
-//! **When the table is full**, gates are evicted in the order of [`GateValue`], and among equals
-//! the least recently used first. A gate with an active ban is never evicted. If only such gates
-//! are left, new circuits share one gate as if they were one circuit, so they are neither refused
-//! nor unlimited. The status counts both evictions and uses of a shared gate.
+//! **When the table is full**, the gates with the least valuable information ([`GateValue`]) are
+//! evicted first. Among gates of equal value, the least recently used go first. A gate with an
+//! active ban is never evicted. If only such gates are left, new circuits share one gate as if they
+//! were one circuit, so they are neither refused nor unlimited. The status counts both evictions
+//! and uses of a shared gate.
 //!
 //! Each rate limit is a single atomic number (GCRA, ITU-T I.371), so counting bytes takes no lock.
 
@@ -119,12 +120,13 @@ impl Gate {
     }
 }
 
-/// The part of the table that is behind one lock.
+/// The part of the table that is behind one lock. A *sweep* removes the shard's gates that hold no
+/// information ([`GateValue::Nothing`]).
 #[derive(Debug, Default)]
 struct Shard {
-    /// The gates, including those of [`GateValue::Nothing`] that no sweep has removed yet.
+    /// The gates, including those that the next sweep will remove.
     gates: HashMap<CircuitId, Arc<Gate>>,
-    /// The number of gates at which the next sweep removes those of [`GateValue::Nothing`].
+    /// The next sweep runs when the shard has this many gates.
     sweep_at: usize,
     /// Until this time, in [`now_us`], no sweep or eviction is tried, because the last attempt
     /// found only banned circuits.
@@ -202,7 +204,7 @@ const SHARD_MAX: usize = limits::GATES_MAX / SHARDS;
 /// The pause after an eviction that freed nothing. Without it, each new circuit of a flood would
 /// cause a scan of a whole shard.
 const EVICT_RETRY_US: u64 = 100_000;
-/// An eviction removes up to `SHARD_MAX` divided by this number of gates.
+/// One eviction removes at most `SHARD_MAX / EVICT_DIVISOR` gates.
 const EVICT_DIVISOR: usize = 16;
 
 /// A stream is refused or ended: its circuit exceeds a limit, is banned, or asks for a port that is

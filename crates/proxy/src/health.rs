@@ -52,8 +52,8 @@ pub(crate) enum CheckError {
 
 impl CheckError {
     /// Whether this process or machine ran out of a resource, so that the failure says nothing
-    /// about the backend. `EADDRNOTAVAIL` is excluded because it may be permanent, for example on a
-    /// machine without IPv6.
+    /// about the backend. `EADDRNOTAVAIL` does not count as a shortage, because it may be
+    /// permanent, for example on a machine without IPv6.
     fn is_local_shortage(&self) -> bool {
         let (CheckError::Refused(error) | CheckError::BrokeOff(error)) = self else { return false };
         is_exhaustion(error) && error.kind() != io::ErrorKind::AddrNotAvailable
@@ -147,6 +147,7 @@ impl WatchedBackend {
     async fn watch(self) {
         let (mut passed, mut failed) = (0_u32, 0_u32);
         loop {
+            // For a backend that is an onion service, wait until Tor is ready.
             self.backend.path().ready().await;
             if self.backend.command() == BackendCommand::Maintenance {
                 (passed, failed) = (0, 0);

@@ -33,8 +33,9 @@
 //! | every backend is at its connection limit for too long | RESOURCELIMIT | general failure |
 //!
 //! A circuit that asks for a port that is not served is closed, unless `allow_unknown_ports` is
-//! set: a port scan then costs a circuit for each port. C tor (`HiddenServiceAllowUnknownPorts 0`)
-//! and arti do the same, and clients see the same DESTROY, with reason NONE.
+//! set. Closing makes a port scan cost one circuit for each port. C tor
+//! (`HiddenServiceAllowUnknownPorts 0`) and arti do the same, and clients see the same DESTROY,
+//! with reason NONE.
 //!
 //! Two reasons are avoided: clients report EXITPOLICY as "not allowed by ruleset", and abandon the
 //! circuit after INTERNAL.
@@ -132,8 +133,8 @@ impl Plane {
     }
 
     /// Replace the served ports. Open streams keep their backends. A backend that is still
-    /// configured keeps its counters. A port that is still configured keeps its format of the PROXY
-    /// line (C tor's or ours).
+    /// configured keeps its counters. A port that is still configured keeps its format of the
+    /// *PROXY line*, which is version 1 of the PROXY header. That format is either C tor's or ours.
     pub fn set_ports(&self, ports: Vec<PortConfig>) {
         let before = self.ports();
         let with_tor_line = before.iter().filter(|port| port.has_tor_line);
@@ -142,9 +143,8 @@ impl Plane {
         self.set_ports_and_tor_lines(ports, &tor_line_ports);
     }
 
-    /// Like [`Plane::set_ports`], but also sets the format of the PROXY line. A port range whose
-    /// first port is in `tor_line_ports` writes version 1 of the PROXY header exactly as C tor
-    /// does.
+    /// Like [`Plane::set_ports`], but also sets the format of the PROXY line. A port range gets C
+    /// tor's format if its first port is in `tor_line_ports`.
     #[doc(hidden)]
     pub fn set_ports_and_tor_lines(&self, ports: Vec<PortConfig>, tor_line_ports: &BTreeSet<u16>) {
         let mut current = self.ports.write().unwrap_or_else(PoisonError::into_inner);
@@ -326,6 +326,8 @@ impl Plane {
                 }
                 Choice::Full => {
                     let (length_max, timeout) = (port.config.queue_max, port.config.queue_timeout);
+                    // Free slots go to the parties in turn. A party is one circuit, or all clients
+                    // of a listener that gets no circuit IDs.
                     let party = incoming.party();
                     waiting =
                         waiting.or_else(|| port.queue.enter(party, lane, length_max, timeout));

@@ -10,7 +10,8 @@ pub const BACKENDS_PER_PORT_MAX: usize = 256;
 /// Largest weight of a backend.
 pub const BACKEND_WEIGHT_MAX: u16 = 100;
 
-/// In slow start, a recovered backend begins with this percentage of its weight.
+/// A backend that has recovered can get its share of streams back gradually (*slow start*). It then
+/// begins with this percentage of its weight.
 pub const BACKEND_SLOW_START_PERCENT_MIN: u64 = 10;
 
 /// The default timeout for connecting to a backend. It is short because backends are nearby.
@@ -24,8 +25,8 @@ pub const ONION_CONNECT_SECONDS_DEFAULT: u64 = 60;
 /// minutes (`SocksTimeout`).
 pub const BACKEND_ATTEMPTS_SECONDS_MAX: u64 = 120;
 
-/// The first back-off of a backend that has refused a stream; streams skip the backend for that
-/// time. Each further refusal doubles it.
+/// After a backend has refused a stream, other streams skip it for a time: its *back-off*. This is
+/// the first back-off. Each further refusal doubles the back-off.
 pub const BACKEND_ASIDE_MS_MIN: u64 = 1000;
 
 /// The longest back-off of a backend.
@@ -38,8 +39,8 @@ pub const BACKEND_ALL_OUT_MS_MAX: u64 = 1000;
 /// connection limit.
 pub const BACKEND_QUEUE_DEFAULT: u32 = 1024;
 
-/// The default timeout of a stream in that queue. A Tor client has already waited for seconds
-/// before its stream arrives.
+/// The default timeout of a stream in that queue. For comparison: a Tor client has already waited
+/// for seconds when its stream arrives.
 pub const BACKEND_QUEUE_SECONDS_DEFAULT: u64 = 10;
 
 /// A queued stream polls the backends this often even if no connection ends, because a backend may
@@ -55,9 +56,10 @@ const _: () = assert!(BACKEND_ALL_OUT_MS_MAX <= BACKEND_ASIDE_MS_MAX);
 
 // Health checks and host names.
 
-/// The interval between probes of a backend that has no health checks and has refused a stream. It
-/// is shorter than the time after which other nodes take over this node's clients (`HEALTH_MS` in
-/// `rustbalance-config`).
+/// The interval between probes of a backend that has no health checks and has refused a stream. If
+/// no backend is up for `HEALTH_MS` (in `rustbalance-config`), other nodes take over this node's
+/// clients. This interval is shorter than `HEALTH_MS`, so a probe can notice a recovery before the
+/// takeover.
 pub const BACKEND_RETRY_MS: u64 = 5_000;
 
 /// The default interval and timeout of health checks for a backend that is an onion service. It is
@@ -117,9 +119,9 @@ pub(crate) const SPLICE_PIPE_BYTES_MIN: usize = 64 * 1024;
 /// After the kernel has returned a pipe that is too small, no new pipe is created for this long.
 pub(crate) const SPLICE_PIPE_RETRY_MS: u64 = 1000;
 
-/// The most splice pipes of the process; further streams copy their bytes. The pipes take half of
-/// an unprivileged user's allowance (`fs.pipe-user-pages-soft`: 64 MiB), because two processes run
-/// during an upgrade.
+/// The most splice pipes of the process; further streams copy their bytes. The kernel allows an
+/// unprivileged user 64 MiB of pipes (`fs.pipe-user-pages-soft`). This many pipes take only half of
+/// that, because two processes run during an upgrade.
 pub const SPLICE_PIPES_MAX: usize = 128;
 
 /// The most empty pipes that the process keeps for reuse, besides one on each core.

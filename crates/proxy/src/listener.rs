@@ -60,11 +60,12 @@ pub struct ClientListener {
     config: ListenConfig,
     /// The listener's index in the configuration.
     number: u16,
-    /// The instance number that the listener uses in circuit IDs.
+    /// A circuit ID consists of an instance's number and a serial number. The circuits of this
+    /// listener have this value in place of an instance's number.
     instance: u16,
-    /// The socket that keeps the address bound. For TCP it does not listen, since each core opens
-    /// its own socket. A unix socket, or a socket that was passed to this process, listens, and all
-    /// cores accept from it.
+    /// The socket that keeps the address bound. If this process has bound a TCP address, this
+    /// socket does not listen: each core opens a listening socket of its own. Otherwise (a unix
+    /// socket, or a passed socket) this socket listens, and all cores accept from it.
     reservation: Socket,
     /// Whether the socket was passed to this process; other processes then share it.
     is_passed: bool,
@@ -80,7 +81,8 @@ pub struct ClientListener {
     accept_log_limit: Repeats,
     /// Limits how often a failure to open a core's socket is logged.
     open_log_limit: Repeats,
-    /// The next circuit number to assign to a connection that names no circuit in a PROXY header.
+    /// The serial number for the circuit ID of the next connection that names no circuit in a PROXY
+    /// header.
     next_serial: AtomicU32,
     /// Set when the listener must stop accepting.
     ended: watch::Sender<bool>,
@@ -296,6 +298,7 @@ impl ClientListener {
         let address = &self.config.address;
         let accept = || async {
             match std::future::poll_fn(|cx| socket.poll_descriptor(cx)).await {
+                // The core's I/O driver has shut down.
                 Err(error) if error.kind() == io::ErrorKind::NotConnected => Ok(None),
                 accepted => accepted.map(Some),
             }
@@ -360,7 +363,8 @@ impl ClientListener {
         let virtual_port = self.config.virtual_port.or(header.port).unwrap_or(0);
         let close = header.circuit.and(self.close.clone()).map(|close| (close, serial));
         let client = ListenerClient { socket, guard, circuit: Circuit(close) };
-        // A port's queue is fair between circuits. Clients without a known circuit count as one.
+        // A port's queue is fair between circuits. All clients of this listener whose circuit is
+        // unknown count as one circuit there.
         let party =
             header.circuit.map_or(Party::Listener(self.instance), |_| Party::Circuit(circuit));
         let incoming = ListenerStream { client, circuit, party, virtual_port };
@@ -429,6 +433,7 @@ async fn read_header(socket: &KernelSocket) -> Result<HeaderFields, HeaderReadEr
         let taken = ready!(socket.poll_take(cx, &mut buffer[..length]))?;
         Poll::Ready(Ok::<_, HeaderReadError>(read::parse(&buffer[..taken])?))
     };
+    // A partial header is an error once the connection has ended and no further bytes have come.
     let mut peeked_before = 0;
     loop {
         match std::future::poll_fn(peek).await? {

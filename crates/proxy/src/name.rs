@@ -4,8 +4,8 @@
 //! while the backend is down. The system's resolver runs on a separate thread, since it may block.
 //! A failed look-up keeps the known addresses.
 //!
-//! A stream does not cause a look-up, except by finding the backend down. Otherwise an observer of
-//! DNS queries would see when clients arrive.
+//! Streams do not trigger look-ups, so an observer of DNS queries cannot see when clients arrive.
+//! The one exception is a stream that finds the backend down: look-ups then become more frequent.
 
 use std::io;
 use std::net::SocketAddr;

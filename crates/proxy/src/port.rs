@@ -137,8 +137,9 @@ impl Port {
                 continue;
             }
             match self.choose_from(group, circuit, last_resort) {
-                // Each backend of this group has just left its back-off, and another stream is
-                // probing it. Try the next group.
+                // When a back-off is over, only one stream at first may try the backend. Other
+                // streams are making that trial at every backend of this group, so try the next
+                // group.
                 Choice::None => {}
                 chosen => return chosen,
             }
@@ -154,8 +155,9 @@ impl Port {
         }
     }
 
-    /// Chooses a backend of `group`. A recovered backend that is in slow start is sometimes passed
-    /// over, unless no other is free. With `last_resort`, back-offs are ignored.
+    /// Chooses a backend of `group`. A backend that has recently recovered gets its share of
+    /// streams back gradually (*slow start*): it is skipped at random, unless no other backend is
+    /// free. With `last_resort`, back-offs are ignored.
     fn choose_from(&self, mut group: BackendSet, circuit: CircuitId, last_resort: bool) -> Choice {
         let slow_start = self.config.slow_start;
         let mut warmed_up = BackendSet::matching(self.backends.len(), |index| {

@@ -8,8 +8,8 @@
 //! That address is `fc00:dead:beef:4dad:0:INSTANCE:HI:LO`, where `HI:LO` are the two halves of the
 //! circuit's number. C tor's `HiddenServiceExportCircuitID haproxy` writes
 //! `fc00:dead:beef:4dad::HI:LO`; the added `INSTANCE` distinguishes the circuits of several
-//! instances. For scripts that parse C tor's address as text, [`tor_line`] writes exactly its
-//! format.
+//! instances. [`tor_line`] writes exactly C tor's format, for scripts that parse the address as
+//! text.
 //!
 //! Formats: HAProxy's `doc/proxy-protocol.txt`, sections 2.1 and 2.2.
 

@@ -17,7 +17,8 @@
 //! banned). Each lane has its own lines and turns.
 //!
 //! When the queue is full, a new stream evicts the newest stream of the longest line, if that line
-//! is at least two streams longer than its own. Otherwise the new stream is refused.
+//! is at least two streams longer than the line of the new stream's party. Otherwise the new stream
+//! is refused.
 //!
 //! A woken stream that finds every backend still full keeps the next turn. New streams queue behind
 //! the waiting ones even if a slot is free.
@@ -62,10 +63,11 @@ struct LaneQueue {
     woken: u32,
     /// When a stream was last woken.
     woken_at: Option<Instant>,
-    /// Whether a slot may have become free while no stream was in line. A woken stream then tries
-    /// once more.
+    /// Whether a slot may have become free while all queued streams were woken already. The next
+    /// woken stream that gets no slot then tries once more, instead of returning to its line.
     has_missed_wake: bool,
-    /// The party that was served last. The next new party gets its turn before this one.
+    /// The party whose woken stream last left the queue. If that party has the last turn when the
+    /// next new party arrives, the new party goes ahead of it.
     last_served: Option<Party>,
 }
 
@@ -287,8 +289,8 @@ pub(crate) struct QueueEntry {
     ticket: Arc<QueueTicket>,
     /// When the stream is refused if it still has no slot.
     deadline: Instant,
-    /// Whether [`QueueEntry::wait`] last returned `true`, so that the stream has tried to get a
-    /// slot since.
+    /// Whether the last call of [`QueueEntry::wait`] returned `true`. A further call then means
+    /// that the stream has tried to get a slot, and got none.
     was_woken: bool,
 }
 
@@ -300,8 +302,8 @@ impl QueueEntry {
 
     /// Waits until a slot may be free. Returns `false` if the stream has timed out or was evicted.
     ///
-    /// A stream that gets no slot calls this again, and keeps the next turn. But with
-    /// `has_tried_backends` (some backends have refused it), other parties get the next slot.
+    /// A stream that gets no slot calls this again. Its party then gets the next turn, unless
+    /// `has_tried_backends` is set. That flag means that some backends have refused the stream.
     pub(crate) async fn wait(&mut self, has_tried_backends: bool) -> bool {
         if std::mem::take(&mut self.was_woken) {
             self.requeue(has_tried_backends);
@@ -324,8 +326,9 @@ impl QueueEntry {
             let notified =
                 runtime::timeout(time_left.min(interval), self.ticket.changed.notified()).await;
             if notified.is_err() {
-                // Nothing wakes a stream when a backend recovers, so poll. Also wake another stream
-                // if the woken one is slow: its core may hang.
+                // Nothing wakes a stream when a backend recovers. So after each interval, wake the
+                // next stream if none is woken. Do so too if the last wake is an interval ago,
+                // because the woken stream's core may hang.
                 let lane = &mut self.queue.lanes()[self.lane];
                 if lane.woken == 0 || lane.woken_at.is_none_or(|at| at.elapsed() >= interval) {
                     lane.wake_next();

@@ -160,8 +160,8 @@ impl Path {
 }
 
 /// Connects to the first of `addresses` that accepts; fails with `error_if_empty` if there are
-/// none. If all fail, returns the first error. A later one may only say that the machine has no
-/// IPv6 address from which to reach `::1`.
+/// none. If all fail, returns the first error, because later errors can be less useful. For
+/// `localhost`, the second error may only say that the machine has no IPv6.
 async fn connect_first(
     addresses: impl Iterator<Item = SockAddr>,
     kind: SocketKind,

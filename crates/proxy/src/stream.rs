@@ -13,10 +13,12 @@
 //! A direction reads only when it holds no buffer. So a slow sink costs one buffer and stops its
 //! source, and an idle stream holds no buffer.
 //!
-//! arti's writer collects bytes into cells. It is flushed when the backend has no more bytes ready,
-//! not after each write. If the backend's socket is on the core's I/O ring and the client is on
-//! RustBalance's own circuit engine, bulk data is not copied: the buffer in which it arrived is
-//! passed on.
+//! On arti's circuits, the writer to the client collects bytes into cells. It is flushed when the
+//! backend has no more bytes ready, not after each write.
+//!
+//! Bulk data can be relayed without a copy, by passing on the buffer in which it arrived. For that,
+//! the backend's socket must be on the core's I/O ring (its io_uring or epoll driver). And the
+//! client's circuit must run on RustBalance's own circuit code, not on arti's.
 //!
 //! **Half-close.** When the client ends the stream, the backend gets `shutdown(SHUT_WR)`, and the
 //! backend's further bytes are delivered for as long as the client accepts them. Tor has no
@@ -159,8 +161,8 @@ struct Relay<C, R, W> {
     /// Whether the client's writer holds bytes that were not flushed.
     unflushed: bool,
     timeouts: IdleTimeouts,
-    /// The half-close timer: starts when the client has ended the stream or accepts no more bytes,
-    /// and restarts whenever the backend transfers bytes.
+    /// The half-close timer. It is `None` until the client has ended the stream or accepts no more
+    /// bytes. It restarts whenever the backend transfers bytes.
     half_close_timer: Option<Sleep>,
     /// The idle timer; `None` without an idle timeout.
     idle: Option<IdleTimer>,
@@ -259,7 +261,7 @@ where
             return Poll::Ready(Ok(match self.inward.phase {
                 // The backend has not accepted all of the client's bytes.
                 Phase::Open => StreamOutcome::Idle,
-                // The client accepts no more bytes, so it loses nothing.
+                // The client accepts no more bytes, so it misses no part of the answer.
                 _ if self.outward.discards => StreamOutcome::Done,
                 _ => StreamOutcome::Left,
             }));

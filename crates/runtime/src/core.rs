@@ -94,12 +94,13 @@ pub struct CoreGroup {
     data: RwLock<Vec<CoreHandle>>,
     /// The control core, once it has entered.
     control: RwLock<Option<CoreHandle>>,
-    /// Links placed so far, for round-robin placement on the data cores.
+    /// Counts the round-robin choices of a data core for a link, so that each choice starts at the
+    /// next core.
     links_placed: AtomicUsize,
     /// For each link that is still connecting, the core that will own it.
     pub(crate) connecting: Mutex<Vec<CoreId>>,
-    /// Each [`crate::link_stream::DialHold`] is a receiver of this channel. While there is one, no
-    /// connection to a guard is opened.
+    /// Suspends new connections to guards during an upgrade: none is opened while this channel has
+    /// a receiver. Each [`crate::link_stream::DialHold`] holds one receiver.
     pub(crate) dial_holds: tokio::sync::watch::Sender<()>,
     /// The number of Tor stacks (sets of arti's managers): data core `n` belongs to stack
     /// `n % stacks`.
@@ -110,15 +111,17 @@ pub struct CoreGroup {
     pub(crate) reachable: OnceLock<ReachableAddrs>,
     /// The records of the links, oldest first. The entries of closed links are removed lazily.
     links: RwLock<Vec<std::sync::Weak<LinkRecord>>>,
+    /// Finds the open links by their relay.
     pub(crate) link_index: Arc<LinkIndex>,
     /// The bytes of the links that have closed.
     closed_link_bytes: Arc<LinkBytes>,
-    /// The guards and failures of links that have closed.
+    /// The guards to which closed links led, and the recent failures to open a link.
     guard_history: Arc<GuardHistory>,
     /// The highest totals that [`CoreGroup::link_bytes`] has returned.
     reported_link_bytes: LinkBytes,
     /// The number that the next link gets.
     next_link_number: AtomicU64,
+    /// The results of connection attempts to relays.
     attempts: SharedAttempts,
     /// How many reactors of each kind were spawned on each core.
     spawned: RwLock<Vec<SpawnCount>>,
@@ -338,8 +341,8 @@ impl CoreGroup {
     }
 
     /// Returns the bytes received and sent on all links so far, including closed links. A link that
-    /// is just closing may be missing from the sums for a moment. The highest totals so far are
-    /// returned then, so the results never decrease.
+    /// is just closing may be missing from the sums for a moment. So that the results never
+    /// decrease, this returns the highest totals that it has seen.
     pub fn link_bytes(&self) -> (u64, u64) {
         let links = self.links();
         let total =

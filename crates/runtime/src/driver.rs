@@ -90,15 +90,17 @@ impl Driver {
         let tokio = tokio::runtime::Builder::new_current_thread()
             .enable_all()
             .max_blocking_threads(limits::BLOCKING_THREADS_MAX)
-            // Poll for events after each tokio task, which is a whole batch of our executor.
+            // Check for events after each poll of a tokio task: one such poll runs a whole batch of
+            // our tasks.
             .event_interval(1)
             .build()?;
         Ok(Driver { kind: IoKind::Tokio(tokio), spin: Duration::ZERO })
     }
 
     /// Make a driver for a data core, on the core's own thread. When memory for a ring is short,
-    /// this blocks and retries for a moment: the kernel frees a closed ring only after a delay.
-    /// Such a ring is left by the check for io_uring in [`choose`], or by a core that has died.
+    /// this blocks and retries for a moment: the kernel frees a closed ring only after a delay. A
+    /// ring may just have been closed by the check for io_uring in [`choose`], or by a core that
+    /// has died.
     ///
     /// # Errors
     /// When the kernel refuses the descriptors or the memory that the driver needs.
@@ -221,6 +223,8 @@ pub(crate) fn block_on_ring<F: Future>(ring: Ring, spin: Duration, main: F) -> F
             to_wake.drain(..).for_each(Waker::wake);
             idle = !has_work();
         }
+        // Sleep only if no work has come meanwhile. `park` and `fall_asleep` mark the core as
+        // asleep, and return `false` if another thread has queued a task or a request for the ring.
         let wait_max = (idle
             && executor::park(&queue)
             && remote_queue.fall_asleep()

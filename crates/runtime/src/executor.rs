@@ -12,10 +12,11 @@
 //! see [`crate::park`].
 //!
 //! **Why not tokio's scheduler.** The cores share their links to relays, so the cells of many
-//! circuits cross from one core to another. Each time, a queue of arti wakes the receiving task
-//! while it holds a lock, and tokio would write to an eventfd. Here a wake is a push onto a queue,
-//! plus a system call only if the target core sleeps. A core unparks other cores only at the end of
-//! its batch. So one wake-up covers all cells of the batch, and they are sent in one write.
+//! circuits cross from one core to another. For each such cell, one of arti's queues wakes the
+//! receiving task, and holds a lock while it does. With tokio, that wake would write to an eventfd.
+//! In this executor a wake is a push onto a queue. It takes a system call only if the target core
+//! sleeps. A core unparks other cores only at the end of its batch. So one wake-up covers all cells
+//! of the batch, and the woken core sends these cells in one write.
 //!
 //! **Fairness.** A batch ends after [`limits::RUNNER_BATCH_TASKS`] tasks, or earlier when tokio's
 //! cooperative budget is used up. The driver then polls for events before further tasks run.
@@ -191,8 +192,8 @@ impl RunQueue {
     }
 
     /// If the core has ended, drop the tasks in its remote queue. Another thread calls this after
-    /// it has pushed a task, and the core calls it after it has set `ended`. So at least one of the
-    /// two drops the task.
+    /// it has pushed a task, and the core calls it after it has set `ended`. So if a push races
+    /// with the core's end, at least one of the two threads drops the task.
     fn clear_if_ended(&self) {
         fence(Ordering::SeqCst);
         if self.ended.load(Ordering::Relaxed) {

@@ -49,7 +49,7 @@ impl FirstHop {
         is_older(self.silent_since, Duration::from_millis(limits::GUARD_ANSWER_MS_MAX), now)
     }
 
-    /// Whether a CREATE has been unanswered for `CREATE_LATE_MS` or longer.
+    /// Whether a CREATE is *overdue*: unanswered for `CREATE_LATE_MS` or longer.
     pub fn is_late(&self, now: Instant) -> bool {
         is_older(self.asked_at, Duration::from_millis(limits::CREATE_LATE_MS), now)
     }
@@ -80,7 +80,7 @@ impl EndedLinks {
         self.failed.insert(address, now);
     }
 
-    /// Whether a link to a guard has closed shortly before `at`, or since.
+    /// Whether a link to a guard has closed shortly before `at`, or at any time after `at`.
     pub fn has_closed_around(&self, at: Instant) -> bool {
         is_within(self.closed_at, Duration::from_millis(limits::GUARD_UNDO_MS_MAX), at)
     }
@@ -93,8 +93,8 @@ impl EndedLinks {
     /// * No connection attempt has failed recently. Such a failure shows that a guard is down.
     ///
     /// arti tries all addresses of a relay in parallel, and IPv6 fails on many machines. So a
-    /// failed address is ignored if it belongs to the relay of an open link. `has_address` returns
-    /// whether a relay has a given address.
+    /// failed connection attempt is ignored if its address belongs to the relay of an open link.
+    /// `has_address` returns whether a relay has a given address.
     pub fn should_undo_failures(
         &self,
         open: &[FirstHop],

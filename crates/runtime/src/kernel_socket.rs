@@ -2,8 +2,9 @@
 //! (its io_uring or epoll driver) only reports when the socket is ready.
 //!
 //! `rustbalance_proxy` uses it to forward bytes from one TCP or unix socket to another. There
-//! `splice(2)` moves the bytes without a copy to user space, and an idle socket holds no buffer. An
-//! io_uring would hand each splice to a kernel thread.
+//! `splice(2)` moves the bytes without a copy to user space, and an idle socket holds no buffer.
+//! The splices do not go through the io_uring, because it would hand each of them to a kernel
+//! thread.
 //!
 //! The bytes of Tor streams are in user space anyway, so they use [`crate::ring::Socket`].
 
@@ -68,8 +69,8 @@ impl KernelSocket {
         }
         if !is_in_progress {
             // Most likely the peer has sent nothing yet, so let the first read wait for an event.
-            // After `EINPROGRESS` that would be wrong: the socket is watched already, and the event
-            // may have been reported.
+            // After `EINPROGRESS` that wait could hang: the ring has watched the socket during the
+            // connect, and may already have reported the event for the first bytes.
             socket.watched.drained(Interest::Read);
         }
         Ok(socket)

@@ -3,8 +3,11 @@
 //!
 //! A *ring* is a data core's I/O driver: an io_uring, or an emulation of one on epoll. The kernel
 //! receives into the ring's *long* and *short* buffers, which all sockets of the core share. A
-//! *piece* is a vector in which one socket queues received bytes. A *link* is a connection to a
-//! relay.
+//! *single* receive completes once, and uses a long buffer. A *multishot* receive completes again
+//! and again, and uses short buffers.
+//!
+//! A *piece* is a vector in which one socket queues received bytes. The socket's *reader* is the
+//! task that consumes these bytes. A *link* is a connection to a relay.
 
 pub(crate) use rustbalance_types::limits::*;
 
@@ -14,13 +17,15 @@ pub(crate) use rustbalance_types::limits::*;
 pub const GUARD_ANSWER_MS_MAX: u64 = 60_000;
 
 /// arti counts a failed circuit against its guard, even if the guard is up. We undo such failures
-/// for this long after a guard has refused a circuit or lost its link. The time allows for arti's
-/// delay: it learns of a refusal only after `DESTROY_HELD_MS`, and the failure then passes through
-/// four tasks, which may run on an overloaded core.
+/// for this long after a guard has refused a circuit or lost its link. The time is this long
+/// because arti records a failure late. We withhold the guard's DESTROY from arti for
+/// `DESTROY_HELD_MS`. The failure then passes through four tasks, which may run on an overloaded
+/// core.
 pub(crate) const GUARD_UNDO_MS_MAX: u64 = 5_000;
 
-/// Guard failures are also undone while a CREATE is unanswered for longer than this. It must be
-/// less than arti's shortest timeout, that of a one-hop circuit: a sixth of `GUARD_ANSWER_MS_MAX`.
+/// Guard failures are also undone while a CREATE is unanswered for longer than this. This value
+/// must be less than arti's shortest circuit timeout. That is the timeout of a one-hop circuit, a
+/// sixth of `GUARD_ANSWER_MS_MAX`.
 pub(crate) const CREATE_LATE_MS: u64 = 5_000;
 
 /// For this long after a link could not be opened, no guard failure is undone. Equals arti's first
@@ -42,8 +47,8 @@ pub const RING_ENTRIES: u32 = 512;
 /// power of two, at most 2^15.
 pub const RING_BUFFERS: u16 = 32;
 
-/// The size of a long buffer. The kernel often has more bytes for a socket; they then fill several
-/// buffers.
+/// The size of a long buffer. If the kernel has more bytes for a socket, as it often does, they
+/// fill several buffers.
 pub const RING_BUFFER_BYTES: usize = 32 * 1024;
 
 /// How many times a core tries to create its ring while the kernel has no memory for it.
@@ -65,13 +70,13 @@ pub(crate) const RING_SPARE_BYTES_MAX: usize = RING_SPARE_PIECES_MAX * RING_BUFF
 /// larger piece would only tie up memory.
 pub(crate) const PIECE_QUICK_MS: u64 = 100;
 
-/// The most bytes that a backlogged link receives at a time. This fits the flow-control windows of
-/// several uploads, whose cells are then decrypted in one SIMD pass. No larger vector is kept for
-/// reuse.
+/// The size of the largest piece. A link receives into such pieces while many bytes wait for it in
+/// the kernel. One piece fits the flow-control windows of several uploads, so their cells are
+/// decrypted in one SIMD pass. No larger vector is kept for reuse.
 pub(crate) const LINK_PIECE_BYTES_MAX: usize = 256 * 1024;
 
-/// A socket takes over (*adopts*) a vector to be sent only from this size on; a smaller vector is
-/// copied.
+/// If a vector to be sent has at least this size, the socket takes it over (*adopts* it). The bytes
+/// of a smaller vector are copied.
 pub(crate) const SOCKET_ADOPTED_BYTES_MIN: usize = 4 * 1024;
 
 /// The length of the periods over which a data core measures whether it is busy.
@@ -86,8 +91,9 @@ pub const RING_END_SENDS_MS: u64 = 500;
 /// How long a ring that shuts down then waits for its cancelled operations to complete.
 pub const RING_END_MS: u64 = 2_000;
 
-/// Bytes that a socket on a ring receives ahead of its reader. A receive that is still in flight
-/// can exceed this bound by at most half of it: see the assertion with `RING_MULTISHOT_RETRIES`.
+/// The *read-ahead bound*: a socket on a ring stops receiving when this many bytes wait for its
+/// reader. A receive that is still in flight can raise their number to 1.5 times the bound: see the
+/// assertion with `RING_MULTISHOT_RETRIES`.
 pub const SOCKET_RECEIVED_BYTES_MAX: usize = 128 * 1024;
 
 /// Bytes that wait to be sent on a socket of a ring, excluding the send in flight. Below this bound
@@ -121,22 +127,24 @@ pub const RING_FULL_IN_A_ROW: u8 = 2;
 /// After this many small single receives in a row, a socket returns to a multishot receive.
 pub const RING_RECEIVES_ONCE: u8 = 8;
 
-/// Bytes that a socket on a ring receives ahead of its reader while memory is scarce.
+/// Replaces `SOCKET_RECEIVED_BYTES_MAX` while memory is scarce.
 pub const SOCKET_RECEIVED_BYTES_SHORT: usize = 32 * 1024;
 
 /// How many requests for one socket other threads can have queued for the socket's ring: a receive,
-/// a send and a close. A socket queues each only once, however often it is polled meanwhile.
+/// a send and a close. Each of the three is queued only once, however often the socket is polled
+/// meanwhile.
 ///
-/// So `RLIMIT_NOFILE` bounds the ring's request queue: every entry except a cancellation keeps a
-/// descriptor open, and an operation is cancelled only once.
+/// So the limit of open files (`RLIMIT_NOFILE`) also bounds the ring's request queue. Every request
+/// except a cancellation keeps a descriptor open. Cancellations are bounded too, because an
+/// operation is cancelled only once.
 pub const REMOTE_OPERATIONS_PER_SOCKET_MAX: usize = 3;
 
 /// Concurrent DNS look-ups. Each has a thread, which blocks for as long as the resolver does. These
 /// threads are separate from `BLOCKING_THREADS_MAX`, so look-ups delay no other blocking job.
 pub const LOOK_UPS_MAX: usize = 16;
 
-/// The timeout of a look-up. The resolver waits 5 s for each dead nameserver (resolv.conf(5)). This
-/// is twice the time that it needs to get past two dead ones to a third.
+/// The timeout of a look-up. The resolver waits 5 s for each dead nameserver (resolv.conf(5)). So
+/// it reaches a third nameserver after 10 s, and this timeout is twice as long.
 pub const LOOK_UP_SECONDS_MAX: u64 = 20;
 
 /// The pause after a failed `accept(2)`, as when the process has no file descriptor left.
@@ -180,7 +188,8 @@ const _: () = assert!(6 * CREATE_LATE_MS < GUARD_ANSWER_MS_MAX);
 const _: () = assert!(RING_BUFFERS.is_power_of_two());
 const _: () = assert!(RING_SHORT_BUFFERS.is_power_of_two());
 const _: () = assert!(SOCKET_RECEIVED_BYTES_SHORT >= RING_BUFFER_BYTES);
-// One long buffer plus a multishot burst is at most 1.5 times the read-ahead bound.
+// A multishot receive is cancelled when more bytes wait than a long buffer holds. It can still fill
+// `RING_MULTISHOT_RETRIES` short buffers then. The sum is at most 1.5 times the read-ahead bound.
 const _: () = assert!(
     RING_BUFFER_BYTES + RING_MULTISHOT_RETRIES * RING_SHORT_BUFFER_BYTES
         <= SOCKET_RECEIVED_BYTES_MAX / 2 * 3

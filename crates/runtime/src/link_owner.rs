@@ -44,8 +44,9 @@ impl LinkOwner {
     /// direct link, or if there is no such core.
     ///
     /// A tie goes to the core that has gone longest without a new link, so that consecutive links
-    /// get different cores. That matters because a link to a guard may first carry only directory
-    /// requests, and is then not counted until its first multi-hop circuit.
+    /// get different cores. That matters because the count can miss a new link to a guard. If such
+    /// a link has carried only directory requests, it is not counted until its first multi-hop
+    /// circuit.
     pub(crate) fn choose() -> Option<LinkOwner> {
         let group = current_group().filter(|_| !opens_direct())?;
         let mut connecting = group.connecting.lock().unwrap_or_else(PoisonError::into_inner);
@@ -53,6 +54,7 @@ impl LinkOwner {
         let core = group.cores_for_links().into_iter().min_by_key(|core| {
             let core_links = links.iter().filter(|link| link.data_core() == core.id().data_index());
             let hops = core_links.clone().map(|link| link.first_hop());
+            // A link that has not been used yet may lead to a guard, so it counts too.
             let guards = hops.filter(|hop| hop.is_guard || !hop.is_dir_cache).count();
             let dialling = connecting.iter().filter(|id| **id == core.id()).count();
             (guards + dialling, core_links.map(|link| link.number).max())

@@ -35,8 +35,9 @@ pub struct LinkRecord {
     pub(crate) first_hop: Mutex<FirstHop>,
     /// The history in which the link's relay is recorded when the link closes.
     pub(crate) guard_history: Arc<GuardHistory>,
-    /// The handle through which the cores' circuit engines send cells on the link. It is stored as
-    /// `Any` because its type belongs to `rustbalance_link`, which depends on this crate.
+    /// The link's *shared handle*, through which the circuits of every core send cells on the link.
+    /// It is stored as `Any` because its type belongs to `rustbalance_link`, which depends on this
+    /// crate.
     pub(crate) engine_handle: OnceLock<Arc<dyn Any + Send + Sync>>,
     /// Whether the link was opened for one-hop circuits, in single onion mode.
     pub(crate) is_direct: bool,
@@ -112,7 +113,8 @@ impl LinkRecord {
     }
 }
 
-/// Store the link's *shared handle*, through which the circuit engines of all cores use the link.
+/// Store the link's *shared handle*, through which the circuits of every core send cells on the
+/// link.
 pub fn set_shared(record: &LinkRecord, link: Arc<dyn Any + Send + Sync>) {
     let _ = record.engine_handle.set(link);
 }

@@ -35,10 +35,10 @@ pub enum Stream {
     Tcp(tokio::net::TcpStream),
     /// On the control core, to a unix socket.
     Unix(tokio::net::UnixStream),
-    /// To a handler in this process.
+    /// An in-memory pipe to a *handler*: a backend inside this process.
     Pipe(DuplexStream),
-    /// On a data core, for a client that came over a TCP or unix socket itself, so that `splice(2)`
-    /// can move the bytes.
+    /// A plain kernel socket on a data core. It is used if the client's connection is a TCP or unix
+    /// socket too, so that `splice(2)` can move the bytes between the two.
     Kernel(KernelSocket),
     /// Through Tor, to another onion service.
     Onion(OnionStream),

@@ -17,9 +17,9 @@
 //! each batch of tasks the ring does one *turn*: a single `io_uring_enter(2)` submits the tasks'
 //! operations, waits if there is nothing else to do, and collects all completions.
 //!
-//! Each kind of socket has three layers in separate files: the handle that tasks use, the
-//! operations, and the state that both share. Only a handle calls the ring, through
-//! [`RemoteQueue`].
+//! Each kind of socket (connected, listening, watched) has three layers in separate files: the
+//! *handle* that tasks use, the operations, and the state that both share. Only a handle calls the
+//! ring, through [`RemoteQueue`].
 //!
 //! **Ownership.** Memory and descriptors that the kernel uses belong to an operation, which stays
 //! in the ring's table ([`slots`]) until its last completion. So dropping a future can cancel its
@@ -120,14 +120,16 @@ pub(crate) struct Ring {
     /// Sockets whose handle was dropped and that may still send, each with its deadline; oldest
     /// first.
     lingering: VecDeque<(Instant, Weak<ConnectedSocket>)>,
-    /// Completions that were taken out of the queue. This vector and the next three are fields only
-    /// so that their memory is reused.
+    /// Completions that the poller has delivered and that are not processed yet, each with its
+    /// operation's key. This vector and the next three are fields only so that their memory is
+    /// reused.
     completions: Vec<(u64, Completion)>,
-    /// Cancellations that completions have asked for.
+    /// The operations to cancel once these completions are processed.
     cancel: Vec<OpKey>,
-    /// Receives that found no buffer.
+    /// Requests to restart the receives that found no free buffer.
     starved: Vec<RemoteOperation>,
-    /// Other requests that completions have made; they run after the `starved` ones.
+    /// Other requests to start an operation once the completions are processed. They run after the
+    /// `starved` ones.
     later: Vec<RemoteOperation>,
     remote_queue: Arc<RemoteQueue>,
     #[cfg(test)]

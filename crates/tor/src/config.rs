@@ -7,7 +7,8 @@
 //! * Vanguards are `full` unless another mode is set: arti's `auto` means lite even for services.
 //! * No exit circuits are built preemptively, since there is no local client.
 //! * arti keeps trying to download a directory, however often that fails.
-//! * The circuit build timeout is fixed. With a learned one, arti would give up guards under load.
+//! * The circuit build timeout is fixed. If arti learned the timeout from build times, it would
+//!   give up guards under load.
 //! * Directory authorities whose keys were withdrawn are left out.
 //!
 //! Keys that only arti's SOCKS client reads are accepted. `without_effect` returns a message for
@@ -93,8 +94,8 @@ pub struct ArtiSettings {
     memory: tor_memquota::Config,
     /// Whether the user has set `system.memory`.
     memory_is_set: bool,
-    /// The queues' part of the process's memory budget, if [`ArtiSettings::bounded`] has computed
-    /// `memory` from it.
+    /// The bytes of the process's memory budget that the queues may hold. `Some` only if
+    /// [`ArtiSettings::bounded`] has computed `memory` from this number.
     budget_bytes_max: Option<u64>,
     /// Whether another process may hold the lock on arti's state.
     shares_state: bool,
@@ -262,8 +263,8 @@ impl ArtiSettings {
 pub fn without_effect(table: &toml::Table) -> impl Iterator<Item = String> {
     let exit_stream_keys =
         EXIT_STREAM_KEYS.into_iter().filter(|key| value_at(table, key).is_some());
-    // arti ignores an unknown network parameter, and offers no list of the known ones. So a name
-    // counts as unknown if its lowest and its highest value give the same parameters.
+    // arti ignores an unknown network parameter, and offers no list of the known ones. So each name
+    // is set to `i32::MIN` and to `i32::MAX`. It is unknown if both give the same parameters.
     let params_with = |name: &str, value: i32| {
         let params: NetParams<i32> = [(name, value)].into_iter().collect();
         format!("{:?}", NetParameters::from_map(&params))
@@ -316,8 +317,8 @@ fn put_defaults(table: &mut toml::Table, state_dir: &Path) {
     put_default(table, &["preemptive_circuits", "disable_at_threshold"], 0.into());
     let no_ports = toml::Value::Array(Vec::new());
     put_default(table, &["preemptive_circuits", "initial_predicted_ports"], no_ports);
-    // Use a long, fixed circuit build timeout (`cbt`), because arti blames the guard when it
-    // expires. Code that requests a circuit has its own timeout. See `super::guards`.
+    // Use a long, fixed circuit build timeout (`cbt`), because arti blames the guard when the
+    // timeout expires. Code that requests a circuit has its own timeout. See `super::guards`.
     let timeout = i64::try_from(limits::GUARD_ANSWER_MS_MAX).unwrap_or(i64::MAX);
     put_default(table, &["override_net_params", "cbtdisabled"], 1.into());
     put_default(table, &["override_net_params", "cbtinitialtimeout"], timeout.into());

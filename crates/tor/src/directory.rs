@@ -249,6 +249,8 @@ impl NetDirProvider for Directory {
 /// no event for late microdescriptors, so this task also polls the cache for them.
 async fn forward_events(directory: Weak<Directory>) {
     let mut subscription: Option<(Weak<Manager>, BoxStream<'static, DirEvent>)> = None;
+    // Whether `NewConsensus` was sent since the directory last became timely, or since the manager
+    // was replaced.
     let mut is_announced = false;
     loop {
         let event = match &mut subscription {

@@ -5,6 +5,8 @@
 //!   core's circuit engine builds stems in advance.
 //! * A *turn* is the permission to start one circuit. While circuits are rate-limited, requests
 //!   wait in queues for their turns.
+//! * A *poll* downloads a descriptor from an HSDir, or checks another instance's introduction
+//!   point.
 //! * In an *upgrade* a new process takes over from the old one. For a while both use the same
 //!   guards, and so must share the guards' rate limit.
 
@@ -46,16 +48,17 @@ pub(crate) const STEMS_MIN: usize = 2;
 /// built.
 pub(crate) const STEMS_MAX: usize = 128;
 
-/// A core builds new stems only once a quarter of its stems are missing, or this many if that is
-/// fewer. Builds that start together share writes and wake-ups.
+/// A core builds new stems once this many are missing, or a quarter of the stems that it wants
+/// ready, whichever is fewer. It waits for that because builds that start together share writes and
+/// wake-ups.
 pub(crate) const STEM_REFILL_THRESHOLD_MAX: usize = 16;
 
 /// The most stems that a core builds at a time. At the limit, a rendezvous that finds no stem
 /// fails.
 pub(crate) const STEMS_BUILDING_MAX: usize = 2048;
 
-/// After a burst of clients, the number of stems that a core keeps ready falls by a factor of e in
-/// this time.
+/// After a burst of clients, the number of stems that a core keeps ready decays exponentially. This
+/// is the time constant of the decay.
 pub(crate) const STEM_PEAK_SECONDS: f64 = 300.0;
 
 /// If a core has more stems ready than it needs, it closes the surplus ones at this age.
@@ -75,9 +78,9 @@ pub(crate) const VANGUARD_FAILURES_MAX: u32 = 3;
 pub(crate) const VANGUARD_SKIPPED_SECONDS: u64 = 60;
 
 /// The most circuits that arti builds at a time in one process; at the limit a rendezvous starts no
-/// build. A limit is needed because each build takes 42 kB, and arti continues it for up to
-/// `GUARD_ANSWER_MS_MAX` after its client has left. A link of 100 kB/s can send this many CREATEs
-/// in a third of that time.
+/// build. A limit is needed because each build takes 42 kB. Even if the client has left, arti
+/// continues the build until its timeout, `GUARD_ANSWER_MS_MAX`. A link of 100 kB/s can send this
+/// many CREATEs in a third of that timeout.
 pub(crate) const CIRCUIT_BUILDS_MAX: usize = 4096;
 
 /// Timeout for building the circuit to an introduction point. A build that takes longer has a
@@ -87,8 +90,8 @@ pub(crate) const POINT_BUILD_MS_MAX: u64 = 15_000;
 /// The most introduction points that may wait for a turn (the permission to start a circuit).
 pub const POINT_TURNS_MAX: usize = 8192;
 
-/// The most descriptor uploads that may wait for a turn, and separately the most polls of HSDirs.
-/// It is large enough for all that the services can start at once.
+/// The most descriptor uploads that may wait for a turn. Polls have a separate queue with the same
+/// limit. A queue has room for all requests that the services can start at once.
 pub const DESCRIPTOR_TURNS_MAX: usize = 2 * UPLOADS_AT_ONCE_MAX * SERVICES_MAX;
 
 /// Minimum time between the starts of two descriptor uploads, across all services; the same holds
@@ -96,13 +99,13 @@ pub const DESCRIPTOR_TURNS_MAX: usize = 2 * UPLOADS_AT_ONCE_MAX * SERVICES_MAX;
 /// each other and clients' circuits.
 pub const DESCRIPTOR_TURNS_APART_MS: u64 = 2;
 
-/// Polls (of HSDirs, and of other instances' introduction points) have the lowest priority. So that
-/// they do not starve, one poll gets a turn after this many turns have gone to other requests.
+/// After this many turns have gone to other requests, one poll gets a turn. Polls have the lowest
+/// priority, and could otherwise starve.
 pub const TURNS_PER_POLL: u32 = 8;
 
 /// In an upgrade, clients and descriptor uploads get turns alternately, but only while at most this
-/// many uploads wait. With more, the uploads go first. So clients delay the upgrade by at most this
-/// many turns.
+/// many uploads wait. While more uploads wait, the uploads go first. So clients delay the upgrade
+/// by at most this many turns.
 pub(crate) const UPLOADS_YIELDING_TO_CLIENTS_MAX: usize = 64;
 
 /// The most rendezvous requests that may wait for a turn; at the limit the oldest is dropped.
@@ -145,25 +148,25 @@ pub const DIRECTORY_POLL_SECONDS: u64 = 5;
 /// The most directory events that are queued for one receiver. Only a few occur each hour.
 pub const DIRECTORY_EVENTS_MAX: usize = 16;
 
-/// Free disk space that is required for the directory cache, however few relays the network has.
+/// The least free disk space that the directory cache requires, however few relays the network has.
 pub const DIRECTORY_BYTES_MAX: i64 = 32 << 20;
 
-/// Free disk space that is required for each relay, if that comes to more than
-/// [`DIRECTORY_BYTES_MAX`]. arti's cache takes 5 kB for a relay of the public network; most of that
-/// is the family list in the relay's microdescriptor.
+/// Free disk space that the directory cache requires for each relay. The larger of the total and
+/// [`DIRECTORY_BYTES_MAX`] applies. arti's cache takes 5 kB for a relay of the public network; most
+/// of that is the family list in the relay's microdescriptor.
 pub(crate) const DIRECTORY_BYTES_PER_RELAY: i64 = 8 << 10;
 
-/// How long a consensus's lists of required subprotocols are obeyed. This is longer than arti uses
-/// the consensus. After this time, a process that lacks a required subprotocol may start again and
-/// fetch a newer consensus, whose lists may differ.
+/// How long a consensus's lists of required subprotocols are obeyed. arti has stopped using the
+/// consensus by then. A process that lacks a required subprotocol refuses to start during this
+/// time. Afterwards it may start and fetch a newer consensus, whose lists may differ.
 pub(crate) const PROTOCOLS_OBEYED_SECONDS: u64 = 4 * 24 * 3600;
 
 /// How often a new consensus is requested while the last one has expired but is still usable (arti
 /// uses it for three more days). If three such intervals bring no consensus, arti's directory
 /// manager is replaced. The wait before a replacement doubles each time.
 pub const DIRECTORY_RENEW_SECONDS: u64 = 300;
-/// The longest wait before the directory manager is replaced. The manager may have ended, for
-/// example on a full disk, and then only a new one helps.
+/// The longest wait before the directory manager is replaced. The manager's task may have ended,
+/// for example on a full disk. Only a new manager can then fetch a consensus.
 pub const DIRECTORY_RENEW_SECONDS_MAX: u64 = 3600;
 
 /// How often the results of connections to relays are checked while there is no directory.
@@ -173,8 +176,8 @@ pub const NETWORK_POLL_MS: u64 = 1_000;
 /// down for months.
 pub const DIRECTORY_ATTEMPTS_MAX: u32 = u32::MAX;
 
-/// How often a stack checks for new links, if no descriptor publisher does that for it. A check is
-/// cheap.
+/// How often a stack checks for new links on its own. That is needed only if no descriptor
+/// publisher uses the stack, because a publisher runs the check too. A check is cheap.
 pub const LINKS_POLL_SECONDS: u64 = 5;
 
 /// Requests for circuits are slowed down once guards have refused this many circuits within
@@ -189,9 +192,9 @@ pub const REFUSED_PAUSE_MS_MIN: u64 = 500;
 /// The longest pause between two circuits, reached after many refusals.
 pub const REFUSED_PAUSE_MS_MAX: u64 = 4_000;
 
-/// While circuits are rate-limited, a client gets no turn once its introduction is this old. On the
-/// public network a C tor client leaves its rendezvous point after about 4 s, and our circuit to
-/// that point takes 1 s to build.
+/// While circuits are rate-limited, a client gets no turn once its introduction is this old,
+/// because the circuit would come too late. On the public network a C tor client leaves its
+/// rendezvous point after about 4 s, and our circuit to that point takes 1 s to build.
 pub const REFUSED_WAIT_MS_MAX: u64 = 3_000;
 
 /// Timeout for INTRO_ESTABLISHED, in addition to the circuit timeouts.
@@ -206,8 +209,9 @@ pub const UPLOAD_ATTEMPT_MS_MAX: u64 = 30_000;
 /// Timeout for looking up an open link, to read the clock skew that its relay has reported.
 pub const CLOCK_SKEW_ASK_MS_MAX: u64 = 5_000;
 
-/// The process publishes nothing while relays prove that its clock is ahead by this much: a
-/// revision counter from the future would block the next publisher.
+/// The process publishes no descriptor while relays prove that its clock is ahead by this much. A
+/// descriptor's revision counter is derived from the clock. After a counter from the future, HSDirs
+/// would refuse the descriptors of the next publisher.
 pub const CLOCK_SKEW_PUBLISH_MS_MAX: u64 = 300_000;
 
 /// The number of relays that must report a clock skew before the median of their reports counts as
@@ -215,8 +219,9 @@ pub const CLOCK_SKEW_PUBLISH_MS_MAX: u64 = 300_000;
 pub const CLOCK_RELAYS_MIN: usize = 3;
 
 /// The most bytes that arti's memory quota reserves in advance for one circuit or stream whose
-/// queues are empty. It reserves 16 KiB for each end of a queue (`MAX_CACHE` in tor-memquota). A
-/// stream has two queues, so four ends. A circuit also has one end of its link's queue, so five.
+/// queues are empty. It reserves 16 KiB for the sending end of a queue, and again for the receiving
+/// end (`MAX_CACHE` in tor-memquota). A stream has two queues, so four ends. A circuit has four
+/// ends too, and a fifth on its link's queue.
 pub const QUEUE_ADVANCES_BYTES_MAX: u64 = 5 * 16 * 1024;
 
 /// The bytes that arti's memory quota reserves for a new circuit or stream. At that time only one

@@ -9,9 +9,9 @@
 //!
 //! A guard's defence against denial of service refuses a circuit by answering with DESTROY instead
 //! of CREATED (dos-spec, `DoSCircuitCreation*`). Further requests at full speed would keep that
-//! defence active. Only the first hop can answer this way; refusals by later relays look different,
-//! and do not start the rate limit. Nor does a guard's refusal start it while another guard accepts
-//! circuits.
+//! defence active. So such refusals start our rate limit, unless another guard accepts circuits.
+//! Only the first hop can answer this way. Refusals by later relays look different, and do not
+//! start the rate limit.
 //!
 //! A circuit that arti builds in advance is counted only once we use it, and if it is refused this
 //! module does not learn of that. arti limits those builds itself: it runs one at a time, and
@@ -228,8 +228,8 @@ impl Load {
             let was_rate_limited = self.turns().is_rate_limited(Instant::now());
             self.wait_in_queue(purpose, Instant::now()).await?;
             // A busy core ends this sleep late, so circuits begin no faster than the core can build
-            // them. A limit on concurrent builds would do that too, but would also slow builds down
-            // when the relays are merely far away.
+            // them. Unlike a limit on concurrent builds, the sleep does not slow builds down when
+            // the relays are merely far away.
             let _spacing = spacing.lock().await;
             runtime::sleep(Duration::from_millis(limits::DESCRIPTOR_TURNS_APART_MS)).await;
             // If the rate limit has begun during this wait, queue again.
@@ -284,6 +284,8 @@ impl Load {
     /// Set this process's share of the guards' rate limit; `None` gives it the whole limit.
     pub(crate) fn set_share(&self, share: Option<GuardShare>) {
         self.turns().set_share(share, Instant::now());
+        // The sharing has ended. The other process's circuits are missing from the estimate, so
+        // lower it.
         if share.is_none() {
             self.allowance().note_shared();
         }
@@ -318,6 +320,7 @@ impl Load {
         }
         let now = Instant::now();
         let has_working_guard = first_hops(self.stack).any(|hop| hop.makes_circuits(now));
+        // `note_refused` returns `true` only for the refusal that starts the rate limit.
         if !has_working_guard && self.turns().back_off.note_refused(now) {
             tracing::warn!("a guard refuses circuits: building circuits more slowly for a while");
         }

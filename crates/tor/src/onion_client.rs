@@ -126,7 +126,7 @@ impl OnionClient {
 struct FlushingWriter {
     inner: DataWriter,
     /// How many bytes of the current write arti's writer has accepted, while their flush is
-    /// pending. This relies on a caller that gets `Pending` calling again with the same bytes.
+    /// pending. After `Pending`, the caller must call again with the same bytes.
     accepted_bytes: Option<usize>,
 }
 

@@ -40,9 +40,9 @@ impl QueueQuota {
     /// Adjust the quota to the number of open circuits and streams: add room for the advance of
     /// each.
     ///
-    /// Normally the largest possible advance is added. But queued data can fill any part of that
-    /// room that the advances do not take. So while the process exceeds its memory budget
-    /// (`is_overrun`), only the smaller advance of a new circuit or stream is added.
+    /// Normally the largest possible advance is added. But the real advances may be smaller, and
+    /// queued data can then fill the rest of the added room. So while the process exceeds its
+    /// memory budget (`is_overrun`), only the smaller advance of a new circuit or stream is added.
     pub fn follow(&self, circuits_and_streams: u64, is_overrun: bool) {
         let advances = circuits_and_streams.saturating_mul(match is_overrun {
             true => limits::QUEUE_ADVANCES_BYTES_NEW,

@@ -5,12 +5,12 @@
 //! arti's own estimate is not used, because it needs eight relays and 15 minutes, and a service has
 //! only one or two links. Our estimate is the median of the reports on the links that are open
 //! anyway. The status shows it, and a clock that is off in either direction causes a warning. In a
-//! cluster, a node leaves publishing to the others if its clock is slow by
-//! [`limits::CLOCK_SKEW_PUBLISH_MS_MAX`] and another node confirms that.
+//! cluster, we leave publishing to the other nodes if our clock is slow by
+//! [`limits::CLOCK_SKEW_PUBLISH_MS_MAX`] and another node confirms the error.
 //!
 //! A descriptor's revision counter is derived from the clock, and HSDirs accept only higher
-//! counters. Counters from a fast clock would therefore block the next publisher until real time
-//! has caught up. So nothing is published while our clock is proven to be fast by
+//! counters. After counters from a fast clock, HSDirs would refuse the next publisher's descriptors
+//! until real time has caught up. So nothing is published while our clock is proven to be fast by
 //! [`limits::CLOCK_SKEW_PUBLISH_MS_MAX`] or more.
 //!
 //! One guard's report is no proof. A guard is kept for months, and could otherwise silence the
@@ -27,10 +27,10 @@
 //! The counters are then ahead by those minutes, and another publisher would be refused for that
 //! long.
 //!
-//! An HSDir's refusal of a descriptor does not show that our clock is fast. An HSDir refuses a
-//! counter *below* the one that it holds, which at most means that our clock is slow, or was fast
-//! before. A slow clock does not stop us from publishing: at worst an upload is refused, and the
-//! next upload uses a counter above the HSDir's (`rustbalance_onion::publish::revision`).
+//! Refused uploads are not used as evidence of a fast clock. An HSDir refuses a counter *below* the
+//! one that it holds. That means at most that our clock is slow, or was fast before. A slow clock
+//! does not stop us from publishing: at worst an upload is refused, and the next upload uses a
+//! counter above the HSDir's (`rustbalance_onion::publish::revision`).
 //!
 //! A relay reports its time only once for each link, and our wall clock may be set afterwards. To
 //! notice that, the wall clock is compared with the time since boot, which cannot be set and which

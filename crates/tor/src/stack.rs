@@ -214,8 +214,8 @@ impl TorStack {
     /// is requested.
     pub fn bind_guards(&self) {
         if self.plan.stacks() > 1 {
-            let share = self.plan.relay_share(self.number);
-            share.apply(&self.reachable, &self.managers.guards.manager, &self.directory);
+            let relay_share = self.plan.relay_share(self.number);
+            relay_share.apply(&self.reachable, &self.managers.guards.manager, &self.directory);
         }
     }
 
@@ -293,9 +293,9 @@ impl TorStack {
     pub async fn keep_directory(&self) {
         let Some(fetcher) = &self.fetcher else { return std::future::pending().await };
         let netdir = |timeliness| self.directory.netdir(timeliness).ok();
+        // When this task last made arti retry the download.
         let mut asked_at: Option<Instant> = None;
-        // When the consensus was first seen expired, and how long to wait before replacing the
-        // manager.
+        // When the consensus was first seen expired. The manager is replaced `renew_after` later.
         let mut expired_at = None;
         let mut renew_after = DIRECTORY_RENEW * 3;
         loop {
@@ -360,6 +360,7 @@ impl TorStack {
         let task_directory = Arc::new(PoolTaskDirectory {
             directory: self.directory(),
             guards: Arc::clone(&guards),
+            // A core with a circuit engine does not need arti to build circuits in advance.
             is_used: paths.is_none().into(),
         });
         let (tasks, futures) = without_spawning(|| {

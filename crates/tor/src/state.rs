@@ -22,8 +22,8 @@ use crate::engine::vanguards::StoredVanguards;
 const VANGUARDS: &str = "vanguards";
 
 /// The storage key of the circuit timeout that arti has learned. Loading it always returns nothing.
-/// Otherwise, while it lacks the lock, arti would use the stored timeout instead of the one that we
-/// set, and would give up guards that miss it.
+/// While arti lacks the lock, it would prefer a stored timeout to the fixed one that we set. It
+/// would then give up guards that miss the stored timeout.
 const TIMEOUTS: &str = "circuit_timeouts";
 
 /// arti's state files. A write without the lock is skipped.

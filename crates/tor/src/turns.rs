@@ -9,12 +9,12 @@
 //! every few other requests. A request that finds its queue full is refused at once.
 //!
 //! The rendezvous queue is different: it serves the newest client first, and drops the oldest when
-//! it is full. A client waits only a few seconds, so in order of arrival every client would have
-//! left before its turn.
+//! it is full. A client waits only a few seconds. If the oldest were served first, every client
+//! would have left before its turn.
 //!
-//! During an upgrade every second turn may go to a client, ahead of the uploads. An HSDir sends
-//! clients to the new process as soon as it has accepted one upload, and those clients cannot wait
-//! for the remaining uploads.
+//! During an upgrade, clients and uploads may get turns alternately, although uploads have the
+//! higher priority. An HSDir sends clients to the new process as soon as it has accepted one
+//! upload, and those clients cannot wait for the remaining uploads.
 //!
 //! [`crate::load`] uses this module, and does the waiting. Nothing here waits or reads a clock.
 
@@ -66,9 +66,9 @@ pub enum GuardShare {
     Old(u64),
     /// The new process of an upgrade, with its burst.
     New(u64),
-    /// This process gets all new clients.
+    /// The end of an upgrade: this process gets all new clients, and the other one drains.
     Serving,
-    /// This process gets no new clients, and exits soon.
+    /// The end of an upgrade: this process gets no new clients, and exits soon.
     Leaving,
 }
 
@@ -164,8 +164,9 @@ impl Turns {
         }
     }
 
-    /// Remove and return the request with the next turn. Polls are last, but one is served after
-    /// [`limits::TURNS_PER_POLL`] other requests.
+    /// Remove and return the request with the next turn. The order of priority has two exceptions.
+    /// During an upgrade a client may go ahead of the uploads, if the last turn was not a client's.
+    /// And a poll is served after [`limits::TURNS_PER_POLL`] other requests.
     fn pop_next(&mut self) -> Option<TurnRequest> {
         use Purpose::{Look, Point, Rendezvous, Upload};
         let is_poll_due = self.turns_since_poll >= limits::TURNS_PER_POLL;

@@ -73,6 +73,7 @@ impl<'line> AddOnion<'line> {
             () if command.request.ports.is_empty() => "Missing 'Port' argument",
             () if has_clients && !command.has_v3auth_flag => "No auth type specified",
             () if !has_clients && command.has_v3auth_flag => "No auth clients specified",
+            // The command is valid if its flag `NonAnonymous` matches the mode of the process.
             () if command.is_non_anonymous == is_single_onion => {
                 command.request.key = parse_secret_key(key)?;
                 return Ok(command);

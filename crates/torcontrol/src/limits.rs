@@ -7,7 +7,7 @@ use rustbalance_vault::limits::CLIENTS_MAX;
 pub(crate) const CONTROL_LINE_BYTES_MAX: usize = 32 * 1024;
 
 // A line must hold an `ADD_ONION` with the most clients that fit in a descriptor, plus its other
-// arguments.
+// arguments. A client's key has 52 characters.
 const _: () = assert!(CLIENTS_MAX * (" ClientAuthV3=".len() + 52) + 4096 <= CONTROL_LINE_BYTES_MAX);
 
 /// Maximum number of keys in one `GETINFO`; more are refused with status 512. This bounds the

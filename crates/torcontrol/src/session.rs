@@ -120,7 +120,8 @@ impl<'a, P: Controlled> ControlSession<'a, P> {
 
     /// The services that end with this connection.
     fn owned_services(&self) -> Vec<OnionAddress> {
-        // Most connections only close a circuit and own no service: skip listing all services.
+        // Listing all services is skipped for a connection that owns none. That is the usual case:
+        // most controllers connect only to send `CLOSECIRCUIT`.
         if !self.owners.lock().values().any(|owner| *owner == self.id) {
             return Vec::new();
         }
@@ -157,8 +158,8 @@ impl<'a, P: Controlled> ControlSession<'a, P> {
             AddOnion::parse(words, self.process.is_single_onion())?;
         // The process connects to backends with the rights of its own user. A unix path, or a
         // symbolic link put there later, could therefore expose the admin socket as a backend. So
-        // only a controller that has logged in with the cookie may give a path: reading the cookie
-        // shows that it has the same rights.
+        // only a controller that has logged in with the cookie may give a path: a controller that
+        // can read the cookie file has the rights of the process's user already.
         let has_path = request.ports.iter().any(|(_, to)| matches!(to, OnionTarget::Unix(_)));
         if has_path && self.login.method != Some(LoginMethod::Cookie) {
             let text = "Invalid VIRTPORT/TARGET: a unix socket needs a login with the cookie";

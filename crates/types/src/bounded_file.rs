@@ -12,7 +12,8 @@ const PIPE_PAUSE: Duration = Duration::from_millis(10);
 /// A read of a pipe fails after this many pauses: ten seconds in all.
 const PIPE_PAUSES_MAX: u32 = 1000;
 
-/// Open a regular file, a pipe or `/dev/null` for reading, without waiting for a pipe's writer.
+/// Open a regular file, a pipe or `/dev/null` for reading, without waiting for a pipe's writer. A
+/// directory is opened too, but reading it fails.
 ///
 /// # Errors
 /// The system's error, or `InvalidInput` for any other type of file.

@@ -21,7 +21,7 @@ use crate::limits::{
 };
 use crate::stream::CircuitId;
 
-/// The counter of circuit numbers. Written by every data core, once for each circuit.
+/// The counter of circuit numbers. Shared by all threads that serve clients.
 struct NumberSource(AtomicU32);
 
 /// The numbers of listeners' circuits. A listener never learns that a circuit has ended, so old

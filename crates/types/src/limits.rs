@@ -31,16 +31,16 @@ pub const POINT_LINGER_SECONDS: u64 = DESCRIPTOR_LIFETIME_MINUTES as u64 * 60;
 /// Lifetime written into a descriptor (C tor: 3 hours).
 pub const DESCRIPTOR_LIFETIME_MINUTES: u16 = 180;
 
-/// Minimum time between two rounds of descriptor uploads, after an initial burst of rounds. It does
-/// not apply when all published introduction points are lost.
+/// Minimum time between two rounds of descriptor uploads, after an initial burst of rounds. A round
+/// that follows the loss of all published introduction points has a separate limit.
 pub const PUBLISH_ROUND_INTERVAL_SECONDS: u64 = 60;
 
 /// The buffer of each direction of a stream: two full TLS records' worth of cells.
 pub const RELAY_BUFFER_BYTES: usize = 32 * 1024;
 
-/// The number that stands in place of an instance's in the circuit IDs of the first *listener* (a
-/// socket on which another program brings clients). It is above every real instance's number, so
-/// the IDs never collide.
+/// A *listener* is a socket on which another program brings clients. In the IDs of its circuits,
+/// the field `instance` is this number plus the listener's number. Every real instance has a lower
+/// number, so the IDs never collide.
 pub const LISTEN_INSTANCE_FIRST: u16 = 1024;
 
 /// The largest circuit number. Scripts that read the number from tor's PROXY protocol header use
@@ -48,9 +48,9 @@ pub const LISTEN_INSTANCE_FIRST: u16 = 1024;
 pub const CIRCUIT_NUMBER_MAX: u32 = (1 << 31) - 1;
 
 /// In an upgrade, the new process starts its circuit numbers this far ahead of the old process.
-/// Even under a flood the old process needs a day to open this many circuits. The numbers wrap
-/// around only at the eighth upgrade. Reuse should be rare, because a front end may still ban the
-/// number.
+/// Even under a flood the old process needs a day to open this many circuits. A larger offset would
+/// make the numbers wrap around sooner; with this one they do so at the eighth upgrade. Numbers
+/// should rarely be reused, because a front end may still ban the number of an earlier circuit.
 pub(crate) const CIRCUIT_NUMBER_UPGRADE_OFFSET: u32 = 1 << 28;
 
 /// How many circuits of listeners have their numbers remembered, at about 50 bytes each.
@@ -89,13 +89,14 @@ pub const EVENTS_MAX: usize = 1000;
 /// Maximum length of the text of a log event in memory; the rest is cut off.
 pub const EVENT_TEXT_BYTES_MAX: usize = 2048;
 
-/// A shortage begins when this percentage is used of the memory budget, or of one core's limit of
-/// open rendezvous circuits (`RENDEZVOUS_OPEN_MAX`). Circuits without a stream are then closed, to
-/// keep room for new clients.
+/// A shortage begins when a resource is used to this percentage. The resource is the memory budget,
+/// or one core's limit of open rendezvous circuits (`RENDEZVOUS_OPEN_MAX`). Circuits without a
+/// stream are then closed, to keep room for new clients.
 pub const SHORT_PERCENT: u64 = 75;
 
 const _: () = assert!(POINT_LIFETIME_SECONDS_MIN < POINT_LIFETIME_SECONDS_MAX);
 const _: () = assert!(POINT_LINGER_SECONDS >= DESCRIPTOR_LIFETIME_MINUTES as u64 * 60);
+// A DATA cell carries up to 498 bytes.
 const _: () = assert!(RELAY_BUFFER_BYTES >= 498);
 // The largest number is also the mask of the counter.
 const _: () = assert!((CIRCUIT_NUMBER_MAX + 1).is_power_of_two());

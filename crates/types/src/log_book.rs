@@ -22,7 +22,8 @@ pub trait LogBook: fmt::Debug + Send + Sync + 'static {
     /// The log's current filter directives, such as `info,rustbalance=debug`.
     fn level(&self) -> String;
 
-    /// Apply these directives until the program sets its own again.
+    /// Set the log's filter directives. They hold until the program itself sets the filter again,
+    /// for example when it reloads its configuration.
     ///
     /// # Errors
     /// [`LevelRefused`]; nothing has changed then.
@@ -87,7 +88,7 @@ impl Entries {
     }
 
     /// Add an event with the current time, and redact identifying values in its text. Events at
-    /// `debug` and `trace` level are ignored, because they may need those values.
+    /// `debug` and `trace` level are ignored, because they may show such values on purpose.
     pub fn add(&self, level: tracing::Level, service: Option<String>, text: &str) {
         if level > tracing::Level::INFO {
             return;

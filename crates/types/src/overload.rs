@@ -20,7 +20,8 @@ pub enum Shortage {
 
 impl Shortage {
     /// Returns the severity when `used` out of `max` is in use; `None` if there is no shortage.
-    /// `Scarce` begins at `scarce_percent` of `max`.
+    /// `Scarce` begins at `scarce_percent` of `max`. `max` is rounded down to a multiple of 10,000,
+    /// so scale small counts up first.
     pub fn of(used: u64, max: u64, scarce_percent: u64) -> Option<Shortage> {
         let above = |percent: u64| used / 100 >= max / 10_000 * percent;
         match () {
@@ -80,8 +81,8 @@ impl Overload {
         is_refusing
     }
 
-    /// Whether new clients are being refused. Despite the name, [`Shortage::Short`] is too mild to
-    /// cause this.
+    /// Whether new clients are being refused. This takes a worse shortage than
+    /// [`Shortage::Short`], at which clients are still accepted.
     pub fn is_short(&self) -> bool {
         self.is_refusing.load(Ordering::Relaxed)
     }

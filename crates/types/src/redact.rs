@@ -4,8 +4,7 @@
 //! `tracing::info!("published {}", redacted(&address))` prints `published [redacted]`. A line at
 //! debug level logs the value itself, without the wrapper. [`scrub`] searches a finished text for
 //! such values. It is applied to foreign text, such as an error or a line of tor's log. As a safety
-//! net, the binary also applies it to each of its own lines at `info` and above. arti's `safelog`
-//! cannot replace this module: it hides only wrapped values, and searches no text.
+//! net, the binary also applies it to each of its own lines at `info` and above.
 
 use std::borrow::Cow;
 use std::fmt;

@@ -115,6 +115,7 @@ enum ClientFileCause {
     List(io::Error),
     #[error("a descriptor has room for {CLIENTS_MAX} clients; remove some")]
     TooMany,
+    /// A file's name is too long for a client's name, or gives the same name as another file's.
     #[error("its name is no printable text; rename it")]
     Name,
     #[error("{0}; make it a readable file, or move it away")]
@@ -213,6 +214,7 @@ impl From<ClientKey> for String {
 /// `.auth_private` file.
 pub fn generate() -> (ClientKey, Zeroizing<String>) {
     let secret = StaticSecret::random_from_rng(rand::rng());
+    // A secret key is written in the same form as a public one, so `ClientKey` prints it.
     let line = Zeroizing::new(ClientKey(secret.to_bytes()).to_string());
     (ClientKey(*PublicKey::from(&secret).as_bytes()), line)
 }

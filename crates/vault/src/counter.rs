@@ -3,9 +3,9 @@
 //! period").
 //!
 //! The cipher's key, [`CounterKey`], is a digest of the blinded secret key and does not reveal it.
-//! So it may be given to a process that has no master key, which then computes the same counters as
-//! C tor. arti's `AesOpeKey` implements the same cipher, but cannot be built from the digest: it
-//! needs the blinded secret key itself.
+//! So a process without the master key may have the `CounterKey`. That process then computes the
+//! same counters as C tor. The cipher is implemented here, because arti's implementation
+//! (`AesOpeKey`) needs the blinded secret key itself, and cannot be built from the digest.
 
 use std::fmt;
 
@@ -60,8 +60,8 @@ impl CounterKey {
     /// Returns the revision counter for the time `seconds` after the beginning of the period's run
     /// of the shared random protocol. The counter grows by at least 1 each second.
     pub(crate) fn at(&self, seconds: u32) -> u64 {
-        // Each step adds 1 and a 16-bit word of key stream. Second 0 already takes one step;
-        // otherwise its counter would be 0 under every key.
+        // The counter is a sum with one step for each second. Each step adds 1 and a 16-bit word of
+        // key stream. Second 0 has a step too; otherwise its counter would be 0 under every key.
         let steps = u64::from(seconds.saturating_add(1));
         let mut cipher = Aes256Ctr::new(self.0.expose().into(), &[0; 16].into());
         let mut stream = Zeroizing::new([0_u8; CHUNK_BYTES]);

@@ -12,12 +12,19 @@
 //! | 32 | public identity key, which is the onion address |
 //! | 4, 4 | length of a time period in minutes; start of period 0, in seconds after 1970 |
 //! | 8, 4 | number of the first period; count of periods |
-//! | for each period: 32, 32 | seed of the descriptor signing key; key of the revision counters |
-//! | then 64 for each of its [`expiry_hours`] | signature of the certificate that expires then |
+//! | varies | one block for each period |
 //! | 32 | SHA3-256 of everything before |
 //!
-//! The certificates are those of the descriptor signing key. Their other fields, the blinded key
-//! and the subcredential can be computed from the values above. The digest only detects damage.
+//! A period's descriptor signing key has several certificates, one for each hour at which a
+//! certificate may expire ([`expiry_hours`]). The period's block holds:
+//!
+//! | bytes | content |
+//! |---|---|
+//! | 32, 32 | seed of the descriptor signing key; key of the revision counters |
+//! | 64 for each certificate | the certificate's signature |
+//!
+//! The rest of each certificate can be computed from the file. So can the period's blinded key and
+//! subcredential. The digest at the end only detects damage.
 //! Against other users, the file is protected in the same way as a key file ([`crate::file`]).
 
 use std::fmt;
@@ -118,9 +125,10 @@ pub struct Window {
 }
 
 impl Window {
-    /// Returns a window of `periods + 1` periods: `periods` from the one that contains `from`, and
-    /// the period before them, whose descriptors are published as well. `None` if a number is out
-    /// of range.
+    /// Returns a window of `periods + 1` periods. The second of them contains the time `from`. The
+    /// first is included because its descriptors may still be published at that time.
+    /// `offset_minutes` is the start of period 0, counted from 1970. `None` if a number is out of
+    /// range.
     pub fn new(
         from: SystemTime,
         periods: u32,
@@ -201,8 +209,8 @@ impl Window {
         Duration::from_secs(u64::from(self.first.length().as_minutes()) * 60)
     }
 
-    /// Returns the position of `period` in the window. Its offset from 1970 is not compared,
-    /// because key derivation does not use the offset.
+    /// Returns the position of `period` in the window. The two may differ in their offset (the
+    /// start of period 0), because key derivation does not use the offset.
     fn index(self, period: TimePeriod) -> Result<u32, NoCredentials> {
         let (ours, theirs) = (self.first.length().as_minutes(), period.length().as_minutes());
         if ours != theirs {
@@ -322,6 +330,7 @@ impl Credentials {
             later => return Err(CredentialsError::Later(later)),
         }
         let header = bytes.first_chunk::<HEADER_BYTES>().ok_or_else(|| cut_off.clone())?;
+        // Reads the 32-bit number at a byte position; see the table at the top of this file.
         let number = |at: usize| {
             let bytes = header[at..].first_chunk().expect("it is within the header");
             u32::from_be_bytes(*bytes)
@@ -425,8 +434,8 @@ impl Credentials {
         let begin = HEADER_BYTES + before.sum::<usize>();
         let length = self.window.period_bytes(self.window.period(index));
         let bytes = &self.bytes[begin..begin + length];
-        // Use the period with the file's offset from 1970, not the caller's: the expiry times of
-        // the stored certificates depend on that offset.
+        // The caller's period may have another offset (start of period 0) than the file's. Use the
+        // file's: the expiry times of the stored certificates depend on the offset.
         let public = PublicPeriod { time_period: self.window.period(index), ..public };
         let (keys, signatures) = bytes.split_at(KEYS_BYTES);
         let key = |at: usize| keys[at..].first_chunk().expect("there are two keys of 32 bytes");

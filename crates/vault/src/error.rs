@@ -267,9 +267,9 @@ impl KeyError {
         KeyError::Missing { path: path.to_owned(), nearest }
     }
 
-    /// Returns the error for a key at `path` that other users could read or replace. If the file
-    /// resembles a secret of systemd, Kubernetes or Docker, `platform_rule` is the requirement for
-    /// such secrets that it fails.
+    /// Returns the error for a key at `path` that other users could read or replace.
+    /// `platform_rule` is `Some` if the file resembles a secret of systemd, Kubernetes or Docker,
+    /// but breaks that platform's rule. It is the text of the rule.
     pub(crate) fn exposed(
         path: &Path,
         source: fs_mistrust::Error,

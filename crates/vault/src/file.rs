@@ -25,9 +25,11 @@ use crate::limits::CREDENTIALS_FILE_BYTES_MAX;
 /// The file may be a symbolic link; every directory that a link leads through is checked.
 ///
 /// # Errors
-/// The file is not a regular file, is too long, has another owner, or has permissions for group or
-/// others. Others can write to a directory on its path; above the file's own directory, that is
-/// allowed if the sticky bit is set. A system call fails.
+/// * The file is not a regular file, or is too long.
+/// * The file has another owner, or has permissions for group or others.
+/// * Others can write to the file's directory.
+/// * Others can write to a directory further up, and that directory has no sticky bit.
+/// * A system call fails.
 pub fn read(
     path: &Path,
     bytes_max: usize,
@@ -75,8 +77,8 @@ pub(crate) fn read_with_credentials_dir(
     Ok((bytes, protection))
 }
 
-/// Write `contents` to a new file of mode 0600: write a temporary file beside it, sync it, link it
-/// to its name, which fails if the name is taken, then sync the directory.
+/// Write `contents` to a new file of mode 0600. A temporary file in the same directory is written
+/// and synced first. It is then hard-linked to `path`, and the directory is synced.
 ///
 /// # Errors
 /// [`KeyError::Exists`], a directory that others can write to, or a failed system call.

@@ -111,11 +111,12 @@ pub(crate) struct Facts {
 /// Returns the platform that protects the file. Does no I/O.
 ///
 /// # Errors
-/// If the file resembles a platform's secret but fails that platform's rule, the text of the rule,
-/// for an error message. `None` if it resembles no platform's secret.
+/// `Err(Some(rule))` if the file resembles a platform's secret but breaks that platform's rule.
+/// `rule` is a text for an error message. `Err(None)` if the file resembles no platform's secret.
 pub(crate) fn decide(facts: &Facts) -> Result<FileProtection, Option<&'static str>> {
     let trusted = |owner: u32| owner == 0 || owner == facts.our_user;
     let is_write_protected = |inode: &Inode| trusted(inode.owner) && inode.mode & OTHERS_WRITE == 0;
+    // Whether others can neither replace nor remove the files in a directory.
     let protects_entries = |directory: &Inode| {
         is_write_protected(directory) || (trusted(directory.owner) && directory.mode & STICKY != 0)
     };

@@ -81,8 +81,9 @@ const AGE_BINARY: &[u8] = b"age-encryption.org/";
 /// The first line of an armored `age` file.
 const AGE_ARMORED: &[u8] = b"-----BEGIN AGE ENCRYPTED FILE-----";
 
-/// The first line of a placeholder file; a random line follows. Credentials that come from a sealed
-/// key are kept in memory only, and a node stores this file in their place.
+/// The first line of a *placeholder* file; a random line follows. If a node's credentials were
+/// derived from a sealed master key, the node keeps them in memory only. It writes a placeholder to
+/// the path of the credentials file.
 pub(crate) const PLACEHOLDER_HEADER: &[u8] =
     b"rustbalance: credentials that are kept in memory only\n";
 

@@ -1,8 +1,10 @@
 //! Statements that a service's master key signs for the nodes of a cluster. `cluster::keys` uses
 //! them to decide which nodes get the service's keys.
 //!
-//! Any member can write the cluster's replicated state, so that decision relies on these signatures
-//! alone. Each kind of signed message begins with a text label of its own. It therefore cannot pass
+//! `cluster::keys` trusts only these signatures. It does not trust the cluster's replicated state,
+//! because any member can write that state.
+//!
+//! Each kind of signed message begins with a text label of its own. A message therefore cannot pass
 //! for another kind, or for a Tor certificate, which begins with the byte 1.
 
 use std::net::SocketAddr;
@@ -35,15 +37,14 @@ pub trait Statement {
     fn message(&self) -> Vec<u8>;
 }
 
-/// States that a node may be given the service's keys, and at which network address it last had
-/// them decrypted.
+/// States that a node may be given the service's keys.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NodeGrant {
     /// The node's identity.
     pub machine: [u8; 32],
     /// Whether the node may have the master key, or only credentials for some time periods.
     pub kind: KeysKind,
-    /// The address at which other nodes reach the node.
+    /// The address at which other nodes reached the node when it last had the decrypted keys.
     pub address: SocketAddr,
     /// Whether the node has `[vault] rejoin = "approve"`, with which a restarted node gets keys
     /// only after the operator's approval.
@@ -95,7 +96,7 @@ impl<T: Statement> MasterSigned<T> {
 
 /// Returns the code with which the operator approves a node's request for keys
 /// (`rustbalance cluster approve CODE`). The code is 80 bits of a digest of the node's identity,
-/// the public key in its request, and its address.
+/// the public key in its request, and its network address.
 pub fn approval_code(machine: &[u8; 32], key: &[u8; 32], address: SocketAddr) -> String {
     let (label, address) = (b"rustbalance approval 1\n", address.to_string());
     let digest = Sha3_256::digest([&label[..], machine, key, address.as_bytes()].concat());

@@ -12,7 +12,7 @@ pub const PERIOD_MINUTES_MAX: u32 = 14_400;
 /// Lifetime of the certificates in a descriptor (C tor: 54 hours).
 pub const DESCRIPTOR_CERT_LIFETIME_SECONDS: u64 = 54 * 3600;
 /// The most time periods for which credentials can be derived at once: a year on the public
-/// network. The period before the first is derived as well, and does not count.
+/// network. The file also covers one earlier period, which this limit does not count.
 pub const CREDENTIALS_PERIODS_MAX: u32 = 366;
 /// A service is `degraded` if its credentials cover fewer remaining periods than this, which is two
 /// days on the public network.
@@ -27,17 +27,18 @@ pub const CREDENTIALS_FILE_BYTES_MAX: usize = 16 << 20;
 
 /// Maximum size of a key file. The largest format, PKCS#8 version 2 in PEM, has about 200 bytes.
 pub const KEY_FILE_BYTES_MAX: usize = 4096;
-/// Bytes of the stack that are overwritten after work with a secret key. Without this, deriving
-/// four periods left six copies of a blinded key's nonce prefix in memory; with it, none
-/// (`vault::tests::memory`).
+/// Bytes of the stack that are overwritten after work with a secret key. A test that derives the
+/// credentials of four periods finds no copy of a blinded key's nonce prefix in memory
+/// (`vault::tests::memory`). Without the overwriting it finds six.
 pub const SECRET_STACK_BYTES: usize = 128 << 10;
 /// Maximum size of the decrypted keys that the old process hands to the new one in an upgrade. They
 /// take 1.2 MB for a service with a year's credentials, and 200 bytes for a service with its master
 /// key.
 pub const SHARED_BYTES_MAX: usize = 128 << 20;
-/// How long the old process of an upgrade keeps the keys that it hands over locked in memory, if
-/// memfd_secret(2) is unavailable. The new process reads them right after its configuration. If it
-/// takes longer than this, the keys can be swapped out.
+/// In an upgrade, the old process hands the decrypted keys over in an in-memory file. Without
+/// memfd_secret(2), the old process keeps that file out of swap (mlock(2)) for this long. The new
+/// process reads the keys right after its configuration. If the new process is slower than this,
+/// the keys can be swapped out.
 pub(crate) const SHARED_SECONDS_MAX: u64 = 60;
 
 // Requests for a certificate.

@@ -12,7 +12,8 @@
 //! only left out of core dumps. [`Protection`] says which case applies. A child process inherits
 //! none of the three pages.
 //!
-//! The crate `memsec` has guard pages as well, but does not report whether locking has succeeded.
+//! This module maps the pages itself, because the crate `memsec`, which also offers guard pages,
+//! does not report whether locking has succeeded.
 
 #![expect(unsafe_code, reason = "pages of their own for secrets, by system calls on addresses")]
 
@@ -239,9 +240,9 @@ fn map_file(fd: &OwnedFd, length: usize) -> Result<NonNull<c_void>, Errno> {
 /// `used` are allocated immediately.
 ///
 /// Some kernels (seen: Linux 7.3) charge a page of memfd_secret(2) to `RLIMIT_MEMLOCK` at its first
-/// use and not at mmap(2), and raise SIGBUS if the limit is reached. So each page is first written
-/// by a system call, which fails with EFAULT instead. `MADV_POPULATE_WRITE` cannot be used: it
-/// refuses such pages.
+/// use, not at mmap(2). If the limit is reached, a first use by our own code raises SIGBUS. A first
+/// use by a system call only fails with EFAULT. So getrandom(2) writes one byte to each page first.
+/// `MADV_POPULATE_WRITE` would be the usual way to allocate pages, but it refuses these pages.
 fn map_new(fd: &OwnedFd, length: usize, used: Range<usize>) -> Result<NonNull<c_void>, Errno> {
     assert!(used.end <= length, "what is used is part of the file");
     ftruncate(fd, i64::try_from(length).map_err(|_| Errno::EINVAL)?)?;

@@ -8,14 +8,19 @@
 //! | 200 | the record, under AES-256-CTR |
 //! | 32 | Tor's MAC of the encrypted record |
 //!
-//! The cipher key and the MAC key are derived with SHAKE256 from a secret of the service, the first
-//! two fields, and context bytes that the caller supplies, like the keys of a descriptor's layers
-//! (rend-spec-v3, section 2.5.3). Nothing can be derived while the service's keys are locked.
+//! The cipher key and the MAC key are derived with SHAKE256, like the keys of a descriptor's layers
+//! (rend-spec-v3, section 2.5.3). The inputs are a secret of the service, the first two fields, and
+//! context bytes that the caller supplies. Nothing can be derived while the service's keys are
+//! *locked*, that is, while they exist only in an encrypted file.
 //!
-//! The secret is the master key. A node without it has *credentials*, which are keys for a range of
-//! time periods. There the secret is the key from which the last period's revision counters are
-//! computed. That period is used because renewed credentials contain it too, and because the
-//! setting `[vault] stored_periods` writes it to disk unencrypted later than any other period.
+//! On a node with the master key, the secret is the master key. Any other node has *credentials*,
+//! which are keys for a range of time periods. Each period has a *counter key*, from which its
+//! revision counters are computed. The secret is then the counter key of the last period, for two
+//! reasons:
+//!
+//! * Renewed credentials contain that period too, so the record can still be decrypted.
+//! * The setting `[vault] stored_periods` writes the keys of the next few periods to disk
+//!   unencrypted. The last period's keys are the last to be written.
 
 use cipher::{KeyIvInit as _, StreamCipher as _};
 use digest::{ExtendableOutput as _, Update as _, XofReader as _};

@@ -105,8 +105,8 @@ impl ServiceKeys {
         }
     }
 
-    /// Whether the keys are locked, but the publisher may keep the credentials that it already has
-    /// for the live periods, which are those that it is publishing now.
+    /// Whether the keys are locked without `--all`. Such a lock leaves the publisher its
+    /// credentials for the *live* periods, which are the periods that it is publishing now.
     pub fn leaves_live(&self) -> bool {
         matches!(self, ServiceKeys::Locked(Locked { all: false, .. }))
     }

@@ -12,8 +12,8 @@ use zeroize::Zeroize as _;
 use crate::limits::SECRET_STACK_BYTES;
 
 /// Unused stack between the frame of [`wiped`] and the frames of the code that it runs.
-/// [`overwrite`] cannot wipe the few words of its own frame above its array, so no secret may lie
-/// there.
+/// [`overwrite`] wipes the stack by zeroing a local array. Its frame also has a few words above
+/// that array, which are not wiped. The gap keeps secrets away from those addresses.
 const GAP_BYTES: usize = 256;
 
 /// Call `work`, then overwrite the stack below this frame. If `work` panics, nothing is

@@ -5,7 +5,7 @@
 //! both sides give the same [`TransferPurpose`].
 //!
 //! The scheme is HPKE (RFC 9180) in base mode, with X25519, HKDF-SHA256 and ChaCha20Poly1305. Base
-//! mode does not authenticate the sender, so the connection between the nodes has to.
+//! mode does not authenticate the sender, so the connection between the nodes must do so.
 
 use std::fmt;
 
@@ -46,7 +46,7 @@ pub struct TransferPurpose<'a> {
     pub receiver: &'a [u8],
     /// A name for the message's contents, such as the service whose keys it carries.
     pub contents: &'a str,
-    /// A new value that the receiver has chosen, so that a replayed message is refused.
+    /// A fresh value that the receiver has chosen, so that a replayed message is refused.
     pub nonce: &'a [u8; 32],
 }
 

@@ -5,6 +5,9 @@
 //! passphrase or an *identity* (a secret key of `age`). The operator can *lock* the keys: no sealed
 //! file is then opened until they are unlocked.
 //!
+//! A node of a cluster may keep its credentials in memory only. Their file is then a *placeholder*
+//! with no keys in it. A placeholder counts as sealed, but cannot be decrypted.
+//!
 //! A plain file is simply parsed. For a sealed file, the first of these cases applies:
 //!
 //! 1. A file with the same bytes is open already, and the keys are not locked: its keys are shared.
@@ -216,8 +219,8 @@ impl Unlocker {
         self.is_locked.load(Ordering::Relaxed)
     }
 
-    /// Open `source` with `passphrase`, or without one in the configured way. Success ends the
-    /// lock, so that other sealed files can be opened too.
+    /// Open `source` with `passphrase`. If `passphrase` is `None`, open it in the configured way.
+    /// Success ends the operator's lock, so that other sealed files can be opened too.
     ///
     /// # Errors
     /// As [`Unlocker::load`]; locked keys then stay locked.
@@ -272,7 +275,8 @@ impl Unlocker {
         Ok(Some(file))
     }
 
-    /// Unmap the files from [`Unlocker::hand_over`] that a new process has had time to read.
+    /// Unmap the in-memory files of [`Unlocker::hand_over`] whose time is up. The new process
+    /// should have read them by now.
     #[doc(hidden)]
     pub fn expire_handed_over(&self, now: Instant) {
         lock(&self.handed_over).retain(|(until, _)| now < *until);

@@ -17,7 +17,8 @@ use super::upgrade::{HandoverTerms, Predecessor};
 use super::{AdminError, PathState, StatusSource, onionbalance, server};
 use crate::status::ProcessStatus;
 
-/// [`server::serve`], for a process that never resumes after a failed upgrade.
+/// Calls [`server::serve`] with a `resumed` channel that never signals. That channel would report a
+/// failed upgrade, after which the server binds its socket again if necessary.
 pub async fn serve(
     path: &Path,
     path_state: PathState,
@@ -26,7 +27,7 @@ pub async fn serve(
     server::serve(path, path_state, source, watch::channel(()).1).await
 }
 
-/// [`onionbalance::serve`], for a process that never resumes after a failed upgrade.
+/// Calls [`onionbalance::serve`] with a `resumed` channel that never signals, as [`serve`] does.
 pub async fn serve_onionbalance(
     path: &Path,
     path_state: PathState,
@@ -35,7 +36,7 @@ pub async fn serve_onionbalance(
     onionbalance::serve(path, path_state, source, watch::channel(()).1).await
 }
 
-/// [`http::serve`], without additional names that the `Host` header may have.
+/// Calls [`http::serve`] with an empty `hosts`, so the server accepts only its default host names.
 pub async fn serve_http(
     address_and_socket: (SocketAddr, &str),
     state_dir: &Path,
@@ -45,7 +46,7 @@ pub async fn serve_http(
     http::serve(Vec::new(), address_and_socket, state_dir, source, drain_begun).await
 }
 
-/// [`client::status`], with only the fields of [`ProcessStatus`].
+/// As [`client::status`], but returns only the fields of [`ProcessStatus`].
 pub fn status(path: &Path) -> Result<ProcessStatus, AskError> {
     client::get(path, "/api/v1/status")
 }

@@ -69,9 +69,12 @@ enum Instance {
 
 /// Serve the status until the future is dropped, which removes the socket.
 ///
+/// `path_state` says whether an existing socket at `path` belongs to the old process of an upgrade,
+/// and so may be replaced.
+///
 /// `resumed` signals that an upgrade has failed and that this process continues to serve. If the
-/// socket file has been replaced or removed by then, this process binds `path` again. It does not
-/// do so if another process, such as OnionBalance itself, listens there.
+/// socket file has been replaced or removed by then, this process binds `path` again. But it never
+/// takes `path` from another process that listens there, such as OnionBalance itself.
 ///
 /// # Errors
 /// [`AdminError`], if the first attempt to bind the socket fails.
@@ -90,6 +93,7 @@ pub async fn serve(
         }
     };
     let name = "the socket for OnionBalance's status";
+    // `PathState::Free` applies after a failed upgrade: only a dead socket is replaced then.
     serve_socket(path, path_state, resumed, PathState::Free, name, send_status).await
 }
 

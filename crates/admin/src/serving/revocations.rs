@@ -145,13 +145,13 @@ impl OldProcess {
         Arc::new(OldProcess { stream, failure: Mutex::new(failure), next_serial })
     }
 
-    /// Returns the serial number that the old process's next circuit had when this connection was
-    /// opened; 0 if it is not known.
+    /// Returns the serial number that the old process was going to give to its next circuit when
+    /// this connection was opened; 0 if the number is not known.
     pub fn next_serial(&self) -> u32 {
         self.next_serial
     }
 
-    /// Whether the old process is known to have the connection still open.
+    /// Whether the old process still has the connection open; `false` if it was never opened.
     pub fn is_connected(&self) -> bool {
         let Some(stream) = &self.stream else { return false };
         // After a failure, answers may remain unread, and a peek would see them instead of the end
@@ -199,17 +199,18 @@ impl OldProcess {
 /// it.
 ///
 /// # Errors
-/// [`Unreached`], if the old process was not reached. If the circuit belongs to another program,
-/// which forwards its streams to one of our listeners, the verdict is still set in this process.
+/// [`Unreached`], if the old process was not reached. A verdict that this process has already set
+/// stays in force.
 pub(super) async fn set_verdict(
     source: &dyn StatusSource,
     request: &VerdictRequest,
 ) -> Result<bool, Unreached> {
     let VerdictRequest { circuit, verdict, lifetime } = *request;
     let is_set = source.set_verdict(request) > 0;
-    // Instance numbers from `LISTEN_INSTANCE_FIRST` on stand for listeners. A listener's circuit
-    // belongs to another program, such as C tor, and may have streams in both processes. Any other
-    // circuit is in only one process.
+    // Another program, such as C tor, can forward its clients' streams to a socket of ours, a
+    // *listener*. A circuit of such a program may have streams in both the old and the new process.
+    // Its id has an instance number of at least `LISTEN_INSTANCE_FIRST`. Any other circuit is in
+    // only one process.
     let is_only_here = is_set && circuit.instance < limits::LISTEN_INSTANCE_FIRST;
     let Some(old) = source.old_process().filter(|_| !is_only_here) else { return Ok(is_set) };
     let circuit = circuit.to_string();

@@ -71,7 +71,7 @@ enum RequestLine {
         /// the new process can take over this process's links.
         links: Option<String>,
     },
-    /// Send this process's links to the new process.
+    /// Send this process's links to the new process of an upgrade.
     Links,
     /// Accept the commands that the new process forwards; see [`revocations`].
     Revocations,
@@ -122,7 +122,8 @@ pub fn check(path: &Path, in_state_dir: bool) -> Result<(), AdminError> {
 pub enum PathState {
     /// The path does not exist, or holds the socket of a dead process.
     Free,
-    /// The path holds the socket of the other process of an upgrade, which may be replaced.
+    /// The path holds the socket of the other process of an upgrade. That socket may be replaced
+    /// even while it is in use. The other process is the old one, or the new one after a failure.
     Predecessor,
 }
 
@@ -161,8 +162,9 @@ async fn serve_connection(stream: UnixStream, source: Arc<dyn StatusSource>) -> 
 /// Bind a socket, and call `answer` for each connection. The number of concurrent connections is
 /// bounded. Dropping the future removes the socket. `name` identifies the socket in the log.
 ///
-/// `resumed` signals that an upgrade has failed. If the socket file is no longer ours by then, the
-/// socket is bound again, and `state_after_upgrade` takes the place of `path_state`.
+/// `path_state` is the expected state of `path` at the first bind. `resumed` signals that an
+/// upgrade has failed. If the socket file is no longer ours by then, the socket is bound again.
+/// `state_after_upgrade` is the expected state of `path` at that later bind.
 ///
 /// # Errors
 /// [`AdminError`], if the first attempt to bind the socket fails.
@@ -204,7 +206,9 @@ pub(super) async fn serve_socket<Answered: Future<Output = ()> + Send + 'static>
     }
 }
 
-/// Completes when the socket has to be bound again; returns the state of its path.
+/// Completes when the socket has to be bound again, and returns the state of its path. That is
+/// `Free` if no process listens at `path` any more. It is `state_after_upgrade` if an upgrade has
+/// failed, and our `file` has been removed or replaced.
 async fn needs_rebind(
     path: &Path,
     file: &SocketFile,
@@ -286,6 +290,8 @@ fn remove_old_socket(path: &Path, path_state: PathState) -> Result<(), AdminErro
 async fn answer_line(stream: UnixStream, source: &dyn StatusSource) -> io::Result<()> {
     let (mut read, write) = stream.into_split();
     let line = with_timeout(read_line(&mut read)).await?;
+    // `services` answers the requests that add, remove and list services at run time. It returns
+    // `None` for any other line, and so does `deprecated_lines`.
     if let Some(commands) = source.added_services()
         && let Some(text) = services::answer(&line, commands).await
     {

@@ -185,7 +185,7 @@ pub fn list(path: &Path) -> Result<Vec<ListedService>, AskError> {
 }
 
 /// In an upgrade, get the added services and their keys from the old process, whose admin socket is
-/// at `path`. The old process must have offered the hand-over. Blocks.
+/// at `path`. The old process refuses unless the upgrade has begun. Blocks.
 pub fn inherit(path: &Path) -> Result<Vec<InheritedService>, AskError> {
     let timeout = Duration::from_secs(limits::ADMIN_SECONDS_MAX);
     let fetch = || -> io::Result<Vec<InheritedService>> {
@@ -205,6 +205,8 @@ pub fn inherit(path: &Path) -> Result<Vec<InheritedService>, AskError> {
                 stream.read_exact(&mut body)?;
                 Ok(serde_json::from_slice(&body)?)
             }
+            // The old process knows the request and has refused it. Its refusals contain these
+            // words.
             (_, Some(error)) if error.contains("added service") => Err(io::Error::other(error)),
             // An earlier release does not know the request, and has no added services.
             (_, Some(_)) => Ok(Vec::new()),

@@ -9,7 +9,7 @@
 //!   (loads the Tor directory, establishes introduction points)
 //!   {"handover":"take"}                   ->   stops publishing, unlocks the state directory
 //!                                         <-   {"handover":"yours"}
-//!   (publishes, and takes over the links)
+//!   (publishes its descriptors, and takes over the links)
 //!   {"handover":"published"}              ->   serves the clients that still come, then exits
 //!                                         <-   {"handover":"leaving","links":true}
 //!                                         <-   {"handover":"draining"}, once its points close
@@ -21,8 +21,7 @@
 //! the same links to guards (see `rustbalance_link::handover`). Earlier releases ignore `links`.
 //!
 //! If the links are not shared, both processes build circuits slowly until the old process exits.
-//! The reason is that a guard that sees two links from one address refuses circuits that are
-//! created quickly.
+//! A guard then sees two links from one address, and refuses circuits that are created quickly.
 //!
 //! If the connection ends before `published`, or the dialogue takes too long, the upgrade has
 //! failed, and the old process resumes normal operation.
@@ -56,8 +55,8 @@ pub enum SuccessionError {
     /// would have links to the same guards.
     #[error("the previous upgrade has not finished; try again once its old process has ended")]
     BesidePredecessor,
-    /// The operator has locked the services' keys after the successor started, so the successor may
-    /// still hold them unlocked.
+    /// The operator has locked the services' keys after the successor started. Locking wipes the
+    /// decrypted keys from this process's memory, but the successor may still have its own copy.
     #[error("keys were locked after the new process was started; start it again")]
     KeysLocked,
     /// The successor would unlock keys that the operator has locked.
@@ -138,9 +137,12 @@ pub struct HandoverTerms {
     /// The names of the services that the old process serves.
     #[serde(default)]
     pub services: Vec<String>,
-    /// Whether the new process may take over before it has published. That is so if one of the old
-    /// process's services waits for its cluster or has never been reachable, or if no service is
-    /// configured. An earlier release omits the field, which counts as `true`.
+    /// Whether the new process may finish the upgrade while it still *stands by*: it is ready to
+    /// serve, but waits for its cluster before it publishes.
+    ///
+    /// The old process allows this if it has no configured service. It also allows this if one of
+    /// its own services stands by, or has never been reachable. An earlier release omits the field,
+    /// which counts as `true`.
     #[serde(default = "default_true")]
     pub stands_by: bool,
 }
@@ -157,7 +159,8 @@ fn is_false(flag: &bool) -> bool {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(tag = "handover", rename_all = "lowercase")]
 enum SuccessorRequest {
-    /// Stop publishing: the new process is about to lock the state directory.
+    /// Asks the old process to stop publishing, and to unlock the state directory. The new process
+    /// is about to lock that directory.
     Take,
     /// The new process's descriptors are on their HSDirs.
     Published,
@@ -179,8 +182,7 @@ enum Reply {
     Yours,
     /// The old process will exit.
     Leaving {
-        /// Whether the old process has no links to guards other than those that it shares with the
-        /// new process.
+        /// Whether the old process shares all of its links to guards with the new process.
         #[serde(default, skip_serializing_if = "is_false")]
         links: bool,
     },

@@ -24,7 +24,8 @@ pub struct ClusterStatus {
     pub quorum: bool,
     /// The name of the node that publishes the descriptors.
     pub publisher: Option<String>,
-    /// The fencing token of the right to publish: a higher number invalidates all lower numbers.
+    /// The publisher's fencing token: a number that comes with the right to publish. A higher
+    /// number invalidates all lower numbers.
     pub token: Option<u64>,
     /// The latest time at which another node takes over as the publisher (RFC 3339, UTC).
     pub next_draw_at: Option<String>,
@@ -54,8 +55,8 @@ pub struct ClusterStatus {
     /// The problem that keeps this node from taking part in the cluster, if there is one.
     #[serde(default)]
     pub trouble: Option<String>,
-    /// Services with `key = "cluster"` whose keys this node has not received. They are missing from
-    /// the status document's `services`.
+    /// Services that are configured to get their keys from the cluster (`key = "cluster"`), and
+    /// whose keys have not arrived. They are missing from the status document's `services`.
     #[serde(default)]
     pub services_without_keys: Vec<String>,
     /// The descriptors that were last published, by any node of the cluster.

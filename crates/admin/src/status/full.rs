@@ -48,7 +48,8 @@ pub struct StatusExtension {
 pub struct ServiceStatusExtension {
     /// Whether the service was added at run time.
     pub added: bool,
-    /// Why the file that the setting `hostname_file` names does not contain the onion address.
+    /// The setting `hostname_file` names a file that should contain the onion address. If the file
+    /// does not contain the address, this is the reason.
     pub hostname_file_error: Option<String>,
     /// How many clients a second may currently be taken from the proof-of-work queue; `None` if
     /// proof of work is off.

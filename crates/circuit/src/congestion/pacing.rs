@@ -26,6 +26,7 @@ impl Pacer {
     /// Set the rate so that `window` cells take four fifths of a round trip. The rate is a little
     /// higher than one window per round trip, so that the window can still grow.
     pub(super) fn set_rate(&mut self, window: u32, round_trip_us: u64) {
+        // The factor 800 is four fifths of the 1,000 nanoseconds in a microsecond.
         let ns_per_cell =
             if window > BURST_CELLS_MAX { round_trip_us * 800 / u64::from(window) } else { 0 };
         self.ns_per_cell = u32::try_from(ns_per_cell).unwrap_or(u32::MAX);

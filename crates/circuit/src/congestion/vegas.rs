@@ -86,6 +86,8 @@ impl Vegas {
         if !self.update_rtt(signals.round_trip) {
             return;
         }
+        // Update the window at once if the connection has become blocked or unblocked. From here
+        // on, `was_blocked` is the state at this SENDME.
         if std::mem::replace(&mut self.was_blocked, signals.is_blocked) != signals.is_blocked {
             self.sendmes_until_update = 0;
         }
@@ -107,6 +109,7 @@ impl Vegas {
         if is_new_window {
             self.sendmes_until_window_end = self.sendmes_per_window();
         }
+        // `is_full` is cleared periodically: after each window of cells, or after each update.
         let resets_full =
             if self.parameters.cwnd_full_per_cwnd { is_new_window } else { is_new_update };
         if resets_full {
@@ -146,6 +149,8 @@ impl Vegas {
     /// Update `is_full` from the number of the window's cells that are in use.
     fn update_is_full(&mut self, used: u32) {
         let VegasParameters { sendme_inc, cwnd_full_gap, cwnd_full_minpct, .. } = self.parameters;
+        // The window is full if at most `cwnd_full_gap` SENDMEs' worth of cells is unused. It is no
+        // longer full if less than `cwnd_full_minpct` percent is used.
         let (used, window) = (u64::from(used), u64::from(self.window));
         if used + u64::from(sendme_inc) * u64::from(cwnd_full_gap) >= window {
             self.is_full = true;
@@ -154,20 +159,22 @@ impl Vegas {
         }
     }
 
-    /// Update the window in slow start, and leave slow start when that is due. Once the window is
-    /// above `sscap`, its growth is limited as in RFC 3742.
+    /// Update the window in slow start. Once the window is above `sscap` cells, its growth is
+    /// limited as in RFC 3742. Slow start ends if `gamma` cells are queued on the path, if the
+    /// connection to the guard is blocked, or if the window reaches `ss_max` cells.
     fn update_in_slow_start(&mut self, bdp: u32) {
         let VegasParameters { sendme_inc, sscap, gamma, ss_max, .. } = self.parameters;
         if self.window - bdp >= gamma || self.was_blocked {
             (self.window, self.is_slow_start) = (bdp.saturating_add(gamma), false);
         } else if self.is_full {
             let (increment, window) = (u64::from(sendme_inc), u64::from(self.window));
+            // `step` is the growth at this SENDME, in cells. Both divisions round to nearest.
             let step = match self.window <= sscap {
                 true => (u64::from(self.parameters.cwnd_inc_pct_ss) * increment + 50) / 100,
                 false => ((increment * u64::from(sscap) + window) / (2 * window)).max(1),
             };
             self.window = u32::try_from(window + step).unwrap_or(u32::MAX);
-            // Slow start ends once it grows the window no faster than the steady state would.
+            // Slow start also ends once it grows the window no faster than the steady state would.
             let steady_growth = self.parameters.cwnd_inc * self.parameters.cwnd_inc_rate;
             self.is_slow_start =
                 step * u64::from(self.sendmes_per_window()) > u64::from(steady_growth);
@@ -177,7 +184,8 @@ impl Vegas {
         }
     }
 
-    /// Update the window in the steady state, which follows slow start.
+    /// Update the window in the steady state, which follows slow start. `alpha`, `beta` and `delta`
+    /// are rising thresholds for the number of cells that are queued on the path.
     fn update_in_steady_state(&mut self, bdp: u32) {
         let VegasParameters { alpha, beta, delta, cwnd_inc, .. } = self.parameters;
         let queued = self.window - bdp;

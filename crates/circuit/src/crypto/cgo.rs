@@ -19,8 +19,8 @@ use super::uiv_keys::{LEFT_AT, RIGHT_AT, UivKeys};
 use super::{BLOCK_BYTES, Backend, Block, bytes_at, portable};
 use crate::cell::{CELL_BYTES, Cell};
 
-/// The number of blocks of the PRF's output that encrypt the right part. The blocks after them
-/// become the new keys when the keys are updated.
+/// The number of blocks in the right part. UIV+ encrypts that part with the first blocks of the
+/// output of a pseudorandom function (PRF). A key update uses the following blocks as the new keys.
 pub(super) const RIGHT_BLOCKS: usize = (CELL_BYTES - RIGHT_AT).div_ceil(BLOCK_BYTES);
 /// Bytes of the keys and the nonce of one direction.
 pub(super) const SEED_BYTES: usize = 5 * BLOCK_BYTES;

@@ -39,14 +39,15 @@ pub(super) struct Chain<'a> {
     cells: &'a [Cell],
     /// The index of `cells[0]` in the caller's batch.
     index: usize,
-    /// The offset of the first byte of `cells[0]` that is not absorbed yet.
+    /// The offset in `cells[0]` of the next block that [`Self::advance`] handles. A new chain's
+    /// offset is already past its first block, which [`Self::begin`] handles.
     at: usize,
 }
 
 /// A buffer for a block that spans the end of a cell. Its first half is the cell's last
-/// [`RATE_BYTES`] bytes, and its second half is the bytes that follow them in the message. So both
-/// copies have a constant length, and the block is a contiguous slice across the middle of the
-/// buffer.
+/// [`RATE_BYTES`] bytes, and its second half is the bytes that follow them in the message. The
+/// block is then a contiguous slice across the middle of the buffer. Each half is always filled
+/// whole, wherever the block begins.
 type Joint = [[u8; RATE_BYTES]; 2];
 
 /// The states of the running chains and of their copies, and the input of their next step.
@@ -61,9 +62,10 @@ struct Slots<'a, const SLOTS: usize> {
     /// For a slot whose block spans a cell's end, the block's offset in `joints`.
     offsets: [usize; SLOTS],
     /// Two joints for the chain in each slot: the cell's end followed by the next body, and the
-    /// cell's end followed by SHA3's padding. Both are written a step early: a load that spans
-    /// recent stores would stall.
+    /// cell's end followed by SHA3's padding. Both are written one step before they are read,
+    /// because the processor stalls on a load that spans recent stores.
     joints: [[Joint; 2]; SLOTS],
+    /// The slots whose states are finished digests after the next step.
     digests: DigestSlots<SLOTS>,
 }
 
@@ -109,6 +111,7 @@ pub(super) fn digest<'a, const SLOTS: usize>(
     let mut chains = [const { None::<Chain<'a>> }; SLOTS];
     let mut slots = Slots::new();
     let mut deferred = None::<DeferredCopies<SLOTS>>;
+    // The slots whose chain reaches a cell's end in this step, and needs a copy for the digest.
     let mut to_copy = DigestSlots::default();
     let parallel_min = backend.parallel_states_min();
     loop {
@@ -129,8 +132,8 @@ pub(super) fn digest<'a, const SLOTS: usize>(
             break;
         }
         while let Some((source, index)) = to_copy.pop() {
-            // The copy absorbs the padded joint, which follows the source's continued joint. The
-            // block has the same offset within both.
+            // The chain in slot `source` reads its block from its `CONTINUED` joint. The copy reads
+            // from the same position in the `PADDED` joint, which is the next joint in memory.
             let offset = slots.offsets[source] + size_of::<Joint>();
             let free_slot = slots.used_slots.trailing_ones() as usize;
             if free_slot < SLOTS && chain_count >= parallel_min {
@@ -163,6 +166,7 @@ impl<'a> Chain<'a> {
         for (lanes, lane) in slots.states.0.iter_mut().zip(&self.sponge.state) {
             lanes[slot] = *lane;
         }
+        // The block begins with zeros, because the sponge's pending bytes are already in the state.
         slots.joints[slot][CONTINUED] = [[0; RATE_BYTES], *bytes_at(&self.cells[0], BODY_AT)];
         slots.set_joint_block(slot, joint_offset(slot, CONTINUED, self.sponge.pending_bytes));
     }

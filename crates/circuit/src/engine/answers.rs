@@ -27,6 +27,7 @@ impl Engine {
             (cell::command::RELAY, 1..) => message_of_last_relay(circuit, cell)?,
             _ => return Err(CloseCause::Unexpected),
         };
+        // `circuit.point` is set once the last relay was asked to be an introduction point.
         match (message.command, circuit.pending_handshake.take(), circuit.point) {
             (command::EXTENDED2, Some((handshake, sendme_inc)), _) => {
                 let data = message::length_prefixed(message.data).ok_or(CloseCause::Handshake)?;

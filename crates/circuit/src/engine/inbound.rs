@@ -43,6 +43,7 @@ impl Engine {
         crypto::open(&mut batch.runs, &mut batch.cells, &mut batch.tags);
         for (run, (key, close_cause)) in batch.runs.drain(..).zip(batch.circuits.drain(..)) {
             let Run { hop, cells, recognized } = run;
+            // Give back the virtual hop's keys, which `remove_relay_layers` has moved into the run.
             if let Some(client) = client(&mut self.circuits, key) {
                 client.hop = Some(hop);
             }
@@ -93,8 +94,8 @@ impl Engine {
     }
 
     /// Grow a stream's buffer of unread bytes once, before its cells are handled one by one.
-    /// Otherwise the buffer would grow, and be copied, several times. Only the DATA cells at the
-    /// start of `cells` count, and of these only the cells of the first cell's stream.
+    /// Otherwise the buffer would grow, and be copied, several times. The stream is that of the
+    /// first cell. Its cells are counted up to the first cell in `cells` that is not DATA.
     fn reserve_unread(&mut self, key: CircuitKey, cells: &[Cell]) -> Option<()> {
         let messages = cells.iter().map_while(Message::of_tor1);
         let mut data = messages.take_while(|message| message.command == command::DATA).peekable();
@@ -149,7 +150,8 @@ impl Engine {
             // A circuit's SENDME must have version 1, which carries a tag.
             (command::SENDME, 0, [1, rest @ ..]) => {
                 let tag = message::length_prefixed(rest).ok_or(CloseCause::Sendme)?;
-                // Congestion control has to know whether our own link holds the cells up.
+                // Congestion control has to know whether our own link delays the circuit's cells.
+                // `is_scheduled` means that cells wait for the link; the wait began at `served_at`.
                 let waited = now.saturating_duration_since(client.served_at);
                 let has_waited_long = waited >= Duration::from_millis(limits::BLOCKED_MS);
                 let is_blocked = client.is_scheduled && has_waited_long;
@@ -164,8 +166,9 @@ impl Engine {
             (command::END | command::SENDME | command::XON | command::XOFF, 1.., _) => {}
             _ => return Err(CloseCause::Unexpected),
         }
-        // A half-closed stream is one that we have ended. For a while the client's messages for it
-        // are checked against flow control, and dropped.
+        // `slots` holds the state of each stream ID. A half-closed stream is one that we have
+        // ended. For a while the client's messages for it are checked against flow control, and
+        // dropped.
         let stream = match client.slots.get_mut(&message.stream) {
             Some(Slot::Open(stream)) => Some(*stream),
             Some(Slot::HalfClosed { until, flow }) if now <= *until => {
@@ -232,11 +235,13 @@ impl Engine {
                 client.stream_count -= 1;
                 let reason = message.data.first().copied().unwrap_or(reason::MISC);
                 mark_ended(key, stream, StreamError::Ended(reason), &mut self.events);
+                // An ended stream no longer holds back the circuit's SENDMEs with its unread bytes.
                 client.update_overfull(stream, &mut self.memory);
             }
             _ => {
                 let vegas = client.window.congestion_control();
                 stream.flow.signal(Signal::parse(message)?, vegas, now)?;
+                // The rate limit may have changed, so let the next blocked write set a new timer.
                 stream.has_timer = false;
                 wake_writer(key, stream, &mut self.events);
             }

@@ -46,9 +46,11 @@ impl Engine {
     }
 
     /// Whether sending on these links may be delayed by [`limits::GATHER_MS`] to gather a larger
-    /// batch. That is so if only a few circuits have cells, and all of them are downloads with a
-    /// long round-trip time. It is not so if a link has control cells, a sparse circuit (such as a
-    /// short reply), or a circuit whose queue is more than half full.
+    /// batch. All of these conditions must hold:
+    ///
+    /// * No link has control cells, or a circuit in `sparse` (such as one with a short reply).
+    /// * Only a few circuits have cells.
+    /// * Each of these circuits has a long round-trip time, and a queue that is at most half full.
     pub fn may_gather(&self, links: impl Iterator<Item = LinkKey>) -> bool {
         let may_wait = |key: &CircuitKey| {
             let client = self.circuits.get(key.0).and_then(|circuit| circuit.client.as_ref());
@@ -211,10 +213,11 @@ impl Engine {
             return;
         }
         // With several writers, each may write only its share of the cells before it must yield.
-        let turn = (writers > 1).then(|| (room / writers).max(1));
+        // The stream counts its share down in `turn_cells_left`.
+        let share = (writers > 1).then(|| (room / writers).max(1));
         for key in client.blocked_writers.drain(..room.min(writers)) {
             let Some(stream) = self.streams.get_mut(key.0) else { continue };
-            (stream.is_queued, stream.turn_cells_left) = (false, turn);
+            (stream.is_queued, stream.turn_cells_left) = (false, share);
             wake_writer(key, stream, &mut self.events);
         }
         // Wake the remaining writers later, even if the woken ones write nothing.

@@ -157,6 +157,7 @@ impl Engine {
         // cells. Sending those cells wakes the next writers.
         let turn = stream.turn_cells_left.filter(|turn| *turn > 0 || client.queued_cells() > 0);
         let cells_max = client.room(now).min(stream_cells_max).min(turn.unwrap_or(usize::MAX));
+        // Tell congestion control whether the circuit's window is too small for this write.
         client.window.is_limiting = client.window.room() * DATA_BYTES_MAX < length;
         let memory = &mut self.memory;
         let rng = &mut self.rng;
@@ -166,6 +167,8 @@ impl Engine {
         stream.flow.note_sent(cells, length);
         stream.turn_cells_left = turn.map(|turn| turn - cells);
         if length == 0 {
+            // `is_queued` means that the stream is in `blocked_writers`. If the stream's own window
+            // is empty, the stream stays out of that queue: a SENDME for the stream wakes it.
             if stream_cells_max > 0 && !std::mem::replace(&mut stream.is_queued, true) {
                 client.blocked_writers.push_back(key);
             }
@@ -184,6 +187,7 @@ impl Engine {
         let Some(mut stream) = self.streams.remove(key.0) else { return };
         stream.unread.clear(&mut self.memory);
         let Some(client) = client(&mut self.circuits, stream.circuit) else { return };
+        // The stream no longer holds back the circuit's SENDMEs with its unread bytes.
         client.update_overfull(&mut stream, &mut self.memory);
         if stream.is_queued {
             client.blocked_writers.retain(|writer| *writer != key);

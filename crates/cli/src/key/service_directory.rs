@@ -82,8 +82,8 @@ impl ServiceDirectory {
     }
 }
 
-/// Reads the master key. Fails unless only the directory's owner can read the key, and the
-/// `hostname` file, if any, has the key's address.
+/// Reads the master key. Fails if a user other than the directory's owner has access to the key.
+/// Also fails if there is a `hostname` file with an address that is not the key's.
 fn read_master_key(directory: &Path) -> anyhow::Result<MasterKey> {
     let path = directory.join(KEY_FILE);
     let (shown_directory, shown_key) = (printable_path(directory), printable_path(&path));

@@ -74,8 +74,8 @@ pub(super) fn full_height(view: &View) -> usize {
     let rows: usize =
         (0..TABLES.len()).map(|table_index| view.rows(table_index).len().max(1) + 2).sum();
     let services = view.samples.as_ref().map_or(0, |samples| samples.latest.status.services.len());
-    // The services get only a fraction of the height, so the screen must be a multiple of their
-    // lines.
+    // The summary has up to two lines for each service. These lines may take only a fixed fraction
+    // of the screen's height, which gives a second lower bound for the height.
     (rows + 2 * services + head::OTHER_LINES_MAX)
         .max((2 * services + 1) * head::SERVICES_HEIGHT_DIVISOR)
 }

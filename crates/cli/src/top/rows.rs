@@ -137,8 +137,8 @@ fn instance_row(
         None => instance.id.to_string(),
     };
     let (state, tone) = match (instance.state, instance.role) {
-        // A replaced instance closes its introduction points, and the status reports an instance
-        // without points as starting. So the role decides here.
+        // The role `Out` means that the instance was replaced, and closes its introduction points.
+        // The status reports an instance without points as `Starting`, which would mislead here.
         (InstanceState::Starting | InstanceState::Serving, Some(InstanceRole::Out)) => {
             ("replaced", Tone::Busy)
         }

@@ -7,8 +7,8 @@
 //!   their reports.
 //! * A *grant* is a statement, signed by the master key, that a machine at an address may have a
 //!   service's keys. Evicting the machine from the cluster voids its grants.
-//! * A node is *informed* if it knows of all evictions. Otherwise it sends keys to a restarted node
-//!   only if the operator approves the request.
+//! * A node is *informed* if it knows of all evictions. A node that is not informed sends keys to a
+//!   restarted node only if the operator approves the request.
 //! * A *strict* node has `[vault] rejoin = "approve"`, which always requires that approval.
 //!
 //! A locked node gets its keys in three steps:
@@ -89,7 +89,8 @@ pub trait LocalKeys: Send + Sync {
     /// Whether the configuration has `[vault] rejoin = "approve"`.
     fn is_strict(&self) -> bool;
 
-    /// Returns a service's keys for another node: the master key or credentials, as `grant` says.
+    /// Returns a service's keys for another node. `grant` is not a signed statement here: it only
+    /// chooses between the master key and credentials.
     fn keys_for(&self, service: &str, grant: Grant) -> Result<Handed, NotGiven>;
 
     /// Returns the contents of the sealed file that holds a service's master key.
@@ -140,7 +141,8 @@ pub struct ClusterVault {
 
 #[derive(Default)]
 struct VaultState {
-    /// The grants, evictions and commands that this node knows. Only this field is stored on disk.
+    /// The grants, evictions and operator's commands that this node knows. `record.known` lists the
+    /// cluster's machines, and is empty outside a cluster. Only `record` is stored on disk.
     record: VaultRecord,
     peers: BTreeMap<Name32, VaultPeer>,
     /// This node's request for keys, and the key that decrypts the answer.
@@ -169,7 +171,7 @@ struct VaultPeer {
     is_unreachable: bool,
     /// Why this node refuses the machine's request for keys.
     refusal: Option<KeysRefusal>,
-    /// The approval code that the operator has entered for the machine's request.
+    /// The approval code that the operator has entered. Such a code identifies one request.
     approved_code: Option<String>,
     /// The approval code of the last request for which this node sent keys, and when it did.
     last_sent: Option<(String, Duration)>,
@@ -293,6 +295,7 @@ impl ClusterVault {
         if !takes_over {
             state.forget_reports();
         }
+        // A sealed master key is unlocked here, so an earlier lock of this node no longer holds.
         if was_opened {
             state.record.locked_ms = None;
         }
@@ -333,6 +336,7 @@ impl ClusterVault {
                 let record = &mut state.record;
                 (record.joined_ms, record.known, record.strict, record.commands) =
                     Default::default();
+                // Keep only this machine's grants. `says` is the statement that was signed.
                 record.grants.retain(|grant| grant.says.machine == me.0);
                 record.protections.clear();
             }
@@ -460,8 +464,10 @@ impl ClusterVault {
     }
 
     /// Returns the data that accompanies keys for a joining `machine`: its grant, and how it must
-    /// store the keys. Also records the hand-over. `asker` is the machine's address and whether it
-    /// is strict; it is `None` if the machine runs an earlier release. Blocks.
+    /// store the keys. Also records the hand-over. Blocks.
+    ///
+    /// `asker` has the machine's address, and whether the machine is strict. `asker` is `None` if
+    /// the machine runs an earlier release.
     ///
     /// # Errors
     /// [`NotGiven`]: the keys must not be sent.

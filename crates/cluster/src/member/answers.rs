@@ -2,6 +2,8 @@
 //! and handles their requests.
 //!
 //! A *member* is one process of a machine. A new machine joins with a *ticket*, a one-time text.
+//! A *wrong frame* is an invalid or misaddressed message. It closes its link, and is counted.
+//! [`LinkError::Astray`] is the error for a misaddressed message.
 
 use std::collections::BTreeMap;
 use std::collections::BTreeSet;
@@ -53,9 +55,9 @@ const IDLE_TIMEOUT: Duration = Duration::from_secs(CLUSTER_LINK_IDLE_SECONDS_MAX
 struct LinkSlots {
     members: Arc<Semaphore>,
     non_members: Arc<Semaphore>,
-    /// Counts the links that have not proved a member's key, by IP address and pool (`true` is the
-    /// members' pool). Each count is capped, so that one address cannot exhaust a pool. The cap
-    /// also holds back an unrelated program that connects from a member's address.
+    /// The number of links for each IP address and pool (`true` is the members' pool). A link stops
+    /// counting once its peer has proved a member's key. Each number is capped, so that one address
+    /// cannot exhaust a pool. This includes an unrelated program on a member's machine.
     by_address: Mutex<BTreeMap<(IpAddr, bool), usize>>,
 }
 
@@ -219,6 +221,7 @@ impl Member {
             let (route, request): (Route, Request) = read.unwrap_or(Err(LinkError::Silent))?;
             let reply = Route { from: route.to, to: route.from, ..route };
             let is_ours = route.cluster == self.asker.cluster && route.to == self.asker.id;
+            // Some requests, such as `Join`, are addressed to the machine and not to its member.
             if !is_ours && request.is_for_a_member() {
                 return Err(match is_member_key && route.cluster == self.asker.cluster {
                     // The peer still uses the member ID from before this machine's restart.
@@ -259,6 +262,7 @@ impl Member {
                     link.write(reply, &self.answer_report(route.from, last, is_granted)).await?;
                 }
                 Request::Raft(question) => self.log.answer(question, &mut link, reply).await?,
+                // `Lives` asks whether this process still runs.
                 Request::Lives => link.write(reply, &()).await?,
                 Request::Token => link.write(reply, &self.asker.identity.token()).await?,
                 Request::Serves(served) => {
@@ -411,6 +415,7 @@ impl Member {
         let state = self.log.current();
         match () {
             () if state.has_removed(id) => ReportAnswer::Removed,
+            // `changed` is the log index at which the members have last changed.
             () if is_member && state.changed() > last => {
                 ReportAnswer::Behind(MemberList::of(&state))
             }
@@ -478,8 +483,8 @@ impl Member {
     }
 
     /// Checks that a machine may join. `replaces` are its earlier member IDs, whose processes must
-    /// have ended. A machine with a ticket must have the cluster's services; a returning machine
-    /// need not, because the operator may be reconfiguring node by node.
+    /// have ended. A machine with a ticket must have the same services as the cluster. A returning
+    /// machine may have other services, because the operator may be reconfiguring node by node.
     async fn check_joiner(
         &self,
         state: &State,
@@ -512,8 +517,8 @@ impl Member {
     }
 
     /// Refuses a machine that joins from new `addresses` while a process with the same key accepts
-    /// links at an old address. That process need not have sent recent reports: it may be
-    /// overloaded, or still searching for its cluster.
+    /// links at an old address. The check connects there, and does not rely on status reports. A
+    /// running process may send none, if it is overloaded or still searching for its cluster.
     async fn check_move(
         &self,
         state: &State,

@@ -18,8 +18,8 @@ use crate::ticket::Ticket;
 pub type Granted = Result<(Handed, GrantTerms), NotGiven>;
 
 impl Member {
-    /// Asks the node that made the ticket for the keys of these services. Returns for each service
-    /// its keys, or the reason for refusing them.
+    /// Asks the node that made the ticket for the keys of these services. The result has an entry
+    /// for each service: its keys (`Handed`), or the reason for the refusal (`NotGiven`).
     ///
     /// # Errors
     /// [`MemberError::NoKeys`] or [`MemberError::Link`] if the whole request fails.
@@ -45,8 +45,8 @@ impl Member {
 
     /// Sends the key request to the signer, and decrypts the answer.
     ///
-    /// With the keys the signer can issue a *grant*, a signed statement that this node may have
-    /// them. `grant_details` goes into that grant: this node's address, and whether this node has
+    /// The signer can also issue a *grant*: a signed statement that this node may have the keys.
+    /// `grant_details` goes into that grant: this node's address, and whether this node has
     /// `[vault] rejoin = "approve"`.
     async fn request_keys(
         &self,

@@ -20,8 +20,8 @@ impl Member {
     /// Sends this member's report and its list of services to member `id`, at once and on each
     /// change. The report is also repeated periodically.
     ///
-    /// Returns `true` when this member has been removed from the cluster, and `false` when member
-    /// `id` has.
+    /// Runs until one of the two members is removed from the cluster. Returns `true` if this member
+    /// was removed, and `false` if member `id` was removed.
     pub(crate) async fn send_reports(
         self,
         id: MemberId,
@@ -51,6 +51,7 @@ impl Member {
             self.note_request_result(id, answer.as_ref().err());
             let mut pause = match answer {
                 Ok(ReportAnswer::Removed) => return true,
+                // This member's Raft log is behind. Use the peer's list of members meanwhile.
                 Ok(ReportAnswer::Behind(members)) => {
                     *lock(&self.peer_list) = (members, Some(id));
                     interval
@@ -63,6 +64,7 @@ impl Member {
             };
             // From here on, `pause == interval` means that no request of this iteration has failed.
             if pause == interval {
+                // The token distinguishes the peer's process from others with the same machine key.
                 self.confirm_token(id, &mut client).await;
             }
             let services = Arc::clone(&serves.borrow_and_update());

@@ -19,8 +19,9 @@ impl Membership {
         let by_number = name.parse().ok().filter(|id| state.members().contains_key(id));
         let by_name = state.members().iter().filter(|(_, member)| member.name == name);
         let by_name: Vec<MemberId> = by_name.map(|(id, _)| *id).collect();
+        // Despite its name, an `Away` is only a machine's key with its name.
         let is_match = |entry: &&Away| entry.name == name || String::from(entry.machine) == name;
-        // An `Away` is only a machine's key with its name: these entries include the members.
+        // The stored names include those of the members.
         let stored_names =
             StoredMembership::load(&self.state_dir)?.map(|stored| stored.names).unwrap_or_default();
         let is_away = |entry: &&Away| {
@@ -50,7 +51,7 @@ impl Membership {
             _ => return Err(CommandError::SeveralNodes(name.to_owned())),
         };
         node.member().propose(&command).await?;
-        // Notify the vault, which hands keys to other nodes, at once. Otherwise it could miss the
+        // The vault hands keys to other nodes, so notify it at once. Otherwise it could miss the
         // eviction: any member could readmit the machine before the vault next reads the stored
         // membership.
         let machine = match command {

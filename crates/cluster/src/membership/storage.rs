@@ -39,6 +39,7 @@ fn write_membership(
     let (old_endpoints, old_names) =
         before.map(|stored| (stored.doors, stored.names)).unwrap_or_default();
     let mut names = Vec::new();
+    // `known` lists the machines that may join without a ticket, including the members.
     for machine in state.known() {
         if endpoints.iter().all(|endpoint| endpoint.machine != machine) {
             endpoints.extend(old_endpoints.iter().find(|old| old.machine == machine).cloned());
@@ -55,7 +56,7 @@ fn write_membership(
         .store(state_dir)
 }
 
-/// Caches the machine names from the membership file. The number is the Raft log index of the last
+/// Caches the machine names from the membership file. The `u64` is the Raft log index of the last
 /// change of members before the file was read. The file is read again after the next such change.
 #[derive(Debug, Default)]
 pub(super) struct NameCache(Mutex<(u64, Vec<Away>)>);
@@ -105,7 +106,8 @@ pub(super) fn store_at_end(node: &Node, state_dir: &Path) {
 /// Whether this member's state should replace the membership file.
 ///
 /// A cluster that was founded anew is stored only once it has its minimum number of members. Until
-/// then the file must keep the previous cluster's voters, which decide what machines must rejoin.
+/// then the file must keep the previous cluster's voters, because it takes a majority of those
+/// voters to found the cluster anew.
 fn is_worth_storing(member: &Member, state: &State) -> bool {
     !state.lacks_members() && !state.has_removed(member.id()) && !member.voters().is_empty()
 }

@@ -19,9 +19,9 @@ impl Node {
         }
     }
 
-    /// Send this member's list of services to the other members again, although it is unchanged.
-    /// The same message carries the protections, and the introduction points that HSDirs have
-    /// accepted. The new `Arc` makes the sending tasks treat the list as new.
+    /// Send this member's unchanged list of services to the other members again. Call it after a
+    /// change of the protections, or of the points that HSDirs have accepted: the message with the
+    /// list carries those too. The new `Arc` makes the sending tasks treat the list as new.
     pub(super) fn resend_services(&self) {
         self.serves.send_modify(|serves| *serves = Arc::new(serves.to_vec()));
     }

@@ -5,6 +5,7 @@
 //! * *Roulette* draws other machines at random for each *epoch*. Its *level* sets the length of an
 //!   epoch, or turns Roulette off.
 //! * A *swap* replaces one published machine with a standby, after a flood or on command.
+//! * A selection *names* the machines that it publishes. Its field `named` lists them.
 //!
 //! The leader polls the [`Scheduler`], which decides on both, and commits its decisions.
 
@@ -66,8 +67,9 @@ fn machines(state: &State) -> BTreeSet<Name32> {
 
 impl Node {
     /// Returns the number of introduction points of each live machine that has any. Also returns
-    /// those of these machines that have finished setting up the points of all their services.
+    /// the *ready* machines among them: those that have set up the points of all their services.
     fn points_by_machine(&self, state: &State) -> (PointCounts, BTreeSet<Name32>) {
+        // `sisters` are the other members that have reported recently.
         let mut services_by_member = self.sisters();
         services_by_member.insert(self.member.id(), self.serves());
         let mut points = PointCounts::new();
@@ -90,7 +92,7 @@ impl Node {
         self.scheduler.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// If a new epoch has begun, record its start, also in the scheduler.
+    /// If a new epoch has begun, record its start in the scheduler and in [`SeenSelection`].
     pub(super) fn note_epoch_start(&self) {
         let state = self.member.current();
         let members = machines(&state);
@@ -120,8 +122,8 @@ impl Node {
         self.observe_selection(&state).swap
     }
 
-    /// Whether a live member reports that HSDirs have accepted descriptors of `onion` that were
-    /// built from the selection with log index `index`, or from a later selection.
+    /// Whether HSDirs have accepted descriptors of `onion` for the selection with log index
+    /// `index`, or for a later selection. The answer comes from the reports of the live members.
     pub fn is_accepted(&self, onion: &str, index: u64) -> bool {
         let confirms = |served: &Served| served.onion == onion && served.accepted >= Some(index);
         self.sisters().into_values().chain([self.serves()]).any(|list| list.iter().any(confirms))
@@ -222,6 +224,7 @@ impl Node {
         selection: Selection,
     ) -> Result<u64, MemberError> {
         let expect = state.naming().changed;
+        // The list of replaced machines keeps only the members that are not published again.
         let selection = selection.among(&machines(state));
         self.member
             .propose(&Command::Name { expect, naming: selection })
@@ -248,8 +251,9 @@ impl Node {
 
     /// Replace a member with a standby, and return the swap's log index.
     ///
-    /// First waits until HSDirs have accepted the descriptors of the last selection. If there is no
-    /// standby, also waits for a just replaced machine to set up fresh points and become one.
+    /// First waits until HSDirs have accepted the descriptors of the last selection. A machine that
+    /// was just replaced becomes a standby once it has set up fresh points. If there is no other
+    /// standby, this also waits for that machine.
     ///
     /// # Errors
     /// [`MemberError`]; nothing has changed then.

@@ -14,7 +14,9 @@ pub(crate) struct KeyRequest {
     pub(crate) ticket: String,
     /// The public key to which the answering node encrypts the keys.
     pub(crate) to: Name32,
+    /// Binds the encrypted keys to this request.
     pub(crate) nonce: Name32,
+    /// The names of the services whose keys are requested.
     pub(crate) services: Vec<String>,
     /// The joining machine's address, and whether it has `[vault] rejoin = "approve"`. The
     /// answering node writes both into the machine's grant, the signed statement that it may have

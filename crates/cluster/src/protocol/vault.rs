@@ -21,8 +21,9 @@ use crate::command::Name32;
 /// A call from one vault to another.
 #[derive(Serialize, Deserialize)]
 pub(crate) enum VaultCall {
-    /// The caller's report; answered with the receiver's report. The receiver does not trust a
-    /// caller's report: it only calls back, at the address that it has stored for the caller.
+    /// The caller's report; answered with the receiver's report. The receiver does not trust the
+    /// report in an incoming call. To get a report that it trusts, it calls back at the address
+    /// that it has stored for the caller.
     Report(Box<VaultReport>),
     /// Keys that the receiver has asked for; answered with `None`.
     Keys(HandOver),
@@ -33,7 +34,8 @@ pub(crate) enum VaultCall {
 pub(crate) struct VaultReport {
     pub(crate) name: String,
     pub(crate) address: SocketAddr,
-    /// Whether the node has `[vault] rejoin = "approve"`.
+    /// Whether the node has `[vault] rejoin = "approve"`. With that setting, the operator must
+    /// approve a request for keys with `cluster approve`.
     pub(crate) is_strict: bool,
     /// Whether the node has a service whose keys are locked.
     pub(crate) is_locked: bool,
@@ -136,8 +138,8 @@ impl KeysRefusal {
     }
 }
 
-/// The answer to a key request: the keys, and the data that their receiver needs in order to decide
-/// on the requests of other nodes.
+/// The answer to a key request. With the keys, the receiver can answer the key requests of other
+/// nodes. The other fields have the data that it needs to decide on those requests.
 #[derive(Serialize, Deserialize)]
 pub(crate) struct HandOver {
     pub(crate) keys: Vec<SealedKeys>,

@@ -59,8 +59,8 @@ impl EngineError {
 pub enum Wrote {
     /// The command was committed, with this log index and outcome.
     Committed(u64, Outcome),
-    /// This member is not the leader. Has the leader to which the command should be sent, or `None`
-    /// if no leader is known or the command must not be sent again.
+    /// This member is not the leader. The value is the leader to which the command should be sent.
+    /// It is `None` if no leader is known, or if the command must not be sent again.
     Elsewhere(Option<(MemberId, Peer)>),
 }
 
@@ -166,7 +166,7 @@ impl RaftLog {
     }
 
     /// Replicates the log to a new member, and then makes it a voter unless there are enough
-    /// voters. Returns whether that succeeded; it can only on the leader.
+    /// voters. Returns whether that succeeded. It fails unless this member is the leader.
     ///
     /// A member that does not receive the log within `timeout` gets no vote, because an unreachable
     /// voter could cost the cluster its majority.

@@ -26,7 +26,8 @@ use crate::command::MemberId;
 use crate::limits::CLUSTER_LINK_IDLE_SECONDS_MAX;
 use crate::link::{ClusterId, Identity, Link, LinkError, Route};
 
-/// A link that was idle for longer than this is not reused.
+/// A link that was idle for longer than this is not reused, because the other side will soon close
+/// it.
 const LINK_IDLE_MAX: Duration = Duration::from_secs(CLUSTER_LINK_IDLE_SECONDS_MAX / 2);
 
 /// The timeout for appending log entries, as a multiple of a heartbeat's timeout. Heartbeats
@@ -188,8 +189,8 @@ impl MemberClient {
 /// Connect to the first address at which the machine answers.
 async fn connect(peer: &Peer, asker: &Asker) -> Result<Link, LinkError> {
     // A random token identifies this process to the other members. Send it only on calls between
-    // members. The other calls, which have the cluster ID zero, could reveal it to an impostor:
-    // they may go to an address that was reported by a copy of a machine.
+    // members. The other calls have the cluster ID zero. They may go to an address that was
+    // reported by an impostor with a copy of a machine's key, who must not learn the token.
     let token = (asker.cluster != [0; 16]).then(|| asker.identity.token());
     let mut last_error = LinkError::Io(std::io::ErrorKind::AddrNotAvailable.into());
     for address in &peer.addresses {

@@ -44,6 +44,7 @@ impl Cluster {
     pub fn command_vault(&self, command: ClusterVaultCommand) -> PendingAnswer<ClusterVaultAnswer> {
         self.on_cluster_thread(|local_node| async move {
             let command = match command {
+                // With `all`, the lock also erases the keys of the current time periods.
                 ClusterVaultCommand::Lock { all } => LockOrWipe::Lock(all),
                 ClusterVaultCommand::Wipe => LockOrWipe::Wipe,
                 ClusterVaultCommand::Approve { code } => {
@@ -152,8 +153,8 @@ impl LocalNode {
             let ticket_used = || CommandError::Member(Rejection::TicketUsed.into());
             return if was_ticket_used { Err(ticket_used()) } else { Ok(Vec::new()) };
         }
-        // Note when this node's vault was last locked. If a command locks it while the node waits
-        // for the keys, the node refuses the keys.
+        // Remember when a command last locked this node's vault. If another command locks the vault
+        // while the node waits for the keys, the node refuses the keys.
         let locked_ms = self.vault.locked_ms();
         let granted =
             self.membership.new_node().await?.member().ask_for_grants(ticket, services).await?;
@@ -163,6 +164,9 @@ impl LocalNode {
             let store_keys = |granted: Granted| {
                 let (received, terms) = granted.map_err(|why| why.0)?;
                 let result = keys.install(&received, &terms, &|| vault.locked_ms() <= locked_ms);
+                // The keys come with a signed statement that this node may have them. Record that
+                // statement even if the keys were not taken because they expire no later than this
+                // node's own credentials.
                 if matches!(result, Ok(_) | Err(NotTaken::NoLaterExpiry)) {
                     vault.note_granted(&terms);
                 }

@@ -38,7 +38,7 @@ impl Fence for NodeFence {
         self.local_node.membership.node().is_ok_and(may_publish) || self.must_publish_alone()
     }
 
-    /// Whether all nodes answer, so that every descriptor of the cluster is known here.
+    /// Whether all nodes answer, so that this node knows every descriptor of the cluster.
     fn hears_all(&self) -> bool {
         self.local_node.membership.node().is_ok_and(|node| node.hears_all())
     }

@@ -14,13 +14,13 @@ use crate::registry::ServiceShared;
 /// Returns the introduction points that this node offers for a service. It offers none while it has
 /// no up-to-date Tor directory.
 ///
-/// The other reasons why a node cannot publish do not stop it from serving. With a directory, the
-/// data cores know each time period's subcredential hours before clients use it.
+/// A node that has a directory offers its points even if it cannot publish. Serving clients needs
+/// each time period's subcredential, and the data cores know that hours before clients use it.
 pub(super) fn offered_points(service: &ServiceShared) -> OwnPoints {
     match why_unable_to_publish(service) {
         Some(Unable::Offline) => OwnPoints::default(),
-        // Ask for no share of the descriptors: points that are about to close cannot replace those
-        // of another node.
+        // A standby node has just replaced this node, whose points are about to close. They cannot
+        // replace another node's points, so ask for 0 % of the points in the descriptors.
         _ if selection::is_closing_points(service) => {
             OwnPoints { percent: 0, ..service.service.own_points() }
         }
@@ -34,10 +34,12 @@ pub(super) fn why_unable_to_publish(service: &ServiceShared) -> Option<Unable> {
     let permit = &service.service.publish_right;
     let is_recent = |at: Instant| at.elapsed().as_secs() < limits::CLUSTER_DISK_SECONDS;
     match () {
+        // `live` has the time periods to publish for. They are unknown without a Tor directory.
         () if publisher.live.is_none() || permit.is_withheld(Reason::Offline) => {
             Some(Unable::Offline)
         }
         () if permit.is_withheld(Reason::Clock) => Some(Unable::Clock),
+        // The keys cannot sign for one of the current time periods.
         () if publisher.lacks_a_period => Some(Unable::NoCredentials),
         // Writing a revision counter to disk has failed recently.
         () if publisher.unwritten_at.is_some_and(is_recent) => Some(Unable::Disk),

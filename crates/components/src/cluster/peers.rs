@@ -36,8 +36,9 @@ pub(super) struct PeerNode {
     last_report: Serves,
 }
 
-/// Other nodes report the points in the descriptors that they have uploaded and that HSDirs have
-/// accepted. Pass these points to the service, and record whether every node has reported them.
+/// Pass the other nodes' *accepted points* to the service, and record whether every node has
+/// reported them. A node's accepted points are those in the descriptors that HSDirs have accepted
+/// from that node.
 fn follow_accepted_points(
     service: &ServiceShared,
     node: Option<&Node>,
@@ -60,7 +61,9 @@ impl LocalNode {
         node: Option<&Node>,
         externals: &mut PeerNodes,
     ) -> Option<String> {
+        // Tell the service whether this node itself is selected.
         selection::apply(&service.service, node, None);
+        // `sisters` are the other nodes that have reported recently.
         let peers = node.map(Node::sisters).unwrap_or_default();
         let state = node.map(|node| node.member().current());
         let blinded_keys = service.publisher.borrow().live_keys.clone();
@@ -68,7 +71,8 @@ impl LocalNode {
             && node.member().is_in(state)
             && !blinded_keys.is_empty()
         {
-            // Record the log index at which the service's descriptors were last announced.
+            // The publishing node announces descriptors in the Raft log before it uploads them.
+            // Record the log index of the service's last announcement (`round`).
             service
                 .peer_state
                 .note_round(state.published().last_round(&blinded_keys), Instant::now());

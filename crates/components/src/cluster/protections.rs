@@ -67,7 +67,8 @@ fn point_supply(has_points: bool, percent: u8) -> PointSupply {
 
 impl LocalNode {
     /// Compare the protections of all machines of the cluster for a service. `peers` has the
-    /// reports of the nodes that answer. For the other machines, the stored protections are used.
+    /// reports of the nodes that answer. For the other machines, this uses the protections that
+    /// [`Self::remember_protections`] has stored.
     pub(super) fn compare_protections(
         &self,
         service: &ServiceShared,
@@ -104,8 +105,8 @@ impl LocalNode {
     /// Store the protections of the live peers, so that they still count while a peer is away.
     pub(super) fn remember_protections(&self, node: &Node) {
         let state = node.member().current();
-        // A process that has just started reports no service yet.
         let peers = node.sisters();
+        // Skip a peer that reports no service: its process has just started.
         for (id, _) in peers.iter().filter(|(_, serves)| !serves.is_empty()) {
             if let Some(member) = state.members().get(id) {
                 self.vault.note_protections(member.machine, &node.member().protections(*id));

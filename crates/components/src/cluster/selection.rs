@@ -100,6 +100,7 @@ pub(super) fn standing(cluster: Option<(&Node, &State)>, mode: HydraMode) -> Nod
 }
 
 /// Whether a swap has just replaced this node, so that it is about to close its published points.
+/// The points stay open if descriptors still lead clients to this node (`is_found_here`).
 pub(super) fn is_closing_points(service: &ServiceShared) -> bool {
     service.peer_state.is_just_replaced(Instant::now())
         && !service.service.is_found_here()
@@ -115,10 +116,14 @@ pub(super) fn follow_hsdirs(
 ) {
     let Some((node, state)) = cluster else { return service.peer_state.note_hsdirs(None, false) };
     let selection = state.naming();
+    // `last_round` is the log index at which descriptors were last announced. `named_since` is the
+    // log index at which the set of selected nodes last changed.
     let hsdirs_have_selection = || {
         let last_round = state.published().last_round(&service.publisher.borrow().live_keys);
         last_round > selection.named_since && node.is_accepted(&service.onion, selection.changed)
     };
+    // `Leaving`: HSDirs may still have descriptors with this node's points. `Left`: HSDirs have
+    // accepted descriptors without those points.
     let visibility = match is_selected(state, node.member().id()) {
         true => Visibility::Selected,
         // Even new descriptors list this node (`is_found_here`) if no selected node has points.
@@ -179,11 +184,14 @@ impl LocalNode {
     }
 
     /// Whether the cluster has announced new descriptors after log index `index`, for every service
-    /// that it publishes. In addition, `also` must return true for each such service's address.
+    /// that it publishes. To *announce* descriptors is to record them in the Raft log before their
+    /// upload. In addition, `also` must return true for each such service's address.
     fn has_announced_after(&self, node: &Node, index: u64, also: impl Fn(&str) -> bool) -> bool {
         let state = node.member().current();
         let mut services = self.keys.live_keys();
         let ledger = state.published();
+        // Keep the services for which descriptors were announced, and those whose current blinded
+        // keys this node does not know.
         services.retain(|(_, keys)| {
             keys.is_empty() || keys.iter().any(|key| ledger.of(Name32(*key)).is_some())
         });

@@ -42,8 +42,8 @@ pub(super) fn silent_instances(node: &Node, service: &ServiceShared) -> usize {
     let live_peers = node.sisters();
     let reports = node.member().served().borrow().clone();
     let externals = service.service.external_instances();
-    // A silent member remains one of the service's external instances until the next poll. Count it
-    // here only after that, so that it is not counted twice.
+    // A silent member remains one of the service's external instances until the next poll, and is
+    // counted with those. Count it here only after that poll, so that it is not counted twice.
     let is_no_instance = |member: &MemberRecord| {
         externals.iter().all(|external| external.config.label != member.name)
     };
@@ -60,7 +60,7 @@ pub(super) fn silent_instances(node: &Node, service: &ServiceShared) -> usize {
         .sum()
 }
 
-/// Returns the status text that says why a node cannot publish or serve, if that is so.
+/// Returns the status text that says why a node cannot publish or serve; `None` without a problem.
 /// `shortfall` is the text about a protection, such as proof of work, that the node lacks.
 fn problem_text<'a>(
     unable: Option<Unable>,

@@ -53,8 +53,8 @@ impl KnownDaemons {
         })
     }
 
-    /// Record the guards of daemon `number`. If more guards than before now have links from several
-    /// daemons, returns how many do.
+    /// Record the guards of daemon `number`. A guard is *shared* if several daemons have links to
+    /// it. Returns the number of shared guards, if that number has grown.
     pub(super) fn note_guards(&self, number: u16, guards: &[String]) -> Option<usize> {
         let mut known = self.guards.lock().unwrap_or_else(PoisonError::into_inner);
         let before = known.shared_count();

@@ -21,6 +21,6 @@ pub struct FromCluster {
     /// The file in which received credentials are stored. Credentials allow publishing for some
     /// time periods without the master key.
     pub credentials_file: PathBuf,
-    /// How long before the credentials expire the operator is warned.
+    /// The operator is warned this long before the credentials expire.
     pub warn_before: Duration,
 }

@@ -43,6 +43,7 @@ pub(crate) fn load(
 pub fn check(path: &Path) -> io::Result<()> {
     match read(path) {
         Ok(_) | Err(KeyError::Missing { .. }) => Ok(()),
+        // The file has a later format version than this release knows.
         Err(KeyError::Credentials { source: CredentialsError::Later(version), .. }) => {
             file_version::check(version.into())
         }

@@ -76,9 +76,10 @@ impl std::fmt::Debug for Keys {
     }
 }
 
-/// Wait at most [`DIRECTORY_WAIT`] to learn the time periods for which a service is published now.
-/// A new process gets its Tor directory within seconds, and the requesting node waits longer than
-/// this for its answer.
+/// Returns the time periods for which a service is published now (its *live* periods). They are
+/// unknown until the process has a Tor directory, so this waits at most [`DIRECTORY_WAIT`]. A new
+/// process gets its directory within seconds. The requesting node waits longer than
+/// [`DIRECTORY_WAIT`] for its answer.
 fn wait_for_periods(service: &ServiceShared) -> Option<Window> {
     let begun = Instant::now();
     loop {
@@ -113,6 +114,9 @@ impl LocalKeys for Keys {
             let needs_keys = match &*keys {
                 ServiceKeys::Master(_) => false,
                 ServiceKeys::Locked(locked) => {
+                    // A service whose master key is locked can always use keys from another node. A
+                    // service whose credentials are locked can use them only if it has
+                    // `key = "cluster"`. In both cases its key file must exist.
                     let can_store = locked.kind == KeysKind::Master
                         || self.receiving_service(form.name()).is_some();
                     can_store && self.vault.existing_source(form.name()).is_some()
@@ -132,6 +136,7 @@ impl LocalKeys for Keys {
         self.registry.served().iter().filter(|form| is_cluster_wide(form)).map(local).collect()
     }
 
+    /// Whether the configuration has `[vault] rejoin = "approve"`.
     fn is_strict(&self) -> bool {
         self.vault.requires_approval.load(Ordering::Relaxed)
     }
@@ -226,6 +231,7 @@ impl Keeper for Keys {
                 let window = window.ok_or_else(|| {
                     refused("the other node has no Tor directory yet: try again in a minute")
                 })?;
+                // An excerpt is credentials for those periods of `window` that `keys` cover.
                 let excerpt = keys.excerpt(window).map_err(|error| refused(&error.to_string()))?;
                 let excerpt = excerpt
                     .ok_or_else(|| refused("the credentials of the other node end too soon"))?;
@@ -339,7 +345,8 @@ impl Keys {
         served.chain(self.services_without_keys()).collect()
     }
 
-    /// Store the received keys of a service, and run the service with them. Blocks.
+    /// Store the received keys of a service, and run the service with them. Blocks. `handed` is the
+    /// message with the keys. `terms` says whether they come from a sealed file.
     ///
     /// Returns a sentence that says how the keys are stored, or `None` if the service has no use
     /// for them. Fails if `is_wanted` returns `false`, which means that the operator has locked the

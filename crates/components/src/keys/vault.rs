@@ -110,7 +110,8 @@ pub struct Vault {
     /// The number of times that keys were locked. The mutex is held while open keys are put in use,
     /// and while credentials derived from them are written.
     lock_count: Mutex<u64>,
-    /// The value of `lock_count` when open keys were given to the new process of an upgrade.
+    /// The value of `lock_count` when open keys were given to the new process of an upgrade. If
+    /// keys are locked after that, the counts differ, and the upgrade is refused.
     pub locks_at_hand_over: Mutex<Option<u64>>,
     change_lock: Arc<ChangeLock>,
     registry: Arc<ServiceRegistry>,
@@ -137,6 +138,7 @@ pub fn source(config: &Config, service: &Service) -> KeySource {
         None => {
             let master = config.key_file(service);
             let credentials = config.clusters_credentials_file(service);
+            // A service with `key = "cluster"` may have received credentials, and no master key.
             match service.has_clusters_key && !master.exists() && credentials.exists() {
                 true => KeySource::Credentials(credentials, config.vault.warn_before),
                 false => KeySource::Master(master),
@@ -179,8 +181,8 @@ fn save_address(state_dir: &Path, service: &str, sealed: &Path, address: OnionAd
     }
 }
 
-/// The state that a start or a reload needs to decide whether a service can run although its sealed
-/// keys cannot be opened.
+/// Decides, for a start or a reload, with which keys a service runs. A service whose sealed file
+/// cannot be opened may still run, with locked keys.
 pub struct SealedKeysContext<'a> {
     /// The unlocker that opens sealed files.
     pub unlocker: &'a Unlocker,
@@ -192,8 +194,9 @@ pub struct SealedKeysContext<'a> {
 }
 
 impl SealedKeysContext<'_> {
-    /// Whether the old process of an upgrade serves this service. A service with keys from a
-    /// cluster may run there under a name that is no longer in the configuration.
+    /// Whether the old process of an upgrade serves this service. A service with `key = "cluster"`
+    /// may have been renamed. So it also counts as served if the old process has any service whose
+    /// name is no longer configured.
     pub fn old_process_serves(&self, config: &Config, service: &Service) -> bool {
         let is_gone =
             |name: &String| config.services.iter().all(|service| service.settings.name != *name);
@@ -268,6 +271,8 @@ impl SealedKeysContext<'_> {
             service = name,
             "its keys are locked: `rustbalance vault unlock` opens them"
         );
+        // `all` tells the publisher to drop any credentials that it holds for the current time
+        // periods. It can still publish with the `stored` credentials.
         let locked = Locked { address, kind, since: SystemTime::now(), all: true, stored };
         Ok(Arc::new(ServiceKeys::Locked(locked)))
     }
@@ -378,9 +383,10 @@ impl Vault {
         matches!(*keys, ServiceKeys::Locked(_)) || self.unlocker.has_opened(&keys)
     }
 
-    /// Drop from memory the keys that come from sealed files. With `all`, also drop the credentials
-    /// of the time periods that are published now, and all stored credentials. Returns the locked
-    /// services' names.
+    /// Drop from memory the keys that come from sealed files. Returns the locked services' names.
+    ///
+    /// `all` is the option `--all`, which stops publishing. It also drops the credentials of the
+    /// time periods that are published now, and removes all stored credentials.
     ///
     /// # Errors
     /// [`VaultError::NothingSealed`], [`VaultError::HandingOver`]; with [`VaultError::Left`] the
@@ -401,7 +407,8 @@ impl Vault {
         Ok(locked)
     }
 
-    /// Drop the keys of sealed files from memory, and leave all files alone.
+    /// Drop the keys of sealed files from memory, and leave all files alone. `all` is as in
+    /// [`Self::lock`].
     fn drop_open_keys(&self, all: bool, notify: &dyn Fn()) -> Result<Vec<String>, VaultError> {
         let mut locks = self.lock_count();
         if self.change_lock.is_upgrading() {
@@ -460,6 +467,8 @@ impl Vault {
             *locks_now == locks && self.observer.get().is_some_and(|observer| observer.unlocked())
         };
         if locked.is_empty() {
+            // Nothing is locked on this node. The command still succeeds if this node has open keys
+            // from a sealed file, and another node's keys were locked.
             let sealed = self.registry.served().into_iter().filter(|form| self.is_sealed(form));
             let open: Vec<String> = sealed.map(|form| form.name().to_owned()).collect();
             return (!open.is_empty() && notify()).then_some(open).ok_or(VaultError::NothingLocked);

@@ -107,8 +107,9 @@ impl Turbo {
                 daemon.last_active = now;
             }
             let waited = now.saturating_duration_since(daemon.since);
-            // Clients that hold an older descriptor may keep arriving, so after the timeout the
-            // daemon ends as soon as no stream is open.
+            // The daemon must have had no stream for the time `quiet`. But clients that hold an
+            // older descriptor may keep arriving. So after the longest wait, it is enough that no
+            // stream is open.
             let quiet = match waited > Duration::from_secs(limits::TURBO_LEAVE_SECONDS_MAX) {
                 false => Duration::from_millis(limits::CTOR_QUIET_MS),
                 true => Duration::ZERO,

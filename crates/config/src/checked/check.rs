@@ -2,7 +2,8 @@
 //! checked here; the other tables are passed to their own modules.
 //!
 //! The `Raw*` types hold the file as it was parsed. An `At<T>` is one entry of the file: a value
-//! with its key and line. The `Checker` collects the problems and warnings.
+//! with its key and line. The `Checker` collects the problems and warnings. Its `extension`
+//! collects the values of the keys for which [`Config`] has no field.
 
 use std::collections::HashMap;
 use std::net::Ipv4Addr;
@@ -134,7 +135,9 @@ fn set_shared_settings(
     }
 }
 
-/// Whether services may be added at run time, so that the configuration file needs none.
+/// Whether the file expects services to be added at run time, and so needs no `[[service]]`. It
+/// does if it sets `added_services_max` above 0. Without that key, it does if it has a control
+/// port. A cluster node always needs a `[[service]]`.
 fn expects_added_services(raw: &RawConfig) -> bool {
     let has_control_port = !raw.control.listen().value().is_empty();
     raw.added_services_max.as_ref().map_or(has_control_port, |entry| entry.value > 0)
@@ -273,8 +276,9 @@ pub(super) fn check_log(raw: &RawLog, checker: &mut Checker<'_>) -> Log {
     Log { level, format }
 }
 
-/// Check `[turbo]`. `has_externals` says that every service has instances outside this process (C
-/// tor daemons or remote instances). The number of in-process instances may then be 0.
+/// Check `[turbo]`. `has_services` says that the file has a `[[service]]`. `has_externals` says
+/// that every service has instances outside this process (C tor daemons or remote instances). The
+/// number of in-process instances may then be 0.
 pub(super) fn check_turbo(
     raw: &RawTurbo,
     has_services: bool,
@@ -402,6 +406,7 @@ fn check_cores(entry: &At<Vec<At<i64>>>, checker: &mut Checker<'_>) -> Vec<usize
     let mut cores = Vec::new();
     for entry in &entry.value {
         let core = usize::from(checker.number(Some(entry), 0..=CPU_NUMBER_MAX, 0));
+        // A number that is out of range has become 0. Do not report that 0 as a duplicate.
         let in_range = usize::try_from(entry.value) == Ok(core);
         if cores.contains(&core) && in_range {
             let reason = format!("CPU {core} is in the list already");

@@ -25,6 +25,7 @@ pub(super) fn check_cluster(raw: &RawCluster, checker: &mut Checker<'_>) -> Clus
     let rotation_range = CLUSTER_ROTATION_SECONDS_MIN..=CLUSTER_ROTATION_SECONDS_MAX;
     // A node that has had no majority for `island_after` starts to rediscover the other nodes.
     // After `refound_after` of rediscovery, it continues with the nodes that it has found.
+    // A node that is silent for `evict_after` is no longer a member, but may rejoin by itself.
     let duration_keys = [
         (raw.rotation_s(), rotation_range),
         (raw.island_after_s(), 5..=CLUSTER_WAIT_SECONDS_MAX),
@@ -58,7 +59,8 @@ pub(super) fn check_cluster(raw: &RawCluster, checker: &mut Checker<'_>) -> Clus
 const STANDBY_MAX: u16 = CLUSTER_MEMBERS_MAX as u16 - 1;
 
 /// Checks `[cluster.roulette]`. `draw` is the number of nodes that are published at a time, and
-/// `epoch` is the time until other nodes are selected.
+/// `epoch` is the time until other nodes are selected. `grace` is how long introduction points
+/// still answer after they have left the descriptors.
 fn check_roulette(raw: &RawRoulette, checker: &mut Checker<'_>) -> Roulette {
     let entry = raw.level().at;
     let known = RouletteLevel::ALL.iter().find(|(name, _)| *name == entry.value);

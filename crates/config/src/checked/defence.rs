@@ -15,6 +15,8 @@ pub(super) fn check_defence(raw: &RawDefence, checker: &mut Checker<'_>) -> Defe
     let mut duration = |key| Duration::from_secs(checker.within(key, 0..=DEFENCE_SECONDS_MAX));
     DefenceSettings {
         circuit_age_max: duration(raw.circuit_age_max_s()),
+        // An outage is reported after `no_link` without a connection to any relay, or after
+        // `circuits_failing` in which all circuits to clients fail.
         no_link: duration(raw.no_link_s()),
         circuits_failing: duration(raw.circuits_failing_s()),
         rendezvous_use_ratio: checker.within(raw.rendezvous_use_ratio(), 0..=1000),

@@ -1,5 +1,8 @@
 //! Checks the `[[listen]]` tables of the configuration file. A listener is a socket on which
 //! another program brings clients to the backends of a service. Called by `check`.
+//!
+//! An *entry* is a value of the file with its key and line number. A *place* is only the key and
+//! the line number, at which a problem is reported.
 
 use rustbalance_proxy::config::{BackendAddress, ListenConfig};
 

@@ -182,8 +182,8 @@ fn check_backends(
         let reason = "every backend is a backup";
         checker.problems.push(list.problem(reason, "remove backup = true from one of them"));
     }
-    // A backend's `lane` is the class of circuits that it serves: normal, preferred or banned.
-    // A circuit is normal until it is given another class, its `Verdict`.
+    // Each circuit has a class, its `Verdict`: normal (the default), preferred or banned. A
+    // backend's `lane` is the class of circuits that it serves.
     if all_valid && backends.iter().all(|backend| backend.lane != Verdict::Normal) {
         let reason = "no backend has the lane \"normal\", which circuits without a verdict use";
         checker.problems.push(list.problem(reason, "remove lane from one of them"));

@@ -45,6 +45,7 @@ pub(super) fn check_service(raw: &RawService, checker: &mut Checker<'_>) -> Opti
     let intro_points_per_instance =
         checker.within(raw.intro_points_per_instance(), 1..=INTRO_POINTS_MAX);
     let intro_points_max = checker.within(raw.intro_points_max(), 1..=INTRO_POINTS_MAX);
+    // To verify, the publisher asks all HSDirs which descriptor they hold.
     let verify_range = VERIFY_SECONDS_MIN..=VERIFY_SECONDS_MAX;
     let verify_interval = check_optional_interval(raw.verify_interval_s(), verify_range, checker);
     // The theft check looks for a descriptor that another holder of the key has published.
@@ -54,8 +55,9 @@ pub(super) fn check_service(raw: &RawService, checker: &mut Checker<'_>) -> Opti
     let streams_per_circuit_max =
         checker.within(raw.streams_per_circuit_max(), 1..=STREAMS_PER_CIRCUIT_MAX);
     let circuit_limits = CircuitLimits {
-        // Instances always limit a circuit's streams. The proxy does so only if the file sets the
-        // key, so by default the clients of a `[[listen]]` socket have no such limit.
+        // Instances always enforce `streams_per_circuit_max`. The proxy, which also gets the
+        // clients of `[[listen]]` sockets, enforces it only if the file sets the key. So by default
+        // those clients have no limit.
         streams_max: raw.streams_per_circuit_max.as_ref().map(|_| streams_per_circuit_max),
         streams: check_rate(
             raw.streams_per_circuit_per_second.as_ref(),

@@ -16,8 +16,8 @@ use super::layout::Layout;
 use super::text::{self, MADE_BY};
 use crate::Service;
 
-/// The timeout that stands for "never". HAProxy warns about a disabled timeout, so this is close to
-/// its longest one, 2^31 ms.
+/// The timeout that stands for "never". HAProxy warns about a disabled timeout. So this value is
+/// used instead, which is close to HAProxy's maximum of 2^31 ms.
 const NEVER: &str = "24d";
 
 /// Why HAProxy cannot serve a port. The field `port` has the form `SERVICE-NUMBER`.
@@ -48,8 +48,9 @@ pub enum HaproxyError {
     },
 }
 
-/// Returns the text of `haproxy.cfg`, or an error for each port that HAProxy cannot serve. Settings
-/// that HAProxy lacks but that can safely be left out add to `warnings`.
+/// Returns the text of `haproxy.cfg`, or an error for each port that HAProxy cannot serve. Some
+/// settings have no equivalent in HAProxy, and can safely be left out. For each of those, a warning
+/// is added to `warnings`.
 pub(super) fn text(
     setup: &ClassicSetup<'_>,
     warnings: &mut Vec<String>,

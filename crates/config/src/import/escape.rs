@@ -8,8 +8,8 @@ use crate::limits::TORRC_SHOWN_CHARS_MAX;
 
 /// Whether `character` can be printed without escaping.
 fn is_printable(character: char) -> bool {
-    // `escape_debug` leaves a printable character unchanged. The `a` is put in front because it
-    // would escape a combining mark at the start of a string.
+    // `escape_debug` leaves a printable character unchanged. But it escapes a combining mark at the
+    // start of a string, so an `a` is put in front.
     matches!(character, ' '..='~') || format!("a{character}").escape_debug().count() == 2
 }
 

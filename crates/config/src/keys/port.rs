@@ -131,6 +131,7 @@ table! {
     }
 }
 
+// The example configuration continues the table's comment below with a sample of an inline table.
 table! {
     /// A backend may also be a table, as in
     RawBackend [place] "backends", Inline, of BackendConfig {

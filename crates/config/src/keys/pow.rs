@@ -1,5 +1,7 @@
 //! Declares the configuration keys of `[service.pow]`: a service's proof-of-work defence.
 //!
+//! A client has *paid* if its solution has at least the effort that the descriptors suggest.
+//!
 //! A declaration reads `key: type = default, effect, closure`. The effect says whether a change
 //! needs a reload or a restart. The closure returns the value that `rustbalance check --explain`
 //! prints. The doc comments are copied into the example configuration and the reference

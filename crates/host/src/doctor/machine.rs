@@ -4,6 +4,9 @@
 //!
 //! A *data core* is a thread that carries clients, and the *control core* is the thread that
 //! handles the directory and descriptors. `run` is the command `rustbalance run`.
+//!
+//! Some thresholds come from [`tune::wanted_number`]. They are the values that `rustbalance tune`
+//! recommends.
 
 use std::path::Path;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};

@@ -109,9 +109,11 @@ pub fn save(
     }
 }
 
-/// Called at startup, except in an upgrade, when the old process still uses the state directory.
-/// `chosen` is the result of [`load`]. Logs the choice if one applies; otherwise removes the stale
-/// file, if any.
+/// Logs the choice if one applies, and otherwise removes the stale file, if any. `chosen` is the
+/// result of [`load`].
+///
+/// Called at startup. It is not called in an upgrade, because the old process then still uses the
+/// state directory.
 pub fn log_or_remove(state_dir: &Path, chosen: Option<TurboSetting>) {
     match chosen.map(TurboSetting::count) {
         Some(instances) => tracing::info!(

@@ -3,7 +3,10 @@
 //! file in `/proc` or `/sys`, an ethtool parameter, and so on. A setting may have many attributes,
 //! for example one file for each interrupt of a network card.
 //!
-//! `plan` reads attributes, and `change` writes them.
+//! Some wanted values are computed from two sets of CPUs. `Machine::own_cpus` are the CPUs that
+//! RustBalance uses. `Card::cpus` are the CPUs that should handle a network card's interrupts.
+//!
+//! The module `plan` reads attributes, and the module `change` writes them.
 
 use std::collections::BTreeSet;
 use std::io::{self, Write as _};
@@ -98,7 +101,9 @@ pub(super) fn wanted_values(setting: &Setting, machine: &Machine) -> Vec<WantedV
             let is_wanted = machine.has_spare_cpus() && !banned.is_empty();
             (is_wanted && machine.is_running(IRQBALANCE_PROCESS)).then_some(Value::Set(banned))
         }
+        // Boot parameters name RustBalance's CPUs, provided that the machine also has other CPUs.
         SettingKind::Boot => machine.has_spare_cpus().then(|| Value::Set(machine.own_cpus.clone())),
+        // A card should have one queue for each CPU that handles its interrupts.
         SettingKind::Channels => {
             let queues = |card: Card| Value::Numbers(vec![card.cpus.len() as u64]);
             let all = all_attributes(setting, machine).into_iter().zip(machine.cards());
@@ -125,17 +130,21 @@ fn wanted_card_values(kind: SettingKind, machine: &Machine) -> Vec<WantedValue> 
     // The wanted CPUs or NUMA nodes for file number `file_index` of a card's `count` files. `None`
     // leaves the file as it is.
     let value = |card: &Card, file_index: usize, count: usize| match kind {
+        // There is a file for each interrupt. The interrupts get the card's CPUs in turn.
         SettingKind::Interrupts => {
             Some([card.cpus[file_index.checked_rem(card.cpus.len())?]].into())
         }
-        // Packet steering is needed only if the card has fewer queues than CPUs to handle them.
+        // There is a file for each receive queue. Packet steering is needed only if the card has
+        // fewer queues than CPUs to handle them.
         SettingKind::Receive => {
             (count < card.cpus.len()).then(|| card.cpus.iter().copied().collect())
         }
+        // There is a file for each transmit queue. All online CPUs are divided among the queues.
         SettingKind::Transmit => (count > 1).then(|| {
             let cpus = machine.cpus.iter().enumerate();
             cpus.filter(|(index, _)| index % count == file_index).map(|(_, cpu)| *cpu).collect()
         }),
+        // `SettingKind::Node`: the card should be on a NUMA node that has CPUs of RustBalance.
         _ => nodes.clone(),
     };
     let mut wanted = Vec::new();

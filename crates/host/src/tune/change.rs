@@ -46,8 +46,8 @@ fn apply_change(
     let name = attribute.name();
     let write_result = attribute.write(machine, after);
     let now = current_value(attribute, *notation, machine);
-    // The kernel may have adjusted the value. Record the result, so that `rollback` knows it as
-    // ours.
+    // The kernel may have adjusted the value. Record the adjusted value too, or else `rollback`
+    // would take it for a change by another program.
     if let Some(now) = now.as_ref().filter(|now| *now != after && *now != before) {
         originals.record_write(&name, before, now);
     }
@@ -130,9 +130,12 @@ fn restore(
     if now == before {
         return line(TuneStep::Ok, String::new());
     }
+    // `skip_reason` is set in a container or a network namespace. There, only attributes that
+    // belong to the network namespace may be changed.
     if let Some(reason) = machine.skip_reason.filter(|_| !attribute.is_namespaced()) {
         return line(TuneStep::Left, reason.to_owned());
     }
+    // `original.after` lists the values that `apply` has written.
     if !force && !original.after.contains(&now) {
         let applied = original.after.last().map_or("", String::as_str);
         let note = format!("changed from {applied} after `apply`; --force restores the original");

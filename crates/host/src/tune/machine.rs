@@ -40,6 +40,7 @@ pub(crate) struct Programs {
 /// The machine to tune.
 #[derive(Clone, Debug)]
 pub struct Machine {
+    /// The directory that stands for `/`: the real root, or a copy of a machine's files.
     root: PathBuf,
     /// The paths of ethtool and systemctl. `None` if the root is not `/`: these programs would
     /// change the running machine, not the copy.
@@ -72,7 +73,8 @@ pub struct Card {
     pub(crate) receive_queues: Vec<String>,
     /// The names of the transmit queues, in order.
     pub(crate) transmit_queues: Vec<String>,
-    /// The CPUs that should handle the card's interrupts and queues, the best first.
+    /// The CPUs that should handle the card's interrupts and queues. CPUs that RustBalance does not
+    /// use come first.
     pub cpus: Vec<u16>,
 }
 

@@ -127,7 +127,7 @@ pub struct Originals {
     contents: OriginalsFile,
     /// The contents of the file at `path`, as last read or written.
     on_disk: OriginalsFile,
-    /// The open directory, which holds the lock; `None` after [`Originals::inspect`].
+    /// The open directory, which holds the lock; `None` if [`Originals::inspect`] made this value.
     _lock: Option<File>,
 }
 
@@ -283,7 +283,7 @@ impl Originals {
 pub(crate) struct Directories {
     /// The directory that this version uses.
     current: PathBuf,
-    /// Whether `current` does not exist yet.
+    /// Whether `current` did not exist when this value was created.
     is_first_use: bool,
     /// The service's state directory, where an older version may have left the file.
     legacy: Option<PathBuf>,
@@ -301,9 +301,11 @@ impl Directories {
         Directories { is_first_use: !current.exists(), current, legacy }
     }
 
-    /// Returns the path of the legacy file `name`, if it exists and may be used. A file that
-    /// belongs to another user is accepted only if `current` did not exist yet. It is accepted at
-    /// all because systemd makes the service's user the owner of every file in a state directory.
+    /// Returns the path of the legacy file `name`, if it exists and may be used.
+    ///
+    /// systemd makes the service's user the owner of every file in a state directory. A genuine
+    /// legacy file may therefore belong to another user than the one who runs `tune`. Such a file
+    /// is accepted only if `is_first_use` is set.
     fn legacy_file(&self, name: &str) -> Option<PathBuf> {
         let path = self.legacy.as_ref()?.join(name);
         let metadata = path.symlink_metadata().ok()?;

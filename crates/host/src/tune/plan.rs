@@ -56,6 +56,7 @@ pub struct PlanLine {
     /// The value that the attribute should have.
     pub wanted: String,
     pub(crate) unit: Unit,
+    /// Which way the setting may be changed, for example only upwards.
     pub(crate) direction: AllowedChange,
     /// The `file:line` of the sysctl configuration that sets the value at boot, if any.
     pub set_by: Option<String>,
@@ -177,6 +178,9 @@ impl LineBuilder<'_> {
             return line;
         };
         line.now = Some(display_text(notation, &now));
+        // Returns the *target*: the value that the attribute should get if it has the value `now`.
+        // The target may differ from the profile's value. For example, a setting that may only be
+        // raised keeps a larger value.
         let target_for = |now: &Value| {
             let is_range = setting.is_range();
             setting.direction.target_value(notation, now, &capped(&wanted.value, maximum), is_range)
@@ -187,8 +191,8 @@ impl LineBuilder<'_> {
             line.step = TuneStep::Ok;
             return line;
         }
-        // A line in the administrator's sysctl files blocks the change only if its value does not
-        // satisfy the profile.
+        // A line in the administrator's sysctl files conflicts with the profile if the line's value
+        // cannot be parsed, or would itself need a change. Only such a line blocks our change.
         let conflicts = |boot_line: &&SysctlLine| {
             let at_boot = notation.parse(&boot_line.value);
             boot_line.is_from_administrator()
@@ -217,6 +221,8 @@ impl LineBuilder<'_> {
         if setting.direction == AllowedChange::Report {
             return (TuneStep::Advice, advice_note(setting));
         }
+        // `skip_reason` is set in a container or a network namespace. There, only attributes that
+        // belong to the network namespace may be changed.
         if let Some(reason) = self.machine.skip_reason.filter(|_| !attribute.is_namespaced()) {
             return (TuneStep::Skipped, reason.to_owned());
         }

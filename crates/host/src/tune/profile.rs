@@ -90,6 +90,7 @@ pub struct Setting {
     /// The wanted value; `None` if it is computed from the machine and the configuration.
     pub value: Option<Value>,
     pub(crate) unit: Unit,
+    /// Which way the setting may be changed, for example only upwards.
     pub(crate) direction: AllowedChange,
     /// The purpose of the setting.
     pub why: String,
@@ -329,6 +330,10 @@ impl RawSetting {
 impl SettingKind {
     /// If the value of this kind is computed from the machine, returns the placeholder that the
     /// profile must give as `value`, and the required unit.
+    ///
+    /// The placeholder only tells the profile's reader what is computed. `"ours"` stands for the
+    /// CPUs or NUMA nodes of RustBalance, and `"others"` for the CPUs that handle a network card's
+    /// interrupts. `"each"` stands for all CPUs, divided among a card's queues.
     fn placeholder(self) -> Option<(&'static str, Unit)> {
         match self {
             SettingKind::Sysctl | SettingKind::File | SettingKind::Limit | SettingKind::Ring => {

@@ -68,8 +68,8 @@ impl UnitCpus {
         })
     }
 
-    /// Reads the restrictions in `section`. Reads the first existing file that has one of `names`,
-    /// and then the drop-ins of all `names`.
+    /// Reads the restrictions in `section`. `names` are file names to look for in `directories`.
+    /// Reads the first such file that exists, and then the drop-ins of all `names`.
     fn read_section(
         files: &mut DropIns<'_>,
         directories: &[&str],

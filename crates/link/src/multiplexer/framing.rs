@@ -63,6 +63,8 @@ impl Framer {
     /// Returns the length of the cell that begins with `start`, or the length of a header if
     /// `start` is too short to determine it.
     fn bytes_needed(&self, start: &[u8]) -> usize {
+        // The circuit ID has four bytes (`COMMAND_AT`), or two in VERSIONS. The next three bytes
+        // are the command and, in a cell of variable length, the length of the body.
         let id_bytes = if self.is_past_versions { COMMAND_AT } else { 2 };
         match start.get(id_bytes..id_bytes + 3) {
             Some(&[command, _, _]) if self.is_past_versions && !is_variable_length(command) => {

@@ -10,8 +10,8 @@ use std::time::{Duration, Instant};
 
 use rand::{Rng, RngExt as _};
 
-/// Limits how often the timer is checked: the interval is the shortest timeout, but at least the
-/// longest timeout divided by this number.
+/// Limits how often the timer is checked. The interval between checks is the larger of two values:
+/// the shortest timeout, and the longest timeout divided by this number.
 const CHECKS_MAX: u32 = 16;
 
 /// The padding timer of one link.
@@ -44,8 +44,8 @@ impl Padding {
         (self.sent_at, self.timeout) = (Some(now), None);
     }
 
-    /// Returns when to check the timer again. That may be before the PADDING is due: if a cell is
-    /// sent meanwhile, a new timeout is chosen, which may end earlier.
+    /// Returns when to check the timer again. The check may come before the PADDING is due, because
+    /// each sent cell chooses a new timeout, and that timeout may end earlier than the current one.
     pub(super) fn next_check(&mut self, now: Instant, rng: &mut impl Rng) -> Option<Instant> {
         let (shortest, longest) = self.range?;
         let due = self.due(now, rng)?.min(now + shortest.max(longest / CHECKS_MAX));

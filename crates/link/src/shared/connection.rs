@@ -134,9 +134,9 @@ impl LinkConnection {
         opened
     }
 
-    /// Encrypts cells in place and sends them. A TLS record never spans a multiple of
-    /// `write_bytes`. While the other process of an upgrade has the TLS state, the cells go to that
-    /// process without TLS.
+    /// Encrypts cells in place and sends them. `cells` is cut into parts of `write_bytes`, and each
+    /// part begins a new TLS record. While the other process of an upgrade has the TLS state, the
+    /// cells go to that process without TLS.
     fn send(&mut self, cells: Vec<u8>, write_bytes: usize) {
         let length = cells.len();
         self.sealed.buffer = cells;

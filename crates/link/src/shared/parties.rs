@@ -34,8 +34,8 @@ pub(super) struct PortState {
     /// The number of bytes in `inward`. At [`limits::UNDELIVERED_BYTES_MAX`], the link stops
     /// reading from the relay.
     pub(super) inward_bytes: AtomicUsize,
-    /// The number of batches of cells that the engine may still send. The engine spends a credit,
-    /// and the link returns it.
+    /// The number of batches of cells that the engine may still queue for sending. Queueing a batch
+    /// spends one credit. The link's task returns the credit when it has handled the batch.
     pub(super) credits: AtomicUsize,
     pub(super) engine_waker: Waker,
 }
@@ -44,7 +44,8 @@ pub(super) struct PortState {
 #[derive(Default)]
 pub(super) struct LinkParties {
     pub(super) ports: BTreeMap<u32, Arc<PortState>>,
-    /// The ports that have new cells and have not been woken yet, or whose queue is full.
+    /// The ports whose engines have new cells and have not been woken yet. A port whose queue is
+    /// full stays in the list after the wake, until the queue has room.
     ports_to_wake: Vec<u32>,
     /// The received bytes that are being routed.
     buffer: Bytes,

@@ -1,8 +1,9 @@
 //! A circuit engine's end of a link that it shares with arti and other engines. Through its
 //! [`LinkPort`], the engine receives the cells of its circuits, and sends cells in batches.
 //!
-//! *Credits* limit the batches. A port spends a credit when it queues a message about a batch for
-//! the link's task, and the task returns the credit when it has handled that message.
+//! *Credits* limit how far a port can run ahead of the link's task. A port spends one credit when
+//! it queues a batch for the task. The task returns the credit when it has sent the batch. A port
+//! on the task's own core sends directly, and spends a credit only if it has to wait afterwards.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};

@@ -33,8 +33,9 @@ pub(super) struct LinkTask {
     destroy_timer: Option<Sleep>,
     /// How the link ended. It is reported to arti when the task is dropped.
     end: Result<(), io::ErrorKind>,
-    /// For a link to a guard that was inherited in an upgrade: set if the link closes while the old
-    /// process still has its socket.
+    /// For a link to a guard that was inherited in an upgrade. The task fills this cell if the link
+    /// closes while the old process still has the link's socket. This process then stops dialling
+    /// guards, and leaves that to the old process.
     lost_guard_link: Weak<LostGuardLink>,
 }
 
@@ -122,6 +123,7 @@ impl LinkTask {
     /// Sends the bytes that arti has written. Returns whether there were any.
     fn send_for_arti(&mut self, connection: &mut LinkConnection) -> bool {
         let mut pipe = self.link.pipe();
+        // If arti has dropped its end, the flag stays set, so that `poll_send` notices the drop.
         self.link.pipe_changed.store(pipe.is_dropped, Ordering::SeqCst);
         let bytes = std::mem::take(&mut pipe.outward);
         let writer = pipe.writer.take();

@@ -19,8 +19,9 @@ use crate::limits;
 /// Returns the old process's share, the new process's share, and how many milliseconds the new
 /// process must wait for the reserve to refill.
 pub(super) fn split_allowance(allowance: u64) -> (u64, u64, u64) {
-    // The old process pauses between its circuits. This is the refill during one pause, minus the
-    // one circuit that follows it, in thousandths of a circuit.
+    // Meanwhile the old process builds one circuit after each pause of `SHARE_PAUSE_MS_OLD`.
+    // `net_refill` is what the allowance gains in one pause, minus that one circuit. Its unit is a
+    // thousandth of a circuit.
     let net_refill = limits::GUARD_CREATES_PER_SECOND * limits::SHARE_PAUSE_MS_OLD - 1_000;
     let reserve_missing = limits::GUARD_CREATES_RESERVE.saturating_sub(allowance);
     let wait_ms = reserve_missing * 1_000 * limits::SHARE_PAUSE_MS_OLD / net_refill;
@@ -51,8 +52,9 @@ pub(super) async fn lift_limit_later(stacks: &Stacks, change_lock: &ChangeLock) 
     }
 }
 
-/// Returns a timeout of `seconds`, extended by the time that the limited rate needs to build the
-/// circuits for all introduction points and descriptor uploads. The result is capped.
+/// Returns a timeout of `seconds`, plus the time that the new process needs, at its limited rate,
+/// to build the circuits for all introduction points and descriptor uploads. The result is at most
+/// `HANDOVER_SLOW_SECONDS_MAX`.
 pub(super) fn extended_timeout(registry: &ServiceRegistry, seconds: u64) -> Duration {
     let circuits = |shared: &Arc<ServiceShared>| {
         let points = shared.service.settings.intro_points_per_instance;

@@ -52,7 +52,8 @@ pub(super) async fn send_changes(old_process: &Arc<OldProcess>, registry: &Servi
 }
 
 /// In the old process: poll the new process's stored client lists, and apply their revocations.
-/// Returns once no service's publishing is handed over any more.
+/// Returns once no running service leaves its publishing to the new process, as after a failed
+/// upgrade.
 pub(super) async fn poll_client_lists(registry: Arc<ServiceRegistry>) {
     let is_handed_over =
         |shared: &Arc<ServiceShared>| shared.service.publish_right.is_withheld(Reason::HandedOver);

@@ -74,10 +74,10 @@ impl AdminHandler {
         }
     }
 
-    /// Wait until the added services are published, at most until `deadline`. Returns `false` if
-    /// the process has only added services and none is published. A single service that misses
-    /// the deadline does not fail the upgrade, since the descriptors and introduction points from
-    /// the old process still work.
+    /// Wait until the added services are published, at most until `deadline`. Returns whether the
+    /// upgrade may continue. It may not if the process has only added services, and none of them is
+    /// published. In all other cases a late service is tolerated, since the descriptors and
+    /// introduction points from the old process still work.
     pub(super) async fn wait_for_added_services(&self, deadline: Instant) -> bool {
         let services = self.components.added.list();
         let published = futures::future::join_all(services.iter().map(AddedService::reachable));

@@ -53,6 +53,8 @@ impl LinkSuccession for AdminHandler {
         }
         self.begin_hand_over()?;
         tracing::info!("a new process starts, to take over");
+        // A burst is the number of circuits that a process may build without a pause. `rest_ms` is
+        // how long the new process has to wait before it opens its first link.
         let (old_burst, new_burst, rest_ms) =
             split_allowance(current_allowance(&self.components.stacks));
         match self.links.offer(settings) {
@@ -111,6 +113,7 @@ impl Succession for AdminHandler {
     fn leave(&self) {
         tracing::info!("the new process has published: this process ends soon");
         self.warn_of_unsent_services();
+        // This process will not publish again, so it drops the keys from encrypted key files.
         self.components.vault.drop_handed_over();
         if let Err(reason) = self.links.stop_dialling() {
             self.limit_circuits(0, reason);
@@ -163,9 +166,10 @@ impl AdminHandler {
     fn begin_hand_over(&self) -> Result<(), SuccessionError> {
         let Components { vault, registry, change_lock, .. } = &self.components;
         let locks = vault.lock_count();
-        // The vault counts how often it was locked. If the count has changed since the new process
-        // got its keys, refuse the upgrade. `take` clears the stored count, so only this attempt is
-        // refused: the next attempt gets the keys that are unlocked then.
+        // `locks` is how often the keys were locked, as by `vault lock`. `locks_at_hand_over` is
+        // that count at the time when the new process got its keys. If the two differ, refuse the
+        // upgrade. `take` clears the stored count, so only this attempt is refused: the next
+        // attempt gets the keys that are unlocked then.
         let locks_at_hand_over =
             vault.locks_at_hand_over.lock().unwrap_or_else(PoisonError::into_inner).take();
         if locks_at_hand_over.is_some_and(|locks_then| locks_then != *locks) {
@@ -208,6 +212,7 @@ impl AdminHandler {
         if let Some(stream) = predecessor.ask_for_links().map_err(failed)? {
             return self.links.inherit(stream).await.map_err(failed);
         }
+        // `creates` is how many circuits this process may build without a pause.
         let HandoverTerms { creates, rest_ms, .. } = predecessor.offer;
         let share = GuardShare::New(creates.min(limits::GUARD_CREATES_BURST));
         set_guard_share(&self.components.stacks, Some(share));
@@ -234,8 +239,9 @@ impl AdminHandler {
     /// Make the old process release the state directory, and lock the directory for this process.
     ///
     /// First wait, with a timeout, for the introduction points, because each late point would cause
-    /// another round of descriptor uploads. The wait ends when each instance has a point, as far as
-    /// the points fit into one descriptor, and no circuit for a point waits for the rate limit.
+    /// another round of descriptor uploads. The wait ends when each instance has a point, and the
+    /// rate limit delays no circuit. If there are more instances than a descriptor has room for
+    /// points, the surplus instances are not awaited.
     ///
     /// # Errors
     /// When the old process still holds the directory.
@@ -253,6 +259,7 @@ impl AdminHandler {
             tracing::warn!("introduction points are still missing; taking over anyway");
         }
         self.links.wait_while_guard_lost().await;
+        // `wake` registers the connection to the old process with this thread's runtime.
         let mut successor =
             predecessor.wake().map_err(|error| format!("cannot take over: {error}"))?;
         if let Err(error) = successor.take().await {
@@ -306,6 +313,7 @@ impl AdminHandler {
         let wait_max = extended_timeout(registry, limits::HANDOVER_PUBLISH_SECONDS_MAX);
         let mut updates = progress.subscribe();
         let may_skip_publishing = successor.offer.stands_by;
+        // `latest.stands_by`: each service is published, or waits only for its cluster.
         let ready =
             updates.wait_for(|latest| latest.ready || may_skip_publishing && latest.stands_by);
         let deadline = tokio::time::Instant::now() + wait_max;
@@ -333,6 +341,7 @@ impl AdminHandler {
             return std::future::pending().await;
         }
         self.links.take_sockets().await;
+        // Tell the old process that this process has published, so that the old process ends.
         let notified = successor.published().await;
         let is_rationed = !successor.shares_links();
         if is_rationed && stacks.share().is_none() {
@@ -379,8 +388,9 @@ fn defer_points(registry: &ServiceRegistry, is_deferred: bool) {
     registry.all().iter().for_each(|shared| shared.service.set_points_deferred(is_deferred));
 }
 
-/// Whether the new process may take over before it has published. It may if a configured service of
-/// this process waits for its cluster or has never been reachable, or if no service is configured.
+/// Whether the new process may take over before it has published. It may if no service is
+/// configured. It also may if a configured service of this process is not published either: the
+/// service waits for its cluster, or has never been reachable.
 fn may_take_over_unpublished(registry: &ServiceRegistry) -> bool {
     let served = registry.configured();
     let waits = |shared: &Arc<ServiceShared>| {

@@ -3,9 +3,8 @@
 //!
 //! In an upgrade the new process opens the port when it gets the state directory, and the old
 //! process stops accepting a moment later. The old process keeps its open connections until the new
-//! process has published its descriptors. This matters because a service from `ADD_ONION` ends with
-//! its controller's connection, unless it is detached. So a failed upgrade does not affect
-//! controllers.
+//! process has published its descriptors, so a failed upgrade disconnects no controller. A
+//! disconnect would end the controller's services from `ADD_ONION`, except the detached ones.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -24,8 +23,9 @@ use crate::limits;
 
 type Server = Arc<ControlServer<ControlledProcess>>;
 
-/// Serve the control port, if one is configured, once `holds_state_dir` is true. `is_upgrade` says
-/// that another process may still listen at the port. Never returns.
+/// Serve the control port, if one is configured, once `holds_state_dir` is true. `keys` is the
+/// `[control]` table of the configuration. `is_upgrade` says that another process may still listen
+/// at the port. Never returns.
 pub(super) async fn serve(
     process: ControlledProcess,
     keys: ControlKeys,

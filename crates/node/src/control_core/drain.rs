@@ -49,6 +49,7 @@ impl ControlCore {
 
     /// Run the steps in the module's table.
     async fn drain_clients(&self) {
+        // `handoff` counts the open streams. Those that are open now become its "early streams".
         self.components.listeners.handoff.begin_drain();
         self.serve_until(RunCommand::HandedOver, self.wait_for_streams_before_drain()).await;
         self.components.listeners.end();
@@ -76,9 +77,9 @@ impl ControlCore {
     /// Stop accepting new clients.
     ///
     /// A cluster node closes its introduction points, so that clients use other nodes. A process
-    /// outside a cluster keeps its points open, and drops the introductions. The reason is that a C
-    /// tor client repeats an unanswered introduction, and so reaches the restarted process. It
-    /// would avoid a closed point for two minutes.
+    /// outside a cluster keeps its points open, and drops the introductions. A C tor client repeats
+    /// an unanswered introduction, and so reaches the restarted process. If the point were closed,
+    /// the client would avoid that point for two minutes.
     fn refuse_new_clients(&self) {
         match self.components.cluster.status() {
             Some(_) => self.close_points(),

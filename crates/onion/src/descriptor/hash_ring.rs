@@ -160,8 +160,9 @@ pub(crate) struct RingPosition {
     /// The HSDir's position within its replica: 1 is the first HSDir after the replica's ring
     /// index.
     pub(crate) position: u8,
-    /// Whether clients fetch from this HSDir. (Where the HSDirs of two replicas overlap, as in a
-    /// network of a few relays, clients may ask the first replica's last HSDir instead.)
+    /// Whether clients fetch from this HSDir. In a network of few relays, the HSDirs of two
+    /// replicas can overlap. Clients may then ask the first replica's last HSDir, although this
+    /// flag is `false` for it.
     pub(crate) asked: bool,
 }
 

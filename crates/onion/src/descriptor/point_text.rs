@@ -1,6 +1,6 @@
 //! Encodes an introduction point as text and decodes it, so that one node of a cluster can send its
-//! points to the node that publishes the descriptor. The first key is the relay's, and the session
-//! key is the point's authentication key. Sizes are in bytes:
+//! points to the node that publishes the descriptor. The format follows, with sizes in bytes. The
+//! first ntor key is the relay's. The session key is the point's authentication key.
 //!
 //! ```text
 //!   base64( ntor key 32 | session key 32 | service's ntor key 32 | link specifiers as in EXTEND2 )

@@ -8,6 +8,9 @@
 //! | every `interval_min` to `interval_max`, or when a point is lost | fetch its descriptor again |
 //! | after repeated failures to fetch | take the instance out of our descriptor |
 //!
+//! `interval_min` and `interval_max` are the settings `remote_interval_min_s` and
+//! `remote_interval_max_s`.
+//!
 //! The descriptor of a dead instance stays on its HSDirs for three hours, so only a probe of its
 //! introduction points shows whether the instance is alive. A point is *lost* when its relay no
 //! longer knows it. A lost point leaves our descriptor at once. The instance's own descriptor is

@@ -55,8 +55,7 @@ pub(crate) struct DecryptedClient {
     /// The number of the instance through whose point the message came.
     pub(crate) instance: usize,
     pub(crate) request: RendezvousRequest,
-    /// The keys and the replay cache (`seen`) of the introduction point that the message came
-    /// through.
+    /// The keys and the replay cache of the introduction point that the message came through.
     pub(super) keys: Arc<PointKeys>,
     /// The message's MAC, which identifies it in the replay cache.
     pub(super) mac: MessageMac,

@@ -18,10 +18,10 @@
 //! relay that closes its points again and again. A point's lifetime begins with the choice of its
 //! relay.
 //!
-//! Other components can have the published points replaced in two ways. Roulette (the rotation of a
-//! cluster's published nodes) or the revocation of a client *retires* them: they then linger only
-//! for a grace period. The reaction to a flood *supersedes* them: each slot then generates new
-//! keys, but keeps its relay and its lifetime.
+//! Other components can make the slots replace all published points, in two ways. The points are
+//! *retired* when a client's authorization is revoked, or by Roulette (the rotation of a cluster's
+//! published nodes). A retired point lingers only for a grace period. The points are *superseded*
+//! in reaction to a flood. Each slot then generates new keys, but keeps its relay and its lifetime.
 //!
 //! A slot begins with its stored point, if the point store has one. That point may come from an
 //! earlier process, or from an older *form* of the service. A form is the service under one
@@ -88,6 +88,7 @@ pub(crate) struct Points {
 
 /// The point of a slot, with its relay.
 pub(crate) struct SlotPoint {
+    /// Gives access to the stored point: its keys, its relay, its slot and the end of its lifetime.
     claim: PointClaim,
     /// Keeps the service's other points from choosing this relay.
     _reservation: ReservedRelay,
@@ -202,7 +203,8 @@ impl Points {
             }
         };
         let up_since = Instant::now();
-        // Record the point as unpublished before the publisher learns of it.
+        // The table tracks new points, to mark each as published once a descriptor lists it. Add
+        // the point there before the publisher learns of it.
         self.table.note_unpublished_point(&claim.keys);
         self.reported.set_point(slot.into(), Some(point.description.clone()));
         let is_spent = tokio::select! {
@@ -239,6 +241,7 @@ impl Points {
             // The point has reached its limit of introductions, or will soon.
             () = self.table.wear.wait_until_due(&claim.keys) => {}
             () = runtime::sleep_until(claim.place().ends) => {}
+            // The store has taken the point out of its slot, or has superseded it.
             () = self.store.until(|| claim.place().slot.is_none() || claim.is_superseded()) => {}
             () = relays::wait_until_unlisted(self.pool.directory().as_ref(), relay) => {
                 tracing::debug!("the relay of an introduction point has left the consensus");
@@ -317,6 +320,7 @@ impl Points {
         loop {
             let poll = Duration::from_millis(limits::POINTS_LINGERING_POLL_MS);
             let _ = runtime::timeout(poll, changes.changed()).await;
+            // The most unusable points seen in this pass. The more there are, the shorter the gaps.
             let mut unusable_max = 0;
             while let unusable @ 1.. = self.lingering.unusable_count(Instant::now()) {
                 unusable_max = unusable_max.max(unusable as u64);

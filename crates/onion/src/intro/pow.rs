@@ -193,7 +193,8 @@ impl PowDefence {
         loop {
             let clients_max = circuits_allowed();
             match self.dispatch_queued(dispatcher, point_check, clients_max, Instant::now()) {
-                // Wake for new clients too: one with a solution may leave before `next_call`.
+                // Wake for new clients too: `next_call` may come from the rate limit of unpaid
+                // clients, for which a paid client does not wait.
                 Some(next_call) => tokio::select! {
                     () = runtime::sleep_until(next_call) => {}
                     () = self.client_queued.notified() => {}

@@ -101,6 +101,7 @@ impl SeenMessages {
 
     /// Reads `log`, appends the tags that are only in memory, and uses `log` from now on.
     pub(crate) fn attach(&self, mut log: ReplayLog) -> io::Result<()> {
+        // Read most of the log before taking the lock. The second read gets only the newest tags.
         let mut logged = HashSet::new();
         log.read(&mut logged)?;
         let mut seen = self.lock();

@@ -221,11 +221,11 @@ impl FormPoints {
     }
 
     /// Applies an instance's new role to its points: they end if the instance is closed. If the
-    /// flood defence Hydra has replaced the instance with a standby, the points are only marked,
-    /// because the instance may be published again.
+    /// flood defence Hydra has replaced the instance with a standby, the points are only marked as
+    /// `is_replaced`. They do not end, because the instance may be published again.
     pub(crate) fn follow_role(&self, instance: u16, role: Role) {
-        // Not `owns_files`: a process that has handed its files to a new process must still track
-        // the roles, because the upgrade may fail.
+        // Only the newest started form applies roles. It does so even after it has handed the files
+        // to a new process, because the upgrade may fail.
         if self.store.active_form.load(Ordering::Acquire) != self.form {
             return;
         }

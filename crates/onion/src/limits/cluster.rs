@@ -2,9 +2,9 @@
 //!
 //! The `ISLAND_*` constants belong to the *partition probe*. A node that has lost contact with most
 //! of the cluster runs this probe to learn whether the other nodes still serve clients. It
-//! downloads their descriptor from HSDirs, and asks the relays in it whether the introduction
-//! points still exist. If the descriptor or the points are gone, the node publishes a descriptor
-//! itself.
+//! downloads their descriptor from HSDirs, and asks the relays that the descriptor lists whether
+//! the introduction points still exist. If the descriptor or the points are gone, the node
+//! publishes a descriptor itself.
 
 use super::{
     DESCRIPTOR_LIFETIME_MINUTES, INTRO_POINTS_MAX, POINTS_LINGERING_MAX, REPUBLISH_SECONDS_MAX,
@@ -19,17 +19,20 @@ pub const CLUSTER_ROTATION_SECONDS_MIN: u64 = 60;
 pub const ANNOUNCE_RETRY_MS: u64 = 200;
 
 /// When the cluster has refused an announcement for this long, the publisher reports that as the
-/// reason why it uploads nothing. Electing a new leader takes less time.
+/// reason why it uploads nothing. The cluster elects a new leader in less time, so an election
+/// alone causes no report.
 pub const ANNOUNCE_REFUSED_SECONDS: u64 = 5;
 
-/// Nodes begin their partition probes in the order of their ranks, this far apart. If the first
-/// node has not published when the second probes, both publish, and HSDirs keep one of the two
-/// working descriptors. A longer wait would avoid the second upload. But a surviving node waits
-/// this long for each dead node of a lower rank.
+/// Nodes begin their partition probes this far apart, in the order of their *ranks*. A node's rank
+/// is its index among the nodes that have the service's key. If the first node has not published
+/// when the second probes, both publish, and HSDirs keep one of the two working descriptors. A
+/// longer wait would avoid the second upload. But a surviving node waits this long for each dead
+/// node of a lower rank.
 pub const ISLAND_RANK_SECONDS: u64 = 4;
 
-/// A node that has published because the other nodes' points were gone does not do so again for
-/// this long, provided that the descriptor on the HSDirs lists one of its own points.
+/// After a node has published because the other nodes' points were gone, it does not ask about
+/// their points for this long. The pause applies only while the descriptor on the HSDirs lists a
+/// point of this node, or of a node that it still reaches.
 pub const ISLAND_LEFT_OUT_SECONDS: u64 = 3600;
 
 /// The pause before the relays of the other nodes' points are asked again. The pause grows by this
@@ -65,19 +68,20 @@ pub const REFERRALS_WAITING_MAX: usize = 256;
 pub const REFERRAL_AGE_MS_MAX: u64 = 10_000;
 
 /// Roulette, which rotates the published nodes, considers a node's introduction points ready when
-/// this percentage of them is up. Of three points, that is all. Of a hundred, some are always being
-/// replaced.
+/// this percentage of them is up. A node with three points needs all three. The percentage is below
+/// 100 because a node with a hundred points is always replacing some.
 pub const ROULETTE_POINTS_PERCENT_MIN: usize = 80;
 
-/// Bounds the set that counts the relays at which a service has had introduction points on one day.
-/// The network has fewer relays, so the bound is reached only if a node of the cluster reports
-/// invented ones.
+/// A service counts the relays at which it has had introduction points on one day. This is the most
+/// relays that it remembers for that count. The network has fewer relays, so the bound is reached
+/// only if a node of the cluster reports invented ones.
 pub const INTRODUCTION_RELAYS_MAX: usize = 16_384;
 
 // A point *lingers* while it is open but no longer published. Roulette changes the published nodes
-// in each epoch, and their old points linger for at most one epoch. The flood defence can publish a
-// node again in the very next epoch, so an instance may have two sets of lingering points. A node
-// or instance that the flood defence replaces adds none: it closes all its points.
+// at intervals (*epochs*), and a node's old points linger for at most one epoch. The flood defence
+// can publish a node again in the very next epoch, so an instance may have two sets of lingering
+// points. A node or instance that the flood defence replaces adds no lingering points: it closes
+// all its points.
 const _: () = assert!(2 * INTRO_POINTS_MAX as usize <= POINTS_LINGERING_MAX);
 const _: () = assert!(
     ISLAND_DESCRIPTOR_AGE_SECONDS + 2 * ISLAND_POLL_SECONDS + ISLAND_ROUND_SECONDS_MAX

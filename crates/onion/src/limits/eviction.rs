@@ -35,7 +35,7 @@ pub const CIRCUIT_UNUSED_MS: u64 = 10_000;
 pub const CIRCUIT_UNUSED_MS_MIN: u64 = RENDEZVOUS_FIRST_STREAM_SECONDS * 1000;
 
 /// How long a circuit is spared after its last stream has ended, because that stream's last bytes
-/// may still be on their way: a client that reads 13 kB/s needs this long for the 64 kB in
+/// may still be on their way. A client that reads 13 kB/s needs this long for the 64 kB in
 /// tor-proto's queue. Eviction closes the circuit earlier only if memory is full, or the core is at
 /// its limit of circuits.
 pub const CIRCUIT_ENDED_MS: u64 = 5_000;
@@ -76,9 +76,9 @@ pub const INTRODUCTIONS_WAITING_MAX: usize = 1024;
 pub const INTRODUCTIONS_IN_ORDER_MS: u64 = 2_000;
 
 /// A core builds a limited number of rendezvous circuits at a time. When it is at that limit and a
-/// newer rendezvous waits, it abandons a build that has run for this long, or a younger one whose
-/// first attempt has failed. Most builds only add the last hop to a prebuilt circuit, which takes a
-/// second on the public network.
+/// newer rendezvous waits, the core abandons a build that has run for this long. It may abandon a
+/// build earlier if that build's first attempt has failed. Most builds only add the last hop to a
+/// prebuilt circuit, which takes a second on the public network.
 pub const RENDEZVOUS_SLOT_MS: u64 = 5_000;
 
 const _: () = assert!(INTRODUCTIONS_IN_ORDER_MS < RENDEZVOUS_WAIT_MS_MAX);

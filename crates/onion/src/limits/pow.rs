@@ -49,8 +49,8 @@ pub(crate) const POW_CORE_QUEUE_MAX: usize = 16;
 pub(crate) const POW_RETRY_MS: u64 = 5;
 
 /// Introductions that a core decrypts before it yields to other tasks. If a backlog is longer than
-/// this, other cores help to decrypt it. With a batch of 16, a download on a flooded core fell to
-/// just below half of its speed.
+/// this, other cores help to decrypt it. A larger batch slows the core's other clients: with 16, a
+/// client's download through a flooded core ran at just below half of its normal speed.
 pub(crate) const POW_BATCH: usize = 8;
 
 /// The most introductions in one instance's backlog: half a second of decryption, and 5 MB. A full
@@ -71,16 +71,16 @@ pub(crate) const POW_UPDATE_SECONDS: u64 = 2;
 /// congestion. Each change costs an upload to every HSDir.
 pub(crate) const POW_FALL_SECONDS: u64 = 60;
 
-/// Replaces [`POW_FALL_SECONDS`] while paying clients use most of the rate, so that a fall would
-/// congest the queue.
+/// Replaces [`POW_FALL_SECONDS`] while paying clients use most of the rate. A lower effort could
+/// congest the queue then.
 pub(crate) const POW_FALL_BUSY_SECONDS: u64 = 3600;
 
 /// If a flood returns within this time after the effort fell, the hold time doubles.
 pub(crate) const POW_FLOOD_MEMORY_SECONDS: u64 = 2 * 3600;
 
-/// After a flood that paid, the hold time is multiplied by this factor. If that flood returned, the
-/// points would have to be renewed, which costs each returning client a solution for every old
-/// point.
+/// After a flood of paying clients, the hold time is multiplied by this factor. The reason is that
+/// such a flood forces a renewal if it returns after the effort has fallen. A renewal costs each
+/// client with an old descriptor one solution for every old point.
 pub(crate) const POW_HOLD_PAID_FACTOR: u32 = 4;
 
 /// An effort up to `POW_EFFORT_CHEAP_MAX` costs a client about a second. After a paying flood has
@@ -88,8 +88,8 @@ pub(crate) const POW_HOLD_PAID_FACTOR: u32 = 4;
 pub(crate) const POW_EFFORT_CHEAP_MAX: u32 = 200;
 pub(crate) const POW_HOLD_CHEAP_SECONDS: u64 = 3600;
 
-/// A lower effort lets an attacker pay for more introductions. The effort falls only so far that
-/// paying clients would then use this percentage of the rate.
+/// A lower effort lets an attacker pay for more introductions. This limits each fall: with the same
+/// work as before, paying clients must use at most this percentage of the rate at the lower effort.
 pub(crate) const POW_PAYING_PERCENT_MAX: u64 = 80;
 
 /// The longest hold time, unless [`POW_HOLD_CHEAP_SECONDS`] applies.

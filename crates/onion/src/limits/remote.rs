@@ -5,12 +5,12 @@
 //! *probes* a point by sending an INTRODUCE1 to the point's relay; the relay refuses it if the
 //! point is gone.
 
-/// The most remote instances of one service. Together with the in-process instances, they have many
-/// times more points than a descriptor can list.
+/// The most remote instances of one service. That is ample: so many instances have many times more
+/// points than a descriptor can list.
 pub const REMOTES_MAX: usize = 64;
 
-/// The default time between two probes of a remote instance's points. Also the time between two
-/// fetches of its descriptor after that has changed.
+/// The default time between two probes of a remote instance's points. Also the wait for the next
+/// fetch after a fetch has found changed points.
 pub const REMOTE_INTERVAL_SECONDS_MIN_DEFAULT: u64 = 60;
 
 /// Time between two fetches while nothing changes, unless configured (OnionBalance: 600 s).
@@ -19,7 +19,8 @@ pub const REMOTE_INTERVAL_SECONDS_MAX_DEFAULT: u64 = 600;
 /// The most instances of a service outside this process: remote instances and C tor daemons.
 pub const EXTERNAL_INSTANCES_MAX: usize = REMOTES_MAX + 256;
 
-/// Link specifiers of a remote instance's introduction point: IPv4, IPv6 and two identities.
+/// The most link specifiers of a remote instance's introduction point: IPv4, IPv6 and two
+/// identities.
 pub const LINK_SPECIFIERS_MAX: usize = 4;
 
 /// The total encoded size of those four link specifiers.

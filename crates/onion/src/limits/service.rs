@@ -33,7 +33,8 @@ pub(crate) const WEAR_POLL_SECONDS: u64 = 2;
 /// rounds.
 pub(crate) const WEAR_AHEAD_SECONDS: u64 = 2 * PUBLISH_ROUND_INTERVAL_SECONDS;
 
-/// The shortest time between two early replacements in a service. This allows six for each round.
+/// The shortest time between two early replacements in a service. Six replacements then fit into
+/// the usual interval between two rounds.
 pub(crate) const WEAR_GAP_SECONDS: u64 = 10;
 
 /// From this percentage of the memory budget on, new clients are refused if no circuit without a
@@ -45,8 +46,8 @@ pub const MEMORY_REFUSE_PERCENT: u64 = 90;
 /// lingers. The point closes when the cache is full, since it could not detect a replay then.
 pub const INTRODUCTIONS_SEEN_MAX: usize = 2 * INTRODUCTIONS_PER_POINT_MAX as usize;
 
-/// The most lingering points of one instance. Only a flood causes more, and then the oldest point
-/// closes.
+/// The most lingering points of one instance. Only a flood replaces points fast enough to reach
+/// this limit. Each further point then closes the oldest.
 pub const POINTS_LINGERING_MAX: usize = 40;
 
 /// Lingering points of one instance that are re-established after a restart or a panic; older
@@ -75,17 +76,19 @@ pub const POINT_BACKOFF_MS_MIN: u64 = 500;
 /// The longest wait between attempts to establish an introduction point.
 pub const POINT_BACKOFF_MS_MAX: u64 = 60_000;
 
-/// When the service shuts down, its points close this far apart: longer than a relay needs to write
-/// one cell.
+/// When the service shuts down, its points close this far apart, because a relay may delay a
+/// DESTROY cell that closely follows another. This gap is longer than a relay needs to write one
+/// cell.
 pub const POINT_CLOSE_GAP_MS: u64 = 30;
 
-/// An instance's lingering points that are no longer useful close within about this time. They must
-/// close soon, because a client fetches a new descriptor only when all points of its cached
-/// descriptor have closed.
+/// An instance's lingering points that no client can use any more close within about this time.
+/// They must close soon, because a client fetches a new descriptor only when all points of its
+/// cached descriptor have closed.
 pub(crate) const POINTS_USELESS_CLOSE_MS_MAX: u64 = 3_000;
 
-/// A flood defence that has published new points waits until all HSDirs that clients use have
-/// accepted the descriptor. After this long, half of those HSDirs are enough.
+/// A flood defence closes old points only once a descriptor with the new points counts as accepted.
+/// For this long after a round begins, that takes all HSDirs that clients ask. Afterwards, half of
+/// those HSDirs are enough.
 pub(crate) const ACCEPTED_BY_ALL_SECONDS_MAX: u64 = 5;
 
 /// The most rendezvous requests that wait for one core; a further request is refused.
@@ -97,9 +100,9 @@ pub const RENDEZVOUS_WAITING_MAX: usize = 512;
 /// `RENDEZVOUS_SLOT_MS`.
 pub const RENDEZVOUS_BUILDING_MAX: usize = 512;
 
-/// A client's *home* is the core that owns the connection to the guard of the client's circuit. The
-/// client is served there while that core is below its limits divided by this number: both the
-/// limit of circuits being built, and the limit of open circuits.
+/// A client's *home* is the core that owns the connection to the guard of the client's circuit. A
+/// core has a limit of circuits being built, and a limit of open circuits. The home is preferred to
+/// other cores only while it uses less than `limit / HOME_SHARE_DIVISOR` of each.
 pub(crate) const HOME_SHARE_DIVISOR: usize = 8;
 
 /// The most open rendezvous circuits on one core with arti's circuit engine: 42 kB each, so about
@@ -113,8 +116,8 @@ pub const RENDEZVOUS_WAIT_MS_MAX: u64 = 30_000;
 /// the public network.
 pub const RENDEZVOUS_ATTEMPT_MS_MAX: u64 = 15_000;
 
-/// The timeout of all attempts at one rendezvous together. The client has been waiting even longer
-/// by then.
+/// The timeout of all attempts at one rendezvous together. The client's own wait is longer, because
+/// it began before the first attempt.
 pub const RENDEZVOUS_BUILD_MS_MAX: u64 = 30_000;
 
 /// After a client's circuit has closed, the bytes that it sent before are still delivered to
@@ -155,10 +158,10 @@ pub const FIRST_PUBLISH_WAIT_MS: u64 = 5_000;
 /// Changes are collected for this long before a round of uploads begins.
 pub const PUBLISH_DEBOUNCE_MS: u64 = 1_000;
 
-/// Rounds that may follow each other with no other pause than [`PUBLISH_DEBOUNCE_MS`].
+/// How many rounds may follow each other with no other pause than [`PUBLISH_DEBOUNCE_MS`].
 pub const PUBLISH_ROUNDS_BURST: u32 = 4;
 
-/// Rounds that may follow each other quickly because an instance or a node was lost. They are
+/// How many rounds may follow each other quickly because an instance or a node was lost. They are
 /// counted separately from [`PUBLISH_ROUNDS_BURST`], so that dead points leave the descriptor soon
 /// even after a series of other changes.
 pub const LOSS_ROUNDS_BURST: u32 = 3;

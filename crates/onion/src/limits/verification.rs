@@ -22,8 +22,9 @@ pub const THEFT_CHECK_PERCENT_MIN: u32 = 50;
 pub const THEFT_CHECK_PERCENT_MAX: u32 = 150;
 
 /// An HSDir is *suspect* if it has refused a descriptor and may hold one with a higher revision
-/// counter. Its descriptor is downloaded after a random time of at least this. By then the HSDir
-/// has received our next descriptor, whose counter is higher.
+/// counter. The service downloads the descriptor that a suspect HSDir holds after a random wait.
+/// This is the shortest wait. By then the HSDir has received our next descriptor, whose counter is
+/// higher.
 pub const SUSPECT_POLL_SECONDS_MIN: u64 = 60;
 /// The upper end of the range that begins at [`SUSPECT_POLL_SECONDS_MIN`].
 pub const SUSPECT_POLL_SECONDS_MAX: u64 = 180;
@@ -52,8 +53,8 @@ pub const ALARM_CHECK_SECONDS: u64 = 600;
 pub const ALARM_CLEAN_CHECKS: u32 = 2;
 
 /// The most *rounds* (new descriptors for one time period) during the lifetime of a descriptor's
-/// certificates. Ordinary changes and lost instances each allow a burst of rounds, and then one
-/// round in each of their intervals.
+/// certificates. Two rate limits allow rounds: one for ordinary changes, and one for lost
+/// instances. Each limit allows a burst, and then one round for each interval.
 pub(crate) const ROUNDS_WHILE_CERTIFIED: u64 = DESCRIPTOR_CERT_LIFETIME_SECONDS
     / PUBLISH_ROUND_INTERVAL_SECONDS
     + PUBLISH_ROUNDS_BURST as u64
@@ -81,5 +82,6 @@ const _: () = assert!(ANSWERS_WAITING_MAX >= QUESTIONS_AT_ONCE_MAX);
 const _: () = assert!(SUSPECT_POLL_SECONDS_MIN < SUSPECT_POLL_SECONDS_MAX);
 const _: () = assert!(SUSPECT_POLL_SECONDS_MAX < REPUBLISH_SECONDS_MIN);
 const _: () = assert!(PUBLISHED_FILE_GROWTH >= 2 && PUBLISHED_REWRITTEN_MIN < PUBLISHED_KEPT_MAX);
-// Room for four rounds a minute during 54 hours, each with twelve descriptors.
+// Room for four rounds a minute, each with twelve descriptors, during the 54 hours for which a
+// descriptor's certificates are valid.
 const _: () = assert!(PUBLISHED_KEPT_MAX >= 54 * 60 * 48 && PUBLISHED_KEPT_MAX < 160_000);

@@ -91,7 +91,8 @@ pub struct HeldDescriptor {
     pub(crate) points: Vec<IntroPointDesc>,
 }
 
-/// Downloads a time period's descriptor from `hsdir`, without retries.
+/// Downloads a time period's descriptor from `hsdir`, without retries. An answer that is longer
+/// than `bytes_max` and is not a signed descriptor is reported to `defence`.
 pub(crate) async fn download_descriptor(
     pool: &CircuitPool,
     defence: &Defence,

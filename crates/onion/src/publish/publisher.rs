@@ -91,6 +91,7 @@ pub struct Publisher {
     keys: watch::Receiver<Arc<ServiceKeys>>,
     /// The time and text of the last warning about the keys.
     keys_warning: Option<(Instant, String)>,
+    /// The revision counters of the descriptors, which are also kept on disk.
     revisions: Revisions,
     /// The live time periods, each with its latest round.
     periods: Periods,
@@ -99,8 +100,8 @@ pub struct Publisher {
     /// When the puzzle's seed changes. Set only if this node has no proof of work itself, but
     /// publishes the puzzle for other nodes.
     seed_ends_at: Option<Instant>,
-    /// Whether descriptors stated proof of work, client authorization and single onion mode when
-    /// the points last changed.
+    /// Which of three *protections* were on when the points last changed: proof of work, client
+    /// authorization and single onion mode. Kept to detect a change of them.
     protections: Option<StatedProtections>,
     /// When the first point came up.
     first_point_at: Option<Instant>,
@@ -323,7 +324,9 @@ impl Publisher {
                 // exited.
                 self.periods.request_rounds(Urgency::Unpaced, now);
             } else if self.give_up_replaced_rounds() || is_unpublished {
-                // The previous publisher may have died, or clients find no usable descriptor.
+                // In a cluster, publish at once in two cases. First, a period's latest round is not
+                // this node's, and the node that published it may have died. Second, the HSDirs
+                // show that no node publishes (`is_unpublished`).
                 self.periods.request_rounds(Urgency::Takeover, now);
             }
         }
@@ -364,6 +367,8 @@ impl Publisher {
                 Urgency::InstanceLost
             }
             () if have_clients_changed || have_protections_changed => Urgency::AccessChange,
+            // While descriptors suggest a proof-of-work effort, a node may have replaced its points
+            // because of a flood.
             () if self.is_effort_suggested() => Urgency::AccessChange,
             () => Urgency::Paced,
         };
@@ -420,8 +425,9 @@ impl Publisher {
     }
 
     /// Whether the status should report failed uploads. Once the service has been ready, a round
-    /// counts only if most of its uploads have failed. HSDirs still have the previous descriptors
-    /// then, and on the public network most rounds have some failed upload.
+    /// counts only if most of its uploads have failed. A few failures are normal on the public
+    /// network. They do little harm to such a service, because the HSDirs still have its previous
+    /// descriptors.
     fn have_uploads_failed(&self) -> bool {
         let has_failed =
             if self.was_ready { Round::has_mostly_failed } else { Round::has_failures };

@@ -9,8 +9,8 @@
 //!
 //! A counter is written to disk *before* the upload, so a crash cannot lead to two descriptors with
 //! one counter. There is one exception: if the write fails and the HSDirs would soon have no
-//! descriptor, the descriptor is uploaded anyway. After a crash, the time that has passed then
-//! makes the next counter higher.
+//! descriptor, the descriptor is uploaded anyway. If the process then crashes, its next counter is
+//! still higher, because the counter also grows with time.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};

@@ -3,11 +3,11 @@
 //! The next attempt begins when one fails or is late. The first circuit that is built wins, and the
 //! others close.
 //!
-//! C tor makes one attempt more than `hs_service_max_rdv_failures`, and begins the next attempt
-//! when its circuit build timeout and a second have passed (`hs_circuit.c`, `circuituse.c`). This
-//! module does the same, but keeps a late attempt running beside the next: on a slow link the late
-//! attempt still finishes first. Each attempt first waits until the rate limit of circuits through
-//! the guards allows it.
+//! C tor makes at most `hs_service_max_rdv_failures` + 1 attempts. It begins the next attempt after
+//! its circuit build timeout plus one second (`hs_circuit.c`, `circuituse.c`). This module does the
+//! same, but keeps a late attempt running beside the next: on a slow link the late attempt still
+//! finishes first. Circuits through the guards are rate-limited, and each attempt first waits for
+//! that limit.
 
 use std::pin::pin;
 use std::sync::{Mutex, PoisonError};
@@ -21,8 +21,9 @@ use rustbalance_runtime as runtime;
 const FIRST_ESTIMATE: Duration = Duration::from_secs(1);
 /// The extra time that C tor allows for the hop to the rendezvous point.
 const LAST_HOP_TIME: Duration = Duration::from_secs(1);
-/// Up to this many attempts that fail before they reach the rendezvous point do not count as
-/// retries: the point has not seen them, and the next attempt may use another guard.
+/// The maximum number of *free* retries, which are allowed in addition to
+/// `CircuitAttempts::retries`. A retry is free if the attempt before it failed before reaching the
+/// rendezvous point. The point has not seen that attempt, and the retry may use another guard.
 const FREE_RETRIES_MAX: u32 = 4;
 
 /// How long the circuits of one core take to build: the smoothed mean and deviation of RFC 6298.

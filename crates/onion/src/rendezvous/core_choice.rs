@@ -39,8 +39,9 @@ pub(super) fn choose<'a>(
 }
 
 /// Whether `home` uses only a small part of its limits on circuits being built and circuits open.
-/// Each core has only a share of these limits, of the prebuilt circuits and of the memory, and
-/// keeps most of that share for the clients that it already has.
+///
+/// The process's prebuilt circuits and memory are divided among the cores. A core keeps most of its
+/// part for the clients that it already has, so it stops being preferred long before it is full.
 fn is_far_from_full(home: &LocalInstance, building_max: usize) -> bool {
     let building = home.rendezvous_waiting() + home.counters.rendezvous_building() as usize;
     building * limits::HOME_SHARE_DIVISOR < building_max

@@ -38,7 +38,8 @@ pub(crate) struct Dispatcher {
     building_max: usize,
     /// Whether the service has client authorization. Updated when its authorized clients change.
     is_private: AtomicBool,
-    /// Clients that have arrived before this time were disconnected. Written by the control core.
+    /// Set by [`Self::disconnect`]: a client whose introduction arrived before this time gets no
+    /// circuit. Written by the control core.
     disconnected_until: Mutex<Option<Instant>>,
 }
 
@@ -86,8 +87,9 @@ impl Dispatcher {
     }
 
     /// Whether a queued introduction may be from a client whose authorization was revoked. After a
-    /// revocation, the old introduction points stay open for a grace period. Returns true if that
-    /// period has ended between `arrived` and `now`.
+    /// revocation, the old introduction points stay open for a grace period. Returns true if the
+    /// introduction arrived (at `arrived`) before such a grace period ended, and the period has
+    /// ended by `now`.
     pub(crate) fn may_be_revoked(&self, arrived: Instant, now: Instant) -> bool {
         self.is_private.load(Ordering::Relaxed) && self.table.has_grace_ended_in(arrived, now)
     }
@@ -101,8 +103,9 @@ impl Dispatcher {
     }
 
     /// Queues a client for a core, or for another node if this node lacks backends, memory or room.
-    /// `source` is the number of the instance whose introduction point the client used. Returns
-    /// whether a queue has taken the request; if not, the caller counts the loss.
+    /// `source` is the number of the instance whose introduction point the client used.
+    /// `has_memory` is whether this node has enough memory for a new client. Returns whether a
+    /// queue has taken the request; if not, the caller counts the loss.
     pub(crate) fn place(
         &self,
         source: usize,
@@ -218,6 +221,7 @@ impl Dispatcher {
     /// Serves a client from the referral queue on this node, or counts it as lost.
     fn serve_here(&self, request: RendezvousRequest) {
         let cookie = request.cookie.into();
+        // `refuses` is true while memory is short, and counts the lost client itself.
         let is_refused = self.overload.refuses();
         // `usize::MAX` stands for no source instance.
         if is_refused || self.dispatch(usize::MAX, request).is_err() {

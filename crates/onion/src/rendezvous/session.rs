@@ -70,8 +70,10 @@ pub(crate) struct Session {
 
 impl Session {
     /// Serves the client's streams until the circuit closes, has had no stream for a long time, or
-    /// is asked to close. A gauge counts the client as new while `new_client_guard` is held. The
-    /// guard is dropped when the first stream ends, or when no stream has come in time.
+    /// is asked to close.
+    ///
+    /// While `new_client_guard` exists, the instance's counters count the client as new. The guard
+    /// is dropped when the first stream ends, or when no stream has come in time.
     pub(crate) async fn run(
         mut self,
         local: &LocalInstance,
@@ -108,11 +110,14 @@ impl Session {
             let unanswered = match next {
                 Ok(Some(unanswered)) => unanswered,
                 Ok(None) => return,
+                // The circuit has reached its maximum age.
                 Err(_) if lifetime_left < wait => {
                     defence.note(DefenceFinding::CircuitAge);
                     return self.tunnel.close();
                 }
+                // No first stream has come in time. From now on, `idle_wait` applies.
                 Err(_) if new_client_guard.take().is_some() => continue,
+                // No stream has begun for `idle_wait`, and none is being served.
                 Err(_) if self.stream_permits.available_permits() == self.streams_max => {
                     local.counters.note_rendezvous_idle_closed();
                     return;

@@ -119,8 +119,10 @@ impl ClientBook {
     }
 
     /// Applies the changes of the client directory since it was last read; `files` is its content
-    /// now. `is_new` means that no list was stored yet. The entries from files then get the
-    /// timestamp 0, so that any entry of another node wins, because the files may be an old copy.
+    /// now.
+    ///
+    /// `is_new` means that no list was stored yet. The files may then be an old copy. So their
+    /// entries get the timestamp 0, which loses against any entry from another node.
     fn apply_directory(&mut self, files: BTreeMap<String, ClientKey>, is_new: bool) {
         let before = std::mem::replace(&mut self.files, files.clone());
         for name in before.keys().filter(|name| !files.contains_key(*name)) {

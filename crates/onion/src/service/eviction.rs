@@ -1,9 +1,9 @@
 //! Closes client circuits to make room: the least useful first, over all cores and services.
 //!
-//! The table lists the kinds of circuits in the order in which they are closed. Each percentage is
-//! a level of use of the memory budget. A cell says how long a circuit must have been in its state
-//! before it may be closed at that level; a dash means never. The last column gives the order among
-//! circuits of one kind.
+//! The table lists the kinds of circuits in the order in which they are closed. The three middle
+//! columns are levels of use of the memory budget: `Shortage::Short`, `Scarce` and `Full`. Their
+//! entries say how long a circuit must have been in its state before it may be closed at that
+//! level; a dash means never. The last column gives the order among circuits of one kind.
 //!
 //! | kind of circuit | from 75 % | from 90 % | from 100 % | first to close |
 //! |---|---|---|---|---|
@@ -48,8 +48,8 @@ pub fn evict_holding(
     evict(&locals(services), now_ms(), shortage, ranks, bytes, excess)
 }
 
-/// For an instance that is being removed, closes the circuits that have been without a stream for
-/// 60 to 120 seconds. Their clients reconnect to the remaining instances.
+/// For an instance that is being removed, closes the *overdue* circuits: those that have been
+/// without a stream for 60 to 120 seconds. Their clients reconnect to the remaining instances.
 pub fn close_idle(local: &LocalInstance) {
     let overdue = local.circuits.candidates(now_ms(), Shortage::Short).into_iter();
     for candidate in overdue.filter(|candidate| candidate.overdue) {
@@ -58,8 +58,8 @@ pub fn close_idle(local: &LocalInstance) {
 }
 
 /// On each core that is near its limit of circuits, closes circuits without a stream. If the core
-/// is so near that it will soon refuse clients (`Shortage::Scarce`), also closes circuits whose
-/// streams transfer nothing. Returns how many were closed.
+/// will soon have to refuse clients (`Shortage::Scarce`), also closes circuits whose streams
+/// transfer nothing. Returns how many were closed.
 pub fn make_room(services: &[Arc<Service>]) -> u64 {
     make_room_at(services, now_ms())
 }
@@ -112,8 +112,10 @@ fn locals(services: &[Arc<Service>]) -> Vec<(&Service, Arc<LocalInstance>)> {
     instances
 }
 
-/// Closes circuits of these instances whose rank is in `ranks`, until about `bytes` are freed.
-/// Circuits that transfer data close only until `excess` bytes are freed. Returns how many closed.
+/// Closes circuits of these instances whose kind (*rank*) is in `ranks`, until about `bytes` are
+/// freed. Circuits that transfer data close only until `excess` bytes are freed. Overdue circuits
+/// (see [`close_idle`]) close even if enough is freed. One call closes only a limited number of
+/// circuits. Returns how many closed.
 fn evict(
     locals: &[(&Service, Arc<LocalInstance>)],
     now_ms: u64,

@@ -110,8 +110,10 @@ impl PublishPermit {
         self.withheld.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Withholds the permit for this reason. If the reason means that another publisher has the
-    /// permit, and the caller is on the control core, no descriptor is built after this returns.
+    /// Withholds the permit for this reason.
+    ///
+    /// Some reasons mean that another publisher has the permit. If the control core sets such a
+    /// reason, no descriptor is built after this call returns.
     pub fn withhold(&self, reason: Reason) {
         let mut reasons = self.reasons();
         reasons.insert(reason, reason.message().to_owned());

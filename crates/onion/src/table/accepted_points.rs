@@ -60,9 +60,11 @@ impl InstanceTable {
         self.have_hsdirs_replaced(&short_ids(&local.points()))
     }
 
-    /// Whether HSDirs have descriptors without the points whose short IDs are in `ids`. Returns
-    /// `false` if the accepted descriptors are outdated. They count as outdated if some local
-    /// instances should be published (have a share), but none of their current points was accepted.
+    /// Whether HSDirs have descriptors without the points whose short IDs are in `ids`.
+    ///
+    /// If any local instance should be published (has a share), the accepted descriptors must also
+    /// list a current point of such an instance. Otherwise they are outdated, and this returns
+    /// `false`.
     pub(crate) fn have_hsdirs_replaced(&self, ids: &[u32]) -> bool {
         let mut with_share = self.instance_points();
         with_share.retain(|local| local.share > 0 && self.local_instance(local.instance).is_some());

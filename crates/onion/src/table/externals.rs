@@ -58,8 +58,8 @@ impl InstanceTable {
         let locals = self.local_instances();
         let has_points = |local: &&Arc<LocalInstance>| !local.points().is_empty();
         let any_has_share = locals.iter().filter(has_points).any(|local| local.has_share());
-        // Report the instances that have a share. If none of them has points, report the points of
-        // the standby instances instead.
+        // Report the instances that have a share. If none of them has points, report the standby
+        // instances instead: those that have points, but are not selected for the descriptors.
         let is_reported = |local: &&Arc<LocalInstance>| match any_has_share {
             true => local.has_share(),
             false => !local.is_draining() && local.given_up().is_none(),
@@ -76,8 +76,8 @@ impl InstanceTable {
         let lacks_points =
             100 * established < lists.len() * per_instance * limits::ROULETTE_POINTS_PERCENT_MIN;
         lists.retain(|points| !points.is_empty());
-        // If clients are sent to this machine, another node is about to publish these points. Mark
-        // them as published now.
+        // If the descriptors are meant to list this machine (`is_found_here`), the node that gets
+        // this report is about to publish these points. Mark them as published now.
         if self.is_found_here() {
             self.note_published_points(lists.iter().flat_map(|points| points.iter()));
         }

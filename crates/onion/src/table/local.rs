@@ -135,7 +135,8 @@ impl LocalInstance {
         *self.points.lock().unwrap_or_else(PoisonError::into_inner) = Arc::default();
     }
 
-    /// Returns the instance's role: published, standby, replaced or closed.
+    /// Returns the instance's role: `Named` (published), `Standby` (points open, but unpublished),
+    /// `Replaced` (points open only for clients with an older descriptor) or `Closed` (no points).
     pub fn role(&self) -> Role {
         *self.role.borrow()
     }

@@ -25,8 +25,9 @@ use crate::status::Engine;
 pub(super) struct UnpublishedKeys(Mutex<Vec<Weak<PointKeys>>>);
 
 impl InstanceTable {
-    /// Whether an instance's points are published. As a fallback, even a standby's points are
-    /// published while no instance with a share has points.
+    /// Whether an instance's points are published. Normally both the instance and this machine must
+    /// be selected. But while no instance with a share has points, even a standby's points are
+    /// published.
     pub(super) fn is_published(&self, local: &LocalInstance) -> bool {
         local.role() == Role::Named && self.is_named_here() || !self.has_published_points()
     }
@@ -123,7 +124,8 @@ impl InstanceTable {
         if roles.iter().any(|(_, role)| *role == Role::Replaced) {
             *self.swapped_at.lock().unwrap_or_else(PoisonError::into_inner) = Some(Instant::now());
         }
-        // Only these two roles add an instance to the descriptors, or take it out.
+        // `Named` adds an instance to the descriptors, and `Replaced` takes it out. The other roles
+        // do not change the descriptors.
         let changes_descriptors =
             |(_, role): &(Arc<LocalInstance>, Role)| matches!(role, Role::Named | Role::Replaced);
         if roles.iter().any(changes_descriptors) && self.is_found_here() {

@@ -50,8 +50,9 @@ pub struct Detector {
     /// Set while the rate is high. Holds the sample at which the high rate began, and the last time
     /// at which the rate was high. A short pause does not clear it.
     high_period: Option<(FloodSample, Instant)>,
-    /// How long the rate has been high, up to [`Hydra::hold`]. A pause subtracts only a fraction of
-    /// its length, so that an intermittent flood is detected too.
+    /// How long the rate has been high, up to [`Hydra::hold`], the time after which a high rate can
+    /// count as a flood. A pause reduces this value by only a fraction of the pause's length, so
+    /// that an intermittent flood is detected too.
     high_for: Duration,
     /// The first sample of the window in which harm is measured.
     harm_window_start: Option<FloodSample>,
@@ -139,9 +140,9 @@ impl Detector {
         self.high_period.as_ref().is_some_and(|(since, _)| {
             let window = now.at.saturating_duration_since(since.at);
             // Starting `failed` and `waiting` at `u64::MAX` makes their increase zero, so they are
-            // ignored. Both mislead in so short a window. Any single client makes an empty queue
-            // grow. Rendezvous also fail briefly when a guard has died and all its clients return
-            // at once.
+            // ignored. Both mislead in so short a window. `waiting` grows with a single client, if
+            // the queue was empty. `failed` grows briefly when a guard has died and all clients
+            // that used that guard return at once.
             let from = Counts { failed: u64::MAX, waiting: u64::MAX, ..since.counts };
             (rules.hold..2 * rules.hold).contains(&window)
                 && has_harmed(&from, &now.counts, window, rules)
@@ -180,7 +181,7 @@ fn has_harmed(from: &Counts, to: &Counts, window: Duration, rules: &Hydra) -> bo
     // The queue counts as growing only if it has gained more introductions than arrive in 250 ms.
     let growth = u128::from(to.waiting.saturating_sub(from.waiting));
     let is_queue_growing = growth * window.as_millis() > u128::from(introductions) * 250;
-    // Every core builds rendezvous for this instance's clients, so `failed` covers all cores.
+    // This instance's clients may be served by any core, so `failed` covers all cores.
     let are_rendezvous_failing =
         tried >= u64::from(rules.rendezvous_floor) && is_harmful(failed, tried);
     let is_dropping = delta(|counts| counts.dropped) > 0;

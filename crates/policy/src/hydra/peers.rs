@@ -62,13 +62,13 @@ struct PeerFacts {
     /// The highest usual rate (*baseline*) that a peer has reported, and when it was recorded. The
     /// unit is introductions per second for one instance.
     baseline: Option<(u32, Instant)>,
-    /// The Raft log index at which the last round was announced. The time of the announcement is
-    /// known only if this process saw it happen.
+    /// The Raft log index at which the last round was announced, and the time of that announcement.
+    /// The time is `None` unless this process saw the announcement happen.
     last_round: Option<(u64, Option<Instant>)>,
     /// Whether HSDirs have descriptors without this node, and the node was not selected since.
     have_hsdirs_dropped_node: bool,
-    /// The Raft log index of the selection that HSDirs have accepted descriptors for, if this node
-    /// uploaded them.
+    /// Set if this node has uploaded descriptors, and HSDirs have accepted them. Identifies the
+    /// selection that those descriptors list, by its Raft log index.
     accepted_selection: Option<u64>,
     /// Whether every peer reports which points are in the descriptors that it has uploaded.
     all_report_points: bool,
@@ -122,9 +122,9 @@ impl PeerState {
         }
     }
 
-    /// Whether a swap has replaced this node so recently that its points may close at any moment.
-    /// If the points are still open after that time, HSDirs have not accepted new descriptors, so
-    /// clients still need the points.
+    /// Whether a swap has replaced this node in the last `HYDRA_FRESH_POINTS_SECONDS_MAX` seconds,
+    /// so that its points may close at any moment. Points that are open for longer are still needed
+    /// by clients, because HSDirs have not accepted new descriptors.
     pub fn is_just_replaced(&self, now: Instant) -> bool {
         let since = self.lock().replaced_at.map(|at| now.saturating_duration_since(at));
         since.is_some_and(|since| since.as_secs() < HYDRA_FRESH_POINTS_SECONDS_MAX)
@@ -135,16 +135,16 @@ impl PeerState {
         self.lock().standing
     }
 
-    /// Records what the HSDirs store. [`Self::accepted_selection`] and
-    /// [`Self::have_hsdirs_dropped_node`] return the two values.
+    /// Records what the HSDirs store. For the meaning of the arguments, see
+    /// [`Self::accepted_selection`] and, for `is_dropped`, [`Self::have_hsdirs_dropped_node`].
     pub fn note_hsdirs(&self, accepted_selection: Option<u64>, is_dropped: bool) {
         let mut facts = self.lock();
         facts.accepted_selection = accepted_selection;
         facts.have_hsdirs_dropped_node = is_dropped;
     }
 
-    /// Returns the Raft log index of the selection that HSDirs have accepted descriptors for;
-    /// `None` unless this node uploaded them.
+    /// If this node has uploaded descriptors and HSDirs have accepted them, returns the Raft log
+    /// index of the selection that those descriptors list.
     pub fn accepted_selection(&self) -> Option<u64> {
         self.lock().accepted_selection
     }

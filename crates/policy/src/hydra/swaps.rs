@@ -57,9 +57,11 @@ pub enum UpdatedHsDirs {
 
 impl UpdatedHsDirs {
     /// Returns how many HSDirs must have new descriptors before a replaced instance closes its
-    /// points. The requirement falls as the time since the swap, `waited_seconds`, grows. With
-    /// `waits_for_all` it starts at all HSDirs, because an HSDir with the old descriptor would send
-    /// clients to closed points. Otherwise it starts at half.
+    /// points. The requirement falls as the time since the swap, `waited_seconds`, grows: from
+    /// `All` to `Half`, `Some` and finally `Unknown`, which only `Zero` fails to meet.
+    ///
+    /// Only with `waits_for_all` does the requirement start at `All`, so that no HSDir sends
+    /// clients to closed points. Otherwise it starts at `Half`.
     fn required(waited_seconds: u64, waits_for_all: bool) -> UpdatedHsDirs {
         let all_until = if waits_for_all { limits::HYDRA_ALL_UPLOADS_SECONDS_MAX } else { 0 };
         let half_until = all_until + limits::HYDRA_UPLOADS_SECONDS_MAX;
@@ -111,7 +113,8 @@ struct Withdrawn {
     number: usize,
     /// The instance that replaces it; `None` if it was withdrawn without a replacement.
     successor: Option<usize>,
-    /// Whether the instance's whole node has left the descriptors.
+    /// Whether the instance was withdrawn while the cluster did not publish its node. The
+    /// withdrawal is undone if the node is published again before the instance's points close.
     with_node: bool,
     /// When the instance was withdrawn.
     since: Instant,
@@ -297,12 +300,14 @@ impl Swaps {
                 .is_none_or(|successor| find(successor).is_some_and(|local| local.points > 0));
             let is_node_back = withdrawn.with_node && standing.may_be_published();
             let updated = match local.updated_hsdirs {
-                // Without a flood there is time to wait for the publisher's report.
+                // Another node has replaced this one, but the instance is not flooded. So there is
+                // time to wait until the publishing machine reports its uploads.
                 UpdatedHsDirs::Unknown if standing.is_replaced() && !local.flooded => {
                     UpdatedHsDirs::Zero
                 }
-                // The publishing machine learns of a change within a second, so a later
-                // announcement includes the change.
+                // The publishing machine has announced new descriptors since the withdrawal. That
+                // machine learns of a withdrawal within a second, so assume that those descriptors
+                // omit the instance.
                 UpdatedHsDirs::Unknown if local.announced_at > Some(withdrawn.since) => {
                     UpdatedHsDirs::Some
                 }

@@ -57,7 +57,9 @@ impl Grace {
     ) -> Option<Duration> {
         self.was_published |= visibility == Visibility::Selected;
         let (level, Some(epoch_length)) = self.rules.level(selection) else { return None };
-        // Estimate the time until the next turn. Points are reused only if they can live that long.
+        // Estimate the time until the next turn; `rules.draw` nodes are published in each epoch
+        // (the time between two rotations). Points are reused only if they can live until the next
+        // turn.
         let next_turn_seconds = epoch_length.as_secs() * (members / self.rules.draw.max(1)) as u64;
         let is_reused =
             self.reuses_points && next_turn_seconds < limits::POINT_LIFETIME_SECONDS_MAX;

@@ -135,8 +135,8 @@ impl Plane {
 }
 
 /// Joins a client's kernel socket with its backend. If the backend is a kernel socket too, the
-/// stream continues in a new task. That frees the old task, whose memory was only needed to choose
-/// the backend.
+/// stream continues in a new task. The calling task then ends, which frees the memory that was only
+/// needed to choose the backend.
 struct Forwarded;
 
 impl Join<ListenerClient> for Forwarded {

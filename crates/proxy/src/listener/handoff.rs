@@ -19,8 +19,8 @@ use crate::limits;
 
 /// With up to this many cores, all cores are compared.
 const COMPARE_ALL_CORES_MAX: usize = 8;
-/// A connection is handed over only if the accepting core's stream count exceeds the other core's
-/// by more than 1/16.
+/// A connection is handed over only if the accepting core has more streams than the other core, by
+/// more than 1/16 of the other core's count.
 const MARGIN_DIVISOR: u64 = 16;
 
 /// A connection that has been accepted.
@@ -105,7 +105,7 @@ impl Handoff {
         })
     }
 
-    /// Set whether a core takes connections from other cores.
+    /// Set whether a core is *up*: whether it takes connections from other cores.
     pub fn set_up(&self, core: usize, up: bool) {
         self.slot(core).up.store(up, Ordering::Relaxed);
     }
@@ -159,9 +159,8 @@ impl Handoff {
         }
     }
 
-    /// Returns the core that should serve the next stream instead of `core`, if any. If `core`
-    /// itself takes no connections (see [`Handoff::set_up`]), that is the least loaded core which
-    /// does.
+    /// Returns the core that should serve the next stream instead of `core`, if any. If `core` is
+    /// not up (see [`Handoff::set_up`]), the result is the least loaded core that is up.
     pub(crate) fn choose_other_core(&self, core: usize) -> Option<usize> {
         let own_streams = self.live(core);
         let slots_used = self.slots_used.load(Ordering::Relaxed);

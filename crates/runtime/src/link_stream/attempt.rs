@@ -35,8 +35,9 @@ impl Attempt {
 impl Drop for Attempt {
     fn drop(&mut self) {
         if let Some(group) = self.group.take() {
-            // The attempt may also have been dropped because the relay answered at another of its
-            // addresses. The next established connection resets the counts of recent failures.
+            // This is not always a real timeout: an attempt is also dropped when the relay has
+            // answered at another of its addresses. Such a wrong count does not last, because the
+            // next established connection resets the counts of recent failures.
             group.note_attempt(self.possible_guard, ConnectOutcome::TimedOut);
         }
     }

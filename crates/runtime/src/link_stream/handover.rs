@@ -50,8 +50,9 @@ impl LinkStream {
         })
     }
 
-    /// Creates a stream that is never connected. arti gets it in place of a new connection while
-    /// the handshake of a link that is already open is replayed to arti.
+    /// Creates a stream that is never connected. To give arti a link that is already open, the
+    /// link's handshake is replayed to arti. During that replay, arti gets this stream in place of
+    /// a new connection.
     pub fn placeholder(peer: SocketAddr) -> io::Result<LinkStream> {
         let socket = new_socket(peer, None)?;
         socket.set_nonblocking(true)?;

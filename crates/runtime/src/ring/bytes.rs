@@ -22,11 +22,14 @@ use rustbalance_circuit::copy;
 use super::pool;
 use crate::limits;
 
+/// The capacity of an ordinary piece, which comes from the core's pool.
 const PIECE_BYTES: usize = limits::RING_BUFFER_BYTES;
 
+/// The least capacity of a *small* piece. A small piece is allocated to fit the bytes, and holds at
+/// most [`limits::SOCKET_BYTES_KEPT`].
 const PIECE_BYTES_MIN: usize = 64;
 
-/// The capacity to which the list of pieces shrinks when all bytes were read.
+/// When all bytes were read, the list of pieces shrinks to room for this many pieces.
 const PIECES_KEPT: usize = 4;
 
 /// Received bytes, in order.

@@ -44,19 +44,24 @@ pub(super) struct SocketState {
     pub(super) receiving: Option<OpKey>,
     /// Whether the receive operation is being cancelled.
     pub(super) is_cancelling_receive: bool,
-    /// Whether receiving has stopped for good, so that another process can read the further bytes.
+    /// Whether the handle has stopped receiving for good. Further bytes stay in the kernel, where
+    /// another process can read them.
     pub(super) has_stopped_receiving: bool,
-    /// Single receives that are left before the socket returns to a multishot receive.
+    /// Selects the kind of receive. At 0 the socket normally uses one multishot receive. Above 0 it
+    /// uses single receives, which complete only once. Each small single receive counts this down,
+    /// and a larger one resets it to [`limits::RING_RECEIVES_ONCE`].
     pub(super) single_receives_left: u8,
     /// How many buffers in a row the multishot receive has filled completely.
     pub(super) full_in_a_row: u8,
-    /// Whether the last receive filled one of the ring's large buffers completely. The next receive
-    /// then waits until the reader has emptied `received`.
+    /// Whether the last receive returned at least [`limits::RING_BUFFER_BYTES`], which shows that
+    /// bytes arrive faster than they are read. The next receive then waits until the reader has
+    /// emptied `received`.
     pub(super) is_reader_behind: bool,
     /// The start time of the last receive that went directly into a *piece*, one of the vectors of
     /// `received`. It shows how fast the reader consumes pieces.
     pub(super) piece_begun_at: Option<Instant>,
-    /// Whether the reader takes whole pieces, as a link to a relay does.
+    /// Whether the reader takes whole pieces out of `received` instead of copying their bytes. The
+    /// reader of a link to a relay does that.
     pub(super) takes_pieces: bool,
     /// Set when nothing more will be received.
     pub(super) receive_end: Option<ReceiveEnd>,

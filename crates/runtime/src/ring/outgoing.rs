@@ -1,9 +1,9 @@
 //! The bytes that a socket has yet to send. `socket.rs` appends to them, and `send.rs` sends them.
 //!
-//! They are kept as byte vectors, and a list of *parts*: ranges of those vectors, in the order in
-//! which they are sent. A writer either has its bytes copied, or hands over a vector with the parts
-//! to send. A TLS link to a relay does the latter. Its vector holds all cells first, and then the
-//! headers and tags of their TLS records; the parts put these in wire order.
+//! The bytes are kept in vectors. A *part* is a range of one vector, and the parts are queued in
+//! the order in which they are sent. A writer either has its bytes copied, or hands over a vector
+//! with the parts to send. A TLS link to a relay does the latter. Its vector holds all cells first,
+//! and then the headers and tags of their TLS records; the parts put these in wire order.
 
 use std::collections::VecDeque;
 use std::ops::Range;
@@ -15,7 +15,7 @@ use crate::limits;
 use crate::spare::Spare;
 
 thread_local! {
-    /// Empty lists that this thread keeps for reuse.
+    /// Empty [`OutgoingBytes`] lists that this thread keeps for reuse.
     static SPARE: Spare<Box<OutgoingBytes>> = const { Spare::new(limits::RING_SPARE_VECTORS_MAX) };
 }
 

@@ -23,7 +23,7 @@ use super::slots::{OpKey, OpSlots};
 
 /// The most events that one `epoll_wait(2)` returns; the next call returns the rest.
 const EVENTS_MAX: usize = 256;
-/// How often a multishot operation is repeated in one turn before other operations run.
+/// The most system calls in a row for one multishot operation. Other operations run after that.
 const REPEATS_MAX: usize = 2;
 
 /// Performs the operations of a ring that runs on epoll.
@@ -101,8 +101,9 @@ impl Readiness {
     }
 
     /// Run one turn, and append its results to `completions`. First tries the newly started
-    /// operations. If nothing has completed, waits for events for at most `wait_max`. Then tries
-    /// the operations whose descriptors are ready. `slots` holds all operations in flight.
+    /// operations. If nothing has completed, waits for events for at most `wait_max`; `None` means
+    /// no wait. Then tries the operations whose descriptors are ready. `slots` holds all operations
+    /// in flight.
     ///
     /// # Errors
     /// The error of `epoll_wait(2)`.

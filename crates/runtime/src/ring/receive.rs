@@ -1,5 +1,6 @@
 //! The receive operation of a connected socket. It moves bytes from the kernel to the socket's
-//! queue, ahead of the task that reads that queue (the *reader*).
+//! queue. The *reader* is the task that reads that queue. Bytes are normally received before the
+//! reader asks for them, which is called *read-ahead*.
 //!
 //! The ring, which is the core's io_uring or epoll driver, provides the kernel with *short* and
 //! *long* buffers. On io_uring a socket changes between three modes:
@@ -12,8 +13,8 @@
 //!
 //! **Bytes in flight are bounded.** A multishot receive fills up to
 //! [`limits::RING_MULTISHOT_RETRIES`] buffers in a row before a cancellation takes effect. So it
-//! gets short buffers, and serves sockets with small messages: requests, answers, cells. For bulk
-//! data, single receives fill long buffers.
+//! gets short buffers, and serves sockets with small messages: requests, answers, cells. Bulk data
+//! uses *single* receives (the mode *once*), each of which fills at most one long buffer.
 //!
 //! **A full long buffer ends the read-ahead.** Bytes that wait in the socket's queue drop out of
 //! the CPU cache, and are copied once more. So after a full long buffer, further bytes stay in the
@@ -21,6 +22,14 @@
 //! until a receive returns fewer bytes than a long buffer holds. A receive into a piece never
 //! waits, so an idle socket holds no piece. A reader that consumes its pieces quickly gets larger
 //! pieces.
+//!
+//! Two fields of [`SocketState`] choose the mode of the next receive:
+//!
+//! * `is_reader_behind` means that the read-ahead has ended: the last receive returned at least as
+//!   many bytes as a long buffer holds. The next receive goes into a piece.
+//! * `single_receives_left` is 0 while the socket may use the multishot mode. Otherwise it counts
+//!   the small single receives that must still occur in a row before the socket returns to that
+//!   mode.
 //!
 //! When [`limits::SOCKET_RECEIVED_BYTES_MAX`] bytes wait for the reader, receiving stops; it starts
 //! again when the reader reads. While memory is scarce ([`overload::is_scarce`]) the bound is
@@ -79,7 +88,8 @@ thread_local! {
 }
 
 /// Returns an empty piece for the next receive. The piece is larger if the reader has consumed the
-/// previous one quickly, and largest if that reader also takes whole pieces, as a relay link does.
+/// previous one quickly, and largest if the reader also takes whole pieces out of the queue, as a
+/// link to a relay does.
 fn next_piece(state: &mut SocketState) -> Vec<u8> {
     let now = time::now();
     let previous_at = state.piece_begun_at.replace(now);
@@ -184,6 +194,7 @@ impl Receive {
         tick.to_wake.extend(state.reader.take());
         if completion.more {
             let must_cancel = match self.mode {
+                // `queue_bytes` has decided to change to single receives.
                 ReceiveMode::Multishot => state.single_receives_left > 0,
                 _ => state.received.len() > unread_bytes_max(),
             };
@@ -208,8 +219,8 @@ impl Receive {
         Next::Done
     }
 
-    /// Handle the completion of a receive into a piece: queue the piece for the reader. If it has
-    /// fewer bytes than a long buffer holds, the read-ahead resumes.
+    /// Handle the completion of a receive into a piece: queue the piece for the reader. If the
+    /// piece has fewer bytes than a long buffer holds, the read-ahead resumes.
     fn complete_piece(self, completion: Completion, tick: &mut Tick<'_>) {
         let Receive { socket, mut piece, .. } = self;
         let mut state = socket.state();

@@ -75,7 +75,8 @@ impl Socket {
         }
     }
 
-    /// Ask the ring's thread to run an operation on this socket. `operation` is its enum variant.
+    /// Ask the ring's thread to run an operation on this socket. `operation` is a variant of
+    /// [`RemoteOperation`], such as `RemoteOperation::Send`.
     fn request(&self, operation: fn(Arc<ConnectedSocket>) -> RemoteOperation) {
         self.shared.remote_queue.run(operation(Arc::clone(&self.shared)));
     }
@@ -158,6 +159,8 @@ impl Socket {
     ) -> Poll<io::Result<usize>> {
         let mut state = self.shared.state();
         let length = read(&mut state);
+        // `needs_receive`: the ring has to start a receive. `must_request`: in addition, the ring
+        // has not been asked yet, so this call must ask it.
         let needs_receive = state.should_receive();
         let must_request = state.ask_to_receive();
         if let Some(length) = length {

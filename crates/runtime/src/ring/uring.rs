@@ -16,8 +16,8 @@ use super::slots::OpKey;
 
 /// An io_uring's queues, and the entries that wait for room in them.
 pub(super) struct Uring {
-    /// The only submitter. It is stored because the registration of the ring's file descriptor is
-    /// recorded in it, and a new submitter would not use that. Borrows `queues`.
+    /// The only submitter; it borrows `queues`. It is kept because it remembers that the ring's
+    /// file descriptor is registered. A new submitter would not use the registered descriptor.
     submitter: ManuallyDrop<Submitter<'static>>,
     /// The submission and completion queues: a leaked `Box`, which `drop` frees.
     queues: NonNull<IoUring>,

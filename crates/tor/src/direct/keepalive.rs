@@ -1,7 +1,7 @@
 //! Keeps the idle one-hop circuits of introduction points open, in single onion mode.
 //!
-//! A relay mistakes an idle one-hop circuit for a leftover of a directory request. It closes the
-//! circuit once it has sent no cell on the link for a minute (C tor,
+//! A relay mistakes an idle one-hop circuit for a leftover of a directory request. The circuit is
+//! closed once the relay has sent no cell on the link for a minute (C tor,
 //! `circuit_expire_old_circuits_serverside`). Padding does not count. So this module makes the
 //! relay send a cell at intervals. A *keepalive* is a CREATE_FAST on the same link, which the relay
 //! answers; the circuit that it creates is closed at once.

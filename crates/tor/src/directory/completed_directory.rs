@@ -2,10 +2,11 @@
 //! include. `directory.rs` serves the completed copy in place of arti's.
 //!
 //! tor-dirmgr 0.47 starts to use a consensus as soon as most of its microdescriptors are present.
-//! For an hourly update that is at once, before any new microdescriptor is fetched. tor-dirmgr
-//! writes the late ones to its cache, but never adds them to the directory in use:
-//! `get_netdir_change` in its `state.rs` passes their list on only when that list is empty. Without
-//! this module, their relays would be missing from the HSDir ring until the next consensus.
+//! In an hourly update most are present from the start, so the consensus is used before any new
+//! microdescriptor is fetched. tor-dirmgr writes the late ones to its cache, but never adds them to
+//! the directory in use: `get_netdir_change` in its `state.rs` passes their list on only when that
+//! list is empty. Without this module, their relays would be missing from the HSDir ring until the
+//! next consensus.
 
 use std::sync::{Arc, PoisonError, RwLock};
 

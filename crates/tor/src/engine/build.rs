@@ -1,6 +1,7 @@
-//! Builds one *stem*: a circuit up to the hop before its rendezvous or introduction point. The
-//! builder chooses a guard, opens the link to it, and extends the circuit hop by hop. `stems.rs`
-//! calls it, and adds the last hop. The one-hop circuits of single onion mode are built here too.
+//! Builds one *stem*: a circuit up to the hop before its rendezvous or introduction point (*the
+//! point*). The builder chooses a guard, opens the link to it, and extends the circuit hop by hop.
+//! `stems.rs` calls it, and adds the last hop. The one-hop circuits of single onion mode are built
+//! here too.
 //!
 //! A guard is reported to arti as failed only if no link to it opens. Failures that clients can
 //! cause, such as late or refused circuits, do not count against it.
@@ -32,8 +33,8 @@ use crate::direct::FixedTimeout;
 use crate::guards::GuardAccess;
 use crate::limits;
 
-/// How often to check whether a new link is available to the engine. That is the case once the
-/// link's task has sent arti's NETINFO cell.
+/// How often to check whether a new link is available to the engine. A link becomes available once
+/// its task has sent arti's NETINFO cell.
 const LINK_POLL_INTERVAL: Duration = Duration::from_millis(2);
 /// How long a relay may take to answer.
 const ANSWER_TIME_MAX: Duration = Duration::from_millis(limits::GUARD_ANSWER_MS_MAX);
@@ -50,9 +51,10 @@ pub(super) struct Stem {
 /// The relays chosen for a stem, before it is built.
 struct StemPlan {
     guard: OwnedChanTarget,
-    /// Reports the guard's success or failure to arti, if this stem has to do that. Only primary
-    /// guards are reported here; the probe in `crate::guards` tests and reports the others.
+    /// Reports the guard's success or failure to arti. `None` if an earlier stem reports on this
+    /// guard, or if the guard is not primary: `crate::guards` tests and reports those guards.
     monitor: Option<GuardMonitor>,
+    /// The identities of the stem's relays, the guard first.
     relays: PointPath,
     /// What the engine needs for the handshake with each of `relays`.
     hops: Vec<Hop>,
@@ -97,10 +99,11 @@ impl StemBuilder {
         point: Option<&RelayIds>,
         late_after: Duration,
     ) -> Result<Stem, NativeError> {
-        // `access` says whether to use a primary guard, or one other guard while those are down.
+        // `access` normally allows the primary guards. While all of them are down, it names the
+        // only guard that may be used.
         let access = self.paths.guards.access().await.ok_or(NativeError::Guard)?;
-        // Plan under a lock, so that the plan never skips a guard that arti has marked as down by
-        // mistake and that is about to be restored.
+        // arti sometimes marks a reachable guard as down, and `crate::guards` then undoes the mark.
+        // The lock keeps the plan from skipping that guard in between.
         let plan =
             self.paths.guards.with_choice_lock(async { self.plan(access, slot, point) }).await?;
         let StemPlan { guard, mut monitor, relays, hops, padding } = plan;
@@ -190,7 +193,8 @@ impl StemBuilder {
             return Err(NO_GUARD);
         };
         let guard = OwnedChanTarget::from_chan_target(&relay);
-        // Lower is better: prefer relays that do not fail, then those that fewer points use.
+        // The vanguard with the lowest rank is chosen. Prefer one that is not failing, and then one
+        // that carries fewer circuits of the instance's introduction points.
         let rank = |relay: &_| (self.is_failing(relay), slot.map(|slot| slot.uses_of(relay)));
         let stem = chooser.choose_stem(&netdir, relay, kind, point, rank)?;
         let relays = stem.iter().map(|relay| *relay.id()).collect();
@@ -209,9 +213,9 @@ impl StemBuilder {
         padding: (Duration, Duration),
     ) -> Result<Arc<HeldLink>, NativeError> {
         let identity = *guard.ed_identity().ok_or(NativeError::Guard)?;
-        // Reuse a link that this core has, except in single onion mode (`paths.direct`). There the
-        // link may have been opened for a one-hop circuit, without padding. arti starts to pad it
-        // only when it is requested for user traffic, as below.
+        // Reuse a link that this core has, except in single onion mode (`paths.direct` is `Some`).
+        // In that mode the link may have been opened for a one-hop circuit, without padding. arti
+        // starts to pad the link only after the request for `UserTraffic` below.
         if let (Some(link), None) = (self.existing_link(&identity), &self.paths.direct) {
             return Ok(link);
         }

@@ -42,13 +42,15 @@ pub(super) struct EngineDriver(Mutex<DrivenEngine>);
 /// The engine together with its ports, and the tasks that wait for it.
 pub(super) struct DrivenEngine {
     pub(super) engine: Engine,
-    /// The port of each link. Waking a port adds it to `ready`.
+    /// The port of each link. A link wakes its port when it has received cells or has room again.
+    /// That adds the port to `ready`.
     ports: BTreeMap<LinkKey, LinkPort>,
     ready: Arc<ReadyPorts>,
-    /// Links that may have cells to send, and room for them. Between two polls of the driver's
-    /// task, a link stays here only if its cells are delayed to gather a larger batch.
+    /// The links to check for cells to send. A link remains here after a poll of the driver's task
+    /// only if its cells are delayed until `gathers_until`.
     sendable: VecDeque<LinkKey>,
-    /// Until this time, sending may be delayed to gather larger batches.
+    /// Until this time, sending may be delayed so that more cells *gather* for one batch. Each send
+    /// sets it to [`GATHER_MS`] from now.
     gathers_until: Instant,
     /// The batches that are being filled.
     batches: Vec<(LinkKey, Vec<u8>)>,
@@ -276,7 +278,8 @@ impl DrivenEngine {
         }
     }
 
-    /// Whether sending may wait, so that the cells of more circuits share a batch.
+    /// Whether sending may wait, so that the cells of more circuits share a batch. First updates
+    /// `sendable`, so that it lists each link that has cells exactly once.
     fn may_gather(&mut self) -> bool {
         self.sendable.extend(std::iter::from_fn(|| self.engine.poll_link()));
         self.sendable.make_contiguous().sort_unstable();

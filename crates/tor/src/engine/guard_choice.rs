@@ -8,8 +8,8 @@
 //! guard reports that guard's status to arti.
 //!
 //! A stem for a client prefers a *local* guard: one whose link runs on the same core. The client's
-//! cells then stay on that core. The client's guard is still random, because the client was handed
-//! to the core of a randomly drawn guard, unless that core was busy (ADR 0028).
+//! cells then stay on that core. Each client still gets a random guard: a new client is handed to
+//! the core of a randomly drawn guard, unless that core is busy (ADR 0028).
 
 use std::time::{Duration, Instant};
 
@@ -42,8 +42,8 @@ pub(super) struct GuardChoice {
     /// Until this time the core does not prefer local guards, because a guard has failed to create
     /// a circuit.
     no_preference_until: Option<Instant>,
-    /// The number of further stems that do not prefer local guards, because a stem has failed at a
-    /// hop after its guard.
+    /// For this many more stems the core does not prefer local guards. The number is raised when a
+    /// stem fails at a hop after its guard, because the guard may have caused the failure.
     no_preference_stems: u8,
 }
 
@@ -57,8 +57,8 @@ impl GuardChoice {
     ) -> Result<ChosenGuard, NativeError> {
         let now = time::now();
         let mut link_cores = self.link_cores(paths);
-        // A guard without an open link will be dialled. The stem that dials it must report the
-        // result to arti, which takes a new monitor: so refill the cache in that case too.
+        // A guard without an open link will be dialled. The stem that dials it needs an unused
+        // monitor, to report the result to arti. So refill the cache in that case too.
         if self.cached_until <= Some(now) || link_cores.contains(&None) {
             self.refill_cache(&paths.guards, netdir)?;
             self.cached_until = Some(now + Duration::from_millis(limits::GUARD_CACHE_MS));
@@ -150,8 +150,9 @@ pub(super) fn primary_guard(
 /// Returns the guards to choose from, as indices into `link_cores`, which has the core of each
 /// guard's link.
 ///
-/// Normally these are all guards. They are only the guards on the `preferred` core if that core has
-/// a guard's link, and if every guard's link is on a core that serves clients.
+/// Two conditions are checked: the `preferred` core runs a guard's link, and every guard's link is
+/// on a core that serves clients. If both hold, only the guards on the `preferred` core are
+/// returned. Otherwise all guards are returned.
 fn candidates(
     link_cores: &[Option<CoreId>],
     preferred: Option<CoreId>,

@@ -61,8 +61,8 @@ pub(crate) struct StackPaths {
     pub(super) memory_bytes_max: u64,
     has_reduced_padding: bool,
     pub(super) chooser: RelayChooser,
-    /// In the vanguard mode `lite`, the manager that rotates the engine's own vanguards. It is
-    /// never read, but would stop if it were dropped.
+    /// In the vanguard mode `lite`, the manager that rotates the engine's own vanguards. The field
+    /// only keeps the manager running.
     _vanguards: Option<Arc<VanguardMgr<CoreRuntime>>>,
 }
 
@@ -93,8 +93,8 @@ type Middles = Vec<(f64, Ed25519Identity)>;
 
 impl StackPaths {
     /// Create the state for a stack. `vanguards` is where the current vanguard sets are read from.
-    /// In the mode `full` arti's vanguard manager fills it; in the mode `lite` this function starts
-    /// a manager that does.
+    /// In the mode `full` arti's vanguard manager writes the sets. In the mode `lite` this function
+    /// starts another manager to write them.
     pub(crate) fn new(
         settings: &ArtiSettings,
         stack: u16,

@@ -2,13 +2,14 @@
 //! A *stem* is a circuit up to the hop before its rendezvous or introduction point. Stems are built
 //! in advance, so that a client waits only for the last hop.
 //!
-//! The pool's target size is the number of clients that arrive, at the recent peak rate, in the
-//! time of two builds. A client that finds no stem in the pool starts a build, and takes the first
-//! stem that becomes ready. If that is not the stem of its own build, its own stem later goes to
-//! another client.
+//! The pool's target size is the recent peak rate of new clients, multiplied by the time of two
+//! builds. A client that finds no stem in the pool starts a build, and takes the first stem that
+//! becomes ready. If that stem comes from another build, the stem of the client's own build later
+//! goes to another client.
 //!
-//! Nothing is built in advance while circuits are rate-limited ([`crate::turns`]). Nor is it in
-//! single onion mode, where only the second attempt at a rendezvous uses a stem.
+//! Nothing is built in advance while circuits are rate-limited ([`crate::turns`]). Single onion
+//! mode builds nothing in advance either, because there only the second attempt at a rendezvous
+//! uses a stem.
 //!
 //! A build that takes too long is *late*. A late build no longer counts towards the target size, so
 //! another build replaces it, and a silent relay delays only the stems that lead through it. After
@@ -82,7 +83,8 @@ struct ReadyStem {
 
 /// A client that waits for a stem.
 struct StemRequest {
-    /// The build that this request has started carries the same number.
+    /// Identifies the request. Each request starts a build, which uses this number to find the
+    /// request again.
     number: u64,
     /// The client's rendezvous point.
     point: RelayIds,
@@ -92,8 +94,8 @@ struct StemRequest {
 
 /// Estimates how many clients arrive while stems are being built.
 struct StemDemand {
-    /// A decaying count of the clients that arrived within about two build times before
-    /// `last_client_at`.
+    /// The number of recent clients, as of `last_client_at`. It decays exponentially, so it covers
+    /// about two build times.
     recent_clients: f64,
     /// The decaying maximum of `recent_clients`, as of `last_client_at`.
     peak_clients: f64,
@@ -126,6 +128,7 @@ impl StemBuilds {
         let missing = target.saturating_sub(ready + self.in_time.saturating_sub(waiting));
         let builds_max = match self.is_stalled {
             true => usize::from(self.in_time == 0),
+            // Wait until several stems are missing: builds that start together share writes.
             false if missing < (target / 4).min(limits::STEM_REFILL_THRESHOLD_MAX) => 0,
             false => missing,
         };
@@ -369,7 +372,7 @@ impl StemPool {
             let guards = Arc::clone(&pool.builder.paths.guards);
             drop(pool);
             // Check early when a guard becomes reachable again: all stems were lost when the last
-            // link closed.
+            // link to a guard closed.
             let _ = runtime::timeout(Duration::from_millis(wait_ms), guards.wait_for_guard()).await;
             wait_ms = (2 * wait_ms).min(limits::STEM_CHECK_MS.end);
         }

@@ -16,8 +16,8 @@
 //!
 //! Each round dials the primary guards, and then one non-primary guard, a different one in each
 //! round. No failure counts against a guard until a newly opened link proves that our network is
-//! up. If that link leads to a non-primary guard, all guards that arti ranks higher are dialled
-//! once more before that guard gets a circuit.
+//! up. That link may lead to a non-primary guard. Before such a guard gets a circuit, all guards
+//! that arti ranks higher are dialled once more.
 
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Weak};
@@ -196,10 +196,13 @@ impl GuardSupervisor {
 }
 
 impl Probe {
-    /// Run rounds until a link to a primary guard is open, or the directory has expired. The probe
-    /// must end in the second case because it keeps arti from marking guards as down. To fetch a
-    /// new directory, arti may have to give up on its guards and use the fallback directories.
+    /// Run rounds until a link to a primary guard is open, or the directory has expired.
+    ///
+    /// A running probe keeps arti from marking guards as down. But to replace an expired directory,
+    /// arti may have to give up on its guards and use the fallback directories. So the probe must
+    /// end when the directory expires.
     async fn run(mut self) {
+        // The non-primary guards that earlier rounds have dialled.
         let mut others_tried = RelayIdSet::new();
         while self.primary_link.is_none() && self.guards.netdir(Timeliness::Timely).is_some() {
             let begun = time::now();
@@ -257,6 +260,8 @@ impl Probe {
         // while packets are dropped.
         let had_link = self.has_link(&other);
         self.dial(&mut other).await.filter(|_| !had_link)?;
+        // Our network is up. Do not use `other` yet: first dial the guards that arti ranks higher
+        // once more. `AttemptAbandoned` counts as neither success nor failure.
         other.report(GuardStatus::AttemptAbandoned).await;
         if let Some(found) = self.dial_until_one_is_up(&mut primaries).await {
             return Some(found);
@@ -315,8 +320,8 @@ impl Probe {
     /// one is due. Returns the link to a primary guard as soon as one opens. Returns `None` if
     /// `link` closes first, or the consensus no longer lists `guard`.
     ///
-    /// arti makes `guard` a primary guard, unless all its primary guards have carried circuits
-    /// before.
+    /// `guard` is reported to arti as working. arti then promotes it to a primary guard, unless
+    /// each of the current primary guards has carried circuits before.
     async fn use_non_primary(
         &self,
         link: Weak<Channel>,
@@ -345,8 +350,8 @@ impl Probe {
 
     /// Returns the primary guard that is due for a retry, if any.
     async fn primary_to_retry(&self) -> Option<SelectedGuard> {
-        // Keep builds out: if arti selects the non-primary guard here, it would give a concurrent
-        // build yet another guard.
+        // No build may run meanwhile. arti may select the non-primary guard here, and would then
+        // give a concurrent build yet another guard.
         let _single = self.guards.single_build.lock().await;
         let best = self.select(&RelayIdSet::new()).await?;
         if best.is_primary {
@@ -411,8 +416,8 @@ impl Drop for Probe {
 }
 
 impl SelectedGuard {
-    /// Report the guard's status, and wait until arti has processed the report. Until then arti
-    /// does not offer a non-primary guard to other requests.
+    /// Report the guard's status, and wait until arti has processed the report. If this guard is
+    /// not primary, arti offers it to no other request until then.
     async fn report(self, status: GuardStatus) {
         self.monitor.report(status);
         let _ = runtime::timeout(PROBE_PAUSE, self.usable).await;

@@ -3,8 +3,8 @@
 //! A *probe* is the task that dials guards in rounds while no link to a primary guard is open. A
 //! *stem* is a circuit up to the hop before its rendezvous or introduction point.
 
-/// How long a probe waits for one link to open; arti allows one connection attempt the same time. A
-/// request for a circuit also waits this long for the probe, and then fails.
+/// How long a probe waits for one link to open. It equals arti's timeout for one connection
+/// attempt. A request for a circuit also waits this long for the probe, and then fails.
 pub(crate) const GUARD_PROBE_MS_MAX: u64 = 5_000;
 
 /// Time between two rounds of a probe, and so the longest delay in noticing that the network is
@@ -22,9 +22,9 @@ pub(crate) const GUARD_DRAWS_MAX: usize = 16;
 /// this long after a guard has failed to create a circuit.
 pub(crate) const NO_PREFERENCE_SECONDS: u64 = 60;
 
-/// A core also suspends its preference for its own guards for this many stems after a stem has
-/// failed at a later hop, because the guard may have caused that. Such failures are too common to
-/// suspend the preference for [`NO_PREFERENCE_SECONDS`].
+/// When a stem fails at a hop after its guard, the guard may be the cause. So for this many stems,
+/// the core does not prefer the guards whose links it runs. Such failures are too common to suspend
+/// the preference for [`NO_PREFERENCE_SECONDS`].
 pub(crate) const NO_PREFERENCE_STEMS: u8 = 8;
 
 /// The build of a stem counts as late after twice the usual build time, but no sooner than this.

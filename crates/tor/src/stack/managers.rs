@@ -67,8 +67,8 @@ impl Managers {
         let leader = Some(plan.leader(number)).filter(|leader| *leader != number);
         let leader = leader.map(files).transpose()?;
         let state = StateFiles::new(files(number)?, leader);
-        // In an upgrade the old process still holds the lock, and the settings allow that. One of
-        // arti's tasks takes the lock once that process has ended.
+        // In an upgrade (`shares_state`) the old process still holds the lock, which is no error.
+        // One of arti's tasks takes the lock once the old process has ended.
         let is_locked_by_us =
             state.try_lock().map_err(state_error)?.held() || state.holds_own_lock();
         if !is_locked_by_us && !settings.shares_state() {

@@ -70,6 +70,8 @@ impl FromRequestParts<Arc<Site>> for Operator {
         }
         let now = Instant::now();
         let key = site.login_key(&parts.headers).ok_or_else(Refusal::unauthorized)?;
+        // `touch` marks the login as used. It returns the login's CSRF token, or `None` if the
+        // login is unknown or has expired.
         site.logins.touch(&key, now).ok_or_else(Refusal::unauthorized)?;
         if !parts.method.is_safe() {
             let sent = parts.headers.get(CSRF_HEADER).and_then(|sent| sent.to_str().ok());
@@ -187,8 +189,9 @@ impl Site {
 
 /// A request that came over the admin socket.
 ///
-/// A handler with this extractor refuses every other request, so that a stolen admin token
-/// gives no access to the keys.
+/// The admin socket's router puts this marker into the extensions of each request. A handler with
+/// this extractor refuses every request without the marker, so that a stolen admin token gives no
+/// access to the keys.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct LocalRequest;
 

@@ -177,6 +177,7 @@ fn current_level(site: &Site) -> JsonResult<LogLevel> {
 
 fn level_refusal(error: &LevelRefused) -> Refusal {
     let status = match error {
+        // The program that embeds RustBalance gives no access to its log.
         LevelRefused::NoLogBook => StatusCode::CONFLICT,
         LevelRefused::Directives { .. } => StatusCode::BAD_REQUEST,
     };
@@ -239,6 +240,8 @@ async fn reset_turbo(_: Operator, State(site): SiteState) -> JsonResult<TurboSta
 
 fn order_turbo(site: &Site, command: TurboCommand) -> JsonResult<TurboStatus> {
     site.source.order_turbo(command).map(Json).map_err(|refused| {
+        // `Fixed`: this process cannot change its number of instances. `Unsaved`: the new number
+        // could not be written to disk.
         let status = match refused {
             TurboRefused::Fixed | TurboRefused::NotNow(_) => StatusCode::CONFLICT,
             TurboRefused::OutOfBounds { .. } => StatusCode::BAD_REQUEST,

@@ -223,6 +223,8 @@ async fn answer_requests(
     let lifetime = Duration::from_secs(limits::HTTP_CONNECTION_SECONDS_MAX);
     let ended = poll_fn(|context| connection.poll_without_shutdown(context));
     let mut ended = tokio::time::timeout(lifetime, ended).await;
+    // An error here is the time-out: the connection has reached its maximum age. A request that is
+    // still running may finish.
     if ended.is_err() {
         Pin::new(&mut connection).graceful_shutdown();
         let grace = Duration::from_secs(limits::HTTP_REQUEST_SECONDS_MAX);

@@ -80,9 +80,9 @@ pub(super) async fn run_with_timeout(request: Request, next: Next) -> Response {
 /// Check a request's host name, its origin and the length of its body.
 fn check(site: &Site, listener: ListenerKind, request: &Request) -> Result<(), Refusal> {
     let headers = request.headers();
-    // Health probes are answered under any host name: they reveal little to a page that uses DNS
-    // rebinding. Only a `.onion` name is refused: an answer would let a client learn which onion
-    // services run here.
+    // A *probe* is a health check on the TCP listener. A probe may use any host name, because its
+    // answer reveals little to a page that uses DNS rebinding. The exception is a `.onion` name: an
+    // answer would let a client learn which onion services run here.
     let is_probe_path = ["/healthz", "/readyz"].contains(&request.uri().path())
         && listener == ListenerKind::Network;
     let is_probe = |host: &Authority| {
@@ -93,6 +93,8 @@ fn check(site: &Site, listener: ListenerKind, request: &Request) -> Result<(), R
     if is_probe_path && has_no_host && request.method().is_safe() {
         return Ok(());
     }
+    // A request with a valid bearer token may use any host name: a page of another site does not
+    // have the token.
     let host = host(request).filter(|host| {
         site.is_own_host(host, listener) || is_probe(host) || site.has_token(headers)
     });
@@ -146,10 +148,14 @@ fn is_same_origin(headers: &HeaderMap, host: &Authority) -> bool {
 impl Site {
     /// Whether `host` is a name of this server.
     ///
-    /// The TCP listener accepts the configured names in `self.hosts`. If `host` has our port, it
-    /// also accepts a loopback address, `localhost`, [`LOCAL_NAME`] and the listening address. If
-    /// it listens on all addresses, any IP address counts as the listening address. By default it
-    /// accepts no onion address, because a client could then learn which onion services run here.
+    /// The TCP listener accepts:
+    ///
+    /// - The configured names in `self.hosts`, with any port.
+    /// - A loopback address, `localhost`, [`LOCAL_NAME`] and the listening address, with our port.
+    ///   If the server listens on all addresses, any IP address counts as the listening address.
+    ///
+    /// By default the TCP listener accepts no onion address, because a client could then learn
+    /// which onion services run here.
     ///
     /// The unix socket accepts any onion address, since only our own onion service forwards to it.
     fn is_own_host(&self, host: &Authority, listener: ListenerKind) -> bool {

@@ -14,9 +14,10 @@ use crate::limits;
 /// the correct token.
 #[derive(Default)]
 pub(super) struct Guesses {
-    /// When the backlog of wrong tokens ends; `None` before the first wrong token. Each wrong token
-    /// adds one interval to the backlog. Its answer is delayed by the part of the backlog that
-    /// exceeds [`limits::HTTP_GUESSES_BURST`] intervals.
+    /// When the *backlog* ends; `None` before the first wrong token. The backlog is a span of time
+    /// that begins now. Each wrong token extends it by one interval of
+    /// [`limits::HTTP_GUESS_INTERVAL_MS`]. A backlog of up to [`limits::HTTP_GUESSES_BURST`]
+    /// intervals causes no delay. If the backlog is longer, the answer is delayed by the excess.
     backlog_end: Mutex<Option<Instant>>,
 }
 

@@ -158,8 +158,8 @@ impl Site {
         })
     }
 
-    /// Whether Tor clients find the descriptor of every service. `/readyz` needs no token, so the
-    /// result is cached for a second.
+    /// Whether Tor clients find the descriptor of every service. Any client can request `/readyz`
+    /// without a token. So the result is cached for a second, which limits the work for requests.
     fn is_ready(&self, now: Instant) -> bool {
         let mut cached = self.ready.lock().unwrap_or_else(PoisonError::into_inner);
         let max_age = Duration::from_millis(limits::HTTP_GLANCE_MS);

@@ -148,6 +148,7 @@ pub fn local_url(address: SocketAddr, token: &Token) -> Zeroizing<String> {
 
 /// Returns the URL that logs a browser in to the dashboard at `host`. The token is in the URL's
 /// fragment, which browsers do not send, so the token appears in no log and no `Referer` header.
+/// The login page's script copies the token into the login form.
 pub fn login_url(host: &str, token: &Token) -> Zeroizing<String> {
     Zeroizing::new(format!("http://{host}/#token={}", *token.text()))
 }

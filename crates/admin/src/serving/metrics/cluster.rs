@@ -1,7 +1,8 @@
 //! Metrics of the cluster, as this node knows it. A process that is not a node omits them.
 //!
-//! `cluster.member` is `None` while the node is not a member of a cluster. Hydra is the defence
-//! that replaces a flooded node with a standby node.
+//! `cluster.member` is `None` while the node is not a member of a cluster. The *publisher* is the
+//! node that uploads the descriptors. A node's keys are *open* if the node can sign descriptors.
+//! *Hydra* is the defence that replaces a flooded node with an unpublished node, a standby.
 
 use super::family::MetricUnit::{Seconds, Unitless};
 use super::family::{Family, counter, gauge};

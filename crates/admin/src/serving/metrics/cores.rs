@@ -1,5 +1,8 @@
 //! Metrics of the control core and of each data core: the I/O back end, the load, and how long a
 //! task waits before it runs.
+//!
+//! A *core* is a thread. The data cores carry the clients' traffic, and the control core does the
+//! other work. Every second each core gets an empty task, the *probe*, whose wait is measured.
 
 use super::family::MetricUnit::{Seconds, Unitless};
 use super::family::{Family, MetricValue, Samples, counter, gauge, histogram, info, seconds};

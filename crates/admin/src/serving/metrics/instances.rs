@@ -18,9 +18,13 @@ const STATES: &[(InstanceState, &str)] = &[
     (InstanceState::Failed, "failed"),
 ];
 
-/// Each instance role, with its label value. `named`: its introduction points are published.
-/// `standby`: they are not published. `out`: the instance was replaced. `grace`: its node is no
-/// longer published, but its old points still answer.
+/// Each instance role, with its label value.
+///
+/// - `named`: the instance's introduction points are published.
+/// - `standby`: the instance's introduction points are not published.
+/// - `out`: the instance was replaced by a standby.
+/// - `grace`: the cluster no longer publishes this node, but the instance's old introduction points
+///   still answer.
 const ROLES: &[(InstanceRole, &str)] = &[
     (InstanceRole::Named, "named"),
     (InstanceRole::Standby, "standby"),

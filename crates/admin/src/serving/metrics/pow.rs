@@ -45,6 +45,8 @@ pub(super) const FAMILIES: &[Family] = &[
         |status, out| {
             for service in &status.services {
                 let Some(pow) = &service.pow else { continue };
+                // Trimmed: the queue was full. Expired: the introduction waited too long. Dropped:
+                // no core or node could serve the introduction.
                 out.add(&[&service.name, &"trimmed"], pow.trimmed_total);
                 out.add(&[&service.name, &"expired"], pow.expired_total);
                 out.add(&[&service.name, &"dropped"], pow.dropped_total);

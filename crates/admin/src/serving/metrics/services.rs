@@ -41,8 +41,8 @@ const ROULETTE_STATES: &[(RouletteState, &str)] = &[
 const ROULETTE_LEVELS: &[(RouletteLevel, &str)] =
     &[(RouletteLevel::Off, "off"), (RouletteLevel::Calm, "calm"), (RouletteLevel::Panic, "panic")];
 
-/// The values of the label `period`, for the two time periods that are published at once. With the
-/// periods' numbers as values, new time series would begin every day.
+/// The values of the label `period`, for the two time periods that are published at once. The
+/// periods' numbers are not used as values, because new time series would then begin every day.
 const PERIODS: [&str; 2] = ["earlier", "later"];
 
 const DESCRIPTOR_LABELS: &[&str] = &["service", "period"];
@@ -247,6 +247,8 @@ pub(super) static FAMILIES: &[Family] = &[
                 let verification = &service.verification;
                 out.add(&[&service.name, &"newest"], verification.newest);
                 out.add(&[&service.name, &"older"], verification.older);
+                // Foreign: signed with our key, but not published by us. Unclaimed: looks foreign,
+                // but may come from a node of our cluster that did not answer.
                 out.add(&[&service.name, &"foreign"], verification.foreign);
                 out.add(&[&service.name, &"unclaimed"], verification.unclaimed);
                 out.add(&[&service.name, &"nothing"], verification.nothing);
@@ -311,6 +313,9 @@ pub(super) static FAMILIES: &[Family] = &[
          verdicts that could not be remembered because only bans are (full).",
         |status, out| {
             for service in &status.services {
+                // The limits and bans of circuits are kept in a bounded table. `replaced` counts
+                // entries that had to make room. `full` counts the streams and verdicts that found
+                // the table full of banned circuits.
                 out.add(&[&service.name, &"replaced"], service.circuits.forgotten_total);
                 out.add(&[&service.name, &"full"], service.circuits.not_remembered_total);
             }
@@ -321,7 +326,8 @@ pub(super) static FAMILIES: &[Family] = &[
 /// Converts an RFC 3339 time to Unix seconds, rounded down to the minute.
 ///
 /// An HSDir sees the exact time of an upload, and the descriptor's revision counter. If the metrics
-/// showed either value, they could be matched with the service's onion address.
+/// showed either value, a reader of the metrics could link them to the service's onion address. So
+/// times are rounded, and the revision counter is not a metric.
 pub(super) fn coarse_timestamp(text: &str) -> Option<u64> {
     unix_seconds(text).map(|seconds| seconds / 60 * 60)
 }

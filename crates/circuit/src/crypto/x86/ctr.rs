@@ -16,8 +16,9 @@ use crate::crypto::{BLOCK_BYTES, Block, bytes_at};
 const SPAN_BYTES: usize = 512;
 /// The offset of the span in a cell.
 const SPAN_AT: usize = CELL_BYTES - SPAN_BYTES;
-/// The offset in a [`Buffer`] of the blocks that are newly computed for a cell. Directly before
-/// them is the block in which the body begins, which was computed earlier.
+/// The offset in a [`Buffer`] of the *new blocks*: the key stream that is computed for this cell.
+/// The body begins in the block directly before this offset. That block is carried over from the
+/// previous cell's buffer.
 const NEW_BLOCKS_AT: usize = 64;
 
 /// A mask that clears the key stream for the span's first three bytes, which are not in the body.
@@ -53,6 +54,8 @@ pub(super) fn apply<V: Vectors, const KEY: usize>(
     cipher.encrypt(v, &mut first);
     v.store(&mut next.0[NEW_BLOCKS_AT - V::BYTES..], first[0]);
 
+    // Each pass fills `next` for cell `index`, and applies `current` to the cell before it. `skip`
+    // and `current_skip` say how far into a key stream block the bodies of these two cells begin.
     let mut current_skip = 0;
     for index in 0..cells.len() + 1 {
         if index < cells.len() {
@@ -95,7 +98,7 @@ fn fill_buffer<V: Vectors, const KEY: usize>(
     }
 }
 
-/// XORs the buffer's key stream into a body that begins `skip` bytes into the buffer's first block.
+/// XORs the buffer's key stream into a body that begins `skip` bytes into the carried block.
 #[inline(always)]
 fn xor_body<V: Vectors>(v: V, buffer: &Buffer, skip: usize, cell: &mut Cell) {
     let start = NEW_BLOCKS_AT - BLOCK_BYTES + skip % BLOCK_BYTES - (BODY_AT - SPAN_AT);

@@ -108,8 +108,9 @@ impl<V: Vectors> Products<V> {
 /// multiplied by `key`, the block before it by `key` squared, and so on. `N` is a power of two.
 #[inline(always)]
 pub(super) fn powers<V: Vectors, const N: usize>(v: V, key: &Block) -> [Factor<V>; N] {
-    // First compute the powers for the last vector. `step` is squared along the way, and ends as
-    // the factor between the powers of one vector and those of the vector before it.
+    // The first loop computes `last`, the powers for the last vector. After that loop, `step` is
+    // `key` to the power of `V::BLOCKS`. A vector's powers times `step` are the powers for the
+    // vector before it.
     let mut last = v.splat(key);
     let mut step = Factor::new(v, last);
     for mask in &DISTANCE_BITS[..V::BLOCKS.ilog2() as usize] {

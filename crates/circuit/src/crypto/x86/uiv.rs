@@ -22,9 +22,9 @@ use crate::crypto::{BLOCK_BYTES, Block, bytes_at};
 /// number of blocks in every vector type.
 const GROUP_CELLS: usize = 32;
 
-/// The hashed message is `tweak | command | right part | two zeros`. It is read directly from the
-/// cell, from this offset on, so that its right part is the cell's right part. The tweak and the
-/// zeros are substituted after loading.
+/// The offset in a cell from which the hashed message is loaded. The message is
+/// `tweak | command | right part | two zeros`. With this offset, the right part is already in its
+/// place. The tweak and the zeros are substituted after loading.
 const MESSAGE_AT: usize = RIGHT_AT - 1 - BLOCK_BYTES;
 const _: () = assert!(MESSAGE_AT + MESSAGE_BLOCKS * BLOCK_BYTES == CELL_BYTES + 2);
 
@@ -119,18 +119,18 @@ fn xor_key_stream<V: Vectors>(
     // The caller has saved the left part, so its last byte can be overwritten with the command.
     cell[RIGHT_AT - 1] = cell[COMMAND_AT];
     let counter = v.splat(counter);
-    let group_bytes = PARALLEL * V::BYTES;
-    let last_at = MESSAGE_BLOCKS * BLOCK_BYTES - group_bytes;
-    for at in (0..last_at / group_bytes).map(|group| group * group_bytes) {
-        xor_group(v, cipher, counter, at, &mut cell[RIGHT_AT + at..][..group_bytes], work);
+    let chunk_bytes = PARALLEL * V::BYTES;
+    let last_at = MESSAGE_BLOCKS * BLOCK_BYTES - chunk_bytes;
+    for at in (0..last_at / chunk_bytes).map(|chunk| chunk * chunk_bytes) {
+        xor_chunk(v, cipher, counter, at, &mut cell[RIGHT_AT + at..][..chunk_bytes], work);
     }
-    xor_group(v, cipher, counter, last_at, &mut cell[RIGHT_AT + last_at..], work);
+    xor_chunk(v, cipher, counter, last_at, &mut cell[RIGHT_AT + last_at..], work);
 }
 
 /// XORs [`PARALLEL`] vectors of the key stream, starting at its byte `at`, into `bytes`, as far as
 /// `bytes` reaches.
 #[inline(always)]
-fn xor_group<V: Vectors>(
+fn xor_chunk<V: Vectors>(
     v: V,
     cipher: &Encryptor<V, 16>,
     counter: V::Vector,

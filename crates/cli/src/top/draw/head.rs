@@ -81,9 +81,11 @@ fn truncated_line(text: &str, columns: usize, style: Style, palette: Palette) ->
     Line::styled(truncate(text, columns, palette.ellipsis()), style)
 }
 
-/// Returns a line for each service, and a second line if the service reports a reason for its
-/// state. If these lines do not all fit, services that are not ready come first and each service
-/// gets one line. With several services, the reason then replaces the summary on that line.
+/// Returns a line for each service, with its state and its `summary` text. A service that reports a
+/// reason for its state gets a second line with that reason.
+///
+/// If these lines do not all fit, each service gets only one line, and services that are not ready
+/// come first. If there are several services, a reason then takes the place of the `summary` text.
 fn service_lines(status: &ProcessStatus, palette: Palette, area: Rect) -> Vec<Line<'static>> {
     let columns = usize::from(area.width);
     let lines_max = (usize::from(area.height) / SERVICES_HEIGHT_DIVISOR).max(1);
@@ -260,6 +262,8 @@ fn problems(status: &ProcessStatus) -> Vec<String> {
     let members = status.cluster.iter().flat_map(|cluster| &cluster.members);
     let silent = members.filter(|member| member.state == NodeState::Suspect);
     problems.extend(silent.map(|member| format!("node {} does not answer", member.node)));
+    // Reserve six lines: two for a failed poll, one each for the traffic, the process and the
+    // cluster, and a blank line.
     problems.truncate(OTHER_LINES_MAX - 6);
     problems
 }

@@ -115,8 +115,9 @@ fn natural_widths(columns: &[Column], rows: &[Row], sort: Sort) -> Vec<usize> {
     columns.iter().enumerate().map(natural_width).collect()
 }
 
-/// A column whose drop priority is above this value is minor. Minor columns are dropped before any
-/// long text is truncated to less than twice its column's minimum width.
+/// A column whose drop priority is above this value is *minor*. A minor column is kept only if all
+/// columns fit at a *comfortable* width. At that width, a column that can shrink keeps twice its
+/// minimum width, or less if its texts are shorter.
 const MINOR_PRIORITY: u8 = 6;
 
 /// Returns the index and width of each column that fits into the `available` width. Drops columns

@@ -5,8 +5,8 @@
 //! obeys depends on the sender's *grants*. A grant is a statement, signed by a service's master
 //! key, that a machine at an address may have that service's keys.
 //!
-//! * A node obeys a lock if the sender answers at its stored address, and the sender's grant, if it
-//!   has one, names that address.
+//! * A node obeys a lock only if the sender answers at the address under which the cluster has
+//!   admitted the sender. If the sender has a grant, that grant must name the same address.
 //! * A wipe cannot be undone, so its sender must also have a grant for every service's master key.
 //! * An unlock must be signed by the master key.
 
@@ -113,6 +113,7 @@ impl ClusterVault {
         let mut state = self.state();
         let at_ms = state.timestamp();
         if is_wipe {
+            // Recording an eviction voids the grants. The node stays in the cluster.
             state.record.evict(self.me(), at_ms);
         }
         state.note_locked(at_ms);
@@ -153,6 +154,7 @@ impl ClusterVault {
         for command in may_wipe.then_some(LockOrWipe::Wipe).into_iter().chain(locks) {
             let (at_ms, is_outdated) = {
                 let (record, at_ms) = (&self.state().record, their_commands.last_ms(command));
+                // Skip a command that is already recorded, or that is older than this node's join.
                 if at_ms <= record.commands.last_ms(command).max(record.joined_ms) {
                     continue;
                 }
@@ -284,6 +286,8 @@ impl ClusterVault {
         let final_refusal = |peer: &VaultPeer| {
             peer.refusal.filter(|reason| !KeysRefusal::is_lifted_by_approval(*reason))
         };
+        // The wait ends when the peer no longer reports the request. It also ends when the approval
+        // was used, but the request is refused for a reason that no approval overrides.
         let is_decided = |state: &VaultState| {
             let peer = state.peers.get(&machine);
             peer.is_none_or(|peer| {

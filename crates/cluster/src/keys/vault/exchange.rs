@@ -1,11 +1,17 @@
 //! The calls between the vaults of two nodes. A vault holds a node's service keys.
 //!
 //! In a *call*, the two vaults exchange *reports* of their state. If the called node's report
-//! requests keys, the caller then sends them. A report is trusted only if it answers an outgoing
-//! call, because an incoming call may come from a copy of the machine's disk.
+//! requests keys, the caller then sends them. A vault calls a machine at its *stored address*, the
+//! address under which the cluster has admitted the machine. A report is trusted only if it answers
+//! such a call, because an incoming call may come from a copy of the machine's disk.
 //!
 //! A *grant* is a statement, signed by a service's master key, that a machine at an address may
-//! have that service's keys. Every hand-over of keys comes with a new grant.
+//! have that service's keys. The field `says` of a signed grant is that statement. Every hand-over
+//! of keys comes with a new grant.
+//!
+//! A *strict* node has `[vault] rejoin = "approve"`. An *informed* node knows of all evictions of
+//! machines from the cluster. If any node is strict, or if the sender of keys is not informed, the
+//! operator has to approve the hand-over.
 
 use std::io;
 use std::net::SocketAddr;
@@ -128,6 +134,7 @@ impl ClusterVault {
     /// Calls a machine periodically and on demand, until the task is aborted.
     pub(super) async fn keep_calling(self: Arc<Self>, machine: Name32) {
         let mut client = None;
+        // The number of calls in a row in which the peer has closed the connection.
         let mut hang_ups = 0;
         loop {
             let call_now = self.state().peers.get(&machine).map(|peer| Arc::clone(&peer.call_now));
@@ -162,6 +169,7 @@ impl ClusterVault {
         let address = self.address_of(machine).ok_or(LinkError::Silent)?;
         client.take_if(|(to, _)| *to != address);
         let (_, client) = client.get_or_insert_with(|| {
+            // A call is addressed to a machine, so the cluster ID and the member IDs are zero.
             let asker = Asker { identity: self.host.identity.clone(), cluster: [0; 16], id: 0 };
             let peer = Peer { machine, addresses: vec![address.to_string()] };
             (address, MemberClient::new(Arc::new(asker), 0, peer))
@@ -177,8 +185,8 @@ impl ClusterVault {
             return Err(LinkError::Silent);
         }
         self.process_report(machine, &theirs, address).await;
-        // Send keys only if the machine reports the address at which it has answered, because the
-        // checks of its grant and of the operator's approval use the reported address.
+        // The checks of the grant and of the operator's approval use the address in the report. So
+        // send keys only if the machine has really answered at that address.
         if theirs.request.is_none() || theirs.address != address {
             return Ok(());
         }
@@ -278,6 +286,7 @@ impl ClusterVault {
         let master = service.master().ok_or_else(closed)?;
         let onion = &service.onion;
         let kind = *request.wanted.get(onion).ok_or_else(closed)?;
+        // The type `Grant` only chooses the kind of keys. The signed grant is made below.
         let grant = if kind == KeysKind::Master { Grant::Master } else { Grant::Credentials };
         let handed = self.keys.keys_for(&service.name, grant)?;
         let me = self.me();
@@ -423,6 +432,7 @@ impl VaultState {
             unlock.into_iter().for_each(|unlock| record.note_unlock(unlock));
         }
         record.note_strict(machine, report.is_strict);
+        // `logged` is the time of the machine's last hand-over that this node has logged.
         let logged = record.logged.entry(machine).or_default();
         for (at_ms, to) in report.hand_overs.iter().take(VAULT_HAND_OVERS_MAX) {
             if *at_ms > *logged && is_plausible(*at_ms) {
@@ -450,6 +460,7 @@ impl VaultState {
         let address = theirs.address;
         let peer = self.peers.get_mut(&machine)?;
         let now = clock::now();
+        // The code identifies the request. The operator enters it to approve the request.
         let code = request.code(machine, address);
         let pause = |sent_code: &String| if *sent_code == code { LONG_PAUSE } else { SHORT_PAUSE };
         if peer.last_sent.as_ref().is_some_and(|(sent_code, at)| now < *at + pause(sent_code)) {

@@ -2,7 +2,7 @@
 //! keys. The file contains no secret.
 //!
 //! * A *grant* is a statement, signed by a service's master key, that a machine at an address may
-//!   have that service's keys.
+//!   have that service's keys. The field `says` of a signed grant is that statement.
 //! * A *strict* node has `[vault] rejoin = "approve"`. If any node is strict, the operator has to
 //!   approve each request for keys.
 //! * A *command* is the operator's `vault lock`, `vault wipe` or `vault unlock`.
@@ -35,8 +35,9 @@ pub struct VaultRecord {
     pub(super) known: BTreeSet<Name32>,
     /// The newest grant of each machine for each onion address.
     pub(super) grants: Vec<MasterSigned<NodeGrant>>,
-    /// When machines were evicted. An eviction voids the machine's earlier grants. They stay void
-    /// if the machine rejoins, because even a member without keys can admit a machine.
+    /// When machines were evicted. An eviction voids the machine's earlier grants. Rejoining does
+    /// not make them valid again. Otherwise a member without keys could restore the grants, because
+    /// any member can admit a machine.
     pub(super) evicted: BTreeMap<Name32, u64>,
     /// The time of the latest eviction that was dropped from `evicted` for lack of room. All
     /// machines' grants up to this time are void.
@@ -166,8 +167,8 @@ impl VaultRecord {
     }
 
     /// Records whether a machine reports being strict. A thief with the machine's disk could
-    /// falsely report that it is not. So a machine that has a grant stays strict until a newer
-    /// grant says otherwise.
+    /// falsely report "not strict". So that report is ignored if the machine has a grant. Only a
+    /// newer grant can then mark the machine as not strict.
     pub(super) fn note_strict(&mut self, machine: Name32, is_strict: bool) {
         if is_strict {
             self.strict.insert(machine);
@@ -177,7 +178,8 @@ impl VaultRecord {
     }
 
     /// Sets the cluster's machines. Each machine that is no longer among them counts as evicted at
-    /// `at_ms`, unless another node has reported the time of its eviction.
+    /// `at_ms`. If an eviction of that machine is already recorded and voids all its grants, the
+    /// recorded time is kept.
     pub(super) fn set_known(&mut self, known: BTreeSet<Name32>, at_ms: u64) {
         for removed in std::mem::replace(&mut self.known, known.clone()).difference(&known) {
             let mut grants = self.grants.iter().filter(|grant| grant.says.machine == removed.0);

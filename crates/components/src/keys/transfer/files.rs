@@ -22,8 +22,8 @@ use crate::keys::from_cluster::FromCluster;
 use crate::keys::vault::Vault;
 
 /// Store received keys where the next start will find them. `handed` is the message with the keys,
-/// and `received` is its parsed content. `receiver` describes the service, if it has
-/// `key = "cluster"`.
+/// and `received` is its parsed content. `terms` says whether the sender's key file is sealed, and
+/// may hold a copy of that file. `receiver` describes the service, if it has `key = "cluster"`.
 ///
 /// Returns the keys with which to run the service, and a text that says how they are stored.
 /// Returns `None` if the service has no file for this kind of keys.
@@ -42,6 +42,8 @@ pub(super) fn store(
     };
     let path = source.path().to_owned();
     let address = received.onion_address();
+    // Read the file without decrypting it. If it is sealed, `adopt` takes the received keys as its
+    // decrypted contents.
     let (keys, is_sealed) = match Unlocker::closed().load(&source)? {
         Found::Keys(keys) if keys.onion_address() == address => (keys, false),
         Found::Keys(_) => return Err(NotTaken::OtherKey(path)),
@@ -71,6 +73,8 @@ fn store_master(
 ) -> Result<KeySource, KeyError> {
     let path = receiver.key_file.clone();
     let contents = match &terms.sealed_file {
+        // The sender's key is sealed, but its file was not sent. The key must not be written
+        // unsealed.
         None if terms.is_from_sealed => return Ok(KeySource::Master(path)),
         None => &handed.contents[..],
         Some(sealed) => sealed,

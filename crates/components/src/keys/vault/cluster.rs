@@ -40,15 +40,18 @@ impl Vault {
     }
 
     /// Carry out a cluster-wide command to lock keys (drop them from memory) or to wipe them (also
-    /// remove their files). Unsealed keys stay as they are. Returns `false` if the keys were locked
-    /// but a file could not be removed.
+    /// remove their files). Keys whose file is not encrypted are not affected. Returns `false` if
+    /// the keys were locked but a file could not be removed.
     pub(crate) fn obey(&self, command: LockOrWipe) -> Result<bool, VaultError> {
+        // The command came from the cluster, so the empty closures do not pass it on.
         let result = match command {
+            // `all` is the option of `vault lock --all`, which also stops publishing.
             LockOrWipe::Lock(all) => self.notify_and_lock(all, &|| ()).map(drop),
             LockOrWipe::Wipe => self.notify_and_wipe(&|| ()).map(drop),
         };
         match result {
             Ok(()) | Err(VaultError::NothingSealed) => Ok(true),
+            // The keys are locked, but a file is left on the disk.
             Err(error @ VaultError::Left(_)) => {
                 tracing::error!("{error}");
                 Ok(false)

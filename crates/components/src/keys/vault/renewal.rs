@@ -23,14 +23,17 @@ pub async fn run(service: &Arc<ServiceShared>, vault: &Arc<Vault>) {
         }
         let current_keys = Arc::clone(&keys.borrow_and_update());
         let periods = *stored_periods.borrow_and_update();
+        // The time periods that are published now. The stored credentials cover the first of them,
+        // and `periods` later ones.
         let live_periods = publisher.borrow_and_update().live;
         // `Some(Some(window))`: store credentials for the time periods of `window`. `Some(None)`:
         // remove the file. `None`: leave the file as it is.
         let update = match *current_keys {
-            // Only the publisher of the service writes the file. That is now another process, or a
-            // copy of the service with another configuration.
+            // Only the service's publisher writes the file. In this case the publisher is another
+            // process, or a copy of the service with another configuration.
             _ if service.service.publish_right.is_elsewhere() => None,
             ServiceKeys::Locked(_) => None,
+            // No credentials are wanted, or the keys do not come from a sealed file.
             _ if periods == 0 || !vault.unlocker().has_opened(&current_keys) => Some(None),
             // Until there is a Tor directory, the length of a time period is not known.
             _ => live_periods.map(|window| window.lasting(periods)),

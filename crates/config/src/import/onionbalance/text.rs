@@ -18,7 +18,7 @@ const HEAD: &str = "\
 #   intro_points_max.
 ";
 
-/// The `[turbo]` table, which sets the number of in-process instances, for the case of none.
+/// The `[turbo]` table that is printed if there are no in-process instances.
 const NO_INSTANCES: &str = "
 [turbo]
 # OnionBalance carries no clients itself, and neither does this. With \"auto\" for instances, and a
@@ -60,8 +60,8 @@ impl OnionBalance {
     }
 }
 
-/// Writes one `[[service]]`, with a `[[service.remote]]` for each of its instances. It gets a port
-/// only if `target` is given, which says what serves the clients of in-process instances.
+/// Writes one `[[service]]`, with a `[[service.remote]]` for each of its instances. `target` says
+/// what serves the clients of in-process instances. Without it, the service gets no port.
 fn write_service(
     service: &Frontend,
     target: Option<&LocalPorts>,

@@ -35,7 +35,8 @@ pub(super) fn proxy(
         Some(SocketAddr::V6(address)) if address.scope_id() != 0 => {
             "RustBalance reaches no proxy at an address with a zone; write another address"
         }
-        // arti would refuse this URL: its parser takes the scheme's default port for a missing one.
+        // arti would refuse this URL. Its parser drops a port that is the scheme's default, and
+        // then finds the port missing.
         Some(address) if (scheme, address.port()) == ("http", 80) => {
             "RustBalance reaches no HTTP proxy on port 80; give the proxy another port"
         }

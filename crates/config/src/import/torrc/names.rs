@@ -31,8 +31,8 @@ pub(super) const SERVICE_PREFIX: &str = "HiddenService";
 /// Prefixes that operators write by mistake for [`SERVICE_PREFIX`], in lower case.
 const MISTAKEN_PREFIXES: [&str; 5] = ["onionservice", "onion", "service", "hidserv", "hs"];
 
-/// A name counts as a misspelling of an option if it differs by at most one edit for every this
-/// many characters of the option, or by at most two edits.
+/// Sets how many edits a misspelt name may be away from an option's name. The limit is the length
+/// of the option's name divided by this number, but at least two.
 const CHARS_PER_MISTAKE: usize = 4;
 
 /// Resolves `name` as tor does, ignoring case: as a former name, a full name, or a prefix of

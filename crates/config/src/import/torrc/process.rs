@@ -18,11 +18,13 @@ use crate::import::escape::printable;
 enum TorrcRule {
     /// The import fails with this reason, unless the option's value has no effect in tor.
     Refused(TorrcKind, &'static str),
-    /// The option is not converted, and the output gets a comment with this text.
+    /// The option is not converted, and the output gets the comment `Option -> text` with this
+    /// text. The word "nothing" in the text says that the option was converted to nothing.
     Noted(&'static str),
     /// Converted to `outbound_proxy`, with this URL scheme and this default port.
     Proxy(&'static str, u16),
-    /// An `OutboundBindAddress` option. It is converted to `source_addresses`.
+    /// `OutboundBindAddress` ([`SOURCE`]) or `OutboundBindAddressOR` ([`SOURCE_OF_LINKS`]).
+    /// Converted to `source_addresses`.
     Source,
     /// Converted to `[single_onion]`, if both of tor's options for that mode are on.
     SingleOnion,
@@ -30,8 +32,9 @@ enum TorrcRule {
 
 /// The type of an option's value, which decides how tor combines several lines of the option.
 ///
-/// A line that starts with `/` sets the option to 0 or empty, whatever its default is. A line
-/// without a value does the same, unless the option is a list: then tor skips the line.
+/// A line that starts with `/` *clears* the option: it sets the option to 0 or empty, whatever its
+/// default is. A line without a value does the same, unless the option is a list: then tor skips
+/// the line.
 #[derive(Clone, Copy)]
 enum TorrcKind {
     /// `0` or `1`; the field is tor's default. The last line wins.
@@ -204,6 +207,7 @@ pub(super) fn convert(lines: &[&TorrcLine], report: &mut TorrcReport) -> String 
                 proxy = links::proxy(line, scheme, port, report);
                 comments.push_str(&line.comment("[arti.channel] outbound_proxy"));
             }
+            // `effective_lines` handles `Noted`, and `links::tables` below handles `Source`.
             Noted(_) | Source => {}
         }
     }

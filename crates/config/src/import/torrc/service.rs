@@ -111,6 +111,8 @@ impl TorrcService {
         for assignment in SETTINGS.iter().filter_map(|(option, ..)| settings.assignment(option)) {
             text.push_str(&format!("{assignment}\n"));
         }
+        // `INTRO_POINTS_DEFAULT` is the default of `intro_points_max`, the limit on the points in a
+        // descriptor. Raise that limit if the torrc asks for more points.
         if settings.get(INTRO_POINTS) > u32::from(INTRO_POINTS_DEFAULT) {
             text.push_str(&format!("intro_points_max = {}\n", settings.get(INTRO_POINTS)));
         }
@@ -158,6 +160,8 @@ impl<'lines> TorrcSettings<'lines> {
                 _ => number.and_then(|number| u32::try_from(number).ok()),
             };
             // tor checks the syntax of all lines of an option, but the range of only the last one.
+            // `value` is `None` for a syntax error. An unknown word for `EXPORT_CIRCUIT_ID` is
+            // treated like a number out of range.
             match (value, *option, range.start(), range.end()) {
                 (Some(value), ..) if range.contains(&value) => {
                     settings.0.insert(option, (value, line));
@@ -171,6 +175,7 @@ impl<'lines> TorrcSettings<'lines> {
                 }
             }
         }
+        // `Some((1, line))` below matches a boolean option that `line` switches on.
         for (switch, rate, burst) in [(DOS, DOS_RATE, DOS_BURST), (POW, POW_RATE, POW_BURST)] {
             if let Some((1, line)) = settings.0.get(switch)
                 && settings.get(burst) < settings.get(rate)

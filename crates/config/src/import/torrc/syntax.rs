@@ -88,6 +88,7 @@ fn parse_quoted(text: &str) -> Result<String, TorrcSyntaxError> {
         closes
     });
     let closing = closing.ok_or(TorrcSyntaxError::Quotes(QuotesError::Open))?;
+    // `closing` counts from the byte after the opening quote, and `value` includes both quotes.
     let (value, after) = text.split_at(closing + 2);
     let after = after.trim_start_matches(SPACE);
     if !after.is_empty() && !after.starts_with('#') {

@@ -75,6 +75,8 @@ fn inet_aton(text: &str) -> Option<Ipv4Addr> {
     };
     let numbers = text.splitn(4, '.').map(number).collect::<Option<Vec<_>>>()?;
     let (last, leading) = numbers.split_last()?;
+    // Start with the last number, and put each leading number into one of its high bytes. If such a
+    // byte is not 0, the last number is too large.
     let mut octets = last.to_be_bytes();
     for (octet, number) in octets.iter_mut().zip(leading) {
         *octet = u8::try_from(*number).ok().filter(|_| *octet == 0)?;

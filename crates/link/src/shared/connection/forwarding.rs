@@ -102,12 +102,14 @@ impl LinkConnection {
     }
 
     pub(crate) fn leads_to_guard(&self) -> bool {
+        // `record` holds the link's counters and state. A direct link carries the one-hop circuits
+        // of single onion mode, and never counts as a link to a guard.
         let record = self.stream.record().filter(|record| !record.is_direct());
         record.is_some_and(|record| record.first_hop().guard().is_some())
     }
 
     /// Whether the link stays open for the guest after arti has dropped it as idle. A link to a
-    /// guard never stays open: arti would dial the guard again, which would then see two links.
+    /// guard never stays open: arti would dial the guard again, and the guard would see two links.
     pub(crate) fn stays_for_guest(&self) -> bool {
         self.has_guest() && self.parties.ports.is_empty() && !self.leads_to_guard()
     }
@@ -222,6 +224,7 @@ impl LinkConnection {
         let state = Zeroizing::new([&length[..], &tls_state, &multiplexer_state].concat());
         state.chunks(u16::MAX.into()).for_each(|part| self.send_message(STATE, part));
         self.send_message(STATE_END, &[]);
+        // The relay's answers to pending CREATE cells may now reach the other process instead.
         self.parties.observer.forget_unanswered();
         Some(())
     }

@@ -4,9 +4,11 @@
 //! nodes.
 //!
 //! The relay looks up the point by its key and answers at once (rend-spec-v3, section 3.3): either
-//! it has no such point, or it has passed the message on. The instance then drops the message,
-//! which costs it a twentieth of serving a client. A descriptor cannot show whether its points
-//! exist, because HSDirs keep the descriptor of a dead instance for three hours.
+//! it has no such point, or it has passed the message on. The instance cannot decrypt the message,
+//! and drops it. That takes a twentieth of the work of serving a client.
+//!
+//! Probes are needed because a descriptor does not show whether its points still exist: HSDirs keep
+//! the descriptor of a dead instance for three hours.
 //!
 //! A relay may limit the rate of a point's introductions. Above that limit it gives the same
 //! refusal as for an unknown point (C tor, `handle_introduce1`). So a point that may have a rate

@@ -73,8 +73,9 @@ impl Points {
     }
 
     /// If the point was published before, waits until this form may take it over from the older
-    /// form or process. That older one still serves the point meanwhile, so the point is already
-    /// reported as established.
+    /// form or process. This form is in the phase `Preparing` until then. The older form or process
+    /// serves the point during the wait, so a slot's point is reported as established before the
+    /// wait.
     async fn wait_until_active(
         &self,
         slot: Option<u8>,

@@ -23,7 +23,8 @@ impl Points {
         loop {
             let phase = self.store.phase();
             // In the phase `Yielded`, a newer configuration or process takes the points over.
-            // Forget the points that it has taken, during that phase and once more after it.
+            // Forget the points that were taken over. Do so in each pass during that phase, and in
+            // the first pass after the phase.
             if std::mem::replace(&mut has_yielded, phase == FormPhase::Yielded) || has_yielded {
                 self.lingering.forget_closed();
             }

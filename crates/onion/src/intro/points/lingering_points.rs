@@ -39,7 +39,7 @@ impl<C> LingeringPoints<C> {
     }
 
     /// Whether clients can still use the point: its circuit is open, its time has not run out, and
-    /// its replay cache (`seen`) has room.
+    /// its replay cache has room.
     fn is_usable(&self, point: &Lingering<C>, now: Instant) -> bool {
         !(self.is_closed)(&point.circuit)
             && now < point.until
@@ -87,7 +87,8 @@ impl<C> LingeringPoints<C> {
         }
     }
 
-    /// Close the point that was replaced longest ago; returns whether there was one.
+    /// Close the point that was replaced longest ago, without calling `close_for_good`. Returns
+    /// whether there was one.
     pub(super) fn close_oldest(&self) -> bool {
         self.lock().pop_front().is_some()
     }

@@ -66,8 +66,8 @@ impl PowControl {
     }
 
     /// If a poll is due, drops expired seeds, synchronizes the nonce files and updates the effort.
-    /// A flood may also make it replace the introduction points, but only if `has_all_keys`: the
-    /// service has the keys of every time period that it publishes for.
+    /// `has_all_keys` says whether the service has the keys of every time period that it publishes
+    /// for. Only then may a poll replace the introduction points because of a flood.
     pub(crate) fn poll(
         &mut self,
         settings: &ServiceSettings,
@@ -96,15 +96,16 @@ impl PowControl {
             self.stored_effort = StoredEffort::read(&self.directory, now_seconds);
             FloodControl::resume(pow, self.stored_effort, now)
         });
-        // Not active: an older or a newer configuration or process is in charge of the points.
+        // Whether this configuration of the service is in charge of the points. In a reload or an
+        // upgrade, another configuration or process may be in charge.
         let is_active = table.form_points().phase() == FormPhase::Active;
         flood.poll(settings, table, pow, is_active && has_all_keys, now);
         let current = flood.to_stored(pow, now_seconds);
         if is_active {
             self.store_effort(current, now);
         }
-        // Wake an instance to serve the queue: the one that was waiting to release the next client
-        // may have ended.
+        // Wake an instance to serve the queue. The instance that was going to take the next client
+        // from the queue may have ended.
         if pow.waiting() > 0 {
             pow.client_queued.notify_one();
         }

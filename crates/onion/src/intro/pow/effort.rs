@@ -5,8 +5,8 @@
 //! A client *pays* if it has a verified solution of at least the suggested effort. All other
 //! clients are *unpaid*.
 //!
-//! * If paying clients wait long, and more of them arrive than are served, the effort rises to 1.5
-//!   times the sum of their efforts, divided by the number of served clients.
+//! * If paying clients wait long, and more of them arrive than are served, the effort rises. The
+//!   new effort is `1.5 * sum of the arriving paying clients' efforts / number of served clients`.
 //! * If only unpaid clients wait long, the effort is at least 8, and stays above the lowest effort
 //!   that a served unpaid client has proved.
 //! * If no client waits long, the effort may fall to 0.
@@ -15,11 +15,14 @@
 //! effort for other clients, an attacker has to solve enough puzzles at the current effort to use
 //! the whole rate.
 //!
-//! Lowering the effort is risky, because an attacker can then pay for more introductions. If those
-//! outbid honest clients, the service has to replace its introduction points, so that clients fetch
-//! a descriptor with a higher effort. So the effort falls only in limited steps: if the recent peak
-//! of paying clients grew by the factor by which the effort falls, it must still fit into the rate.
-//! Each time that a flood returns, the wait before the first fall doubles.
+//! Lowering the effort is risky, because an attacker can then pay for more introductions. If the
+//! attacker's introductions outbid honest clients, the service has to replace its introduction
+//! points, so that clients fetch a descriptor with a higher effort.
+//!
+//! So the effort falls only in limited steps. At half the effort, the same work pays for twice as
+//! many introductions. The effort is therefore halved only if the rate has room for twice the
+//! recent peak of paying clients. Smaller steps follow the same rule. After a rise, the effort is
+//! *held* for a while before its first fall. That time doubles whenever a flood returns.
 
 use std::time::{Duration, Instant};
 
@@ -58,7 +61,7 @@ pub(super) struct QueueLoad {
 pub(super) struct EffortControl {
     /// The effort that this process currently needs.
     effort: u32,
-    /// When the effort last changed, or the load last required all of it.
+    /// When the effort last changed, or the load last allowed no lower effort.
     set_at: Instant,
     /// The time from a rise of the effort to its first fall, after a flood of unpaid clients. After
     /// a flood of paying clients the effort is held for longer.
@@ -118,7 +121,10 @@ impl EffortControl {
         let has_flood_returned = self.hold_time > fall_interval();
         match self.effort {
             _ if self.fell_at.is_some() => fall_interval(),
+            // Unpaid clients alone raise the effort no further than this.
             ..=POW_EFFORT_MIN => self.hold_time,
+            // Such an effort is *cheap*: it costs a client about a second at most. So it can be
+            // held for a long time.
             ..=POW_EFFORT_CHEAP_MAX if has_flood_returned => {
                 shortened(Duration::from_secs(POW_HOLD_CHEAP_SECONDS))
             }
@@ -129,7 +135,8 @@ impl EffortControl {
     /// Returns the effort after a fall, or `None` if paying clients use too much of the rate.
     fn lowered_effort(&self, now: Instant) -> Option<u32> {
         let is_overdue = now >= self.set_at + shortened(Duration::from_secs(POW_FALL_BUSY_SECONDS));
-        // The new effort, as a percentage of the current one.
+        // The new effort, as a percentage of the current one. It is chosen so that the same work as
+        // at the peak would use `POW_PAYING_PERCENT_MAX` percent of the rate.
         let percent = match 100 * self.peak_percent / POW_PAYING_PERCENT_MAX {
             _ if self.effort == POW_EFFORT_MIN => 0,
             // Fall by at least 15%: a smaller step is not worth new descriptors.

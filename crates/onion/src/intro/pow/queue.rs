@@ -177,6 +177,8 @@ impl<T> EffortQueue<T> {
         }
         let (&newest, _) = self.by_priority.last_key_value()?;
         let (&oldest, (_, arrived)) = self.by_priority.range((newest.0, 0)..).next()?;
+        // `newest` and `oldest` both have the highest priority. If the oldest client is about to
+        // give up, serve the newest.
         let is_behind = has_waited(*arrived, INTRODUCTIONS_IN_ORDER_MS, now);
         let (priority, serial) = if is_behind { newest } else { oldest };
         let (client, arrived) = self.by_priority.remove(&(priority, serial))?;
@@ -263,8 +265,8 @@ impl<T> EffortQueue<T> {
         }
     }
 
-    /// Returns how many clients can leave before they expire. A longer queue would only add work
-    /// under the lock.
+    /// Returns the most clients that the queue holds: as many as the rate lets leave within the
+    /// longest wait. A longer queue would only add work under the lock.
     fn capacity(&self) -> usize {
         let turns = u64::from(self.rate) * POW_WAIT_MS_MAX / 1000;
         usize::try_from(turns).unwrap_or(usize::MAX).clamp(POW_QUEUE_MIN, POW_QUEUE_MAX)

@@ -19,8 +19,8 @@ use crate::limits::{POW_AFTER_SWAP_SECONDS, POW_RENEWAL_SECONDS_MIN};
 pub(super) struct FloodSigns {
     /// The effort that descriptors suggest from now on.
     pub(super) suggested: u32,
-    /// The highest effort among the *stuck* clients of this process's queue: those that have waited
-    /// long, and the lowest of a full queue.
+    /// The highest effort among the *stuck* clients of this process's queue. A client is stuck if
+    /// it has waited long, or has the lowest priority in a full queue.
     pub(super) stuck_effort_max: Option<u32>,
     /// Whether HSDirs accept descriptors, and the last renewal is over.
     pub(super) can_renew: bool,
@@ -49,6 +49,8 @@ impl PointRenewal {
             since.is_none_or(|since| now >= since + Duration::from_secs(seconds))
         };
         self.cached_effort_min = self.cached_effort_min.min(suggested);
+        // A renewal helps if the effort of a cached descriptor does not get a client ahead of the
+        // stuck clients, but the effort that is suggested now does.
         let is_due = stuck_effort_max
             .is_some_and(|effort| (self.cached_effort_min..suggested).contains(&effort))
             && can_renew

@@ -8,7 +8,8 @@
 //! ```
 //!
 //! A point's *record* has its keys and its relay, and its *replay log* identifies the messages that
-//! it has served. `MODE` is `anonymous` or `single` (a single onion service).
+//! it has served. The first `DIGEST` is derived from the onion address, and the second from the
+//! point's secret seed. `MODE` is `anonymous` or `single` (a single onion service).
 //!
 //! * A record decrypts only in the inode that it was written to, so a copy or a restored backup has
 //!   no points.
@@ -174,6 +175,7 @@ impl PointFiles {
         let path = self.path_of(point);
         let terms = RecordTerms { boot: self.boot, clients };
         let new_content = Some((point.place(), terms));
+        // `None`: the point has no file yet. `Some(None)`: its record has to be written again.
         let old_content = self.written.remove(&path);
         let write = || {
             if old_content.is_none() {

@@ -131,9 +131,10 @@ impl PointWriter {
         points.retain(|point| point.is_inheritable());
         files.erase_all_except(&points)?;
         if is_locked {
-            // With locked keys, the records cannot be updated when an authorized client is added.
-            // If that client were removed again, the records would look valid although the client
-            // knows their points. So erase them.
+            // Each point's file holds the digest of the authorized clients, and cannot be updated
+            // while the keys are locked. Suppose that a client is added and later removed. The old
+            // digest then matches again, although the removed client knows the points. So erase the
+            // files as soon as the digest differs.
             let is_outdated = files.clients.is_some_and(|recorded| recorded != clients);
             return if is_outdated { files.erase_all() } else { Ok(()) };
         }
@@ -143,8 +144,8 @@ impl PointWriter {
         results.into_iter().collect()
     }
 
-    /// Reads the files that another process wrote last, and handles the points that were down in
-    /// between.
+    /// Takes over the files from the process that wrote them last. If no process has served a point
+    /// for a time, the point *was down*. Such a point may be ended or replaced here.
     fn take_files(&self, files: &mut PointFiles, keys: &ServiceKeys, clients: [u8; 32]) {
         let service = self.service.service_name();
         let unusable = self.points.read(files, keys, clients);
@@ -155,6 +156,8 @@ impl PointWriter {
                  copied, or from before a loss of power or a change of clients, keys or mode"
             );
         }
+        // The file `synced` says that all replay logs are complete on disk. If it cannot be
+        // removed, the stored points are not established again.
         let is_cleared = files.clear_synced().inspect_err(|error| self.warn(error)).is_ok();
         // While this node was down, other nodes may have removed an authorized client that knows
         // the points. So a private service in a cluster ends the points that were down.

@@ -3,7 +3,9 @@
 //! Before a *round* (a time period's new descriptors) is uploaded, the publisher announces the
 //! round's revision counter and digests to the other machines. It also reads their announcements.
 //! Both go through the *fence*, the publisher's interface to the cluster. Only the machine that has
-//! the publish permit uploads.
+//! the publish permit (`publish_right`) uploads.
+//!
+//! A time period is *live* while descriptors are published for it.
 
 use std::time::{Duration, Instant};
 
@@ -49,8 +51,9 @@ impl Publisher {
         }
     }
 
-    /// Records the announcements of other machines, so that our next counters are higher than
-    /// theirs and their descriptors do not look like the use of a stolen key.
+    /// Records the announcements of other machines. Our next revision counters are then higher than
+    /// the announced counters. The announced descriptors count as known, so they raise no alarm
+    /// about a stolen key.
     pub(super) fn import_announcements(&mut self, now: Now) {
         let Some(fence) = &self.fence else { return };
         for live in &self.periods.live {

@@ -2,8 +2,9 @@
 //! of Tor's network, and carries out the resulting actions. The only part of the publisher that
 //! reads a clock, draws from the system's random numbers, or builds circuits.
 //!
-//! Each action, such as an upload, runs in its own task, and its result comes back as an event.
-//! In a cluster, a [`Fence`] stops the uploads of a machine that may no longer publish.
+//! Each action, such as an upload, runs in its own task, and its result comes back as an event. In
+//! a cluster, a [`Fence`] is the publisher's interface to the other machines. The fence is *open*
+//! while this machine may upload.
 
 use std::future::poll_fn;
 use std::sync::Arc;
@@ -83,7 +84,8 @@ impl Publisher {
             questions: Arc::clone(&self.download_slots),
         };
         // Introduction points from before a reload or restart get clients without any new upload.
-        // So the data cores need the subcredentials and the proof-of-work seeds first.
+        // So these two calls first give the data cores the subcredentials and the proof-of-work
+        // seeds.
         self.note_directory(&network.view(), Instant::now());
         self.follow_puzzles(Now::read());
         // Saves the introduction points, so that they survive a restart.
@@ -190,8 +192,9 @@ impl Network {
                 ProbeResult::Hsdir { number, key: keys.blinded, held }
             }
             ProbeRequest::Points { number, points } => {
-                // A relay that limits the rate of introductions may refuse the probe of a point
-                // that exists. All nodes of a cluster have the same such limit (`intro_dos`).
+                // With `intro_dos`, a relay limits the rate of introductions, and may refuse the
+                // probe of a point that exists. The points belong to other nodes, but all nodes of
+                // a cluster have the same `intro_dos`.
                 let may_limit = self.service.settings.intro_dos.is_some();
                 let presences = stream::iter(points).map(|point| {
                     let pool = self.pool.clone();

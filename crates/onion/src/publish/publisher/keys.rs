@@ -20,11 +20,12 @@ impl Publisher {
         self.keys_warning = None;
     }
 
-    /// Returns the state of the keys. If the operator has to act, logs a warning once a day.
+    /// Returns the state of the keys. If the operator has to act, logs a warning once a day. A
+    /// problem that degrades the service is also returned, as the status's `reason`.
     pub(super) fn check_keys(&mut self, now: Now) -> KeysStatus {
         let keys = Arc::clone(&self.keys.borrow());
-        // How near the credentials are to their end. `Soon` only warns; `Near` is more urgent, and
-        // degrades the service.
+        // How near the credentials are to their expiry, with a message for the operator. `Soon`
+        // only warns. `Near` is more urgent, and degrades the service. `Over` means expired.
         let ending = keys.ending(now.wall);
         let is_locked = matches!(*keys, ServiceKeys::Locked(_));
         let (state, reason) = match (self.periods.missing_credentials().cloned(), ending) {
@@ -63,9 +64,10 @@ impl Publisher {
         }
     }
 
-    /// Returns the service's `state` and `reason`, changed to degraded if the keys have a problem.
-    /// A service that is not ready keeps its own reason, such as a wait for HSDirs, as long as some
-    /// time period has credentials.
+    /// Returns the service's `state` and `reason`, adjusted for a problem of the keys. Such a
+    /// problem makes a ready service degraded. A service that is not ready becomes degraded only if
+    /// no time period has credentials. Otherwise it keeps its state and its reason, such as a wait
+    /// for HSDirs.
     pub(super) fn state_with_keys(
         &self,
         state: ServiceState,

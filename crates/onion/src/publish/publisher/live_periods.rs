@@ -132,12 +132,12 @@ impl Periods {
     }
 
     /// Takes the credentials of every live period from the service's new `keys`, and requests
-    /// rounds for the periods that had none. If the keys are locked, live periods keep their
-    /// credentials.
+    /// rounds for the periods that had none.
     pub(super) fn renew_credentials(&mut self, keys: &ServiceKeys, now: Instant) {
         for live in &mut self.live {
             let could_publish = live.can_publish();
-            // `leaves_live`: the keys are locked, but live periods may keep their credentials.
+            // `leaves_live` means that the keys are locked, but that live periods may keep the
+            // credentials which they already have.
             if could_publish && keys.leaves_live() {
                 continue;
             }
@@ -255,7 +255,8 @@ impl Periods {
         self.live.iter().filter_map(|live| live.timetable.republish_at()).min()
     }
 
-    /// Returns when the next upload is due, or the next announcement of a round to the cluster.
+    /// Returns the earliest time at which an upload is due, or a round is to be announced to the
+    /// other machines of the cluster.
     pub(super) fn next_attempt(&self) -> Option<Instant> {
         self.rounds().filter_map(Round::next_attempt).min()
     }

@@ -9,12 +9,13 @@
 //!    their relays whether the points still exist. If all are gone, this machine publishes. If one
 //!    exists or its relay is silent, it probes again later.
 //!
-//! To publish, this machine gets the publish permit for a single *round* (one build and upload of
-//! the descriptors), with a revision counter above all that it has seen. Two machines that cannot
-//! reach each other therefore publish alternately, and never compete. When they reconnect, the
-//! cluster chooses one publisher.
+//! To publish, this machine calls `set_unpublished(true)` on its publish permit. It then gets the
+//! permit for a single *round* (one build and upload of the descriptors), with a revision counter
+//! above all that it has seen. Two machines that cannot reach each other therefore publish
+//! alternately, and never compete. When they reconnect, the cluster chooses one publisher.
 //!
-//! The probe's constants in `limits` are called `ISLAND_*`; an island is a minority partition.
+//! The probe's constants in `limits` are called `ISLAND_*`; an island is a minority partition. A
+//! *live* period is a time period for which descriptors are published now.
 
 use std::time::{Duration, Instant};
 
@@ -56,7 +57,8 @@ pub(super) struct PartitionProbe {
     unanswered: u32,
     /// When this machine began to publish because clients found no working descriptor.
     publishes_since: Option<Instant>,
-    /// When this machine last published because the points of all other machines were gone.
+    /// When this machine decided to publish because the points of all other machines were gone.
+    /// Cleared if a later request does not find all points gone.
     others_gone_at: Option<Instant>,
 }
 
@@ -76,8 +78,8 @@ fn random_seconds(rng: &mut dyn CryptoRng, [least, most]: [u64; 2]) -> Duration 
     Duration::from_secs(rng.random_range(least..=most))
 }
 
-/// Returns the pause after `unanswered` probes in a row. It doubles each time, up to the regular
-/// interval between probes.
+/// Returns the extra pause after `unanswered` consecutive probes that no HSDir has answered. The
+/// pause starts at zero, and roughly doubles each time, up to the regular interval between probes.
 fn pause_after(unanswered: u32) -> Duration {
     let doubled = 1_u64.checked_shl(unanswered).unwrap_or(u64::MAX).saturating_sub(1);
     let seconds = doubled.saturating_mul(limits::ISLAND_PROBE_SECONDS);
@@ -85,8 +87,9 @@ fn pause_after(unanswered: u32) -> Duration {
 }
 
 impl Publisher {
-    /// Returns the requests of the probe that are due, to HSDirs or to the relays of introduction
-    /// points. If a probe has made this machine publish, ends that once the round is uploaded.
+    /// Returns the probe's requests that are due, to HSDirs or to the relays of introduction
+    /// points. If an earlier probe has made this machine publish, returns no request. This machine
+    /// then stops publishing once the round is uploaded, or has taken too long.
     pub(super) fn poll_partition_probe(
         &mut self,
         view: &NetworkView,
@@ -107,11 +110,13 @@ impl Publisher {
         }
         let netdir = view.netdir.as_ref().filter(|_| permit.is_withheld(Reason::Alone));
         let Some(netdir) = netdir else {
+            // This machine is not alone, or has no Tor directory, so the probe ends.
             let PartitionProbe { number, others_gone_at, .. } = self.partition_probe;
             self.partition_probe =
                 PartitionProbe { number, others_gone_at, ..PartitionProbe::default() };
             return Vec::new();
         };
+        // Step 3 of the module documentation: ask the relays of the other machines' points.
         let (attempts, retry_at) = self.partition_probe.point_requests;
         if self.partition_probe.pending_answers == 0
             && !self.partition_probe.other_points.is_empty()
@@ -123,6 +128,7 @@ impl Publisher {
             let points = self.partition_probe.other_points.clone();
             return vec![PublisherAction::Probe(ProbeRequest::Points { number, points })];
         }
+        // Step 1: wait according to this machine's rank in the cluster, and then ask HSDirs.
         let fence = &self.fence;
         let unanswered = self.partition_probe.unanswered;
         let due = *self.partition_probe.due.get_or_insert_with(|| {
@@ -237,9 +243,12 @@ impl Publisher {
         self.partition_probe.hsdir_results.extend(is_recent.map(|is_recent| (key, is_recent)));
     }
 
-    /// Adds the other machines' points among a descriptor's `points` to those that will be probed.
-    /// Adds nothing if the descriptor also lists one of our points, and this machine has recently
-    /// published because the other machines' points were gone.
+    /// Takes a descriptor's `points`, and queues those of other machines for the probe of their
+    /// relays.
+    ///
+    /// Queues nothing if both of these hold:
+    /// * This machine has recently published because the other machines' points were gone.
+    /// * The descriptor lists one of our points.
     fn queue_other_points(&mut self, points: &[IntroPointDesc], now: Instant) {
         let is_among = |point: &IntroPointDesc, list: &[IntroPointDesc]| {
             list.iter().any(|other| other.ipt_sid_key() == point.ipt_sid_key())

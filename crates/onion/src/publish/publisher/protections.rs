@@ -19,10 +19,11 @@ impl Publisher {
     pub(super) fn authorized_clients(&self) -> Option<Vec<ClientKey>> {
         let clients = &self.service.clients;
         match self.service.cluster_terms().is_private {
-            // Some node requires client authorization. The list of keys may be empty until that
-            // node has sent them; no client can read the descriptor meanwhile.
+            // Some node requires client authorization. The list of clients' keys may be empty until
+            // that node has sent its keys. No client can read the descriptor meanwhile.
             Some(true) => Some(clients.with(|address| address.keys())),
             Some(false) if !self.service.is_private() => None,
+            // This node requires client authorization, or the cluster's requirement is unknown.
             Some(false) | None => clients.descriptor_readers(),
         }
     }

@@ -1,6 +1,6 @@
 //! The publisher's part in proof of work: sets the *puzzle* (the seed and the suggested effort)
-//! that each time period's descriptors state. The descriptors state one even if only other nodes of
-//! the cluster have proof of work.
+//! that each time period's descriptors state. The descriptors have a puzzle even if only other
+//! nodes of the cluster have proof of work.
 
 use super::Publisher;
 use super::now::Now;
@@ -51,8 +51,8 @@ impl Publisher {
         Some(self.pow.puzzles(pow, periods, now.instant, now.seconds()))
     }
 
-    /// The puzzle of each live period, when only other nodes have proof of work; `None` for each
-    /// period if no node has.
+    /// The puzzle of each live period, for a node that has no proof of work itself. Every entry is
+    /// `None` if no other node has proof of work either.
     fn puzzles_of_other_nodes(&mut self, now: Now) -> Vec<Option<Puzzle>> {
         let effort = self.service.cluster_terms().pow_effort;
         let periods = self.periods.live.iter().map(|live| &live.period.keys);

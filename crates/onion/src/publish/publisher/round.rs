@@ -72,11 +72,13 @@ pub(super) struct DueUpload {
 pub(super) enum UploadEnd {
     /// The HSDir has accepted the descriptor.
     Accepted,
-    /// The HSDir has refused the descriptor, and would refuse it again. The value is the descriptor
-    /// that the HSDir holds, if any, and its blinded key.
+    /// The HSDir has refused the descriptor, and would refuse it again. The value is the service's
+    /// blinded key and the descriptor that the HSDir holds for that key; `None` if no descriptor
+    /// was found there.
     Refused(Option<(HsBlindId, HeldDescriptor)>),
     /// The descriptor was sent, and no response arrived. The value is as for `Refused`.
     NoReceipt(Option<(HsBlindId, HeldDescriptor)>),
+    /// The descriptor could not be sent.
     Failed,
 }
 
@@ -173,13 +175,15 @@ pub(super) struct Round {
     /// The round's documents: several, if the points do not fit into one.
     variants: Vec<Descriptor>,
     targets: Vec<UploadTarget>,
-    /// The points in the documents, with the numbers of their instances.
+    /// The introduction points, divided into one set for each document. Each point is paired with
+    /// the number of the instance that owns it.
     spread: Spread<IntroPointDesc>,
     published_at: SystemTime,
     /// The same moment as `published_at`, by the monotonic clock.
     built_at: Instant,
     /// Whether an HSDir has refused a document of this round.
     was_refused: bool,
+    /// The progress of the round's announcement to the cluster.
     announcing: Announcing,
     /// Why the cluster last refused the announcement, if it did.
     announcement_refusal: Option<String>,
@@ -194,8 +198,8 @@ fn variant_for(spread: &Spread<IntroPointDesc>, place: RingPosition) -> usize {
 /// another round's upload is never mistaken for a result of the current round.
 static NEXT_ROUND: AtomicU64 = AtomicU64::new(0);
 
-/// Returns the revision counter for the next descriptor of a period, after writing it to disk. With
-/// `is_urgent`, a failed write is only logged.
+/// Returns the revision counter for the next descriptor of a period, after writing the counter to
+/// disk. With `is_urgent`, a failed write is only logged, and the counter is still returned.
 pub(super) fn next_revision(
     period: &Period,
     revisions: &mut Revisions,
@@ -214,8 +218,8 @@ pub(super) fn next_revision(
     let by_time = by_time.ok_or(RoundError::ClockBehind)?;
     let revision = revisions.next(period.blinded_id(), by_time, now.seconds());
     match revisions.store() {
-        // This is safe: after a restart, either the time-based counter is higher than this one, or
-        // an HSDir reports this one.
+        // Using the unwritten counter is safe. After a restart, either the time-based counter has
+        // passed it, or the publisher learns it from an HSDir.
         Err(error) if is_urgent => tracing::warn!("{error}; publishing anyway"),
         stored => stored?,
     }
@@ -306,8 +310,8 @@ impl Round {
         self.announcement_refusal = Some(why);
     }
 
-    /// Returns why the cluster refuses the announcement, once the refusal has lasted longer than an
-    /// election of the cluster's leader takes.
+    /// Returns why the cluster refuses the announcement. Returns `None` while the round is younger
+    /// than the time that an election of the cluster's leader takes.
     pub(super) fn why_announcement_refused(&self, now: Instant) -> Option<String> {
         let seconds = now.saturating_duration_since(self.built_at).as_secs();
         let has_lasted =

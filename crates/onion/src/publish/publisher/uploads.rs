@@ -48,8 +48,10 @@ impl Publisher {
                 }
                 self.warn_of_size(&round);
                 self.service.note_published_points(round.points());
-                // Removing an authorized client retires the published introduction points. A
-                // removal during the build has missed this round's points, so retire them now.
+                // When an authorized client is removed, the published introduction points are
+                // replaced (*retired*), because that client knows them. If a client was removed
+                // during the build, this round's points did not count as published yet. So retire
+                // them now.
                 self.service.clients.retire_points_if_revoked(clients_before.as_deref());
                 self.published.record(round.digests(), now.seconds());
                 self.verifier.note_published(now.instant, rng);
@@ -110,8 +112,8 @@ impl Publisher {
         // An urgent round is published even if its revision counter cannot be written to disk.
         let is_urgent = match &self.fence {
             None => self.periods.is_expiring(index, now) || self.has_period_lost_all_points(index),
-            // If this node's disk is full, leave publishing to another node, unless the last
-            // announced descriptor is about to expire.
+            // In a cluster, a node that cannot write the counter leaves publishing to another node.
+            // The round is urgent only if the last announced descriptor is about to expire.
             Some(fence) => {
                 let key = period.blinded_id();
                 self.is_counter_expiring(key, fence.announced(*key.as_ref()).counter, now)
@@ -185,8 +187,9 @@ impl Publisher {
     }
 
     /// Tells the service which points are in descriptors that the HSDirs have accepted. The list is
-    /// empty until each period's descriptor is on all HSDirs that clients use. After
-    /// [`ACCEPTED_BY_ALL_SECONDS_MAX`], half of those HSDirs are enough.
+    /// empty until each period's descriptor is on all HSDirs that clients use (`is_with_clients`).
+    /// Once every round is [`ACCEPTED_BY_ALL_SECONDS_MAX`] old, half of those HSDirs are enough
+    /// (`is_accepted`).
     pub(super) fn report_accepted(&self, now: Instant) {
         let status = self.status.borrow();
         let wait_for_all = Duration::from_secs(ACCEPTED_BY_ALL_SECONDS_MAX);
@@ -197,6 +200,8 @@ impl Publisher {
         };
         let mut point_ids = Vec::new();
         let mut publishable = self.periods.live.iter().filter(|live| live.can_publish());
+        // `obstacle` says why nothing can be published now. `by_another` means that another machine
+        // publishes.
         if self.obstacle.is_none()
             && !status.by_another
             && publishable.all(|live| live.round.is_some())

@@ -91,7 +91,8 @@ pub(super) enum Scope {
 struct Check {
     number: u64,
     scope: Scope,
-    /// The number of the latest operator request that this check answers.
+    /// The operator's requests for a check are numbered. This is the number of the latest request
+    /// when the check began.
     latest_request: u64,
     questions: Vec<Question>,
     /// How many of `questions` were sent.
@@ -110,7 +111,8 @@ pub(super) struct Verifier {
     next_full_check: Option<Instant>,
     /// When the next theft check is due.
     next_theft: Option<Instant>,
-    /// The time that was left until `next_theft` when another node began to publish.
+    /// Set while another node publishes: the time that was left until `next_theft` when the checks
+    /// were stopped. The wait resumes when this node publishes again.
     theft_wait_left: Option<Duration>,
     /// Suspect HSDirs, by period and relay, and when each is checked.
     suspects: BTreeMap<(u64, String), Instant>,
@@ -133,8 +135,9 @@ pub(super) struct Verifier {
     all_nodes_answer: bool,
     /// Since when HSDirs have held descriptors that may be from a node that does not answer.
     unclaimed_since: Option<Instant>,
-    /// Whether the key may have been used before, so that HSDirs may hold older descriptors of
-    /// which we have no record.
+    /// Whether the key may have been used before, so that HSDirs may hold descriptors of which we
+    /// have no record. If so, an unknown descriptor with a lower counter than ours does not count
+    /// as foreign.
     pub(super) has_unknown_history: bool,
 }
 
@@ -280,9 +283,10 @@ impl Verifier {
     }
 
     /// Stops all checks, because their results mean nothing while another process publishes.
-    /// `may_resume` means that this process may publish again, as in a cluster. In that case the
-    /// wait for the next theft check later resumes where it stopped, so that HSDirs see no more and
-    /// no fewer checks than from a single machine.
+    ///
+    /// `may_resume` means that this process may publish again, as in a cluster. The wait for the
+    /// next theft check is then only paused. That way HSDirs see as many checks from a cluster as
+    /// from a single machine.
     pub(super) fn stop_checks(&mut self, now: Instant, may_resume: bool) {
         if may_resume && let Some(at) = self.next_theft {
             self.theft_wait_left = Some(at.saturating_duration_since(now));

@@ -46,8 +46,8 @@ fn virtual_hop_capabilities(congestion_control: bool) -> Protocols {
 }
 
 /// Returns the consensus's parameters, with C tor's default for slow start in place of arti's. The
-/// public network sets no value. By default, C tor grows its congestion window by 100% in each
-/// round trip, and arti by 50%.
+/// default matters, because the public network's consensus does not set this parameter. By default,
+/// C tor grows its congestion window by 100% in each round trip, and arti by 50%.
 fn with_c_tor_slow_start(params: &NetParameters) -> NetParameters {
     /// `cc_cwnd_inc_pct_ss` by default in arti, and in C tor (`CWND_INC_PCT_SS_DFLT`).
     const SLOW_START_PERCENT: (i32, i32) = (50, 100);

@@ -135,9 +135,9 @@ impl AddressClients {
         self.directory.as_ref().map(|_| self.book.entries.clone())
     }
 
-    /// Merges another node's entries. A public service merges them too, but only in memory. If that
-    /// changes who can read its descriptors, it returns [`ClientsError::Off`] to report that this
-    /// node lacks `[service.clients]`.
+    /// Merges another node's entries. A public service merges them too, but only in memory. If the
+    /// merge changes who can read a public service's descriptors, returns [`ClientsError::Off`].
+    /// The merge still applies: the error only reports that this node lacks `[service.clients]`.
     pub(crate) fn merge(&mut self, theirs: &ClientEntries) -> Result<(), ClientsError> {
         if self.directory.is_some() {
             return self.edit(|book| {
@@ -179,8 +179,8 @@ impl AddressClients {
             address.merge_in_memory(&update.entries);
         });
         // If the service's name and directory were changed, the new process has started a new list.
-        // That list has no removal entry for a client that only this process knows, so replace the
-        // introduction points if there is such a client.
+        // That list can lack a client that this process has authorized, without a removal entry for
+        // that client. Such a client has lost access, so replace the introduction points.
         let is_in_update = |key| update.entries.values().any(|entry| entry.key == Some(key));
         if !self.book.clients().all(|(_, key)| is_in_update(key)) {
             self.forms().for_each(|form| form.revoke(false));
@@ -207,9 +207,9 @@ impl AddressClients {
         Some((self.directory.clone()?, path))
     }
 
-    /// Runs `work`, which may change the clients. If it does, all forms publish new descriptors. If
-    /// a client has lost access, they also replace their introduction points, and may close their
-    /// circuits.
+    /// Runs `work`, which may change the clients. If the clients change, all forms publish new
+    /// descriptors. If a client has lost access, the forms also replace their introduction points,
+    /// and may close their circuits.
     fn change<T>(&mut self, work: impl FnOnce(&mut AddressClients) -> T) -> T {
         let was_public = self.directory.is_none();
         let old_keys = self.descriptor_readers();
@@ -229,8 +229,8 @@ impl AddressClients {
         if has_turned_private || old_keys.is_none() || !revoked.is_empty() {
             let wants_disconnect =
                 |name: &String| self.book.entries.get(name).is_some_and(|entry| entry.disconnects);
-            // A service that becomes private closes all circuits. Otherwise a client from its
-            // public time could go on opening streams indefinitely.
+            // A service that becomes private closes all circuits. Otherwise a client that connected
+            // while the service was public could go on opening streams indefinitely.
             let disconnects =
                 has_turned_private || revoked.iter().any(|(name, _)| wants_disconnect(name));
             self.forms().for_each(|form| form.revoke(disconnects));

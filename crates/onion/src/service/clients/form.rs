@@ -39,8 +39,9 @@ pub(super) struct ServiceForm {
     pub(super) dispatcher: Arc<Dispatcher>,
     /// Whether the clients have changed since the publisher last asked.
     has_changed: AtomicBool,
-    /// Set while revocations wait to close all circuits. Holds the end of the earliest such
-    /// revocation's grace period, and the end of the latest one's.
+    /// Set while one or more revocations have asked to close all circuits, and that is not done
+    /// yet. Holds two times: when the grace period of the first such revocation ends, and when the
+    /// grace period of the last one ends.
     pending_disconnects: Mutex<Option<(Instant, Instant)>>,
 }
 
@@ -116,8 +117,10 @@ impl ServiceClients {
     }
 
     /// Closes all circuits if a revocation has requested that and the time has come. Returns
-    /// whether it closed them. It waits half a grace period beyond the end of the grace period, so
-    /// that few rendezvous circuits are cut while they are being built.
+    /// whether the circuits were closed.
+    ///
+    /// The time comes one and a half grace periods after the revocation. The extra half lets most
+    /// rendezvous circuits that are being built finish first.
     pub(crate) fn disconnect_if_due(&self, now: Instant) -> bool {
         let mut pending = lock(&self.form.pending_disconnects);
         let is_due = |grace_ends: Instant| grace_ends + GRACE / 2 <= now;

@@ -40,8 +40,8 @@ impl NativePoint {
             |error| {
                 tracing::debug!("no circuit to an introduction point: {error}");
                 match error {
-                    // The circuit has failed in its stem, the hops before the point's relay. So
-                    // that the caller does not blame that relay, report `Braked` (throttled), the
+                    // The circuit has failed in its stem, the hops before the point's relay. The
+                    // caller must not blame the point's relay. So report `Braked` (throttled), the
                     // error for a build that was never started.
                     NativeError::Guard
                     | NativeError::Stem(_)

@@ -90,8 +90,8 @@ fn count_chart(series: &Series, title: &str, kind: SeriesKind) -> Markup {
 }
 
 /// Renders a bar for each minute, with the newest at the right edge. The highest bar is
-/// `height_max` pixels high. Each height is a class of the style sheet, because neither `style`
-/// attributes nor SVG work everywhere.
+/// `height_max` pixels high. A bar gets its height from a class of the style sheet, such as `h12`.
+/// The Content-Security-Policy forbids `style` attributes, and SVG does not work in every browser.
 fn bars(series: &Series, kind: SeriesKind, height_max: u64) -> Markup {
     let peak = series.peak(kind);
     let missing_minutes = limits::PAGES_HISTORY_MINUTES.saturating_sub(series.minutes().len());

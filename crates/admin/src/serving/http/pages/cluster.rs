@@ -43,6 +43,7 @@ pub(super) fn nodes(status: &ProcessStatus, csrf: &str, now: SystemTime) -> Mark
             (_, None) => p .quiet { "No node publishes yet." },
         }
         @if let Some(missing) = cluster.missing_nodes() { p .reason { (truncate(&missing)) "." } }
+        // `lost` lists the nodes that were missing when the cluster was re-created.
         @if !cluster.lost.is_empty() {
             p .quiet {
                 "Lost: " (truncate(&cluster.lost.join(", "))) ". Until they are back, or "
@@ -112,6 +113,7 @@ fn roulette(roulette: &RouletteStatus, csrf: &str, now: SystemTime) -> Markup {
                 RouletteState::PoolTooSmall => "There are too few nodes, so all are published.",
                 RouletteState::PutOff => "The next draw waits for nodes with introduction points.",
                 RouletteState::Running => {
+                    // `named` lists the published nodes.
                     "Epoch " (roulette.epoch) ". Published now: "
                     (truncate(&roulette.named.join(", ")))
                     @if let Some(next) = &roulette.next_at {

@@ -30,8 +30,8 @@ pub(super) enum SeriesKind {
     Replays,
     /// Client circuits that were closed to free memory.
     ClosedForMemory,
-    /// Clients that chose a rendezvous point which is chosen far more often than its consensus
-    /// weight explains.
+    /// Uses of an overused rendezvous point: a relay that clients choose far more often than its
+    /// consensus weight explains.
     OverusedRendezvous,
     /// Traffic that may be an attacker's signal to a guard: circuits with a useless cell, and
     /// oversized answers of HSDirs.
@@ -126,8 +126,8 @@ impl Series {
     }
 }
 
-/// [`Series::usual`] leaves out this many of the newest minutes, because the caller compares recent
-/// counts with its result.
+/// [`Series::usual`] leaves out this many of the newest minutes. The dashboard compares the last
+/// minute with the usual count, and a flood that has just begun must not raise the usual count.
 const RECENT_MINUTES: usize = 5;
 
 /// Fewest minutes from which [`Series::usual`] takes a median.
@@ -195,6 +195,7 @@ impl History {
             .with(SeriesKind::OverusedRendezvous, findings("rendezvous_point"))
             .with(SeriesKind::GuardSignals, findings("dropped_cell") + findings("hsdir_bytes"))
             .with(SeriesKind::Outages, findings("no_link") + findings("circuits_failing"));
+        // The first sample is compared with itself, so it adds nothing.
         let mut increase = current.since(&self.counters.replace(current).unwrap_or(current));
         let mut previous = std::mem::take(&mut self.services);
         for service in &status.services {

@@ -30,6 +30,7 @@ const NORMAL_MAX: u64 = 100;
 pub(super) fn health(status: &ProcessStatus) -> Markup {
     let cluster_problem = status.cluster.iter().flat_map(ClusterStatus::problems).next();
     let unready = status.services.iter().filter(|service| service.state != ServiceState::Ready);
+    // The first degraded service, or else the first service that is not ready.
     let worst = unready.min_by_key(|service| service.state != ServiceState::Degraded);
     let (tone, word) = match worst.map(|service| service.state) {
         _ if cluster_problem.is_some() => (Tone::Bad, "degraded"),
@@ -91,6 +92,8 @@ pub(super) fn attack_signs(view: &PageView<'_>) -> Markup {
     let series = view.history.process_series();
     let banned = view.status.services.iter().map(|service| service.circuits.banned).sum();
     let introductions = series.sum(SeriesKind::Introductions);
+    // Under heavy load, failed decryptions and replays are each normal up to 5 % of the
+    // introductions.
     let bad_introductions_max = NORMAL_MAX.max(introductions / 20);
     // A sign from the last hour's count of `kind`; the count is high above `normal_max`.
     let sign = |title, kind, normal_max: u64| {
@@ -178,6 +181,7 @@ pub(super) fn links(status: &ProcessStatus) -> Markup {
 }
 
 fn link_row(link: &LinkStatus) -> Markup {
+    // A refusal is a CREATE cell that the guard has refused.
     let has_refusals = link.creates_refused_total.unwrap_or_default() > 0;
     html! {
         tr {
@@ -185,6 +189,7 @@ fn link_row(link: &LinkStatus) -> Markup {
                 (link.guard) " "
                 span .quiet {
                     @match link.core { Some(core) => { "core " (core) }, None => "control core" }
+                    // A stack is one set of arti's link, guard and circuit managers.
                     @if link.stack > 0 { ", stack " (link.stack) }
                 }
             }

@@ -100,6 +100,8 @@ fn pow(pow: &PowStatus, now: SystemTime) -> Markup {
             "."
         }
         p .quiet {
+            // Trimmed: the queue was full. Expired: the introduction waited too long. Dropped: no
+            // core or node could serve the introduction.
             "Solutions: " (count(pow.verified_total)) " verified, " (count(pow.invalid_total))
             " invalid, " (count(pow.replayed_total)) " replayed. Not served: "
             (count(pow.trimmed_total)) " trimmed, " (count(pow.expired_total)) " expired, "
@@ -108,7 +110,8 @@ fn pow(pow: &PowStatus, now: SystemTime) -> Markup {
     }
 }
 
-/// Renders the state of the service's keys, and when they expire.
+/// Renders the state of the service's keys, and when they expire. The keys are either the master
+/// key or *credentials*, which allow publishing for a limited number of time periods.
 fn keys(vault: &VaultStatus, now: SystemTime) -> Markup {
     let (tone, word) = match vault.state {
         KeysState::Open => (Tone::Good, "open"),
@@ -210,8 +213,9 @@ fn flood_state(hydra: &HydraStatus) -> Markup {
     html! { p { (state_label(tone, word)) } }
 }
 
-/// Renders an instance's usual rate of introductions, and its role unless it is published. For a
-/// published instance (`Named`), renders the button that replaces it, if there is a standby.
+/// Renders an instance's usual rate of introductions, and its role. A published instance has the
+/// role `Named`, which is not shown. If the service has a standby, a published instance gets a
+/// button that starts a swap.
 fn role(service: &ServiceStatus, instance: &InstanceStatus, csrf: &str) -> Markup {
     html! {
         @if let Some(usual) = instance.baseline_per_second.filter(|_| shows_hydra(&service.hydra)) {

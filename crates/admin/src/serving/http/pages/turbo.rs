@@ -94,6 +94,7 @@ fn controls(turbo: &TurboStatus, csrf: &str) -> Markup {
 /// else shows the slider's value.
 fn scale_labels(end: u16) -> impl Iterator<Item = u16> {
     let span = end.saturating_sub(1);
+    // The largest number of gaps between labels that divides `span` evenly.
     let gaps = (1..SCALE_LABELS_MAX).rev().find(|gaps| span.is_multiple_of(*gaps)).unwrap_or(1);
     (1..=end).step_by(usize::from(span / gaps).max(1))
 }
@@ -122,6 +123,7 @@ fn progress(turbo: &TurboStatus) -> Markup {
 /// that the instance has at any service.
 fn state_boxes(status: &ProcessStatus) -> Markup {
     let mut worst_states = BTreeMap::<u16, InstanceState>::new();
+    // `Arti` runs in this process, and `Ctor` in a C tor daemon that this process has started.
     let is_local = |engine| matches!(engine, Engine::Arti | Engine::Ctor);
     let instances = status.services.iter().flat_map(|service| &service.instances);
     for instance in instances.filter(|instance| is_local(instance.engine)) {
