@@ -78,6 +78,20 @@ fn rings_of_a_card_change_only_when_asked_for() {
     assert_eq!([tree.read("ethtool.rx"), tree.read("ethtool.tx")], ["256", "512"]);
 }
 
+#[test]
+fn a_rollback_with_another_profile_keeps_the_originals_of_a_card() {
+    let tree = Tree::new();
+    applied(&tree, true);
+    let machine = machine(&tree);
+    let mut originals = take(&machine, tree.root.path());
+    let empty = Profile { settings: Vec::new() };
+    rollback(&empty, &machine, &mut originals, false).expect("the originals can be saved");
+    drop(originals);
+    assert_eq!(tree.read("ethtool.rx"), "2048");
+    rolled_back(&tree);
+    assert_eq!([tree.read("ethtool.rx"), tree.read("ethtool.tx")], ["256", "512"]);
+}
+
 /// Proves that irqbalance, where it runs, is told to leave our CPUs out, and that we do not place
 /// interrupts beside it.
 #[test]
