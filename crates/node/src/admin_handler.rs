@@ -279,6 +279,7 @@ impl StatusSource for AdminHandler {
     fn follow_clients(&self, onion: &str, update: &ClientsUpdate) -> bool {
         // Apply the revocations that the new process of an upgrade has sent. During a reload, the
         // service runs in two forms, with the old and with the new settings; use the newest.
+        // Returns whether this process has the service.
         let form = self.components.registry.forms(onion).pop();
         form.map(|form| form.service.follow_clients(update)).is_some()
     }
@@ -320,7 +321,7 @@ fn command_vault(vault: &Vault, command: &VaultCommand) -> Result<VaultAnswer, V
     let refused = |error: VaultError| VaultRefused(error.to_string());
     let answer_with = |services| VaultAnswer { services, ..VaultAnswer::default() };
     match command {
-        // With `all`, the credentials for publishing without the master keys are dropped too.
+        // With `all`, the credentials that are derived from the master keys are dropped too.
         VaultCommand::Lock { all } => vault.lock(*all).map(answer_with).map_err(refused),
         VaultCommand::Unlock { passphrase } => {
             let passphrase = passphrase.as_ref().map(|text| {

@@ -39,15 +39,15 @@ pub(super) struct Chain<'a> {
     cells: &'a [Cell],
     /// The index of `cells[0]` in the caller's batch.
     index: usize,
-    /// The offset in `cells[0]` of the next block that [`Self::advance`] handles. A new chain's
-    /// offset is already past its first block, which [`Self::begin`] handles.
+    /// The offset in `cells[0]` of the next block that [`Self::advance`] handles. It starts at the
+    /// chain's second block, because [`Self::begin`] handles the first.
     at: usize,
 }
 
 /// A buffer for a block that spans the end of a cell. Its first half is the cell's last
 /// [`RATE_BYTES`] bytes, and its second half is the bytes that follow them in the message. The
-/// block is then a contiguous slice across the middle of the buffer. Each half is always filled
-/// whole, wherever the block begins.
+/// block is then a contiguous slice across the middle of the buffer. Both halves are copied in
+/// full, also the bytes before and after the block.
 type Joint = [[u8; RATE_BYTES]; 2];
 
 /// The states of the running chains and of their copies, and the input of their next step.
@@ -59,7 +59,8 @@ struct Slots<'a, const SLOTS: usize> {
     used_slots: u8,
     /// Each slot's block, if that lies within one cell.
     blocks: [Option<&'a [u8; RATE_BYTES]>; SLOTS],
-    /// For a slot whose block spans a cell's end, the block's offset in `joints`.
+    /// For a slot whose block spans a cell's end, the block's byte offset in all of `joints`. The
+    /// block of a copy lies in a joint of the slot that it was copied from.
     offsets: [usize; SLOTS],
     /// Two joints for the chain in each slot: the cell's end followed by the next body, and the
     /// cell's end followed by SHA3's padding. Both are written one step before they are read,
@@ -80,7 +81,7 @@ struct DeferredCopies<const SLOTS: usize> {
 /// A set of slots, each with the index of the cell whose digest it is to compute.
 struct DigestSlots<const SLOTS: usize> {
     /// One bit for each slot in the set.
-    slots: u8,
+    mask: u8,
     /// For each slot in the set, its cell's index in the caller's batch.
     cells: [usize; SLOTS],
 }
@@ -142,7 +143,7 @@ pub(super) fn digest<'a, const SLOTS: usize>(
                 slots.digests.push(free_slot, index);
             } else {
                 let deferred = deferred.get_or_insert_default();
-                if deferred.digests.slots.trailing_ones() as usize == SLOTS {
+                if deferred.digests.mask.trailing_ones() as usize == SLOTS {
                     deferred.step(backend, &mut on_digest);
                 }
                 deferred.push(&slots, source, offset, index);
@@ -288,7 +289,7 @@ impl<const SLOTS: usize> DeferredCopies<SLOTS> {
     /// give.
     #[inline(always)]
     fn push(&mut self, slots: &Slots<'_, SLOTS>, source: usize, offset: usize, index: usize) {
-        let slot = self.digests.slots.trailing_ones() as usize % SLOTS;
+        let slot = self.digests.mask.trailing_ones() as usize % SLOTS;
         let words = bytes_at::<RATE_BYTES>(slots.joint_bytes(), offset).as_chunks().0;
         for lane in 0..LANES {
             let word = words.get(lane).copied().map_or(0, u64::from_le_bytes);
@@ -299,7 +300,7 @@ impl<const SLOTS: usize> DeferredCopies<SLOTS> {
 
     fn step(&mut self, backend: impl Absorb<SLOTS>, on_digest: &mut impl FnMut(usize, Tag)) {
         let blocks = [&[0; RATE_BYTES]; SLOTS];
-        let step = Step { sources: Step::OWN_SOURCES, used_slots: self.digests.slots, blocks };
+        let step = Step { sources: Step::OWN_SOURCES, used_slots: self.digests.mask, blocks };
         backend.absorb(&mut self.states, &step);
         self.digests.report(&self.states, on_digest);
     }
@@ -307,22 +308,22 @@ impl<const SLOTS: usize> DeferredCopies<SLOTS> {
 
 impl<const SLOTS: usize> Default for DigestSlots<SLOTS> {
     fn default() -> Self {
-        Self { slots: 0, cells: [0; SLOTS] }
+        Self { mask: 0, cells: [0; SLOTS] }
     }
 }
 
 impl<const SLOTS: usize> DigestSlots<SLOTS> {
     #[inline(always)]
     fn push(&mut self, slot: usize, index: usize) {
-        self.slots |= 1 << slot;
+        self.mask |= 1 << slot;
         self.cells[slot] = index;
     }
 
     /// Removes the lowest slot from the set, and returns it with its cell's index.
     #[inline(always)]
     fn pop(&mut self) -> Option<(usize, usize)> {
-        let slot = self.slots.trailing_zeros() as usize;
-        self.slots &= self.slots.wrapping_sub(1);
+        let slot = self.mask.trailing_zeros() as usize;
+        self.mask &= self.mask.wrapping_sub(1);
         Some((slot, *self.cells.get(slot)?))
     }
 

@@ -72,7 +72,8 @@ impl UpgradeLinks {
         }
     }
 
-    /// Stop sharing the links, after a failed upgrade.
+    /// Stop sharing the links, after a failed upgrade. Closes the circuits that the new process,
+    /// the links' *guest*, has built on them.
     pub(super) fn withdraw(&self) {
         self.are_shared.store(false, Ordering::Relaxed);
         handover::remove_guests();
@@ -104,10 +105,12 @@ impl UpgradeLinks {
     pub(super) async fn wait_for_lost_guard(&self, old_process_runs: impl Fn() -> bool) {
         while self.inherited().is_some() {
             if self.has_lost_guard() {
+                // The link may have closed because the old process is exiting: give it time.
                 sleep(Duration::from_millis(limits::HANDOVER_END_MS_MAX)).await;
                 if old_process_runs() {
                     return;
                 }
+                // The upgrade continues without the old process's links.
                 self.inherited().take();
             }
             sleep(POLL_INTERVAL).await;

@@ -64,6 +64,7 @@ impl Publisher {
                     tracing::error!("cannot build a descriptor: {error}{repeats}");
                 }
                 if matches!(error, RoundError::Revision(_)) {
+                    // The revision counter could not be written to disk.
                     self.unwritten_at = Some(now.instant);
                 }
                 self.periods.note_failed(index, &error, now.instant);
@@ -104,6 +105,7 @@ impl Publisher {
         let positive = |value: i32| usize::try_from(value).unwrap_or(1).max(1);
         let mut layout = SetLayout {
             replicas: positive(params.hsdir_n_replicas.get()),
+            // The number of each replica's HSDirs that clients ask.
             asked: positive(params.hsdir_spread_fetch.get().min(params.hsdir_spread_store.get())),
             points_max: usize::from(settings.intro_points_max),
             may_differ: settings.distinct_descriptors,
@@ -195,7 +197,7 @@ impl Publisher {
         let wait_for_all = Duration::from_secs(ACCEPTED_BY_ALL_SECONDS_MAX);
         let is_half_enough =
             self.periods.rounds().all(|round| now >= round.began_at() + wait_for_all);
-        let is_accepted = |descriptor: &DescriptorStatus| {
+        let is_spread = |descriptor: &DescriptorStatus| {
             descriptor.is_with_clients() || is_half_enough && descriptor.is_accepted()
         };
         let mut point_ids = Vec::new();
@@ -205,7 +207,7 @@ impl Publisher {
         if self.obstacle.is_none()
             && !status.by_another
             && publishable.all(|live| live.round.is_some())
-            && status.descriptors.iter().all(is_accepted)
+            && status.descriptors.iter().all(is_spread)
         {
             let points = self.periods.rounds().flat_map(Round::points);
             point_ids.extend(points.map(|point| short_point_id(point.ipt_sid_key())));
