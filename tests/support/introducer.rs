@@ -11,7 +11,7 @@ use std::thread::JoinHandle;
 use std::time::{Duration, SystemTime};
 
 use rand::seq::IndexedRandom as _;
-use rustbalance_lab::{Client, Lab};
+use rustbalance_lab::{Client, Lab, wait_until};
 use rustbalance_onion::config::OnionAddress;
 use rustbalance_onion::external::foreign::ForeignKeys;
 use rustbalance_runtime::{self as runtime, CoreGroup, CoreId, Driver};
@@ -124,8 +124,9 @@ impl Introducer {
         what: (Meeting, Targets),
         pace: Duration,
     ) -> Introducer {
-        let mut control = client.control().expect("tor answers");
-        let descriptor = control.fetch_descriptor(onion).expect("it is published") + "\n";
+        // No stream waits for the descriptor, so tor does not repeat a fetch that it cannot make.
+        let fetch = || client.control().ok()?.fetch_descriptor(onion).ok();
+        let descriptor = wait_until("the descriptor", 180, fetch).expect("it is published") + "\n";
         let (over, sent) = (Arc::new(AtomicBool::new(false)), Arc::new(AtomicUsize::new(0)));
         let failed = Arc::new(Mutex::new(String::new()));
         let tables = format!("{}\n[arti.vanguards]\nmode = \"disabled\"\n", lab.arti_toml());
