@@ -113,6 +113,8 @@ fn a_service_moves_from_c_tor_and_back_while_clients_fetch() {
         })
         .expect("tor starts");
     tor.wait_reachable(&client, 80).expect("it is reached");
+    // On idle links, relays hold DESTROY cells back, and an ended service's points seem to live.
+    let _stirring = client.stirring(lab.relays()).expect("tor answers");
 
     // C tor has published; RustBalance takes over with the same key, and then tor ends.
     let dir = tempfile::tempdir().expect("a temporary directory can be made");
