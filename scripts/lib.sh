@@ -137,7 +137,8 @@ remember_seconds() {
     local key=${1//[^a-zA-Z0-9]/-}
     # A step that found everything done says nothing about the next one that has work.
     (($2 >= 2)) || return 0
-    mkdir --parents "$STEP_TIMES" && printf '%d\n' "$2" >"$STEP_TIMES/$key"
+    # The checkout may be read-only. The step has succeeded all the same.
+    { mkdir --parents "$STEP_TIMES" && printf '%d\n' "$2" >"$STEP_TIMES/$key"; } 2>/dev/null || true
 }
 
 # without_lab_pipe COMMAND...: in a background shell of its own. A process with a copy of the pipe

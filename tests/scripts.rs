@@ -186,3 +186,10 @@ fn shellcheck(scripts: &[PathBuf]) {
         .expect("there is shellcheck: scripts/setup installs it");
     assert!(said.status.success(), "{}", String::from_utf8_lossy(&said.stdout));
 }
+
+#[test]
+fn a_step_succeeds_where_its_time_cannot_be_stored() {
+    let directory = Directory::new("read-only");
+    let commands = "STEP_TIMES=/dev/null/times; remember_seconds step 5; remembered_seconds step 9";
+    assert_eq!(bash(directory.path(), commands), (true, "9\n".to_owned()));
+}
