@@ -257,8 +257,12 @@ fn toml(lab: &Lab, spec: &Spec, dir: &Path) -> String {
         Some(mode) => format!("[arti.vanguards]\nmode = \"{mode}\"\n"),
         None => String::new(),
     };
+    // Single onion mode needs the default engine: arti builds no circuits of one hop.
+    let is_single_onion = [&spec.service_lines, &spec.port_lines, &spec.turbo_lines]
+        .iter()
+        .any(|lines| lines.contains("[single_onion]"));
     let circuits = match std::env::var("RUSTBALANCE_TEST_CIRCUITS") {
-        Ok(engine) if !spec.turbo_lines.contains("circuits =") => {
+        Ok(engine) if !is_single_onion && !spec.turbo_lines.contains("circuits =") => {
             format!("circuits = {engine:?}\n")
         }
         _ => String::new(),
