@@ -61,6 +61,7 @@ fn every_command_of_the_installation_works_and_only_a_confirmed_purge_takes_the_
 fn podman_is_named_as_the_obstacle_to_io_uring(guest: &mut VirtualMachine) {
     let refused = guest.run(
         "mkdir /tmp/root; cp --no-dereference /lib /lib64 /tmp/root
+         cp --parents /etc/passwd /etc/group /tmp/root
          podman run --rm --network none --volume /usr:/usr:ro --rootfs /tmp/root \
              rustbalance run --hello --io uring",
     );
