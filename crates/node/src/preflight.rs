@@ -222,13 +222,6 @@ impl Problems {
 
 /// Check the `[arti]` table. Each error message begins with the path of the configuration file.
 fn check_arti(config: &FullConfig) -> Result<ArtiSettings, Vec<String>> {
-    // arti makes the same lookup while it reads its settings, and panics if the lookup fails.
-    if let Err(error) = fs_mistrust::Mistrust::builder().build() {
-        return Err(vec![format!(
-            "cannot look up this user and its group, which arti needs to check permissions: \
-             {error}; make /etc/passwd and /etc/group readable (they may be empty)"
-        )]);
-    }
     let is_native = config.turbo.circuits == CircuitEngine::Native;
     let is_single_onion = config.single_onion().is_some();
     let mut tables = config.arti.clone();

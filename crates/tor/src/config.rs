@@ -55,10 +55,10 @@ pub enum ArtiSettingsError {
         /// The key below `[arti]`.
         key: String,
     },
-    /// arti refuses a value.
-    #[error("[arti]: {problem}; correct the value, or remove the key")]
+    /// arti refuses a value, or cannot read its settings on this system.
+    #[error("[arti]: {problem}")]
     Refused {
-        /// arti's error message.
+        /// The reason, and what to do.
         problem: String,
     },
     /// Other users can change the directory where arti will keep its state.
@@ -110,7 +110,7 @@ pub struct ArtiSettings {
 }
 
 impl ArtiSettings {
-    /// Check `tables` (the contents of `[arti]`) and add our defaults. Touches no file.
+    /// Check `tables` (the contents of `[arti]`) and add our defaults. Writes no file.
     ///
     /// `state_dir` is RustBalance's state directory.
     ///
@@ -134,7 +134,7 @@ impl ArtiSettings {
             table.remove("channel");
             let problem = "channel.outbound_proxy has to be socks5://, socks4:// or http://, then \
                            USER:PASSWORD@ if needed, an IP address and a port";
-            errors.push(ArtiSettingsError::Refused { problem: problem.to_owned() });
+            errors.push(refused_value(problem.to_owned()));
         }
         put_defaults(&mut table, state_dir);
         match resolve(&table) {
@@ -329,9 +329,22 @@ fn put_defaults(table: &mut toml::Table, state_dir: &Path) {
     }
 }
 
+/// Returns the error for a value that arti refuses for this reason.
+fn refused_value(reason: String) -> ArtiSettingsError {
+    ArtiSettingsError::Refused { problem: reason + "; correct the value, or remove the key" }
+}
+
 /// Let arti read and check the tables.
 fn resolve(table: &toml::Table) -> Result<ArtiSettings, Vec<ArtiSettingsError>> {
-    let refused = |problem| vec![ArtiSettingsError::Refused { problem }];
+    let refused = |problem| vec![refused_value(problem)];
+    // arti makes the same lookup while it reads its settings, and panics if the lookup fails.
+    fs_mistrust::Mistrust::builder().build().map_err(|error| {
+        let problem = format!(
+            "cannot look up this user and its group to check permissions: {error}; make \
+             /etc/passwd and /etc/group readable (they may be empty)"
+        );
+        vec![ArtiSettingsError::Refused { problem }]
+    })?;
     let text = toml::to_string(table).map_err(|error| refused(error.to_string()))?;
     let mut sources = ConfigurationSources::new_empty();
     sources.push_source(ConfigurationSource::from_verbatim(text), MustRead::MustRead);
@@ -382,13 +395,14 @@ fn resolve(table: &toml::Table) -> Result<ArtiSettings, Vec<ArtiSettingsError>> 
 /// `MaxMemInQueues` for this machine. The table is parsed again here, because arti checks it but
 /// does not expose the result.
 fn queue_memory(table: &toml::Table) -> Result<(tor_memquota::Config, bool), ArtiSettingsError> {
-    let refused = |problem| ArtiSettingsError::Refused { problem };
     let configured = value_at(table, "system.memory");
     let builder = match configured {
-        Some(memory) => memory.clone().try_into().map_err(|error| refused(error.to_string()))?,
+        Some(memory) => {
+            memory.clone().try_into().map_err(|error| refused_value(error.to_string()))?
+        }
         None => tor_memquota::ConfigBuilder::default(),
     };
-    let memory = builder.build().map_err(|error| refused(report(&error)))?;
+    let memory = builder.build().map_err(|error| refused_value(report(&error)))?;
     Ok((memory, configured.is_some()))
 }
 
