@@ -400,11 +400,11 @@ impl Node {
     }
 
     /// Remove a member after [`Waits::evict`] of silence. `silent` has the time at which this
-    /// leader first found each member silent.
+    /// leader first found each member silent, so that the leader's own pause does not count.
     async fn remove_silent(&self, silent: &mut BTreeMap<MemberId, Duration>) {
         let now = clock::now();
         let me = self.member.id();
-        let heard = self.member.heard(self.waits.evict);
+        let heard = self.member.heard(self.member.pace().ms(CLUSTER_SILENCE_MS));
         let state = self.member.current();
         silent.retain(|id, _| state.members().contains_key(id) && !heard.contains_key(id));
         let unheard = state.members().keys().filter(|id| **id != me && !heard.contains_key(id));

@@ -224,6 +224,19 @@ fn members_go_one_after_another_and_those_that_are_left_go_on() {
 /// Proves that strangers who connect and say nothing take no place from members. There are as many
 /// as a process may usually have sockets.
 #[test]
+fn a_silent_member_is_removed_and_those_that_report_stay() {
+    run(async {
+        let evict = Duration::from_secs(5);
+        let workers = cluster_with(4, Waits { evict, ..Waits::default() }).await;
+        workers[3].die().await;
+        let dead = workers[3].node.member().id();
+        let has_gone = || workers[0].node.member().current().has_removed(dead);
+        until("the silent member is removed", has_gone).await;
+        assert_eq!(members(&workers[0]), 3);
+    });
+}
+
+#[test]
 fn silent_strangers_keep_no_member_out() {
     run(async {
         let workers = cluster(3).await;
