@@ -32,9 +32,9 @@ pub(crate) enum HeaderError {
     /// The bytes begin with neither version's signature.
     #[error("it does not begin as a PROXY header")]
     NoSignature,
-    /// The header exceeds the length limit of its version.
-    #[error("it is longer than {} bytes", limits::PROXY_HEADER_BYTES_MAX)]
-    TooLong,
+    /// The header exceeds the length limit of its version, which is this many bytes.
+    #[error("it is longer than {0} bytes")]
+    TooLong(usize),
     /// The parser rejected the header with this message. Line ends in the message are escaped for
     /// display.
     #[error("{}", .0.replace('\r', r"\r").replace('\n', r"\n"))]
@@ -74,7 +74,9 @@ pub(crate) fn extent(bytes: &[u8]) -> Result<Extent, HeaderError> {
         };
         let whole = V2_FIXED_BYTES + usize::from(u16::from_be_bytes([length[0], length[1]]));
         return match whole {
-            _ if whole > limits::PROXY_HEADER_BYTES_MAX => Err(HeaderError::TooLong),
+            _ if whole > limits::PROXY_HEADER_BYTES_MAX => {
+                Err(HeaderError::TooLong(limits::PROXY_HEADER_BYTES_MAX))
+            }
             _ if bytes.len() < whole => Ok(Extent::Partial),
             _ => Ok(Extent::Whole(whole)),
         };
@@ -83,7 +85,7 @@ pub(crate) fn extent(bytes: &[u8]) -> Result<Extent, HeaderError> {
         let line = &bytes[..bytes.len().min(V1_BYTES_MAX)];
         return match line.windows(2).position(|end| end == b"\r\n") {
             Some(end) => Ok(Extent::Whole(end + 2)),
-            None if line.len() == V1_BYTES_MAX => Err(HeaderError::TooLong),
+            None if line.len() == V1_BYTES_MAX => Err(HeaderError::TooLong(V1_BYTES_MAX)),
             None => Ok(Extent::Partial),
         };
     }
@@ -203,9 +205,9 @@ mod tests {
             assert_eq!(extent(other.as_bytes()), Err(HeaderError::NoSignature), "{other:?}");
         }
         let endless = [b"PROXY UNKNOWN ".as_slice(), &[b'x'; 200]].concat();
-        assert_eq!(extent(&endless), Err(HeaderError::TooLong));
+        assert_eq!(extent(&endless), Err(HeaderError::TooLong(107)));
         let long = [b"\r\n\r\n\0\r\nQUIT\n\x21\x11\xff\xff".as_slice(), &[0; 50]].concat();
-        assert_eq!(extent(&long), Err(HeaderError::TooLong));
+        assert_eq!(extent(&long), Err(HeaderError::TooLong(4096)));
         for line in ["PROXY TCP4 1.2.3.4\r\n", "PROXY TCP6 x ::1 1 1\r\n", "PROXY UDP4 a b c d\r\n"]
         {
             assert!(matches!(parse(line.as_bytes()), Err(HeaderError::Malformed(_))), "{line}");
