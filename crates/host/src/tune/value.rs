@@ -37,7 +37,8 @@ pub(crate) enum AllowedChange {
     /// Only upwards: a larger current value is kept. A range or a set only grows. A CPU mask is
     /// written only if the current mask is empty.
     Raise,
-    /// Only downwards.
+    /// Only downwards: a smaller current value is kept. A range or a list only shrinks. A CPU mask
+    /// is kept.
     Lower,
     /// In either direction, to exactly the wanted value.
     Set,
@@ -107,7 +108,8 @@ impl AllowedChange {
             }
             (Value::Set(current), Value::Set(wanted)) => match notation {
                 Notation::Mask if !current.is_empty() => Value::Set(current.clone()),
-                _ => Value::Set(current | wanted),
+                _ if upwards => Value::Set(current | wanted),
+                _ => Value::Set(current & wanted),
             },
             _ => wanted.clone(),
         }
@@ -189,6 +191,7 @@ mod tests {
         assert_eq!(aim(Lower, Notation::Numbers, "1", "10"), "1");
         assert_eq!(aim(Set, Notation::Numbers, "1", "10"), "10");
         assert_eq!(aim(Raise, Notation::List, "8080,9000-9001", "8081"), "8080-8081,9000-9001");
+        assert_eq!(aim(Lower, Notation::List, "8080,9000-9001", "8080-8081"), "8080");
         assert_eq!(aim(Raise, Notation::Mask, "00000000", "f"), "0000000f");
         assert_eq!(aim(Raise, Notation::Mask, "2", "f"), "00000002", "somebody has chosen");
     }
