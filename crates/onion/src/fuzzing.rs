@@ -175,7 +175,7 @@ fn accepts_either_form(data: &[u8], check: impl Fn(&str) -> bool) -> bool {
 fn read_descriptor(text: &str) -> (Held, Option<Foreign>) {
     let FuzzedService { address, keys, netdir, now, .. } = &*SERVICE;
     let period = keys.public.time_period;
-    let held = hsdir::read(text, keys.read_keys(), *now);
+    let held = hsdir::read(text, &keys.read_keys(), *now);
     let managed = ManagedReader::default().read_in_periods(*address, text, &[period], *now);
     let foreign_keys = ForeignKeys::derive(*address, period).expect("the address is a key");
     let foreign = foreign_keys.read(text, netdir, *now);

@@ -17,6 +17,7 @@ use tor_linkspec::OwnedCircTarget;
 use tor_llcrypto::pk::curve25519;
 use tor_netdir::NetDir;
 use tor_netdoc::doc::hsdesc::{HsDesc, HsDescError};
+use zeroize::Zeroizing;
 
 use super::hash_ring::HashRing;
 use crate::puzzle::Puzzle;
@@ -49,13 +50,14 @@ pub struct PeriodKeys {
 
 /// The keys with which a client reads one period's descriptor: the blinded key for the request to
 /// an HSDir, and the subcredential to decrypt the answer.
-#[derive(Clone, Copy)]
+#[derive(Clone)]
 pub struct ReadKeys {
     pub(crate) blinded: HsBlindId,
     pub(crate) subcredential: Subcredential,
     /// Under client authorization, the secret key with which the service decrypts its own
-    /// descriptors, as if it were an authorized client.
-    pub(crate) reader: Option<[u8; 32]>,
+    /// descriptors, as if it were an authorized client. Clones share one copy, and the last one
+    /// wipes it.
+    pub(crate) reader: Option<Arc<Zeroizing<[u8; 32]>>>,
 }
 
 /// Returns the x25519 key pair of the authorized client that has this secret key.
@@ -67,7 +69,7 @@ pub(crate) fn client_keypair(secret: [u8; 32]) -> HsClientDescEncKeypair {
 impl ReadKeys {
     /// Decrypt all layers of a descriptor, and check their signatures.
     pub(crate) fn decrypt(&self, text: &str) -> Result<TimeRangeBound<HsDesc>, HsDescError> {
-        let reader = self.reader.map(client_keypair);
+        let reader = self.reader.as_deref().map(|secret| client_keypair(**secret));
         HsDesc::parse_decrypt_validate(text, &self.blinded, &self.subcredential, reader.as_ref())
     }
 }
@@ -90,7 +92,7 @@ impl PeriodKeys {
         ReadKeys {
             blinded: self.public.blinded.id(),
             subcredential: self.public.subcredential,
-            reader,
+            reader: reader.map(|secret| Arc::new(Zeroizing::new(secret))),
         }
     }
 }

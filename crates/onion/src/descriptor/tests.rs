@@ -163,10 +163,11 @@ fn lines_come_in_sixteens_and_only_authorized_keys_read_a_private_descriptor() {
             (layer.matches("\nauth-client ").count(), text.len() < bytes_max),
             (lines, true)
         );
+        let client = |number| Some(std::sync::Arc::new(secret(number).into()));
         let reads = |reader| ReadKeys { reader, ..keys.read_keys() }.decrypt(&text).is_ok();
         assert!(reads(keys.read_keys().reader), "the service reads its own");
-        assert_eq!(reads(Some(secret(3))), clients != Some(0));
-        assert_eq!([reads(None), reads(Some(secret(999)))], [clients.is_none(); 2]);
+        assert_eq!(reads(client(3)), clients != Some(0));
+        assert_eq!([reads(None), reads(client(999))], [clients.is_none(); 2]);
     }
     assert!(matches!(build(Some(limits::CLIENTS_MAX), 16), Err(DescriptorError::TooLarge { .. })));
 }

@@ -98,7 +98,7 @@ pub(crate) async fn download_descriptor(
     defence: &Defence,
     bytes_max: u64,
     hsdir: OwnedCircTarget,
-    keys: ReadKeys,
+    keys: &ReadKeys,
 ) -> Held {
     match download(pool, defence, bytes_max, hsdir, keys.blinded).await {
         Ok(Some(text)) => read(&text, keys, SystemTime::now()),
@@ -108,7 +108,7 @@ pub(crate) async fn download_descriptor(
 }
 
 /// Parses, verifies and decrypts a document that came from an HSDir.
-pub fn read(text: &str, keys: ReadKeys, now: SystemTime) -> Held {
+pub fn read(text: &str, keys: &ReadKeys, now: SystemTime) -> Held {
     let unreadable = |error: &dyn std::fmt::Display| Held::Unreadable(error.to_string());
     let signed = match HsDesc::parse(text, &keys.blinded) {
         Ok(parsed) => parsed.check_signature().map_err(|error| unreadable(&error)),

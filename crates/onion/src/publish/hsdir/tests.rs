@@ -25,7 +25,7 @@ fn document(keys: &PeriodKeys, revision: u64) -> String {
 fn a_descriptor_of_the_key_is_read_whoever_signed_it() {
     let keys = keys();
     let text = document(&keys, 7);
-    match read(&text, keys.read_keys(), SystemTime::now()) {
+    match read(&text, &keys.read_keys(), SystemTime::now()) {
         Held::Descriptor(held) => {
             assert_eq!((held.revision, held.points.len()), (Some(7), 2));
             assert_eq!(held.digest, Digest::of(&text));
@@ -34,7 +34,7 @@ fn a_descriptor_of_the_key_is_read_whoever_signed_it() {
     }
     // A document whose inner layers our clients cannot read is signed by the key all the same.
     let wrong = ReadKeys { subcredential: Subcredential::from([0; 32]), ..keys.read_keys() };
-    match read(&text, wrong, SystemTime::now()) {
+    match read(&text, &wrong, SystemTime::now()) {
         Held::Descriptor(held) => assert_eq!((held.revision, held.points.len()), (Some(7), 0)),
         other => panic!("{other:?}"),
     }
@@ -55,7 +55,7 @@ fn what_the_key_did_not_sign_is_nobodys_descriptor() {
         ("noise", "404 not here\n".to_owned(), now),
     ];
     for (what, text, now) in cases {
-        let held = read(&text, keys.read_keys(), now);
+        let held = read(&text, &keys.read_keys(), now);
         assert!(matches!(held, Held::Unreadable(_)), "{what}: {held:?}");
     }
 }

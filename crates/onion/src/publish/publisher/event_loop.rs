@@ -162,7 +162,7 @@ impl Network {
                 }
                 PublisherAction::Ask(question, to_answer, slot) => {
                     let Question { hsdir, keys, .. } = *question;
-                    let held = network.ask_hsdir(hsdir, keys).await;
+                    let held = network.ask_hsdir(hsdir, &keys).await;
                     drop(slot);
                     let _ = network.hsdir_answers.push(to_answer(held));
                 }
@@ -171,7 +171,7 @@ impl Network {
     }
 
     /// Downloads the descriptor that `hsdir` holds for the service.
-    async fn ask_hsdir(&self, hsdir: OwnedCircTarget, keys: ReadKeys) -> Held {
+    async fn ask_hsdir(&self, hsdir: OwnedCircTarget, keys: &ReadKeys) -> Held {
         let Service { settings, defence, .. } = &*self.service;
         hsdir::download_descriptor(
             &self.pool,
@@ -188,7 +188,7 @@ impl Network {
         let _permit = self.questions.acquire().await;
         match probe_request {
             ProbeRequest::Hsdir { number, hsdir, keys } => {
-                let held = self.ask_hsdir(hsdir, keys).await;
+                let held = self.ask_hsdir(hsdir, &keys).await;
                 ProbeResult::Hsdir { number, key: keys.blinded, held }
             }
             ProbeRequest::Points { number, points } => {
@@ -263,7 +263,7 @@ impl Network {
         let download = async {
             // The semaphore is never closed.
             let _permit = self.questions.acquire().await;
-            self.ask_hsdir(hsdir, keys).await
+            self.ask_hsdir(hsdir, &keys).await
         };
         let descriptor_in = |held| match held {
             Held::Descriptor(held) => Some((keys.blinded, held)),

@@ -157,11 +157,9 @@ impl Publisher {
             let hsdirs: Vec<OwnedCircTarget> = hsdirs.map(|(_, hsdir)| hsdir).collect();
             let keys = live.period.keys.read_keys();
             let chosen = hsdirs.sample(rng, limits::ISLAND_HSDIRS_ASKED).cloned();
-            actions.extend(
-                chosen.map(|hsdir| {
-                    PublisherAction::Probe(ProbeRequest::Hsdir { number, hsdir, keys })
-                }),
-            );
+            actions.extend(chosen.map(|hsdir| {
+                PublisherAction::Probe(ProbeRequest::Hsdir { number, hsdir, keys: keys.clone() })
+            }));
         }
         self.partition_probe.pending_answers = actions.len();
         actions

@@ -9,7 +9,6 @@ use crate::descriptor::period::ReadKeys;
 use crate::publish::hsdir::Held;
 
 /// One request of a partition probe. `number` identifies the probe.
-#[expect(clippy::large_enum_variant, reason = "a few are made in a minute")]
 pub(super) enum ProbeRequest {
     /// Download the descriptor that clients get from an HSDir.
     Hsdir {

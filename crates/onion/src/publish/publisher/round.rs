@@ -379,7 +379,7 @@ impl Round {
             period: self.period,
             hsdir: target.hsdir.clone(),
             position: target.position(),
-            keys: self.keys,
+            keys: self.keys.clone(),
             revision: self.revision,
             has_accepted: target.progress == UploadProgress::Done,
         };
@@ -459,7 +459,7 @@ impl Round {
             id: UploadId { round: self.number, hsdir_index },
             hsdir: target.hsdir.clone(),
             text: Arc::clone(&self.variants[target.variant].text),
-            keys: self.keys,
+            keys: self.keys.clone(),
         })
     }
 
