@@ -13,9 +13,9 @@ use crate::nodes::{
     Keys, NAMES, Node, aggregated, agreed, cluster, cluster_of, cluster_with, fetch, named,
     publisher_of, right, taken,
 };
+use crate::recovery::Fetched;
 use crate::recovery::served_again;
 use crate::service::{Service, Spec, state_dir};
-use crate::turbo::fetched_while;
 use crate::upgrading::{process, replace, under_requests};
 
 #[test]
@@ -319,7 +319,7 @@ fn a_flooded_node_is_replaced_while_clients_come() {
 
     let onion = &nodes[0].service.onion;
     let begun = Instant::now();
-    let fetched = fetched_while(client, onion, || {
+    let ((), fetched) = Fetched::during(client, onion, || {
         let pace = Duration::from_millis(300);
         let flood = Introducer::start(lab, client, onion, Meeting::Nonsense, pace);
         let first = wait_until("the flood begins", 60, || (flood.sent() > 0).then(Instant::now));

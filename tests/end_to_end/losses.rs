@@ -3,8 +3,8 @@
 
 use rustbalance_lab::Lab;
 
+use crate::recovery::Fetched;
 use crate::service::Service;
-use crate::turbo::fetched_while;
 use crate::upgrading::GIVEN_UP;
 
 /// So many requests are served meanwhile, at least.
@@ -23,16 +23,15 @@ pub fn loses_no_request(service: &Service, change: impl FnOnce()) {
     // A point that goes on to acknowledge introductions could take the next one as well.
     let _stirring = client.stirring(lab.relays()).expect("tor answers");
     let before = said(lab).len();
-    let fetched = fetched_while(client, &service.onion, change);
+    let ((), fetched) = Fetched::during(client, &service.onion, change);
     let said = said(lab).split_off(before);
     let given_up = said.matches(GIVEN_UP).count();
-    let failed = fetched.failed.len();
-    let by_client = fetched.failed.iter().filter(|(_, why)| why.contains("SOCKS error 1")).count();
-    assert!(
-        failed == by_client && by_client <= given_up.min(1),
+    assert_eq!(
+        fetched.unexcused(given_up),
+        0,
         "{given_up} given up by the client; {fetched:#?}\n{}\nits client says:\n{said}",
         service.log()
     );
-    let served = fetched.count - failed;
+    let served = fetched.count - fetched.failed.len();
     assert!(served >= REQUESTS_MIN, "only {served} requests were served; the client says:\n{said}");
 }

@@ -7,8 +7,8 @@ use rustbalance_lab::client::fresh_user;
 use rustbalance_lab::wait_until;
 use serde_json::Value;
 
+use crate::recovery::Fetched;
 use crate::service::{Service, Spec, echo};
-use crate::turbo::fetched_while;
 
 /// A second service with the built-in page, and an echo on the first one's port 7.
 fn spec(main: &str, second: bool, echo: &str) -> Spec {
@@ -60,7 +60,7 @@ fn services_come_change_and_go_without_a_gap_for_the_others() {
     let mut stream =
         client.stream(&service.onion, 7, &fresh_user()).expect("the service can be reached");
     echoes(&mut stream);
-    let fetched = fetched_while(client, &service.onion, || {
+    let ((), fetched) = Fetched::during(client, &service.onion, || {
         // A second one comes.
         service.configure(lab, &spec("", true, &echo));
         service.signal(Signal::SIGHUP);

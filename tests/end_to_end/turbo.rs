@@ -1,8 +1,6 @@
 //! Turbo while the process runs: the number of instances changes, and clients do not notice.
 
 use std::io::{Read as _, Write as _};
-use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::Duration;
 
 use rustbalance_lab::Client;
 use rustbalance_lab::client::fresh_user;
@@ -11,22 +9,7 @@ use serde_json::Value;
 use crate::daemon::{directory, process};
 use crate::instances::{data_threads, order, serves_with, turbo};
 use crate::losses::loses_no_request;
-use crate::recovery::Fetched;
 use crate::service::{Service, Spec, ctor_table, echo, held};
-
-/// Fetch from this address all the time while `changes` does its work; each request has a minute.
-pub fn fetched_while(client: &Client, onion: &str, changes: impl FnOnce()) -> Fetched {
-    let over = AtomicBool::new(false);
-    let patience = Duration::from_secs(60);
-    std::thread::scope(|scope| {
-        let fetch = scope.spawn(|| Fetched::until(&over, client, onion, patience));
-        let changes = std::panic::catch_unwind(std::panic::AssertUnwindSafe(changes));
-        over.store(true, Ordering::Relaxed);
-        let fetched = fetch.join().expect("the client does not panic");
-        changes.unwrap_or_else(|cause| std::panic::resume_unwind(cause));
-        fetched
-    })
-}
 
 #[test]
 fn instances_come_and_go_while_clients_are_served_and_open_streams_go_on() {

@@ -1,19 +1,16 @@
 //! The number of instances changes again and again under load: no request fails for it, nothing is
 //! cut, and nothing of what has gone is left.
 
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use nix::sys::signal::Signal;
 use rustbalance_lab::client::{random_file, sha256};
-use rustbalance_lab::{Client, Lab, Size, measure, wait_until};
+use rustbalance_lab::{Lab, Size, measure, wait_until};
 use support::instances::{data_threads, order, serves_with, turbo};
 use support::recovery::Fetched;
 use support::service::{Service, Spec, sum_of_instances};
 use support::upgrading::{GIVEN_UP, LoggedClient};
 
-/// How long a request may take.
-const PATIENCE: Duration = Duration::from_secs(60);
 /// Changes under load.
 const CHANGES: usize = 20;
 /// Bytes of each download that a change must not cut.
@@ -26,18 +23,6 @@ const QUIET: Duration = Duration::from_secs(180);
 /// How much more memory the process may hold after all changes than before them.
 const GROWTH_BYTES_MAX: u64 = 16 << 20;
 
-/// Fetch while `changes` are made; what it returned, and what was fetched.
-fn fetched_during<T>(client: &Client, onion: &str, changes: impl FnOnce() -> T) -> (T, Fetched) {
-    let over = AtomicBool::new(false);
-    std::thread::scope(|scope| {
-        let fetch = scope.spawn(|| Fetched::until(&over, client, onion, PATIENCE));
-        let done = std::panic::catch_unwind(std::panic::AssertUnwindSafe(changes));
-        over.store(true, Ordering::Relaxed);
-        let fetched = fetch.join().expect("the client does not panic");
-        (done.unwrap_or_else(|cause| std::panic::resume_unwind(cause)), fetched)
-    })
-}
-
 /// The process's resident memory in bytes, and the circuits of clients that are open.
 fn memory_and_circuits(service: &Service) -> (u64, u64) {
     let circuits = sum_of_instances(&service.service_status(), "rendezvous_open");
@@ -49,7 +34,7 @@ fn twenty_changes_under_load_lose_no_request_and_leave_nothing_behind() {
     let lab = Lab::shared(Size::Full).expect("a lab can be had");
     let tor = LoggedClient::start(&lab, "turbo", SHORT_CIRCUITS);
     let service = Service::start(&lab, &Spec { instances: 1, ..Spec::default() });
-    let ((), quiet) = fetched_during(&tor.client, &service.onion, || {
+    let ((), quiet) = Fetched::during(&tor.client, &service.onion, || {
         let over = Instant::now() + QUIET;
         let passed = || (Instant::now() >= over).then_some(());
         wait_until("a while without a change", QUIET.as_secs() + 60, passed).expect("time passes");
@@ -57,7 +42,7 @@ fn twenty_changes_under_load_lose_no_request_and_leave_nothing_behind() {
     let mut held = vec![memory_and_circuits(&service)];
     eprintln!("without changes: {} requests, {:#?}", quiet.count, quiet.failed);
     let given_up_before = tor.count(GIVEN_UP);
-    let (took, fetched) = fetched_during(&tor.client, &service.onion, || {
+    let (took, fetched) = Fetched::during(&tor.client, &service.onion, || {
         let begun = Instant::now();
         for change in 0..CHANGES {
             let instances = if change % 2 == 0 { 4 } else { 1 };
@@ -74,8 +59,7 @@ fn twenty_changes_under_load_lose_no_request_and_leave_nothing_behind() {
     let given_up = tor.count(GIVEN_UP) - given_up_before;
     eprintln!("{} failed, {given_up} given up by the client", fetched.failed.len());
     // As many failures as without a change are not caused by the changes.
-    let failed_max = quiet.failed.len() + given_up.min(1);
-    assert!(fetched.failed.len() <= failed_max, "{fetched:#?}\n{}", service.log());
+    assert!(fetched.unexcused(given_up) <= quiet.failed.len(), "{fetched:#?}\n{}", service.log());
     // Threads stay only for links that other cores use.
     wait_until("threads without a link have ended", 300, || {
         let status = service.status();

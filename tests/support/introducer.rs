@@ -124,7 +124,7 @@ impl Introducer {
         what: (Meeting, Targets),
         pace: Duration,
     ) -> Introducer {
-        // No stream waits for the descriptor, so tor does not repeat a fetch that it cannot make.
+        // One HSFETCH can end without a descriptor.
         let fetch = || client.control().ok()?.fetch_descriptor(onion).ok();
         let descriptor = wait_until("the descriptor", 180, fetch).expect("it is published") + "\n";
         let (over, sent) = (Arc::new(AtomicBool::new(false)), Arc::new(AtomicUsize::new(0)));

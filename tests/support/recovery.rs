@@ -35,6 +35,25 @@ impl Fetched {
         }
         fetched
     }
+
+    /// Fetch while `changes` runs; each request has a minute. Also returns what `changes` returned.
+    pub fn during<T>(client: &Client, onion: &str, changes: impl FnOnce() -> T) -> (T, Fetched) {
+        let (over, patience) = (AtomicBool::new(false), Duration::from_secs(60));
+        std::thread::scope(|scope| {
+            let fetch = scope.spawn(|| Fetched::until(&over, client, onion, patience));
+            let done = std::panic::catch_unwind(std::panic::AssertUnwindSafe(changes));
+            over.store(true, Ordering::Relaxed);
+            let fetched = fetch.join().expect("the client does not panic");
+            (done.unwrap_or_else(|cause| std::panic::resume_unwind(cause)), fetched)
+        })
+    }
+
+    /// Returns how many requests failed, less one that C tor's client gave up by itself. `given_up`
+    /// is how often the client's log has [`GIVEN_UP`](crate::upgrading::GIVEN_UP) for that time.
+    pub fn unexcused(&self, given_up: usize) -> usize {
+        let by_client = self.failed.iter().filter(|(_, why)| why.contains("SOCKS error 1")).count();
+        self.failed.len() - by_client.min(given_up).min(1)
+    }
 }
 
 /// Wait until five requests in a row are served; how long that took.

@@ -224,9 +224,9 @@ impl Lab {
     }
 
     /// Returns the seconds from a new time period to the next shared random value, and from that to
-    /// the next time period: twelve voting intervals. Both begin at multiples of this Unix time.
+    /// the next time period. Both begin at multiples of this Unix time.
     pub fn half_period_seconds(&self) -> u64 {
-        12 * u64::from(self.record.voting_seconds)
+        u64::from(network::PERIOD_INTERVALS / 2 * self.record.voting_seconds)
     }
 
     /// Whether the relays have the public network's DoS defence: see [`LabOptions::netns`].

@@ -23,6 +23,9 @@ use crate::{LabOptions, Record};
 /// Authorities of every lab.
 const AUTHORITIES: usize = 3;
 
+/// A time period is this many voting intervals.
+pub(crate) const PERIOD_INTERVALS: u32 = 24;
+
 /// Ports of every relay: each has an address of its own.
 const OR_PORT: u16 = 5000;
 /// See [`OR_PORT`].
@@ -277,8 +280,7 @@ fn own_torrc(relay: &Relay, options: &LabOptions) -> String {
              V3AuthDistDelay 4\nAuthDirFastGuarantee 1KB\n",
             voting_seconds(options)
         );
-        // A time period is 24 voting intervals.
-        let params = consensus_params(options, 24 * voting_seconds(options) / 60);
+        let params = consensus_params(options, PERIOD_INTERVALS * voting_seconds(options) / 60);
         let _ = writeln!(text, "ConsensusParams {params}");
         let _ = writeln!(text, "V3BandwidthsFile {}", bandwidths(relay).display());
     }
