@@ -105,8 +105,9 @@ pub const RENDEZVOUS_BUILDING_MAX: usize = 512;
 /// other cores only while it uses less than `limit / HOME_SHARE_DIVISOR` of each.
 pub(crate) const HOME_SHARE_DIVISOR: usize = 8;
 
-/// The most open rendezvous circuits on one core with arti's circuit engine: 42 kB each, so about
-/// 340 MB. RustBalance's own engine may have more, if they fit into the core's share of the memory.
+/// The most open rendezvous circuits on one core with arti's circuit engine: at `CIRCUIT_BYTES`
+/// each, about 880 MB. RustBalance's own engine may have more, if they fit into the core's share of
+/// the memory.
 pub const RENDEZVOUS_OPEN_MAX: u64 = 8192;
 
 /// A request older than this is not served any more: the client has given up.
