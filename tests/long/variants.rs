@@ -12,8 +12,6 @@ use support::service::{Service, Spec, state_dir};
 
 /// Instances.
 const INSTANCES: u64 = 12;
-/// The positions of a replica that clients ask, unless the replicas overlap.
-const POSITIONS_ASKED: u64 = 3;
 /// Clients, each with a tor of its own, and connections of each: 300 in all.
 const CLIENTS: usize = 12;
 /// See [`CLIENTS`].
@@ -78,16 +76,9 @@ fn twelve_instances_of_three_points_are_all_found_and_all_reached() {
         for one in &asked {
             let points = one["intro_points"].as_u64().expect("it is known");
             assert!((1..=16).contains(&points), "{one:#}");
-            // Where the replicas overlap on this small ring, clients ask the first replica's spare
-            // HSDir, which has a document of the second replica.
-            let is_spare = one["position"].as_u64() > Some(POSITIONS_ASKED);
-            if is_spare {
-                println!("period {period}: the replicas overlap");
-            }
-            let replica = one["replica"].as_u64().expect("a number") + u64::from(is_spare);
             for share in one["points"].as_array().expect("a list") {
                 let instance = share["instance"].as_u64().expect("a number") as usize;
-                replicas[instance].insert(replica);
+                replicas[instance].insert(one["replica"].as_u64());
             }
         }
         assert!(replicas.iter().all(|met| met.len() == 2), "{replicas:?}\n{found:#}");

@@ -363,6 +363,9 @@ fn dir_authority_lines(relays: &[Relay]) -> String {
 
 /// Wait until the first authority has a consensus with every node in it; or until all nodes have
 /// it, where the next one would be long in coming.
+///
+/// No node may still have an earlier consensus with fewer nodes. A service that fetched one from
+/// such a node would choose all its introduction points among those few, and keep them.
 fn wait_for_consensus(
     relays: &[Relay],
     options: &LabOptions,
@@ -374,9 +377,9 @@ fn wait_for_consensus(
         Some(voting) => (relays, CONSENSUS_SECONDS_MAX + 3 * u64::from(voting)),
     };
     let listed = |holder: &Relay| {
-        let text = std::fs::read_to_string(holder.dir.join("cached-microdesc-consensus"));
+        let text = std::fs::read_to_string(holder.dir.join("cached-microdesc-consensus")).ok()?;
         let of_relay = if options.ipv6 { "a " } else { "r " };
-        text.unwrap_or_default().lines().filter(|line| line.starts_with(of_relay)).count()
+        Some(text.lines().filter(|line| line.starts_with(of_relay)).count())
     };
     let died = |children: &mut [Child]| {
         children.iter_mut().position(|child| child.try_wait().ok().flatten().is_some())
@@ -385,7 +388,8 @@ fn wait_for_consensus(
         if let Some(index) = died(children) {
             return Some(Err(index));
         }
-        let listed = holders.iter().map(listed).min().unwrap_or_default();
+        let required = holders.iter().map(|holder| listed(holder).unwrap_or(0));
+        let listed = required.chain(relays.iter().filter_map(listed)).min().unwrap_or(0);
         progress.tell(&format!("{listed} of {} relays in the consensus", relays.len()));
         (listed == relays.len()).then_some(Ok(()))
     });
