@@ -1,4 +1,4 @@
-//! What is hot, by itself: queues between cores, tasks, INTRODUCE2, and the bytes between a client
+//! What is hot, by itself: queues between cores, tasks, descriptors, and the bytes between a client
 //! and a backend. `cargo bench --bench hot`.
 
 #![expect(missing_docs, reason = "the macro that names the benchmarks makes a public function")]
@@ -19,13 +19,12 @@ use rustbalance_types::counters::InstanceCounters;
 use rustbalance_types::stream::{CircuitId, ClientStream, EndReason, IncomingStream};
 use rustbalance_vault::MasterKey;
 use tor_bytes::Reader;
-use tor_hscrypto::pk::{HsIntroPtSessionIdKey, HsSvcNtorKeypair};
+use tor_hscrypto::pk::HsSvcNtorKeypair;
 use tor_hscrypto::time::TimePeriod;
 use tor_linkspec::EncodedLinkSpec;
 use tor_llcrypto::pk::{curve25519, ed25519};
 use tor_netdir::params::NetParameters;
 use tor_netdoc::doc::hsdesc::IntroPointDesc;
-use tor_proto::client::circuit::handshake::hs_ntor;
 
 /// Run `work` on a core's driver, and give what it gives.
 fn on_a_core<T>(work: impl Future<Output = T>) -> T {
@@ -84,52 +83,6 @@ fn tasks(criterion: &mut Criterion) {
                 }
                 started.elapsed()
             })
-        });
-    });
-}
-
-/// INTRODUCE2: what each costs before anything is known of its sender.
-fn introduce2(criterion: &mut Criterion) {
-    let mut rng = rand::rng();
-    let session = HsIntroPtSessionIdKey::from(ed25519::Keypair::generate(&mut rng).verifying_key());
-    let keys = HsSvcNtorKeypair::generate(&mut rng);
-    let subcredential = |byte: u8| tor_hscrypto::Subcredential::from([byte; 32]);
-    let service =
-        hs_ntor::HsNtorServiceInfo::new(keys.public().clone(), session.clone(), subcredential(2));
-    let client = hs_ntor::HsNtorClientState::new(&mut rng, service);
-    let header = [7_u8; 56];
-    let message = client.client_send_intro(&header, &[9; 100]).expect("it can be encrypted");
-    // As while two time periods live: the second one fits.
-    let subcredentials = [subcredential(1), subcredential(2)];
-    criterion.bench_function("introduce2/decrypt", |bencher| {
-        bencher.iter(|| {
-            hs_ntor::server_receive_intro(
-                &mut rand::rng(),
-                &keys,
-                &session,
-                &subcredentials,
-                &header,
-                &message,
-            )
-            .map(|(_, answer, _)| answer.len())
-            .expect("it decrypts")
-        });
-    });
-    criterion.bench_function("introduce2/refuse rubbish", |bencher| {
-        let mut rubbish = message.clone();
-        if let Some(last) = rubbish.last_mut() {
-            *last ^= 1;
-        }
-        bencher.iter(|| {
-            hs_ntor::server_receive_intro(
-                &mut rand::rng(),
-                &keys,
-                &session,
-                &subcredentials,
-                &header,
-                &rubbish,
-            )
-            .is_err()
         });
     });
 }
@@ -274,5 +227,5 @@ fn relay(criterion: &mut Criterion) {
     group.finish();
 }
 
-criterion_group!(hot, mailbox, tasks, introduce2, descriptors, relay);
+criterion_group!(hot, mailbox, tasks, descriptors, relay);
 criterion_main!(hot);
