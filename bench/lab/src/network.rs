@@ -36,8 +36,9 @@ const IPV6_PORTS_FROM: u16 = 20_000;
 /// The control socket of every node, in its directory: reachable from any namespace.
 const CONTROL: &str = "control";
 
-/// Longest wait for the first consensus that has every node, where there is one each 20 s.
-const CONSENSUS_SECONDS_MAX: u64 = 120;
+/// Longest wait for the first consensus that has every node, where there is one each 20 s. The last
+/// 20 s are for the relays to replace an earlier consensus.
+const CONSENSUS_SECONDS_MAX: u64 = 140;
 
 /// A relay or authority.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
