@@ -13,8 +13,7 @@ use crate::nodes::{
     Keys, NAMES, Node, aggregated, agreed, cluster, cluster_of, cluster_with, fetch, named,
     publisher_of, right, taken,
 };
-use crate::recovery::Fetched;
-use crate::recovery::served_again;
+use crate::recovery::{Fetched, served_again};
 use crate::service::{Service, Spec, state_dir};
 use crate::upgrading::{process, replace, under_requests};
 

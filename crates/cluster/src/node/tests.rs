@@ -221,8 +221,6 @@ fn members_go_one_after_another_and_those_that_are_left_go_on() {
     });
 }
 
-/// Proves that strangers who connect and say nothing take no place from members. There are as many
-/// as a process may usually have sockets.
 #[test]
 fn a_silent_member_is_removed_and_those_that_report_stay() {
     run(async {
@@ -236,6 +234,8 @@ fn a_silent_member_is_removed_and_those_that_report_stay() {
     });
 }
 
+/// Proves that strangers who connect and say nothing take no place from members. There are as many
+/// as a process may usually have sockets.
 #[test]
 fn silent_strangers_keep_no_member_out() {
     run(async {
