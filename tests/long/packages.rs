@@ -85,9 +85,9 @@ fn the_binary_needs_nothing_of_the_system_below_it() {
     assert!(said.contains(env!("CARGO_PKG_VERSION")), "{said}");
     // Without /etc/passwd and /etc/group it names them, and does not panic.
     let config = "[[service]]\n[[service.port]]\nvirtual = 80\nhello = true\n";
-    std::fs::write(empty.join("config.toml"), config).expect("it is writable");
+    std::fs::write(empty.join("config.toml"), config).expect("the new root is writable");
     let arguments = ["/rustbalance", "check", "--config", "/config.toml", "--state-dir", "/state"];
-    let refused = Command::new("chroot").arg(&empty).args(arguments).output().expect("it starts");
+    let refused = Command::new("chroot").arg(&empty).args(arguments).output().expect("chroot runs");
     assert_eq!(refused.status.code(), Some(78), "{refused:?}");
     assert!(String::from_utf8_lossy(&refused.stderr).contains("/etc/group"), "{refused:?}");
     // Nor does it load anything: arti looks up the group `nobody`, which /etc/group does not have.

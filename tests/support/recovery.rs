@@ -5,6 +5,7 @@ use std::time::{Duration, Instant};
 
 use rustbalance_lab::{Client, Far, Lab, wait_until};
 
+use crate::over::OverAtLast;
 use crate::service::Service;
 
 /// Requests on fresh circuits, one after another, and those that failed.
@@ -38,13 +39,14 @@ impl Fetched {
 
     /// Fetch while `changes` runs; each request has a minute. Also returns what `changes` returned.
     pub fn during<T>(client: &Client, onion: &str, changes: impl FnOnce() -> T) -> (T, Fetched) {
-        let (over, patience) = (AtomicBool::new(false), Duration::from_secs(60));
+        let over = AtomicBool::new(false);
+        let patience = Duration::from_secs(60);
         std::thread::scope(|scope| {
             let fetch = scope.spawn(|| Fetched::until(&over, client, onion, patience));
-            let done = std::panic::catch_unwind(std::panic::AssertUnwindSafe(changes));
-            over.store(true, Ordering::Relaxed);
-            let fetched = fetch.join().expect("the client does not panic");
-            (done.unwrap_or_else(|cause| std::panic::resume_unwind(cause)), fetched)
+            let guard = OverAtLast(&over);
+            let done = changes();
+            drop(guard);
+            (done, fetch.join().expect("the client does not panic"))
         })
     }
 
