@@ -1,13 +1,13 @@
 //! Client authorization with C tor's client: keys that are added and removed while a service runs.
 
-use std::io::{BufRead as _, BufReader, Read, Write};
+use std::io::{BufRead as _, BufReader, ErrorKind, Read as _, Write as _};
 use std::os::unix::fs::PermissionsExt as _;
 use std::os::unix::net::UnixStream;
 use std::process::{Command, Output};
 use std::time::{Duration, Instant};
 
 use nix::sys::signal::{Signal, kill};
-use rustbalance_lab::client::fresh_user;
+use rustbalance_lab::client::{Stream, fresh_user};
 use rustbalance_lab::measure::has_ended;
 use rustbalance_lab::{Client, Lab, wait_until};
 use support::nodes::{Node, agreed};
@@ -42,14 +42,27 @@ pub fn client(lab: &Lab, name: &str, line: &str) -> (Client, tempfile::TempDir) 
     (lab.client_with(name, &torrc).expect("it starts").with_timeout(Duration::from_secs(15)), keys)
 }
 
-/// Wait until a stream to an echo has ended. A slow answer is no end.
-pub fn wait_until_cut(service: &Service, stream: &mut (impl Read + Write)) {
+/// Wait until a stream of `client` to an echo has ended. A slow answer is no end.
+///
+/// When circuits close together, a C tor relay may hold a DESTROY until it has another cell for
+/// that link, and the stream is only silent. After each silence, `client` therefore builds circuits
+/// over all links between relays, and over its own link to its guard.
+pub fn wait_until_cut(service: &Service, client: &Client, stream: &mut Stream) {
+    stream.set_timeout(Duration::from_secs(10)).expect("the timeout is not zero");
+    let (mut _stirring, mut last_echo) = (None, Instant::now());
     let is_cut = || {
-        let echoed = stream.write_all(b"x").and_then(|()| stream.read_exact(&mut [0]));
-        echoed.err().filter(|error| error.kind() != std::io::ErrorKind::WouldBlock).map(drop)
+        match stream.write_all(b"x").and_then(|()| stream.read_exact(&mut [0])) {
+            Ok(()) => last_echo = Instant::now(),
+            Err(error) if error.kind() == ErrorKind::WouldBlock => {
+                _stirring = Some(client.stirring(crate::lab().0.relays()).expect("tor answers"));
+            }
+            Err(_) => return Some(()),
+        }
+        None
     };
-    wait_until("the circuit closes", 60, is_cut)
-        .unwrap_or_else(|error| panic!("{error}\n{}", service.log()));
+    wait_until("the circuit closes", 60, is_cut).unwrap_or_else(|error| {
+        panic!("{error}; no echo for {:?}\n{}", last_echo.elapsed(), service.log())
+    });
 }
 
 /// Play a new process of an earlier release that takes the state directory, removes a client from
@@ -126,7 +139,7 @@ fn a_removed_client_is_shut_out_with_the_descriptor_that_it_holds() {
     open.write_all(b"x").and_then(|()| open.read_exact(&mut [0])).expect("a reload cuts nothing");
     run(&service, &["client", "remove", "bob", "--disconnect"]);
     let removed = Instant::now();
-    wait_until_cut(&service, &mut open);
+    wait_until_cut(&service, &bob, &mut open);
     println!("its circuit has closed after {:?}", removed.elapsed());
     assert!(!reaches(&bob, onion), "its descriptor still works");
     is_served(&alice);
@@ -195,10 +208,10 @@ fn a_ban_and_a_removal_reach_the_old_process_of_an_upgrade() {
     assert!(lock().contains("an upgrade is under way"), "{}", lock());
     run(&service, &["circuit", "ban", &circuit]);
     run(&service, &["circuit", "close", &circuit]);
-    wait_until_cut(&service, &mut banned);
+    wait_until_cut(&service, &bob, &mut banned);
     other.write_all(b"x").and_then(|()| other.read_exact(&mut [0])).expect("one circuit closes");
     run(&service, &["client", "remove", "bob", "--disconnect"]);
-    wait_until_cut(&service, &mut other);
+    wait_until_cut(&service, &bob, &mut other);
 
     // A command fails while the old process is silent, and succeeds once it has ended.
     run(&service, &["client", "add", "carol"]);

@@ -1,9 +1,9 @@
 //! The control port with the libraries and scripts that operators use, and through an upgrade.
 
-use std::io::{BufRead as _, BufReader, Read, Write};
+use std::io::{BufRead as _, BufReader, Write as _};
 use std::process::{Child, Stdio};
 
-use rustbalance_lab::client::fresh_user;
+use rustbalance_lab::client::{Stream, fresh_user};
 use rustbalance_lab::{Client, Lab, free_port, wait_until};
 use support::controller::{Controller, LOGIN, cookie_login, hashed_password};
 
@@ -45,7 +45,7 @@ fn wait_until_reached(client: &Client, service: &Service, onion: &str) {
 }
 
 /// A stream on a new circuit, and the circuit's number as scripts read it from the PROXY line.
-fn circuit(client: &Client, service: &Service) -> (impl Read + Write + use<>, u32) {
+fn circuit(client: &Client, service: &Service) -> (Stream, u32) {
     let open = || client.stream(&service.onion, 80, &fresh_user()).ok();
     let mut stream = wait_until("a stream opens", 90, open).expect("the service is published");
     let mut line = String::new();
@@ -94,7 +94,7 @@ fn closecircuit_closes_one_circuit_and_the_port_passes_to_a_new_process() {
 
     // As front ends do: lower case, bare LF, both commands at once, and no reply is read.
     Controller::connect(&address).send(&format!("authenticate \"pw\"\nclosecircuit {}\n", first.1));
-    wait_until_cut(&service, &mut first.0);
+    wait_until_cut(&service, client, &mut first.0);
     assert!(echoes(&mut second.0, 5) && echoes(&mut third.0, 5));
     let unknown = format!("552 Unknown circuit \"{}\"\r\n", first.1);
     assert_eq!(before.ask(&format!("CLOSECIRCUIT {}", first.1)), unknown);
@@ -107,7 +107,7 @@ fn closecircuit_closes_one_circuit_and_the_port_passes_to_a_new_process() {
     assert!(!service.status()["services"].to_string().contains(&bound));
     // The old process still has this circuit.
     assert_eq!(after.ask(&format!("CLOSECIRCUIT {}", second.1)), "250 OK\r\n");
-    wait_until_cut(&service, &mut second.0);
+    wait_until_cut(&service, client, &mut second.0);
     assert!(echoes(&mut third.0, 5));
     wait_until_reached(client, &service, &format!("{detached}.onion"));
     assert_eq!(Controller::logged_in(&address, LOGIN).ask("SIGNAL RELOAD"), "250 OK\r\n");

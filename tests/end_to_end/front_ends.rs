@@ -122,7 +122,7 @@ fn tors_proxy_line_names_one_client_for_haproxy_and_for_commands() {
         stream
     });
     assert!(rustbalance(&service, &["circuit", "close", source(&lines[closed])]).0);
-    wait_until_cut(&service, &mut cut);
+    wait_until_cut(&service, client, &mut cut);
     assert!(echoes(&mut stays, 5));
     assert!(rustbalance(&service, &["circuit", "ban", source(&daemons_line)]).0);
     let banned = client.stream(&tor.hostname, 90, &daemons_user);

@@ -247,7 +247,7 @@ fn a_service_turns_private_while_its_key_is_locked() {
         .unwrap_or_else(|error| panic!("{error}\n{}", service.log()));
     let line = clients::run(&service, &["client", "add", "alice"]);
     let (alice, _keys) = clients::client(lab, "auth-locked", &line);
-    wait_until_cut(&service, &mut open);
+    wait_until_cut(&service, stranger, &mut open);
     wait_until("alice is served", 120, || reaches(&alice, &service.onion).then_some(()))
         .unwrap_or_else(|error| panic!("{error}\n{}", service.log()));
     assert!(!reaches(&stranger.clone().with_timeout(Duration::from_secs(10)), &service.onion));
