@@ -8,6 +8,7 @@
 use std::sync::Arc;
 use std::time::SystemTime;
 
+use rustbalance_types::secret::SecretBytes;
 use rustbalance_vault::{NoCredentials, PeriodCredentials, PublicPeriod, ServiceKeys, SignError};
 use tor_checkable::timed::TimeRangeBound;
 use tor_hscrypto::Subcredential;
@@ -17,7 +18,6 @@ use tor_linkspec::OwnedCircTarget;
 use tor_llcrypto::pk::curve25519;
 use tor_netdir::NetDir;
 use tor_netdoc::doc::hsdesc::{HsDesc, HsDescError};
-use zeroize::Zeroizing;
 
 use super::hash_ring::HashRing;
 use crate::puzzle::Puzzle;
@@ -57,7 +57,7 @@ pub struct ReadKeys {
     /// Under client authorization, the secret key with which the service decrypts its own
     /// descriptors, as if it were an authorized client. Clones share one copy, and the last one
     /// wipes it.
-    pub(crate) reader: Option<Arc<Zeroizing<[u8; 32]>>>,
+    pub(crate) reader: Option<Arc<SecretBytes<32>>>,
 }
 
 /// Returns the x25519 key pair of the authorized client that has this secret key.
@@ -69,7 +69,7 @@ pub(crate) fn client_keypair(secret: [u8; 32]) -> HsClientDescEncKeypair {
 impl ReadKeys {
     /// Decrypt all layers of a descriptor, and check their signatures.
     pub(crate) fn decrypt(&self, text: &str) -> Result<TimeRangeBound<HsDesc>, HsDescError> {
-        let reader = self.reader.as_deref().map(|secret| client_keypair(**secret));
+        let reader = self.reader.as_deref().map(|secret| client_keypair(*secret.expose()));
         HsDesc::parse_decrypt_validate(text, &self.blinded, &self.subcredential, reader.as_ref())
     }
 }
@@ -92,7 +92,7 @@ impl PeriodKeys {
         ReadKeys {
             blinded: self.public.blinded.id(),
             subcredential: self.public.subcredential,
-            reader: reader.map(|secret| Arc::new(Zeroizing::new(secret))),
+            reader: reader.map(|secret| Arc::new(SecretBytes::copied_from(&secret))),
         }
     }
 }

@@ -3,6 +3,7 @@
 use std::time::{Duration, SystemTime};
 
 use rand::CryptoRng;
+use rustbalance_types::secret::SecretBytes;
 use rustbalance_vault::MasterKey;
 use tor_bytes::Reader;
 use tor_checkable::Timebound as _;
@@ -163,7 +164,7 @@ fn lines_come_in_sixteens_and_only_authorized_keys_read_a_private_descriptor() {
             (layer.matches("\nauth-client ").count(), text.len() < bytes_max),
             (lines, true)
         );
-        let client = |number| Some(std::sync::Arc::new(secret(number).into()));
+        let client = |number| Some(std::sync::Arc::new(SecretBytes::copied_from(&secret(number))));
         let reads = |reader| ReadKeys { reader, ..keys.read_keys() }.decrypt(&text).is_ok();
         assert!(reads(keys.read_keys().reader), "the service reads its own");
         assert_eq!(reads(client(3)), clients != Some(0));
