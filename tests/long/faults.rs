@@ -3,13 +3,11 @@
 //! recovers without a restart.
 
 use std::path::Path;
-use std::sync::atomic::AtomicBool;
 use std::time::{Duration, Instant};
 
 use nix::sys::signal::Signal;
 use rustbalance_lab::{Client, Lab, Size, wait_until};
 use support::disk::SmallDisk;
-use support::over::OverAtLast;
 use support::recovery::{Fetched, degraded_for, served_again, whole_again};
 use support::service::{Service, Spec};
 
@@ -81,12 +79,8 @@ fn a_clock_that_jumps_both_ways_is_survived_without_a_restart() {
     let service = Service::start_with_environment(&lab, &spec, &environment);
     client.fetch_fresh(&service.onion, 80, "/").expect("it serves");
     for (jump, word) in [("+2h", "fast"), ("-2h", "slow"), ("+10m", "fast")] {
-        let over = AtomicBool::new(false);
         let patience = Duration::from_secs(30);
-        let fetched = std::thread::scope(|scope| {
-            let onion = &service.onion;
-            let fetch = scope.spawn(|| Fetched::until(&over, &client, onion, patience));
-            let over = OverAtLast(&over);
+        let ((), fetched) = Fetched::during_with(&client, &service.onion, patience, || {
             set_clock(&clock, jump);
             match word {
                 // The consensus has expired by this clock, and not by the guard's.
@@ -95,8 +89,6 @@ fn a_clock_that_jumps_both_ways_is_survived_without_a_restart() {
             }
             let (_never, wait) = std::sync::mpsc::sync_channel::<()>(1);
             let _ = wait.recv_timeout(patience);
-            drop(over);
-            fetch.join().expect("no panic")
         });
         set_clock(&clock, "+0");
         println!(

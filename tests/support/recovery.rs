@@ -39,8 +39,17 @@ impl Fetched {
 
     /// Fetch while `changes` runs; each request has a minute. Also returns what `changes` returned.
     pub fn during<T>(client: &Client, onion: &str, changes: impl FnOnce() -> T) -> (T, Fetched) {
+        Fetched::during_with(client, onion, Duration::from_secs(60), changes)
+    }
+
+    /// As [`Self::during`], but each request is given up after `patience`.
+    pub fn during_with<T>(
+        client: &Client,
+        onion: &str,
+        patience: Duration,
+        changes: impl FnOnce() -> T,
+    ) -> (T, Fetched) {
         let over = AtomicBool::new(false);
-        let patience = Duration::from_secs(60);
         std::thread::scope(|scope| {
             let fetch = scope.spawn(|| Fetched::until(&over, client, onion, patience));
             let guard = OverAtLast(&over);
