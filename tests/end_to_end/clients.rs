@@ -49,7 +49,9 @@ pub fn client(lab: &Lab, name: &str, line: &str) -> (Client, tempfile::TempDir) 
 /// over all links between relays, and over its own link to its guard.
 pub fn wait_until_cut(service: &Service, client: &Client, stream: &mut Stream) {
     stream.set_timeout(Duration::from_secs(10)).expect("the timeout is not zero");
-    let (mut _stirring, mut last_echo) = (None, Instant::now());
+    // The client builds circuits until this value is dropped.
+    let mut _stirring = None;
+    let mut last_echo = Instant::now();
     let is_cut = || {
         match stream.write_all(b"x").and_then(|()| stream.read_exact(&mut [0])) {
             Ok(()) => last_echo = Instant::now(),
