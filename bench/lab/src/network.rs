@@ -108,8 +108,9 @@ impl Relay {
         let mut tor = self.control()?;
         tor.command("SIGNAL HEARTBEAT")?;
         let line = wait_until("the relay's report", 10, || reports().get(before).cloned())?;
-        let (head, _) =
-            line.split_once(" circuits rejected").context("a report of another form")?;
+        let (head, _) = line
+            .split_once(" circuits rejected")
+            .with_context(|| format!("no count of rejected circuits in {line:?}"))?;
         let number = head.rsplit(' ').next().unwrap_or_default();
         number.parse().with_context(|| format!("no number in {line:?}"))
     }
