@@ -21,6 +21,7 @@ mod pow;
 mod relays;
 mod remotes;
 mod rotation;
+mod rough;
 mod silent_relays;
 mod single_onion;
 mod soak;

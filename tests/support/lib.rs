@@ -23,6 +23,7 @@ pub mod program;
 pub mod python;
 pub mod recovery;
 pub mod renewal;
+pub mod rough;
 pub mod running;
 pub mod service;
 pub mod spellings;

@@ -11,17 +11,15 @@
 //! It needs root.
 
 use std::collections::BTreeSet;
-use std::fs::File;
 use std::net::{Ipv4Addr, Shutdown, SocketAddr, SocketAddrV4, TcpListener, TcpStream};
 use std::os::fd::AsRawFd as _;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use anyhow::{Context as _, Result, anyhow};
-use nix::sched::{CloneFlags, setns};
+use anyhow::{Context as _, Result};
 use nix::sys::socket::{self, AddressFamily, SockFlag, SockType, SockaddrStorage};
 use rand::RngExt as _;
 
-use crate::namespaces::ip;
+use crate::namespaces::{enter, ip, within};
 use crate::path::{Latency, NetworkPath};
 use crate::{Lab, Relay, require};
 
@@ -205,10 +203,7 @@ impl Far {
         path: NetworkPath,
         admit: impl Fn(&TcpStream) -> bool + Send + 'static,
     ) -> Result<()> {
-        // A socket stays in the namespace in which it was made.
-        let bind = || enter(&self.namespace).and_then(|()| Ok(TcpListener::bind(address)?));
-        let listener = std::thread::scope(|scope| scope.spawn(bind).join());
-        let listener = listener.map_err(|_| anyhow!("a thread of the lab has panicked"))?;
+        let listener = within(&self.namespace, || Ok(TcpListener::bind(address)?));
         let listener = listener.with_context(|| format!("cannot listen on {address}"))?;
         lock(&self.listeners).push(listener.try_clone()?);
         std::thread::spawn(move || -> Result<()> {
@@ -249,13 +244,7 @@ fn connect_from(source: Option<Ipv4Addr>, to: SocketAddr) -> std::io::Result<Tcp
     Ok(stream.into())
 }
 
-/// Move the calling thread into a network namespace of `ip netns`.
-fn enter(namespace: &str) -> Result<()> {
-    let file = File::open(format!("/run/netns/{namespace}"))?;
-    setns(file, CloneFlags::CLONE_NEWNET).with_context(|| format!("cannot enter {namespace}"))
-}
-
 /// Lock what no panic leaves half changed.
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+pub(crate) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

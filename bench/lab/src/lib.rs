@@ -28,6 +28,7 @@ mod parameters;
 mod path;
 pub mod pattern;
 pub mod peers;
+pub mod rough;
 pub mod service;
 mod socks;
 #[path = "../../../crates/types/src/testing.rs"]

@@ -74,7 +74,16 @@ pub fn connections_to_relays(pid: u32, relays: &[Relay]) -> HashMap<String, usiz
 /// Established TCP connections of a process to the relays' OR ports: from which local address to
 /// which relay's nickname.
 pub fn links(pid: u32, relays: &[Relay]) -> Vec<(String, String)> {
-    let mut links = Vec::new();
+    let link = |(local, remote): (String, String)| {
+        let relay = relays.iter().find(|relay| relay.or_address() == remote)?;
+        Some((local.split(':').next()?.to_owned(), relay.nickname.clone()))
+    };
+    connections(pid).into_iter().filter_map(link).collect()
+}
+
+/// The local and the remote end of each established TCP connection of a process.
+pub(crate) fn connections(pid: u32) -> Vec<(String, String)> {
+    let mut connections = Vec::new();
     let inodes = socket_inodes(pid);
     // The file shows the sockets of the process's own namespace.
     let table = std::fs::read_to_string(format!("/proc/{pid}/net/tcp")).unwrap_or_default();
@@ -89,15 +98,9 @@ pub fn links(pid: u32, relays: &[Relay]) -> Vec<(String, String)> {
         if !established || !inodes.contains(&inode.to_string()) {
             continue;
         }
-        let (Some(local), Some(remote)) = (parse_address(local), parse_address(remote)) else {
-            continue;
-        };
-        let local = local.split(':').next().unwrap_or_default().to_owned();
-        if let Some(relay) = relays.iter().find(|relay| relay.or_address() == remote) {
-            links.push((local, relay.nickname.clone()));
-        }
+        connections.extend(parse_address(local).zip(parse_address(remote)));
     }
-    links
+    connections
 }
 
 /// Inodes of the sockets that a process holds.

@@ -5,10 +5,12 @@
 //! there), so the guards' DoS defence would take the whole network for one offender. Here it meets
 //! the addresses that it would meet on the public network. Nothing leaves the machine.
 
+use std::fs::File;
 use std::process::Command;
 use std::sync::atomic::{AtomicU32, Ordering};
 
-use anyhow::{Context as _, Result, bail};
+use anyhow::{Context as _, Result, anyhow, bail};
+use nix::sched::{CloneFlags, setns};
 use rand::RngExt as _;
 use serde::{Deserialize, Serialize};
 
@@ -123,4 +125,20 @@ pub(crate) fn inside(namespace: &str, program: &str) -> Command {
     let mut command = Command::new("ip");
     command.args(["netns", "exec", namespace, program]);
     command
+}
+
+/// Move the calling thread into a network namespace of `ip netns`.
+pub(crate) fn enter(namespace: &str) -> Result<()> {
+    let file = File::open(format!("/run/netns/{namespace}"))?;
+    setns(file, CloneFlags::CLONE_NEWNET).with_context(|| format!("cannot enter {namespace}"))
+}
+
+/// Make a socket or a device in a namespace, where it then stays.
+pub(crate) fn within<T: Send>(
+    namespace: &str,
+    make: impl FnOnce() -> Result<T> + Send,
+) -> Result<T> {
+    let inside = || enter(namespace).and_then(|()| make());
+    let made = std::thread::scope(|scope| scope.spawn(inside).join());
+    made.map_err(|_| anyhow!("a thread of the lab has panicked"))?
 }

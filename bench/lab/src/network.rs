@@ -21,7 +21,7 @@ use crate::wait::{Progress, last_lines, wait_until};
 use crate::{LabOptions, Record};
 
 /// Authorities of every lab.
-const AUTHORITIES: usize = 3;
+pub(crate) const AUTHORITIES: usize = 3;
 
 /// A time period is this many voting intervals.
 pub(crate) const PERIOD_INTERVALS: u32 = 24;
@@ -60,6 +60,27 @@ pub struct Relay {
 }
 
 impl Relay {
+    /// A node without keys, with its directory below `lab`.
+    pub(crate) fn planned(
+        lab: &Path,
+        nickname: String,
+        address: String,
+        is_authority: bool,
+    ) -> Result<Relay> {
+        let dir = lab.join(&nickname);
+        node::make_directory(&dir)?;
+        node::make_directory(&dir.join("keys"))?;
+        Ok(Relay {
+            nickname,
+            address,
+            ipv6: None,
+            fingerprint: String::new(),
+            ed25519: String::new(),
+            v3ident: is_authority.then(String::new),
+            dir,
+        })
+    }
+
     /// Where it takes links.
     pub fn or_address(&self) -> String {
         format!("{}:{OR_PORT}", self.address)
@@ -163,7 +184,7 @@ pub(crate) fn bring_up(
     make_authority_keys(&relays)?;
     let own: Vec<String> = relays.iter().map(|relay| own_torrc(relay, options)).collect();
     learn_identities(&mut relays, &own)?;
-    write_bandwidths(&relays)?;
+    write_bandwidths(&relays, |_| 10_000)?;
     let dir_authorities = dir_authority_lines(&relays);
     let mut children = Vec::new();
     for (relay, own) in relays.iter().zip(&own) {
@@ -202,26 +223,16 @@ fn plan(dir: &Path, options: &LabOptions, namespaces: Option<&Namespaces>) -> Re
             Some(namespaces) => namespaces.add_relay_address(number)?,
             None => format!("127.{}.{third}.1", 20 + number),
         };
-        let dir = dir.join(&nickname);
-        node::make_directory(&dir)?;
-        node::make_directory(&dir.join("keys"))?;
         // Loopback has one IPv6 address, so the port tells relays and labs apart.
         let port = IPV6_PORTS_FROM + 32 * u16::from(third) + u16::try_from(number)?;
-        relays.push(Relay {
-            nickname,
-            address,
-            ipv6: options.ipv6.then_some((Ipv6Addr::LOCALHOST, port).into()),
-            fingerprint: String::new(),
-            ed25519: String::new(),
-            v3ident: authority.then(String::new),
-            dir,
-        });
+        let ipv6 = options.ipv6.then_some((Ipv6Addr::LOCALHOST, port).into());
+        relays.push(Relay { ipv6, ..Relay::planned(dir, nickname, address, authority)? });
     }
     Ok(relays)
 }
 
 /// Make the keys of all authorities, at the same time.
-fn make_authority_keys(relays: &[Relay]) -> Result<()> {
+pub(crate) fn make_authority_keys(relays: &[Relay]) -> Result<()> {
     let mut running: Vec<(&Relay, Child)> = Vec::new();
     for relay in relays.iter().filter(|relay| relay.v3ident.is_some()) {
         let keys = relay.dir.join("keys");
@@ -257,7 +268,7 @@ fn make_authority_keys(relays: &[Relay]) -> Result<()> {
 const OLD_CONSENSUSES: u32 = 6;
 
 /// What is in this node's torrc alone.
-fn own_torrc(relay: &Relay, options: &LabOptions) -> String {
+pub(crate) fn own_torrc(relay: &Relay, options: &LabOptions) -> String {
     let Relay { nickname, address, .. } = relay;
     let control = relay.dir.join(CONTROL).display().to_string();
     let mut text = format!(
@@ -294,13 +305,15 @@ fn bandwidths(authority: &Relay) -> PathBuf {
     authority.dir.join("bandwidths")
 }
 
-/// Have the authorities vote for equal relays. A relay that has carried nothing yet counts for
-/// nothing: clients would choose an authority, which has sent directories, for guard and rendezvous
-/// point alike, and the relay between the two refuses to extend a circuit back to where it is from.
-fn write_bandwidths(relays: &[Relay]) -> Result<()> {
+/// Have the authorities vote for a weight by each relay's index. Else a relay that has carried
+/// nothing yet counts for nothing: clients would choose an authority, which has sent directories,
+/// for guard and rendezvous point alike, and the relay between the two refuses to extend a circuit
+/// back to where it is from.
+pub(crate) fn write_bandwidths(relays: &[Relay], weight: impl Fn(usize) -> u32) -> Result<()> {
     let now = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH)?.as_secs();
-    let equal = |relay: &Relay| format!("node_id=${} bw=10000\n", relay.fingerprint);
-    let text = format!("{now}\n{}", relays.iter().map(equal).collect::<String>());
+    let line =
+        |(at, relay): (_, &Relay)| format!("node_id=${} bw={}\n", relay.fingerprint, weight(at));
+    let text = format!("{now}\n{}", relays.iter().enumerate().map(line).collect::<String>());
     for authority in relays.iter().filter(|relay| relay.v3ident.is_some()) {
         std::fs::write(bandwidths(authority), &text)?;
     }
@@ -313,7 +326,7 @@ fn voting_seconds(options: &LabOptions) -> u32 {
 }
 
 /// Have each tor make its keys, and read what they are.
-fn learn_identities(relays: &mut [Relay], own: &[String]) -> Result<()> {
+pub(crate) fn learn_identities(relays: &mut [Relay], own: &[String]) -> Result<()> {
     // For this call alone, any authority is enough.
     let dummy = format!(
         "DirAuthority dummy orport={OR_PORT} no-v2 v3ident={} 127.0.0.1:{DIR_PORT} {}\n",
@@ -352,7 +365,7 @@ fn learn_identities(relays: &mut [Relay], own: &[String]) -> Result<()> {
 }
 
 /// The lines by which every node knows the authorities.
-fn dir_authority_lines(relays: &[Relay]) -> String {
+pub(crate) fn dir_authority_lines(relays: &[Relay]) -> String {
     let line = |relay: &Relay| {
         let v3ident = relay.v3ident.as_ref()?;
         Some(format!(

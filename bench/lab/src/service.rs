@@ -49,7 +49,19 @@ impl Lab {
     /// # Errors
     /// When it does not start.
     pub fn onion_service(&self, spec: &OnionServiceSpec) -> Result<OnionService> {
+        self.onion_service_with_state(spec, None)
+    }
+
+    /// As [`Lab::onion_service`], with a text for tor's file `state`.
+    pub(crate) fn onion_service_with_state(
+        &self,
+        spec: &OnionServiceSpec,
+        state: Option<&str>,
+    ) -> Result<OnionService> {
         let dir = self.new_directory("service")?;
+        if let Some(state) = state {
+            std::fs::write(dir.join("state"), state)?;
+        }
         let hs_dir = dir.join("hs");
         node::make_directory(&hs_dir)?;
         let control_port = free_port()?;

@@ -25,13 +25,15 @@ pub fn free_port() -> Result<u16> {
 }
 
 /// Packages of Debian that programs come in.
-const PACKAGES: [(&str, &str); 7] = [
+const PACKAGES: [(&str, &str); 9] = [
     ("tor", "tor"),
     ("tor-gencert", "tor"),
     ("nginx", "nginx-light"),
     ("haproxy", "haproxy"),
     ("onionbalance", "onionbalance"),
     ("ip", "iproute2"),
+    ("ss", "iproute2"),
+    ("cc", "gcc"),
     ("curl", "curl"),
 ];
 

@@ -97,7 +97,7 @@ impl Traffic {
         let clients = clients.map(|client| (outcome(client).to_owned(), client));
         let streams = self.streams.iter().filter(|(_, stream)| stream.result.is_err());
         let streams = streams.map(|(usage, stream)| (format!("{usage:?}"), stream));
-        for (label, Request { begun, ended, result }) in clients.chain(streams) {
+        for (label, Request { begun, ended, result, .. }) in clients.chain(streams) {
             let error =
                 result.as_ref().err().map_or_else(String::new, |error| format!(": {error}"));
             lines.push((*begun, format!("{label} after {:.1?}{error}", *ended - *begun)));
@@ -137,7 +137,12 @@ mod tests {
     fn an_event_takes_the_clients_under_way_but_not_those_that_were_late_before() {
         let start = Instant::now();
         let at = |second| start + Duration::from_secs(second);
-        let request = |begun, ended, result| Request { begun: at(begun), ended: at(ended), result };
+        let request = |begun, ended, result| Request {
+            begun: at(begun),
+            ended: at(ended),
+            round_trip: None,
+            result,
+        };
         let failed = || Err(anyhow::anyhow!("no answer"));
         let traffic = Traffic {
             clients: vec![

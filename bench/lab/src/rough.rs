@@ -1,0 +1,125 @@
+//! A rough network: relays in fixed roles that misbehave on demand, delay on every hop, and uplinks
+//! that drop packets. It needs root, and `cc`.
+//!
+//! ```text
+//!   service --> 2 guards --> 4 vanguards --> 8 vanguards --> 9 common relays <-- clients
+//!               1 spare      of layer 2      of layer 3      1 further HSDir
+//! ```
+//!
+//! Each relay and each [`Machine`] is a network namespace whose packets pass one router. A relay in
+//! a role has next to no weight and clients exclude it. So it is on the services' paths and on no
+//! client's, as among 10,000 relays. Only the guards have the public network's DoS defence.
+//!
+//! The roles are written into a service's state, not into its configuration: it runs with its
+//! defaults, and is free to dial other relays.
+
+mod faults;
+mod machine;
+mod relay;
+mod roles;
+mod router;
+mod start;
+
+use std::time::Duration;
+
+use anyhow::Result;
+
+pub use self::faults::Creates;
+pub use self::machine::Machine;
+pub use self::relay::RoughRelay;
+use self::roles::Role;
+use self::router::Router;
+use crate::open_loop::Request;
+use crate::{Client, Lab};
+
+/// A client that is not served within this time is lost.
+pub const PATIENCE: Duration = Duration::from_secs(30);
+/// A delay for [`RoughRelay::slow`] that [`is_slow`] tells from the distance between relays.
+pub const SLOW: Duration = Duration::from_millis(500);
+
+/// How a rough network is made.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct RoughOptions {
+    /// Whether a packet takes 20 to 150 ms from one host to another, by their regions.
+    pub delay: bool,
+    /// No progress on standard error.
+    pub quiet: bool,
+}
+
+/// A running rough network. Dropping it ends all its processes.
+pub struct Rough {
+    /// Owns the directory and the keeper.
+    lab: Lab,
+    /// The relays, in the order of [`Role::ALL`].
+    relays: Vec<RoughRelay>,
+    /// Carries all packets.
+    router: Router,
+}
+
+impl Rough {
+    /// Returns the two guards of every service.
+    pub fn guards(&self) -> &[RoughRelay] {
+        self.in_role(Role::Guard)
+    }
+
+    /// Returns the third primary guard, which a service takes when one of the two is down.
+    pub fn spare_guard(&self) -> &RoughRelay {
+        &self.in_role(Role::SpareGuard)[0]
+    }
+
+    /// Returns the four vanguards of layer 2, or the eight of layer 3.
+    ///
+    /// # Panics
+    /// For another layer.
+    pub fn vanguards(&self, layer: u8) -> &[RoughRelay] {
+        assert!(matches!(layer, 2 | 3), "vanguards have the layers 2 and 3");
+        self.in_role(if layer == 2 { Role::Layer2 } else { Role::Layer3 })
+    }
+
+    /// Returns an HSDir of every service in every period, which no client asks.
+    pub fn hsdir(&self) -> &RoughRelay {
+        &self.in_role(Role::HsDir)[0]
+    }
+
+    /// Returns all relays, the authorities first.
+    pub fn relays(&self) -> &[RoughRelay] {
+        &self.relays
+    }
+
+    /// Returns the two guards and the spare one.
+    pub fn all_guards(&self) -> impl Iterator<Item = &RoughRelay> {
+        self.guards().iter().chain([self.spare_guard()])
+    }
+
+    /// Starts C tor clients on a new machine, whose processes end with the result's first part.
+    /// They give a circuit up after 2 s, and a request after [`PATIENCE`].
+    ///
+    /// # Errors
+    /// When a client does not start.
+    pub fn clients(&self, count: usize) -> Result<(Machine, Vec<Client>)> {
+        let machine = self.machine()?;
+        let avoided = self.relays.iter().filter(|relay| !relay.role.is_common());
+        // With the default of 32 pending circuits, a process's users would wait for each other.
+        let torrc = format!(
+            "CircuitBuildTimeout 2\nMaxClientCircuitsPending 1024\nStrictNodes 1\nExcludeNodes {}",
+            roles::fingerprints(avoided)
+        );
+        let start = |number: usize| {
+            Ok(machine.lab.client_with(&number.to_string(), &torrc)?.with_timeout(PATIENCE))
+        };
+        let clients = (0..count).map(start).collect::<Result<_>>()?;
+        Ok((machine, clients))
+    }
+
+    /// Returns the relays of a role.
+    fn in_role(&self, role: Role) -> &[RoughRelay] {
+        let first = self.relays.iter().take_while(|relay| relay.role != role).count();
+        &self.relays[first..first + role.count()]
+    }
+}
+
+/// Returns whether a request's circuit was as slow as one through a relay that is slowed by
+/// [`SLOW`]. A round trip enters and leaves that relay twice.
+pub fn is_slow(request: &Request) -> bool {
+    request.round_trip.is_some_and(|time| time >= 4 * SLOW)
+}

@@ -1,0 +1,92 @@
+//! A machine beside the relays of a rough network, and its uplink.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::Ipv4Addr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use anyhow::{Result, ensure};
+
+use super::Rough;
+use super::router::Host;
+use crate::control::{Control, ControlAddress};
+use crate::far::lock;
+use crate::namespaces::within;
+use crate::{Lab, OnionService};
+
+/// A network namespace with an address of its own. All machines are in the same region.
+pub struct Machine {
+    /// Starts processes there, which end with the machine. They reach a backend of the caller by a
+    /// unix socket, such as [`Lab::pattern_backend`].
+    pub lab: Lab,
+    /// The namespace.
+    host: Arc<Host>,
+    /// The nickname of each relay.
+    relays: BTreeMap<Ipv4Addr, String>,
+}
+
+impl Rough {
+    /// Makes a machine for a service or for clients.
+    ///
+    /// # Errors
+    /// When no network namespace can be made.
+    pub fn machine(&self) -> Result<Machine> {
+        let host = self.router.add_host(self.lab.keeper(), 0)?;
+        let lab = Lab { far: Some(host.namespace.clone()), ..self.lab.handle()? };
+        let relays = self.relays.iter().map(|relay| (relay.host.address, relay.nickname.clone()));
+        Ok(Machine { lab, host, relays: relays.collect() })
+    }
+}
+
+impl Machine {
+    /// Returns the address at which relays see the machine.
+    pub fn address(&self) -> Ipv4Addr {
+        self.host.address
+    }
+
+    /// Has all packets from and to the machine vanish, or pass again.
+    pub fn drop_packets(&self, drops: bool) {
+        lock(&self.host.uplink).drops = drops;
+    }
+
+    /// Drops all packets for a time, and returns at its end.
+    pub fn drop_for(&self, time: Duration) {
+        self.drop_packets(true);
+        std::thread::sleep(time);
+        self.drop_packets(false);
+    }
+
+    /// Has the kernel forget the machine's TCP connections, as in a power cut. Call it while
+    /// packets are dropped: else a killed process's links would be closed once packets pass.
+    ///
+    /// # Errors
+    /// When a connection remains, since the kernel lacks `CONFIG_INET_DIAG_DESTROY`.
+    pub fn forget_connections(&self) -> Result<()> {
+        let filter = ["--tcp", "--no-header", "state", "connected", "exclude", "time-wait"];
+        self.lab.command("ss").arg("--kill").args(filter).output()?;
+        let left = self.lab.command("ss").args(filter).output()?;
+        let text = String::from_utf8_lossy(&left.stdout);
+        ensure!(left.status.success() && text.is_empty(), "ss --kill has failed: {text}");
+        Ok(())
+    }
+
+    /// Opens a conversation with the control port of a C tor service on this machine.
+    ///
+    /// # Errors
+    /// When the service does not answer.
+    pub fn control(&self, service: &OnionService) -> Result<Control> {
+        let address = ControlAddress::Tcp((Ipv4Addr::LOCALHOST, service.control_port).into());
+        within(&self.host.namespace, || Control::connect(&address))
+    }
+
+    /// Returns the nicknames of the relays that the machine has tried to connect to.
+    pub fn dialled(&self) -> BTreeSet<String> {
+        let uplink = lock(&self.host.uplink);
+        uplink.dialled.iter().filter_map(|address| self.relays.get(address).cloned()).collect()
+    }
+
+    /// Empties [`Machine::dialled`]. A first start fetches the directory from any relay.
+    pub fn forget_dialled(&self) {
+        lock(&self.host.uplink).dialled.clear();
+    }
+}
