@@ -40,7 +40,8 @@ pub trait CellSink {
     fn received(&mut self, party: LinkParty, cell: LinkCell<'_>);
 
     /// Called when a CREATE of `party` is not sent because its circuit ID is not free. `destroy` is
-    /// a locally made DESTROY that must be delivered to `party` as the answer.
+    /// a locally made DESTROY that must be delivered to `party` as the answer. Each DESTROY of arti
+    /// gets such an answer too.
     fn refused(&mut self, party: LinkParty, destroy: LinkCell<'_>);
 
     /// Called with each cell that a party sends to the relay.
@@ -111,6 +112,11 @@ impl Multiplexer {
             } else if !is_dropped && self.ids.admit(LinkParty::Arti, cell, now, sink) {
                 wire.extend_from_slice(cell.bytes);
                 self.padding.note_sent(now);
+            }
+            // arti keeps an entry for a circuit that it has closed until it receives a DESTROY,
+            // which no relay sends in answer. The entries would pile up for the life of the link.
+            if cell.command == command::DESTROY {
+                sink.refused(LinkParty::Arti, cell);
             }
         });
     }

@@ -85,6 +85,9 @@ impl Link {
             }
         }
         assert_eq!(wire, routed.sent);
+        if party == LinkParty::Arti && command == DESTROY {
+            assert_eq!(routed.refused.pop(), Some(cell.to_vec()), "arti may forget the circuit");
+        }
         match (&wire[..], &routed.refused[..]) {
             ([], []) => Fate::Dropped,
             ([], [refusal]) if *refusal == empty(id, DESTROY) => Fate::Refused,
