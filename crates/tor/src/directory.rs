@@ -12,32 +12,33 @@
 //! * hides a directory that is not timely, and sends a `DirEvent` for it once it is timely;
 //! * replaces a manager that has fetched no consensus for a long time; the new manager keeps its
 //!   cache in memory while the disk cannot be written;
-//! * adds microdescriptors that arrive late ([`completed_directory`]), and sends an event for them.
+//! * adds microdescriptors that arrive late ([`completed_directory`]), and sends an event for them;
+//! * keeps the [`cache`] complete and small, so that the next process needs no download.
 
+mod cache;
 mod completed_directory;
+mod database;
 
-use std::io;
-use std::os::unix::fs::MetadataExt as _;
-use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, PoisonError, RwLock, Weak};
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex, PoisonError, Weak};
 use std::time::{Duration, SystemTime};
 
 use futures::StreamExt as _;
 use futures::stream::BoxStream;
-use nix::fcntl::posix_fallocate;
 use rustbalance_link::CoreRuntime;
 use rustbalance_runtime as runtime;
-use tempfile::TempDir;
-use tokio::sync::broadcast;
+use tokio::sync::{broadcast, watch};
 use tor_circmgr::CircMgr;
-use tor_dirmgr::{DirMgr, DirMgrConfig, DirMgrStore};
+use tor_dirmgr::{DirMgr, DirMgrConfig};
 use tor_netdir::params::NetParameters;
-use tor_netdir::{DirEvent, NetDir, NetDirProvider, Timeliness};
+use tor_netdir::{DirEvent, MdReceiver as _, NetDir, NetDirProvider, Timeliness};
 use tor_netdoc::doc::netstatus::ProtoStatuses;
 
+use self::cache::{Cache, CacheKind};
 use self::completed_directory::CompletedDirectory;
 use crate::error::{StackError, cannot};
 use crate::limits;
+use crate::state::StateFiles;
 
 type Manager = DirMgr<CoreRuntime>;
 
@@ -46,18 +47,17 @@ const POLL_INTERVAL: Duration = Duration::from_secs(limits::DIRECTORY_POLL_SECON
 
 /// The process's one source of directories. It wraps the manager, which it can replace.
 pub(crate) struct Directory {
-    manager: RwLock<Arc<Manager>>,
+    manager: watch::Sender<Arc<Manager>>,
     /// A copy of the manager's directory, with the late microdescriptors added.
     completed: CompletedDirectory,
-    /// The configuration, kept for starting a new manager.
-    config: DirMgrConfig,
-    /// The cache on disk. A clone of this value refers to the same cache.
-    store: DirMgrStore<CoreRuntime>,
-    /// The device and inode that the cache's database file had at the start. SQLite keeps writing
-    /// to that inode, even if the file is deleted or replaced.
-    database_id: Option<(u64, u64)>,
-    /// The temporary folder in memory that holds the cache instead of the disk, if one is in use.
-    in_memory: Mutex<Option<TempDir>>,
+    /// The cache in the state directory.
+    permanent_cache: Arc<Cache>,
+    /// The cache that the manager uses.
+    cache: Mutex<Arc<Cache>>,
+    /// Whether that cache lacked microdescriptors of the directory in use, when it was last read.
+    has_lost_microdescs: AtomicBool,
+    /// The first stack's state. Only the process that holds its lock changes the permanent cache.
+    state: StateFiles,
     circmgr: Arc<CircMgr<CoreRuntime>>,
     /// Announces changes of the directory.
     events: broadcast::Sender<DirEvent>,
@@ -71,143 +71,168 @@ impl Directory {
     pub(crate) fn new(
         config: DirMgrConfig,
         circmgr: Arc<CircMgr<CoreRuntime>>,
+        state: StateFiles,
     ) -> Result<Arc<Directory>, StackError> {
-        let store = DirMgrStore::new(&config, CoreRuntime, false)
-            .map_err(cannot("open the directory cache"))?;
-        let dir_config = config.clone();
-        let circuits = Arc::clone(&circmgr);
-        let manager =
-            DirMgr::create_unbootstrapped(dir_config, CoreRuntime, store.clone(), circuits)
-                .map_err(cannot("start the directory manager"))?;
-        let (events, _) = broadcast::channel(limits::DIRECTORY_EVENTS_MAX);
-        let database_id = database_id(&config);
-        let manager = RwLock::new(manager);
-        let in_memory = Mutex::default();
-        let completed = CompletedDirectory::default();
-        let directory = Directory {
-            manager,
-            completed,
-            config,
-            store,
-            database_id,
-            in_memory,
+        let cache = Arc::new(Cache::permanent(config)?);
+        if state.holds_own_lock() {
+            cache.remove_temporaries();
+        }
+        let directory = Arc::new(Directory {
+            manager: watch::Sender::new(new_manager(&cache, &circmgr)?),
+            completed: CompletedDirectory::default(),
+            permanent_cache: Arc::clone(&cache),
+            cache: Mutex::new(cache),
+            has_lost_microdescs: AtomicBool::new(false),
+            state,
             circmgr,
-            events,
-        };
-        let directory = Arc::new(directory);
-        runtime::spawn(forward_events(Arc::downgrade(&directory)));
+            events: broadcast::Sender::new(limits::DIRECTORY_EVENTS_MAX),
+        });
+        runtime::spawn(forward_events(Arc::downgrade(&directory), directory.watch_manager()));
         Ok(directory)
     }
 
     pub(crate) fn manager(&self) -> Arc<Manager> {
-        Arc::clone(&self.manager.read().unwrap_or_else(PoisonError::into_inner))
+        Arc::clone(&self.manager.borrow())
+    }
+
+    /// Watch for replacements of the manager.
+    pub(crate) fn watch_manager(&self) -> watch::Receiver<Arc<Manager>> {
+        self.manager.subscribe()
+    }
+
+    /// Whether there is a timely directory with nearly all of its microdescriptors. arti is content
+    /// with fewer, but the HSDir ring is not.
+    pub(crate) fn is_complete(&self) -> bool {
+        self.netdir(Timeliness::Timely).is_ok_and(|netdir| is_few(netdir.n_missing(), &netdir))
+    }
+
+    /// Replace the manager by one with a writable copy of the permanent cache. The new manager
+    /// downloads through `circmgr`, if that is given. The caller has to bootstrap it.
+    ///
+    /// # Errors
+    /// When no cache can be made.
+    pub(crate) fn use_temporary_cache(
+        &self,
+        circmgr: Option<Arc<CircMgr<CoreRuntime>>>,
+    ) -> Result<(), StackError> {
+        let cache = Arc::new(self.permanent_cache.temporary(self.relays())?);
+        cache.copy_from(&self.permanent_cache);
+        self.install(new_manager(&cache, circmgr.as_ref().unwrap_or(&self.circmgr))?, cache);
+        Ok(())
+    }
+
+    /// Undo [`Self::use_temporary_cache`]. The caller has to bootstrap the new manager.
+    ///
+    /// # Errors
+    /// When the permanent cache cannot be read.
+    pub(crate) fn use_permanent_cache(&self) -> Result<(), StackError> {
+        let cache = Arc::clone(&self.permanent_cache);
+        self.install(new_manager(&cache, &self.circmgr)?, cache);
+        Ok(())
     }
 
     /// Whether the manager's cache is on a disk that cannot be written: the manager's task has then
     /// ended, or will soon.
     pub(crate) fn has_unwritable_cache(&self) -> bool {
-        !self.is_in_memory() && !self.is_cache_writable()
+        let cache = self.cache();
+        cache.kind != CacheKind::InMemory && !cache.is_writable(self.relays())
     }
 
-    /// Whether the manager has its cache in memory, and the disk can be written again. The cache
-    /// should then move back, because the new process of an upgrade starts from the cache on disk.
-    pub(crate) fn can_return_to_disk(&self) -> bool {
-        self.is_in_memory() && self.is_cache_writable()
+    /// Whether the manager uses another cache than the permanent one, which can be written again.
+    /// The manager should then move back, because the next process starts from that cache.
+    pub(crate) fn can_return_to_permanent_cache(&self) -> bool {
+        self.cache().kind != CacheKind::Permanent
+            && self.state.holds_own_lock()
+            && self.permanent_cache.is_writable(self.relays())
     }
 
-    fn is_in_memory(&self) -> bool {
-        self.in_memory.lock().unwrap_or_else(PoisonError::into_inner).is_some()
-    }
-
-    /// Whether the cache's disk has room for the consensus and all microdescriptors, and the
-    /// database file was not replaced.
-    fn is_cache_writable(&self) -> bool {
-        let netdir = self.netdir(Timeliness::Unchecked);
-        let bytes = cache_bytes(netdir.map_or(0, |netdir| netdir.all_relays().count()));
-        let written = tempfile::tempfile_in(&self.config.cache_dir)
-            .and_then(|file| posix_fallocate(file, 0, bytes).map_err(io::Error::from));
-        written.is_ok() && self.database_id == database_id(&self.config)
+    /// Whether the permanent cache has lost microdescriptors that are in use. The manager has them
+    /// in memory, so only a new manager would fetch them again.
+    pub(crate) fn has_incomplete_cache(&self) -> bool {
+        let has_lost = || self.has_lost_microdescs.load(Ordering::Relaxed);
+        // Read the cache again: a manager may have fetched them since.
+        self.cache().kind == CacheKind::Permanent && has_lost() && self.update_cache() && has_lost()
     }
 
     /// Start a new manager, which replaces the old one once it has a directory. Dropping the future
-    /// before that changes nothing.
+    /// before that leaves the old manager in place.
     ///
     /// # Errors
     /// When the new manager cannot start or cannot fetch a directory.
     pub(crate) async fn replace_manager(&self) -> Result<(), StackError> {
-        let mut config = self.config.clone();
-        let mut store = self.store.clone();
-        let mut in_memory = None;
-        if !self.is_cache_writable() {
-            let temp_dir = memory_dir().map_err(cannot("make a directory in memory"))?;
-            let temp_dir = in_memory.insert(temp_dir);
-            temp_dir.path().clone_into(&mut config.cache_dir);
-            store = DirMgrStore::new(&config, CoreRuntime, false)
-                .map_err(cannot("open a directory cache in memory"))?;
-            let path = self.config.cache_dir.display();
-            tracing::warn!("cannot write to {path}: the Tor directory is kept in memory");
-        }
-        let circmgr = Arc::clone(&self.circmgr);
-        let new_manager = DirMgr::create_unbootstrapped(config, CoreRuntime, store, circmgr)
-            .map_err(cannot("start another directory manager"))?;
-        new_manager.bootstrap().await.map_err(cannot("fetch a directory"))?;
+        let cache = self.next_cache()?;
+        let manager = new_manager(&cache, &self.circmgr)?;
+        manager.bootstrap().await.map_err(cannot("fetch a directory"))?;
         // The consensus that the new manager has loaded from disk may be older than the one in use.
         let valid_after = |manager: &Manager| {
             let netdir = manager.netdir(Timeliness::Unchecked).ok();
             netdir.map(|netdir| netdir.lifetime().valid_after())
         };
-        while valid_after(&new_manager) < valid_after(&self.manager()) {
+        while valid_after(&manager) < valid_after(&self.manager()) {
             runtime::sleep(POLL_INTERVAL).await;
         }
-        *self.manager.write().unwrap_or_else(PoisonError::into_inner) = new_manager;
-        *self.in_memory.lock().unwrap_or_else(PoisonError::into_inner) = in_memory;
+        self.install(manager, cache);
         Ok(())
     }
-}
 
-/// Returns the free disk space, in bytes, that the cache needs for a network of `relays` relays.
-fn cache_bytes(relays: usize) -> i64 {
-    let relays = i64::try_from(relays).unwrap_or(i64::MAX);
-    relays.saturating_mul(limits::DIRECTORY_BYTES_PER_RELAY).max(limits::DIRECTORY_BYTES_MAX)
-}
-
-/// Returns the device and inode of the cache's database file, or `None` if it is missing.
-fn database_id(config: &DirMgrConfig) -> Option<(u64, u64)> {
-    let metadata = std::fs::metadata(config.cache_dir.join("dir.sqlite3")).ok()?;
-    Some((metadata.dev(), metadata.ino()))
-}
-
-/// The name prefix of the temporary cache folders in memory; the process ID follows it.
-const TEMP_DIR_PREFIX: &str = "rustbalance-directory-";
-
-/// Create a private temporary folder for the cache, in a memory file system if possible. The folder
-/// is removed when dropped. Also removes the folders that killed processes have left behind.
-fn memory_dir() -> io::Result<TempDir> {
-    let runtime_dir = std::env::var_os("RUNTIME_DIRECTORY").map(PathBuf::from);
-    let parents = runtime_dir.into_iter().chain(["/dev/shm".into(), std::env::temp_dir()]);
-    let prefix = format!("{TEMP_DIR_PREFIX}{}-", std::process::id());
-    let mut last_error = io::Error::from(io::ErrorKind::NotFound);
-    for parent in parents {
-        remove_stale_dirs(&parent);
-        match tempfile::Builder::new().prefix(&prefix).tempdir_in(parent) {
-            Ok(created) => return Ok(created),
-            Err(error) => last_error = error,
+    /// Returns the cache for a new manager: the permanent one if its disk can be written.
+    fn next_cache(&self) -> Result<Arc<Cache>, StackError> {
+        let current = self.cache();
+        if self.can_return_to_permanent_cache() {
+            self.permanent_cache.copy_from(&current);
+            Ok(Arc::clone(&self.permanent_cache))
+        } else if current.kind == CacheKind::InMemory && current.is_intact() {
+            // A memory file system may have no room for a second cache.
+            Ok(current)
+        } else if current.is_writable(self.relays()) {
+            Ok(current)
+        } else {
+            self.permanent_cache.in_memory(self.relays()).map(Arc::new)
         }
     }
-    Err(last_error)
+
+    fn install(&self, manager: Arc<Manager>, cache: Arc<Cache>) {
+        // The new manager may still lack microdescriptors that the old one has.
+        self.completed.keep(self.netdir(Timeliness::Unchecked).ok());
+        self.manager.send_replace(manager);
+        *self.cache.lock().unwrap_or_else(PoisonError::into_inner) = cache;
+    }
+
+    /// Make the cache keep the documents of the directory in use, and let the others expire.
+    /// Returns `false` if there is no directory, or if the cache belongs to another process.
+    fn update_cache(&self) -> bool {
+        let cache = self.cache();
+        let Ok(netdir) = self.netdir(Timeliness::Unchecked) else { return false };
+        if cache.kind == CacheKind::Permanent && !self.state.holds_own_lock() {
+            return false;
+        }
+        let lost = cache.retain(&netdir);
+        self.has_lost_microdescs.store(!is_few(lost, &netdir), Ordering::Relaxed);
+        true
+    }
+
+    fn cache(&self) -> Arc<Cache> {
+        Arc::clone(&self.cache.lock().unwrap_or_else(PoisonError::into_inner))
+    }
+
+    /// Returns the number of relays in the consensus; 0 without a directory.
+    fn relays(&self) -> usize {
+        self.netdir(Timeliness::Unchecked).map_or(0, |netdir| netdir.all_relays().count())
+    }
 }
 
-/// Remove from `parent` the temporary cache folders of processes that have ended.
-fn remove_stale_dirs(parent: &Path) {
-    for entry in std::fs::read_dir(parent).into_iter().flatten().flatten() {
-        let name = entry.file_name();
-        let process =
-            name.to_str().and_then(|name| name.strip_prefix(TEMP_DIR_PREFIX)?.split('-').next());
-        if process.is_some_and(|process| !Path::new("/proc").join(process).exists()) {
-            // Removal fails for another user's folder.
-            let _ = std::fs::remove_dir_all(entry.path());
-        }
-    }
+fn new_manager(
+    cache: &Cache,
+    circmgr: &Arc<CircMgr<CoreRuntime>>,
+) -> Result<Arc<Manager>, StackError> {
+    let config = cache.config.clone();
+    DirMgr::create_unbootstrapped(config, CoreRuntime, cache.store.clone(), Arc::clone(circmgr))
+        .map_err(cannot("start the directory manager"))
+}
+
+/// Whether `missing` microdescriptors of `netdir` are too few to be worth a new manager.
+fn is_few(missing: usize, netdir: &NetDir) -> bool {
+    missing * 100 <= netdir.all_relays().count() * limits::DIRECTORY_MISSING_PERCENT_MAX
 }
 
 impl NetDirProvider for Directory {
@@ -246,16 +271,20 @@ impl NetDirProvider for Directory {
 
 /// Forward the manager's events to the subscribers, until `directory` is dropped. `NewConsensus` is
 /// sent only while the consensus is timely, and again each time that it becomes timely. arti sends
-/// no event for late microdescriptors, so this task also polls the cache for them.
-async fn forward_events(directory: Weak<Directory>) {
+/// no event for late microdescriptors, so this task also polls the cache for them. After each
+/// change of the directory it updates the cache.
+async fn forward_events(directory: Weak<Directory>, mut managers: watch::Receiver<Arc<Manager>>) {
     let mut subscription: Option<(Weak<Manager>, BoxStream<'static, DirEvent>)> = None;
     // Whether `NewConsensus` was sent since the directory last became timely, or since the manager
     // was replaced.
     let mut is_announced = false;
+    // Whether the cache was updated since the directory or the manager last changed.
+    let mut is_cache_updated = false;
     loop {
         let event = match &mut subscription {
             Some((_, events)) => tokio::select! {
                 event = events.next() => event,
+                _ = managers.changed() => None,
                 () = runtime::sleep(POLL_INTERVAL) => None,
             },
             None => None,
@@ -266,8 +295,10 @@ async fn forward_events(directory: Weak<Directory>) {
         if subscription.as_ref().is_none_or(|(old, _)| old.as_ptr() != Arc::as_ptr(&manager)) {
             subscription = Some((Arc::downgrade(&manager), manager.events()));
             is_announced = false;
+            is_cache_updated = false;
         }
         let has_added = directory.completed.add_cached(&manager);
+        let has_changed = has_added || matches!(event, Some(DirEvent::NewConsensus));
         let is_timely = directory.netdir(Timeliness::Timely).is_ok();
         let event = match event {
             Some(DirEvent::NewConsensus) => is_timely.then_some(DirEvent::NewConsensus),
@@ -279,17 +310,8 @@ async fn forward_events(directory: Weak<Directory>) {
             // The event may have no receiver.
             let _ = directory.events.send(event);
         }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::cache_bytes;
-
-    #[test]
-    fn a_disk_needs_room_for_the_directory_that_the_network_has() {
-        // arti's cache of the public network's 10,261 relays takes 51 MB.
-        assert!(cache_bytes(10_261) > 51_000_000 * 3 / 2);
-        assert_eq!(cache_bytes(16), 32 << 20);
+        if has_changed || !is_cache_updated {
+            is_cache_updated = directory.update_cache();
+        }
     }
 }

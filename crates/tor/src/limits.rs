@@ -161,6 +161,29 @@ pub(crate) const DIRECTORY_BYTES_PER_RELAY: i64 = 8 << 10;
 /// time. Afterwards it may start and fetch a newer consensus, whose lists may differ.
 pub(crate) const PROTOCOLS_OBEYED_SECONDS: u64 = 4 * 24 * 3600;
 
+/// The share of the microdescriptors that a directory or its cache may lack, and count as complete.
+/// Some relays' microdescriptors cannot be fetched or parsed.
+pub(crate) const DIRECTORY_MISSING_PERCENT_MAX: usize = 1;
+
+/// The most rows of the directory cache that one transaction changes. It bounds SQLite's journal.
+pub(crate) const DIRECTORY_ROWS_PER_COMMIT_MAX: usize = 1_000;
+
+/// The largest consensus that is copied from one cache to another. A larger one is downloaded.
+pub(crate) const CONSENSUS_BYTES_MAX: usize = 32 << 20;
+
+/// An upgrade fails if its download of the directory takes longer than this.
+pub const UPGRADE_DIRECTORY_SECONDS_MAX: u64 = 300;
+/// An upgrade fails if its download brings less than [`UPGRADE_DIRECTORY_PROGRESS_BYTES_MIN`] in
+/// this time.
+pub(crate) const UPGRADE_DIRECTORY_STALL_SECONDS_MAX: u64 = 15;
+/// The bytes that count as progress of a download: far more than padding and handshakes.
+pub(crate) const UPGRADE_DIRECTORY_PROGRESS_BYTES_MIN: u64 = 64 << 10;
+/// How often the new process of an upgrade checks its download.
+pub(crate) const UPGRADE_DIRECTORY_POLL_MS: u64 = 100;
+
+/// How often the new process of an upgrade tries to get the lock on arti's state.
+pub(crate) const STATE_LOCK_POLL_MS: u64 = 500;
+
 /// How often a new consensus is requested while the last one has expired but is still usable (arti
 /// uses it for three more days). If three such intervals bring no consensus, arti's directory
 /// manager is replaced. The wait before a replacement doubles each time.

@@ -18,6 +18,7 @@
 mod inherited_links;
 mod managers;
 pub mod native;
+mod upgrade_directory;
 
 use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime};
@@ -37,6 +38,7 @@ use tor_rtcompat::scheduler::TaskHandle;
 
 pub use self::inherited_links::link_settings;
 use self::managers::Managers;
+use self::upgrade_directory::UpgradeDownload;
 use crate::advance_builds::AdvanceBuilds;
 use crate::config::{ArtiSettings, report};
 use crate::directory::Directory;
@@ -58,6 +60,8 @@ pub struct TorStack {
     managers: Managers,
     /// Fetches the directory. Only the first stack has it.
     fetcher: Option<Arc<Directory>>,
+    /// Set in the first stack of the new process of an upgrade.
+    upgrade_download: Option<UpgradeDownload>,
     /// The directory, the same for all stacks.
     directory: Arc<dyn NetDirProvider>,
     /// How the guards are divided among the stacks of the process.
@@ -123,7 +127,11 @@ impl TorStack {
         let directory = config.dir_mgr_config().map_err(cannot("read arti's configuration"))?;
         let queue_quota = QueueQuota::new(settings).map_err(cannot("account for memory"))?;
         let managers = Managers::new(settings, plan, 0, &queue_quota)?;
-        let fetcher = Directory::new(directory, Arc::clone(&managers.circmgr))?;
+        let fetcher =
+            Directory::new(directory, Arc::clone(&managers.circmgr), managers.state.clone())?;
+        let upgrade_download = settings
+            .shares_state()
+            .then(|| UpgradeDownload::new(settings, &managers.inherited.relays));
         let provider = plan.directory(Arc::clone(&fetcher) as _);
         protocols::check(provider.as_ref())?;
         let (advance_builds, tasks) = managers.launch(&provider, share)?;
@@ -132,6 +140,7 @@ impl TorStack {
             paths: managers.paths(settings, 0, &load, &provider)?,
             managers,
             fetcher: Some(fetcher),
+            upgrade_download,
             directory: provider,
             plan,
             number: 0,
@@ -176,6 +185,7 @@ impl TorStack {
             paths: managers.paths(settings, number, &load, &directory)?,
             managers,
             fetcher,
+            upgrade_download: None,
             directory,
             plan,
             number,
@@ -229,9 +239,14 @@ impl TorStack {
     /// dropping.
     ///
     /// # Errors
-    /// When a local problem prevents the download.
+    /// When a local problem prevents the download. In an upgrade, also when the download stalls.
     pub async fn bootstrap(&self) -> Result<(), StackError> {
         let Some(fetcher) = &self.fetcher else { return Ok(()) };
+        if let Some(download) = &self.upgrade_download
+            && self.bootstrap_in_upgrade(fetcher, download).await?
+        {
+            return Ok(());
+        }
         loop {
             match fetcher.manager().bootstrap().await {
                 Ok(()) if self.directory.netdir(Timeliness::Unchecked).is_ok() => return Ok(()),
@@ -247,6 +262,7 @@ impl TorStack {
     /// future is polled.
     pub async fn watch_bootstrap(&self, mut on_progress: impl FnMut(BootstrapProgress)) {
         let Some(fetcher) = &self.fetcher else { return std::future::pending().await };
+        let mut managers = fetcher.watch_manager();
         let mut directories = fetcher.manager().bootstrap_events();
         let mut links = self.managers.chanmgr.bootstrap_events();
         let mut skews = self.managers.circmgr.skew_events();
@@ -257,6 +273,7 @@ impl TorStack {
         loop {
             tokio::select! {
                 Some(status) = directories.next() => directory = Some(status),
+                Ok(()) = managers.changed() => directories = fetcher.manager().bootstrap_events(),
                 Some(status) = links.next() => reported.links = status.blockage(),
                 Some(skew) = skews.next() => reported.skew = skew,
                 // The counters of connections send no events, so they are polled.
@@ -289,7 +306,7 @@ impl TorStack {
 
     /// Keep the directory current, for as long as the future is polled. While the consensus has
     /// expired, make arti retry the download. If that does not help, replace arti's directory
-    /// manager.
+    /// manager. Also replace it if its cache would not serve the next process.
     pub async fn keep_directory(&self) {
         let Some(fetcher) = &self.fetcher else { return std::future::pending().await };
         let netdir = |timeliness| self.directory.netdir(timeliness).ok();
@@ -298,8 +315,10 @@ impl TorStack {
         // When the consensus was first seen expired. The manager is replaced `renew_after` later.
         let mut expired_at = None;
         let mut renew_after = DIRECTORY_RENEW * 3;
+        // When the manager was last replaced. It needs some time to fill an incomplete cache.
+        let mut replaced_at: Option<Instant> = None;
         loop {
-            runtime::sleep(NETWORK_RETRY).await;
+            let _ = runtime::timeout(NETWORK_RETRY, self.managers.state.wait_for_new_lock()).await;
             let Some(last) = netdir(Timeliness::Unchecked) else { continue };
             let has_expired = last.lifetime().valid_until() < SystemTime::now();
             let is_usable = netdir(Timeliness::Timely).is_some();
@@ -315,7 +334,12 @@ impl TorStack {
             let mut time_since_expiry = || expired_at.get_or_insert_with(Instant::now).elapsed();
             let is_overdue = has_expired
                 && (fetcher.has_unwritable_cache() || time_since_expiry() >= renew_after);
-            if is_overdue || fetcher.can_return_to_disk() {
+            let may_refill = replaced_at.is_none_or(|at| at.elapsed() >= DIRECTORY_RENEW);
+            if is_overdue
+                || fetcher.can_return_to_permanent_cache()
+                || may_refill && fetcher.has_incomplete_cache()
+            {
+                replaced_at = Some(Instant::now());
                 tracing::debug!("another manager asks for a directory");
                 if let Ok(Err(error)) =
                     runtime::timeout(DIRECTORY_RENEW, fetcher.replace_manager()).await

@@ -4,18 +4,23 @@
 //! * A failed write is only logged. If arti's managers saw the error they would end their tasks,
 //!   and vanguards would no longer rotate.
 //! * During an upgrade the old process holds the lock on the files. The new process reads the same
-//!   guards and vanguards, and its writes are skipped until one of arti's tasks gets the lock.
+//!   guards and vanguards, and its writes are skipped until it gets the lock. It then writes its
+//!   vanguards at once: arti would write them only with the next consensus.
 //! * A stack may use the guards of another stack, its *leader*. Such a *follower* reads the guards
 //!   from the leader's files, and writes only its vanguards to its own files.
 
-use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
 
+use rustbalance_runtime as runtime;
 use rustbalance_types::repeats::Repeats;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use tor_persist::{Error, FsStateMgr, LockStatus, StateMgr};
 
 use crate::engine::vanguards::StoredVanguards;
+use crate::limits;
 
 /// The storage key of the vanguards. A follower keeps them in its own files: arti reads vanguards
 /// only at the start, so two stacks with the same file would overwrite each other's sets.
@@ -32,6 +37,10 @@ pub(crate) struct StateFiles {
     own_files: FsStateMgr,
     /// For a follower, the files of its leader.
     leader_files: Option<FsStateMgr>,
+    /// Whether the lock was taken, and arti has not learnt that yet.
+    is_lock_new: Arc<AtomicBool>,
+    /// The vanguards whose write was skipped for lack of the lock.
+    unwritten_vanguards: Arc<Mutex<Option<serde_json::Value>>>,
     /// Limits how often a failed write is logged.
     write_warnings: Arc<Repeats>,
     /// A copy of the vanguards that arti has stored most recently, even if the write to disk was
@@ -47,6 +56,8 @@ impl StateFiles {
         StateFiles {
             own_files,
             leader_files,
+            is_lock_new: Arc::default(),
+            unwritten_vanguards: Arc::default(),
             write_warnings: Arc::default(),
             vanguards: StoredVanguards::default(),
         }
@@ -56,6 +67,44 @@ impl StateFiles {
     /// `can_store`, this can be true for a follower.
     pub(crate) fn holds_own_lock(&self) -> bool {
         self.own_files.can_store()
+    }
+
+    /// Take the lock on the stack's own files, if it is free. Returns whether it is held now.
+    pub(crate) fn take_lock(&self) -> bool {
+        self.lock_own_files().is_ok_and(|status| status.held())
+    }
+
+    /// Take the lock as soon as the old process of an upgrade has ended; arti tries only once a
+    /// minute. Never returns if this process holds the lock already.
+    pub(crate) async fn wait_for_new_lock(&self) {
+        if self.holds_own_lock() {
+            std::future::pending::<()>().await;
+        }
+        while !self.take_lock() {
+            runtime::sleep(Duration::from_millis(limits::STATE_LOCK_POLL_MS)).await;
+        }
+    }
+
+    #[expect(clippy::result_large_err, reason = "the error type of arti's trait")]
+    fn lock_own_files(&self) -> Result<LockStatus, Error> {
+        // This mutex keeps the write below from overtaking a later one.
+        let mut unwritten = self.unwritten_vanguards.lock().unwrap_or_else(PoisonError::into_inner);
+        let status = self.own_files.try_lock()?;
+        if status == LockStatus::NewlyAcquired {
+            self.is_lock_new.store(true, Ordering::Relaxed);
+            if let Some(vanguards) = unwritten.take() {
+                self.write(VANGUARDS, &vanguards);
+            }
+        }
+        Ok(status)
+    }
+
+    fn write(&self, key: &str, value: &impl Serialize) {
+        if let Err(error) = self.own_files.store(key, value)
+            && let Some(more) = self.write_warnings.say()
+        {
+            tracing::warn!("cannot store arti's {key}: {error}{more}");
+        }
     }
 }
 
@@ -71,20 +120,17 @@ impl StateMgr for StateFiles {
     fn store<S: Serialize>(&self, key: &str, value: &S) -> Result<(), Error> {
         if key == VANGUARDS {
             self.vanguards.note(value);
+            let mut unwritten =
+                self.unwritten_vanguards.lock().unwrap_or_else(PoisonError::into_inner);
+            if self.holds_own_lock() {
+                self.write(key, value);
+            } else {
+                *unwritten = serde_json::to_value(value).ok();
+            }
+        } else if self.can_store() {
+            self.write(key, value);
         }
-        let belongs_in_own_files = self.leader_files.is_none() || key == VANGUARDS;
-        match belongs_in_own_files && self.own_files.can_store() {
-            true => match self.own_files.store(key, value) {
-                Err(error) => {
-                    if let Some(more) = self.write_warnings.say() {
-                        tracing::warn!("cannot store arti's {key}: {error}{more}");
-                    }
-                    Ok(())
-                }
-                written => written,
-            },
-            false => Ok(()),
-        }
+        Ok(())
     }
 
     fn can_store(&self) -> bool {
@@ -92,8 +138,10 @@ impl StateMgr for StateFiles {
     }
 
     fn try_lock(&self) -> Result<LockStatus, Error> {
-        let status = self.own_files.try_lock()?;
+        let status = self.lock_own_files()?;
+        let is_new = self.is_lock_new.swap(false, Ordering::Relaxed);
         match self.leader_files {
+            None if is_new => Ok(LockStatus::NewlyAcquired),
             None => Ok(status),
             Some(_) => Ok(LockStatus::NoLock),
         }
@@ -106,7 +154,7 @@ impl StateMgr for StateFiles {
 
 #[cfg(test)]
 mod tests {
-    use tor_persist::{FsStateMgr, StateMgr as _};
+    use tor_persist::{FsStateMgr, LockStatus, StateMgr as _};
 
     use super::StateFiles;
 
@@ -134,6 +182,23 @@ mod tests {
         assert!(new.try_lock().expect("it can be tried").held());
         new.store("guards", &"the new one's").expect("it is ours");
         assert_eq!(read(&new, "guards").as_deref(), Some("the new one's"));
+    }
+
+    #[test]
+    fn vanguards_that_were_chosen_without_the_lock_are_written_with_it() {
+        let dir = tempfile::tempdir().expect("a temporary directory can be made");
+        let old = StateFiles::new(files(dir.path()), None);
+        let new = StateFiles::new(files(dir.path()), None);
+        assert!(old.take_lock() && !new.take_lock());
+        old.store("vanguards", &"the old one's").expect("it is locked");
+        new.store("vanguards", &"the new one's").expect("it is skipped");
+        assert_eq!(read(&new, "vanguards").as_deref(), Some("the old one's"));
+        old.unlock().expect("it is locked");
+        assert!(new.take_lock());
+        assert_eq!(read(&new, "vanguards").as_deref(), Some("the new one's"));
+        // arti still learns once that the lock is new.
+        assert_eq!(new.try_lock().expect("it can be tried"), LockStatus::NewlyAcquired);
+        assert_eq!(new.try_lock().expect("it can be tried"), LockStatus::AlreadyHeld);
     }
 
     #[test]

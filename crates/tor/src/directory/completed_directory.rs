@@ -32,6 +32,11 @@ impl CompletedDirectory {
         copy.as_ref().filter(is_more_complete).cloned().unwrap_or(netdir)
     }
 
+    /// Use `netdir`, the directory of a manager that is being replaced, as the copy.
+    pub(super) fn keep(&self, netdir: Option<Arc<NetDir>>) {
+        *self.0.write().unwrap_or_else(PoisonError::into_inner) = netdir;
+    }
+
     /// Look up the missing microdescriptors in the cache of arti's directory manager, and add those
     /// that are there to the copy. Returns whether any were added.
     pub(super) fn add_cached(&self, manager: &Manager) -> bool {

@@ -30,11 +30,19 @@ pub fn link_settings(arti: &ArtiSettings, stacks: u16, sources: &[Ipv4Addr]) -> 
     })
 }
 
+/// The inherited links of a stack that arti has adopted.
+#[derive(Default)]
+pub(super) struct VerifiedLinks {
+    /// The links that single onion mode had opened directly to a rendezvous or introduction point.
+    pub(super) direct: Vec<Weak<Channel>>,
+    /// The relays of the other links: guards and directory caches.
+    pub(super) relays: Vec<OwnedChanTarget>,
+}
+
 /// Make `manager` verify and adopt the inherited links of a stack, by replaying each link's
-/// recorded handshake to it. Call before any task can dial the same relays. Returns those links
-/// that single onion mode had opened directly to a rendezvous or introduction point.
-pub(super) fn verify(stack: u16, manager: &ChanMgr<CoreRuntime>) -> Vec<Weak<Channel>> {
-    let mut direct = Vec::new();
+/// recorded handshake to it. Call before any task can dial the same relays.
+pub(super) fn verify(stack: u16, manager: &ChanMgr<CoreRuntime>) -> VerifiedLinks {
+    let mut verified = VerifiedLinks::default();
     handover::verify_inherited(stack, |link| {
         let mut target = OwnedChanTarget::builder();
         target.ed_identity(link.relay.into()).addrs(vec![link.peer]);
@@ -43,11 +51,13 @@ pub(super) fn verify(stack: u16, manager: &ChanMgr<CoreRuntime>) -> Vec<Weak<Cha
         // when the first circuit for a client or an introduction point is built on it.
         let open = tokio::task::unconstrained(manager.get_or_launch(&target, ChannelUsage::Dir));
         match open.now_or_never() {
-            Some(Ok((channel, _))) if link.is_direct => direct.push(Arc::downgrade(&channel)),
-            Some(Ok(_)) => {}
+            Some(Ok((channel, _))) if link.is_direct => {
+                verified.direct.push(Arc::downgrade(&channel))
+            }
+            Some(Ok((channel, _))) => verified.relays.push(channel.target().clone()),
             Some(Err(error)) => tracing::warn!("an inherited link is refused: {}", report(&error)),
             None => tracing::warn!("an inherited link is refused: its handshake is not whole"),
         }
     });
-    direct
+    verified
 }

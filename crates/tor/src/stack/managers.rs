@@ -1,6 +1,6 @@
 //! Makes and starts arti's link, guard and circuit managers for one `TorStack`.
 
-use std::sync::{Arc, Weak};
+use std::sync::Arc;
 
 use rustbalance_link::CoreRuntime;
 use rustbalance_link::rtcompat::without_spawning;
@@ -11,10 +11,9 @@ use tor_guardmgr::GuardMgr;
 use tor_netdir::NetDirProvider;
 use tor_netdir::params::NetParameters;
 use tor_persist::{FsStateMgr, StateMgr};
-use tor_proto::channel::Channel;
 use tor_rtcompat::scheduler::TaskHandle;
 
-use super::inherited_links;
+use super::inherited_links::{self, VerifiedLinks};
 use crate::advance_builds::AdvanceBuilds;
 use crate::config::{ArtiSettings, report};
 use crate::engine::StackPaths;
@@ -33,9 +32,9 @@ pub(super) struct Managers {
     pub(super) circmgr: Arc<CircMgr<CoreRuntime>>,
     pub(super) chanmgr: Arc<ChanMgr<CoreRuntime>>,
     /// Where guards and vanguards are kept.
-    state: StateFiles,
-    /// The direct links of single onion mode that this process has inherited in an upgrade.
-    inherited: Vec<Weak<Channel>>,
+    pub(super) state: StateFiles,
+    /// The links that this process has inherited in an upgrade.
+    pub(super) inherited: VerifiedLinks,
 }
 
 impl Managers {
@@ -68,7 +67,7 @@ impl Managers {
         let leader = leader.map(files).transpose()?;
         let state = StateFiles::new(files(number)?, leader);
         // In an upgrade (`shares_state`) the old process still holds the lock, which is no error.
-        // One of arti's tasks takes the lock once the old process has ended.
+        // The lock is taken once the old process has ended.
         let is_locked_by_us =
             state.try_lock().map_err(state_error)?.held() || state.holds_own_lock();
         if !is_locked_by_us && !settings.shares_state() {
@@ -133,7 +132,7 @@ impl Managers {
         let paths = || StackPaths::new(settings, number, guards, links, load, directory, vanguards);
         let paths = settings.has_native_circuits().then(paths).transpose()?;
         if let Some(direct) = paths.as_ref().and_then(|paths| paths.direct.as_ref()) {
-            direct.count_inherited(&self.inherited);
+            direct.count_inherited(&self.inherited.direct);
         }
         Ok(paths.map(Arc::new))
     }

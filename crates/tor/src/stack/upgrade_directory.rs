@@ -1,0 +1,268 @@
+//! Gets the Tor directory for the new process of an upgrade. [`TorStack::bootstrap`] calls it.
+//!
+//! The old process holds the lock on the directory cache, so the new one can only read that cache.
+//! Usually it has everything. If not, the new process copies it to a temporary cache, and fetches
+//! the rest while the old process serves. If that download stalls, the upgrade fails.
+//!
+//! The download uses only the links that were inherited from the old process. Without a directory,
+//! the stack's own guard manager cannot tell which of its samples is in use, and could dial another
+//! relay, or a guard of another stack. So the download has a guard manager of its own, which has no
+//! guards, and the inherited links' relays as its fallback directories.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::{Duration, Instant};
+
+use futures::FutureExt as _;
+use rustbalance_link::CoreRuntime;
+use rustbalance_runtime::{self as runtime, open_links};
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+use tor_chanmgr::ChanMgr;
+use tor_circmgr::CircMgr;
+use tor_dircommon::fallback::FallbackList;
+use tor_dirmgr::FallbackDir;
+use tor_guardmgr::bridge::BridgeConfig;
+use tor_guardmgr::{GuardMgr, GuardMgrConfig};
+use tor_linkspec::{HasAddrs as _, HasRelayIds as _, OwnedChanTarget};
+use tor_netdir::{NetDirProvider as _, Timeliness};
+use tor_persist::{Error, LockStatus, StateMgr};
+
+use super::TorStack;
+use crate::config::{ArtiSettings, report};
+use crate::directory::Directory;
+use crate::error::{StackError, cannot};
+use crate::{limits, network};
+
+/// How often the progress of the download is checked.
+const POLL_INTERVAL: Duration = Duration::from_millis(limits::UPGRADE_DIRECTORY_POLL_MS);
+
+/// What the new process of an upgrade needs for a download.
+pub(super) struct UpgradeDownload {
+    settings: ArtiSettings,
+    /// The relays of the inherited links; empty if the links could not be passed.
+    relays: FallbackRelays,
+}
+
+/// The configuration of a guard manager that has only fallback directories.
+struct FallbackRelays(FallbackList);
+
+/// A storage that is empty, and stays so.
+#[derive(Clone)]
+struct NoStorage;
+
+/// Why a download was given up.
+#[derive(Debug, thiserror::Error)]
+enum DownloadError {
+    #[error("the download has failed: {}", report(.0))]
+    Failed(Box<tor_dirmgr::Error>),
+    #[error("{0}")]
+    Unreachable(String),
+    #[error(
+        "the relays have sent nothing usable for {} s; check the network, the clock and \
+         [arti.tor_network]",
+        limits::UPGRADE_DIRECTORY_STALL_SECONDS_MAX
+    )]
+    Stalled,
+    #[error("the download has not ended within {} s", limits::UPGRADE_DIRECTORY_SECONDS_MAX)]
+    TooSlow,
+}
+
+/// Decides when a download has stalled.
+struct DownloadProgress {
+    begun: Instant,
+    /// When the download last made progress, and the bytes that the links had received by then.
+    advanced_at: Instant,
+    bytes: u64,
+}
+
+impl UpgradeDownload {
+    /// `inherited` are the relays of the first stack's inherited links.
+    pub(super) fn new(settings: &ArtiSettings, inherited: &[OwnedChanTarget]) -> UpgradeDownload {
+        let fallback = |relay: &OwnedChanTarget| {
+            let mut fallback = FallbackDir::builder();
+            fallback.rsa_identity(*relay.rsa_identity()?).ed_identity(*relay.ed_identity()?);
+            fallback.orports().extend(relay.addrs());
+            fallback.build().ok()
+        };
+        let relays = FallbackRelays(inherited.iter().filter_map(fallback).into());
+        UpgradeDownload { settings: settings.clone(), relays }
+    }
+
+    /// Returns a circuit manager that uses only the inherited links; `None` without such links.
+    fn circuits(
+        &self,
+        links: &Arc<ChanMgr<CoreRuntime>>,
+    ) -> Result<Option<Arc<CircMgr<CoreRuntime>>>, StackError> {
+        if self.relays.0.is_empty() {
+            return Ok(None);
+        }
+        let guards = GuardMgr::new(CoreRuntime, NoStorage, &self.relays)
+            .map_err(cannot("start a guard manager for the download"))?;
+        let config = self.settings.config();
+        let circuits = CircMgr::new(config, NoStorage, &CoreRuntime, Arc::clone(links), &guards)
+            .map_err(cannot("start a circuit manager for the download"))?;
+        Ok(Some(Arc::new(circuits)))
+    }
+}
+
+impl TorStack {
+    /// Load the directory from the old process's cache, and fetch what is missing. Returns `false`
+    /// if that has failed and the old process has ended: the caller then bootstraps as in any
+    /// start.
+    ///
+    /// # Errors
+    /// When no usable directory can be had, and the old process still runs.
+    pub(super) async fn bootstrap_in_upgrade(
+        &self,
+        fetcher: &Directory,
+        download: &UpgradeDownload,
+    ) -> Result<bool, StackError> {
+        // The first poll loads the cache.
+        if matches!(fetcher.manager().bootstrap().now_or_never(), Some(Ok(())))
+            && fetcher.is_complete()
+        {
+            return Ok(true);
+        }
+        tracing::info!("the old process's cache lacks a part of the Tor directory: fetching it");
+        fetcher.use_temporary_cache(download.circuits(&self.managers.chanmgr)?)?;
+        let Err(problem) = fetch(fetcher).await else { return Ok(true) };
+        if fetcher.netdir(Timeliness::Timely).is_ok() {
+            tracing::warn!("the Tor directory is usable, but incomplete: {problem}");
+            return Ok(true);
+        }
+        if self.managers.state.take_lock() {
+            return fetcher.use_permanent_cache().map(|()| false);
+        }
+        let problem =
+            format!("the old process's cache lacks it, and {problem}. The old process goes on");
+        Err(StackError::Bootstrap { problem })
+    }
+}
+
+/// Run the download until the directory is complete.
+async fn fetch(fetcher: &Directory) -> Result<(), DownloadError> {
+    let manager = fetcher.manager();
+    let download = async {
+        match manager.bootstrap().await {
+            // The manager's task goes on to fetch the last microdescriptors.
+            Ok(()) => std::future::pending().await,
+            Err(error) => Err(DownloadError::Failed(Box::new(error))),
+        }
+    };
+    let completion = async {
+        let mut progress = DownloadProgress::new(received_bytes(), Instant::now());
+        while !fetcher.is_complete() {
+            if let Some(problem) = progress.check(received_bytes(), Instant::now()) {
+                let failures = runtime::connect_attempts().failures;
+                return Err(
+                    network::unreachable(failures).map_or(problem, DownloadError::Unreachable)
+                );
+            }
+            runtime::sleep(POLL_INTERVAL).await;
+        }
+        Ok(())
+    };
+    tokio::select! {
+        biased;
+        failed = download => failed,
+        result = completion => result,
+    }
+}
+
+/// Returns the bytes that this process has received on its open links.
+fn received_bytes() -> u64 {
+    open_links().iter().map(|link| link.bytes_in.load(Ordering::Relaxed)).sum()
+}
+
+impl DownloadProgress {
+    fn new(bytes: u64, now: Instant) -> DownloadProgress {
+        DownloadProgress { begun: now, advanced_at: now, bytes }
+    }
+
+    /// Record that the open links have received `bytes` in all. Returns the reason to give up, if
+    /// there is one.
+    fn check(&mut self, bytes: u64, now: Instant) -> Option<DownloadError> {
+        // The sum falls when a link closes.
+        self.bytes = self.bytes.min(bytes);
+        if bytes - self.bytes >= limits::UPGRADE_DIRECTORY_PROGRESS_BYTES_MIN {
+            self.advanced_at = now;
+            self.bytes = bytes;
+        }
+        let stall_max = limits::UPGRADE_DIRECTORY_STALL_SECONDS_MAX;
+        let total_max = limits::UPGRADE_DIRECTORY_SECONDS_MAX;
+        if now.duration_since(self.advanced_at).as_secs() >= stall_max {
+            Some(DownloadError::Stalled)
+        } else if now.duration_since(self.begun).as_secs() >= total_max {
+            Some(DownloadError::TooSlow)
+        } else {
+            None
+        }
+    }
+}
+
+impl AsRef<FallbackList> for FallbackRelays {
+    fn as_ref(&self) -> &FallbackList {
+        &self.0
+    }
+}
+
+impl AsRef<[BridgeConfig]> for FallbackRelays {
+    fn as_ref(&self) -> &[BridgeConfig] {
+        &[]
+    }
+}
+
+impl GuardMgrConfig for FallbackRelays {
+    fn bridges_enabled(&self) -> bool {
+        false
+    }
+}
+
+impl StateMgr for NoStorage {
+    fn load<D: DeserializeOwned>(&self, _: &str) -> Result<Option<D>, Error> {
+        Ok(None)
+    }
+
+    fn store<S: Serialize>(&self, _: &str, _: &S) -> Result<(), Error> {
+        Ok(())
+    }
+
+    fn can_store(&self) -> bool {
+        false
+    }
+
+    fn try_lock(&self) -> Result<LockStatus, Error> {
+        Ok(LockStatus::NoLock)
+    }
+
+    fn unlock(&self) -> Result<(), Error> {
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{DownloadError, DownloadProgress, Duration, Instant};
+
+    /// Returns the second in which a download is given up, and the reason. `bytes` gives the bytes
+    /// that the open links have received by each second.
+    fn end(bytes: impl Fn(u64) -> u64) -> (u64, DownloadError) {
+        let start = Instant::now();
+        let mut progress = DownloadProgress::new(bytes(0), start);
+        let check = |second| {
+            Some((second, progress.check(bytes(second), start + Duration::from_secs(second))?))
+        };
+        (0..1_000).find_map(check).expect("every download has a time limit")
+    }
+
+    #[test]
+    fn a_download_is_given_up_when_it_stalls_and_not_while_it_is_merely_slow() {
+        // A padding cell in each second is no progress.
+        assert_eq!(end(|second| 536 * second).0, 15);
+        assert_eq!(end(|second| 100_000 * second.min(40)).0, 55);
+        // A link closes in second 100.
+        let (second, reason) = end(|second| 10_000 * (second % 100));
+        assert!(second == 300 && matches!(reason, DownloadError::TooSlow), "{second}: {reason}");
+    }
+}
