@@ -1,6 +1,7 @@
 //! Small troubles on a rough network, none of which may become an outage. The service has its
 //! defaults, every hop has a delay, and eight new clients come each second. The tests need root.
 
+mod age;
 mod hung_guard;
 mod refusals;
 mod uplink;

@@ -13,6 +13,7 @@
 //! demo and by benchmarks; for people there is the binary `lab`. It does not use arti: the
 //! measuring code must not be the measured code.
 
+pub mod age;
 mod backend;
 pub mod client;
 pub mod control;
