@@ -1,7 +1,6 @@
 //! One run: subjects take turns, rounds with a failure are void, samples are written as they come.
 
 use std::fs::File;
-use std::io::Write as _;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
@@ -219,7 +218,7 @@ impl Bench {
     /// # Errors
     /// When it cannot be written.
     pub fn record(&mut self, sample: Sample) -> Result<()> {
-        writeln!(self.raw, "{}", serde_json::to_string(&sample)?)?;
+        sample.write(&mut self.raw)?;
         self.samples.push(sample);
         Ok(())
     }

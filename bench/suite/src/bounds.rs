@@ -13,7 +13,7 @@ use crate::sample::{Sample, Summary, summary};
 use crate::subject::{Kind, OTHER};
 use crate::suites::{
     builds, bytes, clients, dashboards, far, flood, hydra, memory, moves, nodes, plane, rendezvous,
-    start, steady, users, wire,
+    rough, start, steady, users, wire,
 };
 
 /// The file of bounds, from the root of the repository.
@@ -301,7 +301,8 @@ fn measured(samples: &[Sample]) -> Vec<(&'static str, &'static str, Option<f64>)
     let beside = beside.map(|rule| (rule.name, rule.of.0, rule.measure(samples)));
     let steady = steady::figures::bounded(samples).map(|(name, value)| (name, steady::NAME, value));
     let flood = flood::far::bounded(samples).map(|(name, value)| (name, flood::NAME, value));
-    rules.chain(beside).chain(steady).chain(flood).collect()
+    let rough = rough::figures::bounded(samples).map(|(name, value)| (name, rough::NAME, value));
+    rules.chain(beside).chain(steady).chain(rough).chain(flood).collect()
 }
 
 /// The A/A difference of each figure of [`measured`]: the figure with only the first of two equal

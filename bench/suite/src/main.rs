@@ -28,18 +28,19 @@ use rustbalance_lab::{Lab, Size};
 
 use self::bench::{Bench, C_TORS, Level};
 use self::binaries::Binary;
+use self::sample::Sample;
 use self::site::Site;
 use self::subject::{Kind, OTHER, Subject};
 use self::suites::{
     self as suite, builds, bytes, clients, dashboards, far, flood, hydra, memory, moves, nodes,
-    rendezvous, scale, start, steady, tuning, users, wire,
+    rendezvous, rough, scale, start, steady, tuning, users, wire,
 };
 
 /// Compare RustBalance with C tor, and with C tor, OnionBalance and HAProxy together.
 ///
 /// Brings a private Tor network up on this machine, lets the subjects take turns, and writes raw
 /// data (JSON lines), a report and pictures to a new directory. Nothing touches the public Tor
-/// network. Without SUITE all suites run; with --quick all but the last eleven.
+/// network. Without SUITE all suites run; with --quick all but the last twelve.
 #[derive(Parser)]
 #[command(
     name = "bench/run",
@@ -128,6 +129,8 @@ enum Suite {
     Users,
     /// Clients at a fixed rate through upgrades, restarts, crashes and stalls; as root
     Steady,
+    /// Clients at a fixed rate while relays refuse, crawl and hang, and packets vanish; as root
+    Rough,
 }
 
 impl Suite {
@@ -152,6 +155,7 @@ impl Suite {
             Suite::Builds => builds::NAME,
             Suite::Users => users::NAME,
             Suite::Steady => steady::NAME,
+            Suite::Rough => rough::NAME,
         }
     }
 
@@ -175,6 +179,7 @@ impl Suite {
             Suite::Builds => builds::steps(level, rounds),
             Suite::Users => users::steps(level),
             Suite::Steady => steady::steps(level, &arguments.steady),
+            Suite::Rough => 1,
         }
     }
 }
@@ -210,20 +215,10 @@ fn kinds(level: Level, epoll: bool) -> Vec<Kind> {
     kinds
 }
 
-/// Measure, report, and say whether the bounds hold.
-fn run(arguments: &Arguments) -> Result<bool> {
-    let level = match (arguments.smoke, arguments.quick) {
-        (true, _) => Level::Smoke,
-        (false, true) => Level::Quick,
-        (false, false) => Level::Full,
-    };
-    if let Some(dir) = &arguments.report {
-        let samples = sample::read(&dir.join("raw.jsonl"))?;
-        return report(dir, report::Run { samples: &samples, level });
-    }
-    let Some(out) = &arguments.out else { anyhow::bail!("name a directory with --out") };
+/// The suites of a run, in their order.
+fn chosen_suites(arguments: &Arguments, level: Level) -> Vec<Suite> {
     let all = Suite::value_variants();
-    let suites: Vec<Suite> = match arguments.suites.is_empty() {
+    match arguments.suites.is_empty() {
         // Each of these takes minutes of a quarter of an hour, and few changes concern it.
         true if level == Level::Quick => {
             let left_out = [
@@ -238,12 +233,28 @@ fn run(arguments: &Arguments) -> Result<bool> {
                 Suite::Builds,
                 Suite::Users,
                 Suite::Steady,
+                Suite::Rough,
             ];
             all.iter().copied().filter(|suite| !left_out.contains(suite)).collect()
         }
         true => all.to_vec(),
         false => all.iter().copied().filter(|suite| arguments.suites.contains(suite)).collect(),
+    }
+}
+
+/// Measure, report, and say whether the bounds hold.
+fn run(arguments: &Arguments) -> Result<bool> {
+    let level = match (arguments.smoke, arguments.quick) {
+        (true, _) => Level::Smoke,
+        (false, true) => Level::Quick,
+        (false, false) => Level::Full,
     };
+    if let Some(dir) = &arguments.report {
+        let samples = sample::read(&dir.join("raw.jsonl"))?;
+        return report(dir, report::Run { samples: &samples, level });
+    }
+    let Some(out) = &arguments.out else { anyhow::bail!("name a directory with --out") };
+    let suites = chosen_suites(arguments, level);
     let absolute = |file: &PathBuf| {
         std::fs::canonicalize(file).with_context(|| format!("there is no {}", file.display()))
     };
@@ -254,6 +265,10 @@ fn run(arguments: &Arguments) -> Result<bool> {
     let commit = arguments.other_commit.as_deref();
     let second = other.as_deref().map(|path| Binary { name: OTHER, path, commit });
     binaries::write(out, [own].into_iter().chain(second))?;
+    if suites == [Suite::Rough] {
+        let samples = run_rough_alone(out, level, arguments, &absolute(&arguments.rustbalance)?)?;
+        return Ok(report(out, report::Run { samples: &samples, level })? || !arguments.check);
+    }
     // Vanguards full need more relays than the small lab has; the far end brings its own.
     let has_own_relays = suites.iter().all(|suite| matches!(suite, Suite::Builds | Suite::Users));
     let size = if level == Level::Smoke || has_own_relays { Size::Small } else { Size::Full };
@@ -270,6 +285,23 @@ fn run(arguments: &Arguments) -> Result<bool> {
     let failed = level == Level::Smoke && bench.samples.iter().any(|one| one.void.is_some());
     let holds = report(out, report::Run { samples: &bench.samples, level })?;
     Ok(!failed && (holds || !arguments.check))
+}
+
+/// Run `rough`, which has its own network, without a second lab that would take CPU time from it.
+fn run_rough_alone(
+    out: &Path,
+    level: Level,
+    arguments: &Arguments,
+    binary: &Path,
+) -> Result<Vec<Sample>> {
+    let mut raw = std::fs::File::create_new(out.join("raw.jsonl"))?;
+    let mut samples = Vec::new();
+    rough::run(level, &arguments.steady, binary, &mut |sample| {
+        sample.write(&mut raw)?;
+        samples.push(sample);
+        Ok(())
+    })?;
+    Ok(samples)
 }
 
 /// Write the report of a run, show its first page, and say whether the bounds of what it measured
@@ -317,6 +349,11 @@ fn run_suites(
             Suite::Builds => builds::run(bench, rounds, other_binary)?,
             Suite::Users => users::run(bench, other_binary)?,
             Suite::Steady => steady::run(bench, &arguments.steady, arguments.rounds)?,
+            Suite::Rough => {
+                let binary = bench.site.rustbalance.clone();
+                rough::run(bench.level, &arguments.steady, &binary, &mut |one| bench.record(one))?;
+                bench.step(rough::NAME);
+            }
             Suite::Flood => flood::far::run(bench, rounds)?,
             Suite::Bytes | Suite::Rendezvous | Suite::Scale => {}
         }
@@ -353,7 +390,8 @@ fn run_suites(
             | Suite::Wire
             | Suite::Builds
             | Suite::Users
-            | Suite::Steady => {}
+            | Suite::Steady
+            | Suite::Rough => {}
         }
     }
     Ok(())

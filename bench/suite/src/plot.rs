@@ -1,5 +1,5 @@
-//! Pictures of a report: bars with the spread of the rounds, and bars of shares. As SVG, and as PNG
-//! where rsvg-convert is there.
+//! Pictures of a report: bars with the spread of the rounds, bars of shares, and lines over time.
+//! As SVG, and as PNG where rsvg-convert is there.
 
 use std::path::Path;
 use std::process::{Command, Stdio};
@@ -21,6 +21,14 @@ pub struct Bar {
     pub series: usize,
     /// Its height and spread.
     pub summary: Summary,
+}
+
+/// One figure over time.
+pub struct Panel {
+    /// The figure's name.
+    pub title: &'static str,
+    /// Each subject's name, and its value in each slice of time.
+    pub series: Vec<(&'static str, Vec<f64>)>,
 }
 
 /// Size of a picture in pixels.
@@ -80,6 +88,52 @@ pub fn shares(path: &Path, names: [&str; 3], rows: &[(String, [f64; 3])]) -> Res
                 left = right;
             }
         }
+    }
+    area.present()?;
+    convert(path);
+    Ok(())
+}
+
+/// Draw panels below each other, for slices of so many minutes. `shaded` has an entry for each
+/// slice, and says whether its background is grey.
+///
+/// # Errors
+/// When the files cannot be written.
+pub fn timeline(path: &Path, minutes: f64, shaded: &[bool], panels: &[Panel]) -> Result<()> {
+    const PANEL_HEIGHT: u32 = 150;
+    let height = PANEL_HEIGHT * u32::try_from(panels.len())?;
+    let area = SVGBackend::new(path, (SIZE.0, height)).into_drawing_area();
+    area.fill(&WHITE)?;
+    let minute = |slice: usize| minutes * slice as f64;
+    for (panel, part) in panels.iter().zip(area.split_evenly((panels.len(), 1))) {
+        let values = panel.series.iter().flat_map(|(_, values)| values.iter().copied());
+        let top = 1.1 * values.fold(1.0, f64::max);
+        let mut chart = ChartBuilder::on(&part)
+            .caption(format!("{}, by minute", panel.title), ("sans-serif", 15).into_font())
+            .margin(6)
+            .margin_right(16)
+            .x_label_area_size(20)
+            .y_label_area_size(44)
+            .build_cartesian_2d(0.0..minute(shaded.len().max(1)), 0.0..top)?;
+        let grey = RGBColor(228, 228, 228).filled();
+        let slices = (0..shaded.len()).filter(|at| shaded[*at]);
+        chart.draw_series(
+            slices.map(|at| Rectangle::new([(minute(at), 0.0), (minute(at + 1), top)], grey)),
+        )?;
+        chart.configure_mesh().disable_mesh().y_labels(4).draw()?;
+        // The first line is wider, so that it shows where the second one covers it.
+        for (((name, values), colour), width) in panel.series.iter().zip(COLOURS).zip([4, 2]) {
+            let step =
+                |(at, value): (usize, &f64)| [(minute(at), *value), (minute(at + 1), *value)];
+            let points: Vec<_> = values.iter().enumerate().flat_map(step).collect();
+            chart
+                .draw_series([PathElement::new(points, colour.stroke_width(width))])?
+                .label(*name)
+                .legend(move |(x, y)| {
+                    Rectangle::new([(x, y - 2), (x + 12, y + 2)], colour.filled())
+                });
+        }
+        chart.configure_series_labels().draw()?;
     }
     area.present()?;
     convert(path);

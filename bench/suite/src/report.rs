@@ -13,7 +13,7 @@ use crate::bounds::Verdict;
 use crate::plot::{self, Bar};
 use crate::sample::{Sample, Summary, summary};
 use crate::subject::Kind;
-use crate::suites::{builds, bytes, clients, memory, rendezvous, scale, steady, wire};
+use crate::suites::{builds, bytes, clients, memory, rendezvous, rough, scale, steady, wire};
 
 /// What a report is made of.
 #[derive(Clone, Copy, Debug)]
@@ -52,6 +52,7 @@ pub fn write(dir: &Path, run: Run<'_>, verdicts: &[Verdict], command: &str) -> R
     text.push_str(&builds::report(samples));
     text.push_str(&wire::report(samples));
     text.push_str(&steady::figures::report(dir, samples)?);
+    text.push_str(&rough::figures::report(dir, samples)?);
     text.push_str("\n## What larger machines would carry\n\n");
     let scale = scale::report(samples, run.level);
     text.push_str(if scale.is_empty() { "The suites for it were not run.\n" } else { &scale });

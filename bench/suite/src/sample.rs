@@ -1,7 +1,8 @@
 //! The measured figures, and their summary over all rounds.
 
 use std::collections::BTreeMap;
-
+use std::fs::File;
+use std::io::Write as _;
 use std::path::Path;
 
 use anyhow::{Context as _, Result};
@@ -26,6 +27,16 @@ pub struct Sample {
     /// Why the round does not count, for any of its subjects.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub void: Option<String>,
+}
+
+impl Sample {
+    /// Append it to the raw data, as one line.
+    ///
+    /// # Errors
+    /// When it cannot be written.
+    pub fn write(&self, raw: &mut File) -> Result<()> {
+        Ok(writeln!(raw, "{}", serde_json::to_string(self)?)?)
+    }
 }
 
 /// A sample as a line of raw data has it.

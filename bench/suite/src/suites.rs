@@ -12,6 +12,7 @@ pub mod moves;
 pub mod nodes;
 pub mod plane;
 pub mod rendezvous;
+pub mod rough;
 pub mod scale;
 pub mod start;
 pub mod steady;

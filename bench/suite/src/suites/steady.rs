@@ -5,15 +5,15 @@
 //! A lost client is a result here and makes no round void; an event that fails does.
 
 mod c_tor;
-mod case;
+pub mod case;
 mod clients;
 mod deployment;
 pub mod figures;
 mod nodes;
 mod plan;
 mod schedule;
-mod streams;
-mod tally;
+pub mod streams;
+pub mod tally;
 mod trial;
 
 use std::path::PathBuf;
@@ -29,9 +29,9 @@ use crate::bench::{Bench, Level};
 /// The suite's name.
 pub const NAME: &str = "steady";
 
-/// The suite's arguments.
+/// The arguments of this suite and of `rough`.
 #[derive(clap::Args)]
-#[command(next_help_heading = "Options of `steady`")]
+#[command(next_help_heading = "Options of `steady`; from --seed on, also of `rough`")]
 pub struct Options {
     /// Cases with one event: upgrade, restart, crash. Cases with a schedule: one-node, three-nodes,
     /// single-onion, each optionally with +pow and +auth [default: all, plain and with both]
@@ -42,19 +42,19 @@ pub struct Options {
     events: Vec<Event>,
     /// Decides the order of events, their nodes, and the pauses
     #[arg(long, default_value_t = 1)]
-    seed: u64,
-    /// Repeat RustBalance's schedule for this time [default: each event once]
+    pub seed: u64,
+    /// The length of the schedule [default: each event once; 40 for `rough`]
     #[arg(long, value_parser = clap::value_parser!(u64).range(1..=1440))]
-    minutes: Option<u64>,
-    /// New clients a second
-    #[arg(long, default_value_t = 6, value_parser = clap::value_parser!(u32).range(1..=100))]
-    rate: u32,
+    pub minutes: Option<u64>,
+    /// New clients a second [default: 6; 8 for `rough`]
+    #[arg(long, value_parser = clap::value_parser!(u32).range(1..=100))]
+    pub rate: Option<u32>,
     /// Leave out C tor and OnionBalance
     #[arg(long)]
-    no_peers: bool,
+    pub no_peers: bool,
     /// Keep the logs of RustBalance and of the clients, and a list of late and lost requests
     #[arg(long, value_name = "DIR")]
-    logs: Option<PathBuf>,
+    pub logs: Option<PathBuf>,
 }
 
 impl Options {

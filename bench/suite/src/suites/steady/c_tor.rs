@@ -14,10 +14,7 @@ use super::schedule::Event;
 use crate::subject::SINGLE_ONION_TORRC;
 
 /// The events that C tor has.
-pub const EVENTS: [Event; 5] =
-    [Event::Reload, Event::Restart, Event::Kill, Event::Stall, Event::Freeze];
-/// The second hops of vanguards lite.
-const VANGUARDS: usize = 4;
+pub const EVENTS: [Event; 4] = [Event::Reload, Event::Restart, Event::Kill, Event::Stall];
 
 /// The running daemons.
 pub struct Daemons<'a> {
@@ -25,8 +22,6 @@ pub struct Daemons<'a> {
     onion: String,
     /// Each daemon with its machine.
     daemons: Vec<(&'a Machine, OnionService)>,
-    /// The second hops, where the schedule freezes one: C tor would draw others at each start.
-    vanguards: Vec<String>,
     /// The machine of OnionBalance, to which no event happens.
     _frontend: Option<Machine>,
 }
@@ -39,17 +34,11 @@ impl<'a> Daemons<'a> {
             spec.vanguards_lite = plan.case.variant().topology != Topology::SingleOnion;
             spec.extra = if spec.vanguards_lite { "" } else { SINGLE_ONION_TORRC }.to_owned();
         }
-        let mut vanguards = Vec::new();
-        if plan.events().contains(&Event::Freeze) {
-            let relays = lab.relays().iter().rev().take(VANGUARDS);
-            vanguards.extend(relays.map(|relay| relay.fingerprint.clone()));
-            spec.extra += &format!("\nHSLayer2Nodes {}", vanguards.join(","));
-        }
         if plan.program == Program::CTor {
             let daemon = machines[0].lab.onion_service(&spec)?;
             let onion = daemon.hostname.clone();
             let daemons = vec![(&machines[0], daemon)];
-            return Ok(Daemons { onion, daemons, vanguards, _frontend: None });
+            return Ok(Daemons { onion, daemons, _frontend: None });
         }
         let own = Machine::new(lab)?;
         let frontend = own.lab.balanced(1, 0, &spec.ports)?.0.remove(0);
@@ -60,17 +49,13 @@ impl<'a> Daemons<'a> {
             daemons.push((machine, daemon));
         }
         own.lab.start_onionbalance(&frontend, &own.lab.client("frontend")?, "warning")?;
-        Ok(Daemons { onion: frontend.hostname, daemons, vanguards, _frontend: Some(own) })
+        Ok(Daemons { onion: frontend.hostname, daemons, _frontend: Some(own) })
     }
 }
 
 impl Deployment for Daemons<'_> {
     fn onion(&self) -> &str {
         &self.onion
-    }
-
-    fn vanguards(&self) -> Result<Vec<String>> {
-        Ok(self.vanguards.clone())
     }
 
     fn apply(&mut self, event: Event, node: usize) -> Result<Duration> {

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context as _, Result};
 use rustbalance_lab::client::IMPATIENT;
 use rustbalance_lab::open_loop::fetch_page;
-use rustbalance_lab::{Client, Lab, Relay, wait_until};
+use rustbalance_lab::{Client, Lab, wait_until};
 
 use super::deployment::WAIT_SECONDS_MAX;
 use super::figures::{NEXT_PAGE, REFETCHED};
@@ -21,9 +21,6 @@ const NEXT_REQUEST_AFTER: Duration = Duration::from_secs(1);
 
 /// The settings that all clients of a trial share.
 pub struct Settings<'a> {
-    /// The relay that the schedule freezes. Clients avoid it: one of 16 relays would be in half of
-    /// their own paths, and one of the public network's is in almost none.
-    pub avoided: Option<&'a Relay>,
     /// The directory for their logs, if those are kept.
     pub logs: Option<&'a Path>,
 }
@@ -33,9 +30,6 @@ impl Settings<'_> {
     pub fn start(&self, lab: &Lab, name: &str, key: Option<&str>) -> Result<Client> {
         // With the default of 32, the users of one process would wait for each other.
         let mut torrc = format!("{IMPATIENT}MaxClientCircuitsPending 1024\n");
-        if let Some(relay) = self.avoided {
-            torrc += &format!("ExcludeNodes {}\n", relay.fingerprint);
-        }
         if let Some(logs) = self.logs {
             torrc += &format!("Log [rend]info notice file {}/client-{name}.log\n", logs.display());
         }

@@ -35,9 +35,6 @@ pub trait Deployment {
     /// Returns its address, with `.onion`.
     fn onion(&self) -> &str;
 
-    /// Returns the fingerprints of each node's vanguards, the second hops first.
-    fn vanguards(&self) -> Result<Vec<String>>;
-
     /// Applies an event to a node's process, and returns when the node can take the next event.
     /// The result is the time until the program reported success, which may be earlier.
     fn apply(&mut self, event: Event, node: usize) -> Result<Duration>;

@@ -173,7 +173,7 @@ mod tests {
     #[test]
     fn only_kills_and_stalls_may_lose_clients_and_a_failed_event_holds_no_bound() {
         let mut samples = vec![
-            period("one-node: freeze", "RustBalance", [490.0, 9.0, 1.0]),
+            period("one-node: reload", "RustBalance", [490.0, 9.0, 1.0]),
             period("three-nodes+auth: restart", "RustBalance", [498.0, 0.0, 2.0]),
             period("one-node: kill", "RustBalance", [0.0, 0.0, 50.0]),
             period("one-node: stall", "RustBalance", [0.0, 0.0, 50.0]),

@@ -116,20 +116,6 @@ impl Deployment for Nodes<'_> {
         &self.onion
     }
 
-    fn vanguards(&self) -> Result<Vec<String>> {
-        let mut vanguards = Vec::new();
-        for lab in self.nodes.iter().map(|node| &node.machine.lab) {
-            let stored = std::fs::read(lab.dir().join("state/arti/state/state/vanguards.json"))?;
-            let stored: Value = serde_json::from_slice(&stored)?;
-            for layer in ["l2_vanguards", "l3_vanguards"] {
-                let listed = stored[layer].to_string().to_uppercase();
-                let all = lab.relays().iter().map(|relay| relay.fingerprint.clone());
-                vanguards.extend(all.filter(|fingerprint| listed.contains(fingerprint)));
-            }
-        }
-        Ok(vanguards)
-    }
-
     fn apply(&mut self, event: Event, node: usize) -> Result<Duration> {
         let node = &mut self.nodes[node];
         let begun = Instant::now();
@@ -142,7 +128,7 @@ impl Deployment for Nodes<'_> {
             // A swap is refused until a standby has its points.
             Event::Swap => retry(|| node.swap())?,
             Event::Remove => drop(node.command(&["client", "remove", REMOVED_CLIENT])?),
-            Event::Stall | Event::Freeze => bail!("{} is an event of the network", event.name()),
+            Event::Stall => bail!("{} is an event of the network", event.name()),
         }
         Ok(begun.elapsed())
     }

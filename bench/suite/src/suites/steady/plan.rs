@@ -55,7 +55,6 @@ impl Plan<'_> {
         let mut events = asked.to_vec();
         events
             .retain(|event| self.program == Program::RustBalance || c_tor::EVENTS.contains(event));
-        events.retain(|event| self.is_anonymous() || *event != Event::Freeze);
         events
     }
 

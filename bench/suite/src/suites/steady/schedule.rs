@@ -28,8 +28,6 @@ pub enum Event {
     Swap,
     /// All links take 3 s each way, for 10 s
     Stall,
-    /// A vanguard hangs for 20 s
-    Freeze,
     /// `client remove`; always the first event of a private service, and never repeated
     #[value(skip)]
     Remove,

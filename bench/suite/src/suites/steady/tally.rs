@@ -121,7 +121,7 @@ impl Traffic {
 }
 
 /// Returns the figure that counts this client.
-fn outcome(client: &Request) -> &'static str {
+pub fn outcome(client: &Request) -> &'static str {
     match client.ended - client.begun {
         time if client.result.is_err() || time > PATIENCE => LOST,
         time if time > LATE_AFTER => LATE,

@@ -5,7 +5,6 @@ use std::thread::sleep;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, anyhow};
-use nix::sys::signal::Signal;
 use rustbalance_lab::open_loop::{OpenLoop, fetch_page};
 use rustbalance_lab::{Client, Lab, Latency, Relay};
 
@@ -21,6 +20,8 @@ use super::streams::Streams;
 use super::tally::{NO_EVENT, Period, Traffic};
 use crate::sample::Values;
 
+/// New clients a second, unless `--rate` is given.
+const RATE: u32 = 6;
 /// C tor processes that the new clients share.
 const CLIENT_PROCESSES: usize = 3;
 /// The load before the first event. With the start's circuits it empties a guard's bucket of 60.
@@ -31,8 +32,6 @@ const SMOKE_PAUSE: Duration = Duration::from_secs(1);
 const STALLED: Latency = Latency::ms(3000, 0);
 /// How long links are stalled.
 const STALL: Duration = Duration::from_secs(10);
-/// How long a vanguard hangs.
-const FREEZE: Duration = Duration::from_secs(20);
 /// The time within which `client remove` promises to shut a client out.
 const REMOVAL: Duration = Duration::from_secs(20);
 
@@ -46,8 +45,6 @@ struct Trial<'a> {
     machines: &'a [Machine],
     /// The service.
     service: Box<dyn Deployment + 'a>,
-    /// The vanguard that [`Event::Freeze`] stops.
-    vanguard: Option<&'a Relay>,
     /// The far client of [`Case::Crash`].
     holder: Option<Client>,
     /// The client that [`Event::Remove`] removes.
@@ -74,9 +71,7 @@ pub fn run(lab: &Lab, plan: &Plan<'_>) -> Result<Vec<(String, Result<Values>)>> 
     } else {
         Box::new(Daemons::start(lab, &machines, plan)?)
     };
-    let freezes = plan.events().contains(&Event::Freeze);
-    let vanguard = freezes.then(|| choose_vanguard(lab, &machines, &*service)).transpose()?;
-    let settings = Settings { avoided: vanguard, logs: logs.as_deref() };
+    let settings = Settings { logs: logs.as_deref() };
     let numbers = 0..if plan.is_smoke { 1 } else { CLIENT_PROCESSES };
     let clients = numbers.map(|number| settings.start(lab, &number.to_string(), key.as_deref()));
     let clients = clients.collect::<Result<Vec<_>>>()?;
@@ -92,13 +87,12 @@ pub fn run(lab: &Lab, plan: &Plan<'_>) -> Result<Vec<(String, Result<Values>)>> 
     for (usage, client) in plan.streams().iter().zip(clients.iter().cycle()) {
         streams.add(*usage, client, service.onion());
     }
-    let load = OpenLoop::start(&clients, service.onion(), plan.options.rate);
+    let load = OpenLoop::start(&clients, service.onion(), plan.options.rate.unwrap_or(RATE));
     let mut trial = Trial {
         plan,
         lab,
         machines: &machines,
         service,
-        vanguard,
         holder,
         removed,
         removed_load: None,
@@ -170,13 +164,6 @@ impl Trial<'_> {
                 self.machines[node].far.set(LATENCY);
                 Ok(STALL)
             }
-            Event::Freeze => {
-                let vanguard = self.vanguard.context("no vanguard was chosen")?;
-                vanguard.signal(Signal::SIGSTOP)?;
-                sleep(FREEZE);
-                vanguard.signal(Signal::SIGCONT)?;
-                Ok(FREEZE)
-            }
             Event::Remove => {
                 let client = self.removed.take().context("the service is public")?;
                 fetch_page(&client, self.service.onion()).context("before the removal")?;
@@ -207,20 +194,6 @@ impl Trial<'_> {
     fn pause(&self, time: Duration) {
         sleep(if self.plan.is_smoke { SMOKE_PAUSE } else { time });
     }
-}
-
-/// Returns a vanguard that is neither an authority nor the guard of any node.
-fn choose_vanguard<'a>(
-    lab: &'a Lab,
-    machines: &[Machine],
-    service: &dyn Deployment,
-) -> Result<&'a Relay> {
-    let dialled: Vec<String> = machines.iter().flat_map(|machine| machine.far.dialled()).collect();
-    let free = |fingerprint: &String| {
-        let relay = lab.relays().iter().find(|relay| relay.fingerprint == *fingerprint)?;
-        (relay.v3ident.is_none() && !dialled.contains(&relay.nickname)).then_some(relay)
-    };
-    service.vanguards()?.iter().find_map(free).context("every vanguard is a guard or an authority")
 }
 
 /// Makes the trial's directory below that of `--logs`.

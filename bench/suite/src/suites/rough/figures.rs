@@ -1,0 +1,126 @@
+//! The figures of `rough`: their names, the bounded values, and the suite's part of the report.
+//! A sample is a slice of ten seconds, the period from one step to the next, or the whole run.
+
+use std::fmt::Write as _;
+use std::path::Path;
+
+use anyhow::Result;
+
+use super::NAME;
+use crate::plot::{self, Panel};
+use crate::sample::Sample;
+use crate::suites::steady::case::Program;
+use crate::suites::steady::figures::{LATE, LOST, SERVED, WRONG};
+
+/// The case of the whole run.
+pub const WHOLE: &str = "the whole run";
+/// The case of the slices, whose rounds are their numbers.
+pub const SLICE: &str = "each 10 s";
+/// The length of a slice.
+pub const SLICE_SECONDS: u64 = 10;
+
+/// Clients that were served over a slow circuit.
+pub const SLOW: &str = "on_a_slow_circuit";
+/// The median time to a page.
+pub const PAGE: &str = "seconds_to_page_p50";
+/// The time from a fault's end to full service.
+pub const RECOVERY: &str = "seconds_to_full_service";
+/// The most links that one guard held from the subject's address.
+pub const LINKS: &str = "links_at_a_guard";
+/// Guards that have marked the address so far.
+pub const MARKED: &str = "guards_that_marked";
+/// Relays that the subject has dialled so far.
+pub const DIALLED: &str = "relays_dialled";
+/// Seconds without service in which the subject said that it was ready.
+pub const READY_UNSERVED: &str = "seconds_ready_without_service";
+/// 1 for a slice in which a step's fault lasts, else 0.
+pub const FAULT: &str = "fault";
+/// Actions of the weather that have failed.
+pub const FAILED_ACTIONS: &str = "failed_actions";
+
+/// The columns of the report.
+const COLUMNS: [(&str, &str); 9] = [
+    (SERVED, "served"),
+    (LATE, "late"),
+    (LOST, "lost"),
+    (SLOW, "on a slow circuit"),
+    (RECOVERY, "from the end to full service, s"),
+    (LINKS, "links at a guard"),
+    (MARKED, "guards that marked"),
+    (DIALLED, "relays dialled"),
+    (READY_UNSERVED, "ready without service, s"),
+];
+/// The subjects, in the order of the report.
+const PROGRAMS: [Program; 2] = [Program::RustBalance, Program::CTor];
+
+/// Returns each bound's name and value; `None` where the run lacks a subject for the bound.
+pub fn bounded(samples: &[Sample]) -> [(&'static str, Option<f64>); 4] {
+    let of = |program, figure| select(samples, program, WHOLE).next()?.values.get(figure).copied();
+    let ours = |figure| of(Program::RustBalance, figure);
+    // Beside a C tor that has lost none, one lost client has to miss the bound.
+    let ratio = |figure| Some(ours(figure)? / of(Program::CTor, figure)?.max(0.5));
+    [
+        ("rough.lost", ratio(LOST)),
+        ("rough.dialled", ratio(DIALLED)),
+        ("rough.marked", ours(MARKED)),
+        ("rough.wrong", ours(WRONG)),
+    ]
+}
+
+/// Returns the suite's part of the report, and draws its picture into `dir`.
+///
+/// # Errors
+/// When the picture cannot be written.
+pub fn report(dir: &Path, samples: &[Sample]) -> Result<String> {
+    let is_period = |sample: &&Sample| sample.suite == NAME && sample.case != SLICE;
+    let mut periods: Vec<&Sample> = samples.iter().filter(is_period).collect();
+    if periods.is_empty() {
+        return Ok(String::new());
+    }
+    periods.sort_by_key(|one| (one.case != WHOLE, one.round, one.subject != PROGRAMS[0].name()));
+    let mut text = format!(
+        "\n## On a rough network\n\n![The run in slices of 10 s](rough.svg)\n\n\
+         Grey marks the faults, in the order of the table.\n\n\
+         | weather | subject | {} |\n|---|---|{}\n",
+        COLUMNS.map(|(_, title)| title).join(" | "),
+        "---|".repeat(COLUMNS.len())
+    );
+    for Sample { case, subject, values, .. } in &periods {
+        let cell = |figure: &str| {
+            values.get(figure).map_or_else(String::new, |value| format!("{value:.0}"))
+        };
+        writeln!(
+            text,
+            "| {case} | {subject} | {} |",
+            COLUMNS.map(|(name, _)| cell(name)).join(" | ")
+        )?;
+    }
+    if let Some(failed) = periods[0].values.get(FAILED_ACTIONS).filter(|failed| **failed > 0.0) {
+        writeln!(text, "\n**{failed} actions of the weather have failed.**")?;
+    }
+    let series = |program, figure| -> Vec<f64> {
+        let value = |one: &Sample| one.values.get(figure).copied().unwrap_or_default();
+        select(samples, program, SLICE).map(value).collect()
+    };
+    let drawn = [LOST, SLOW, LINKS, MARKED, DIALLED, READY_UNSERVED];
+    let panel = |(figure, title): &(&'static str, &'static str)| Panel {
+        title,
+        series: PROGRAMS.map(|program| (program.name(), series(program, *figure))).into(),
+    };
+    let panels: Vec<Panel> =
+        COLUMNS.iter().filter(|(name, _)| drawn.contains(name)).map(panel).collect();
+    let shaded: Vec<bool> = series(PROGRAMS[0], FAULT).iter().map(|fault| *fault > 0.0).collect();
+    plot::timeline(&dir.join("rough.svg"), SLICE_SECONDS as f64 / 60.0, &shaded, &panels)?;
+    Ok(text)
+}
+
+/// Returns one subject's samples of a case.
+fn select<'a>(
+    samples: &'a [Sample],
+    program: Program,
+    case: &'a str,
+) -> impl Iterator<Item = &'a Sample> {
+    samples
+        .iter()
+        .filter(move |one| one.suite == NAME && one.subject == program.name() && one.case == case)
+}

@@ -1,0 +1,127 @@
+//! Applies a schedule to a rough network. An action that fails is reported and counted.
+
+use std::sync::atomic::{AtomicUsize, Ordering};
+
+use anyhow::Result;
+use rustbalance_lab::rough::{Rough, RoughRelay, SLOW};
+
+use super::Clock;
+use super::schedule::{Change, Fault, Schedule, Target};
+use super::subject::Subject;
+
+/// CREATEs in 1,000 that relays refuse.
+#[derive(Clone, Copy)]
+struct Refusals {
+    /// A guard of the services.
+    guard: u32,
+    /// Any other relay.
+    other: u32,
+}
+
+/// A relay calls itself overloaded from 0.5 %. The share of failed extends is assumed.
+const USUAL: Refusals = Refusals { guard: 5, other: 20 };
+/// The refusals of [`Fault::BadDay`].
+const BAD_DAY: Refusals = Refusals { guard: 50, other: 60 };
+
+/// A schedule under way.
+pub struct Weather<'a> {
+    /// The network.
+    rough: &'a Rough,
+    /// The services, whose uplinks drop packets.
+    subjects: &'a [Subject],
+    /// The schedule.
+    schedule: &'a Schedule,
+    /// Its clock.
+    clock: Clock,
+    /// Actions that have failed; written by the threads of the steps and of the changes.
+    failures: AtomicUsize,
+}
+
+impl<'a> Weather<'a> {
+    /// Begins the faults that last for the whole run.
+    pub fn begin(
+        rough: &'a Rough,
+        subjects: &'a [Subject],
+        schedule: &'a Schedule,
+        clock: Clock,
+    ) -> Result<Weather<'a>> {
+        let weather = Weather { rough, subjects, schedule, clock, failures: AtomicUsize::new(0) };
+        weather.refuse(USUAL);
+        schedule.slow.iter().for_each(|target| weather.relay(*target).slow(SLOW));
+        rough.hsdir().freeze()?;
+        Ok(weather)
+    }
+
+    /// Begins and ends each step at its time.
+    pub fn take_steps(&self) {
+        for step in &self.schedule.steps {
+            for (at, is_on) in [(step.at, true), (step.end(), false)] {
+                self.clock.sleep_until(at);
+                let action = format!("{}: {}", if is_on { "begins" } else { "ends" }, step.name());
+                self.report(at, &action, self.switch(step.fault, is_on));
+            }
+        }
+    }
+
+    /// Applies each change at its time.
+    pub fn change_relays(&self) {
+        for (at, change, target) in &self.schedule.changes {
+            self.clock.sleep_until(*at);
+            let relay = self.relay(*target);
+            let result = match change {
+                Change::Restart => relay.kill().and_then(|()| relay.revive()),
+                Change::NewOnionKey => relay.rotate_onion_key(),
+                Change::Death => relay.kill(),
+                Change::Return => relay.revive(),
+            };
+            self.report(*at, &format!("{change:?} of {}", relay.nickname), result);
+        }
+    }
+
+    /// Returns the number of actions that have failed.
+    pub fn failures(&self) -> usize {
+        self.failures.load(Ordering::Relaxed)
+    }
+
+    /// Begins or ends a fault.
+    fn switch(&self, fault: Fault, is_on: bool) -> Result<()> {
+        match fault {
+            Fault::BadDay => self.refuse(if is_on { BAD_DAY } else { USUAL }),
+            Fault::Overload(guard, vanguard) => {
+                self.relay(guard).refuse(if is_on { 500 } else { USUAL.guard });
+                self.relay(vanguard).cannot_extend(is_on);
+            }
+            Fault::Frozen(target) if is_on => self.relay(target).freeze()?,
+            Fault::Frozen(target) => self.relay(target).thaw()?,
+            Fault::Dropped => self.subjects.iter().for_each(|one| one.machine.drop_packets(is_on)),
+        }
+        Ok(())
+    }
+
+    /// Sets the refusals of all relays.
+    fn refuse(&self, refusals: Refusals) {
+        for relay in self.rough.relays() {
+            let is_guard = self.rough.all_guards().any(|guard| guard.nickname == relay.nickname);
+            relay.refuse(if is_guard { refusals.guard } else { refusals.other });
+        }
+    }
+
+    /// Returns a target's relay.
+    fn relay(&self, target: Target) -> &RoughRelay {
+        let second_hops = self.rough.vanguards(2);
+        match target {
+            Target::Guard(index) => &self.rough.guards()[index],
+            Target::Vanguard(index) if index < second_hops.len() => &second_hops[index],
+            Target::Vanguard(index) => &self.rough.vanguards(3)[index - second_hops.len()],
+        }
+    }
+
+    /// Prints an action, and counts it if it has failed.
+    fn report(&self, at: u64, action: &str, result: Result<()>) {
+        eprintln!("{at:>6} s: {action}");
+        if let Err(error) = result {
+            eprintln!("{at:>6} s: that has failed: {error:#}");
+            self.failures.fetch_add(1, Ordering::Relaxed);
+        }
+    }
+}
