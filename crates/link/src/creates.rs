@@ -10,7 +10,7 @@
 
 use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use rustbalance_circuit::cell::BODY_AT;
 use rustbalance_circuit::cell::command::{
@@ -27,6 +27,9 @@ use crate::multiplexer::LinkCell;
 const IDENTITY_V_SIGNING: u8 = 4;
 /// The type of the certificate extension that contains the identity key.
 const SIGNED_WITH_KEY: u8 = 4;
+
+/// The shared record of a busy link learns only this often that bytes have come.
+const HEARD_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The circuits whose CREATE has no answer yet, each with the time at which it was sent.
 #[derive(Default)]
@@ -69,7 +72,10 @@ impl FirstHopObserver {
     /// Records that bytes have arrived from the relay. This clears `silent_since`, the time of the
     /// first CREATE that was sent after the relay's last byte.
     pub(crate) fn note_alive(&mut self) {
-        if self.first_hop.silent_since.take().is_some() {
+        let now = time::now();
+        let is_due = self.first_hop.heard_at.is_none_or(|at| at + HEARD_INTERVAL <= now);
+        if self.first_hop.silent_since.take().is_some() || is_due {
+            self.first_hop.heard_at = Some(now);
             self.update_record();
         }
     }
@@ -98,10 +104,12 @@ impl FirstHopObserver {
                 self.claimed_identity = Some(parse_identity(&bytes[BODY_AT + 2..]).ok().flatten())
             }
             CREATED2 if self.unanswered.remove(circuit) => {
-                self.first_hop.created_at = Some(time::now())
+                self.first_hop.created_at = Some(time::now());
+                self.first_hop.refused_in_a_row = 0;
             }
             DESTROY if self.unanswered.remove(circuit) => {
-                self.first_hop.refused_at = Some(time::now())
+                self.first_hop.refused_at = Some(time::now());
+                self.first_hop.refused_in_a_row = self.first_hop.refused_in_a_row.saturating_add(1);
             }
             CREATED_FAST if self.unanswered.remove(circuit) => {}
             _ => return,
@@ -216,6 +224,8 @@ pub(crate) mod tests {
         assert!(ended.asked_at.is_some() && ended.silent_since.is_none());
         let refused = exchange(&[], &[cell(4, DESTROY)]);
         assert!(refused.refused_at.is_some() && refused.asked_at.is_none());
+        assert_eq!(refused.refused_in_a_row, 1);
+        assert_eq!(exchange(&[cell(5, CREATE2)], &[cell(5, CREATED2)]).refused_in_a_row, 0);
     }
 
     /// arti reads no cell after the relay's NETINFO until it has sent its own NETINFO.

@@ -41,8 +41,8 @@ use self::controlled_process::ControlledProcess;
 use crate::admin_handler::{AdminHandler, Predecessor, Successor};
 use crate::components::Components;
 use crate::control_port::ReloadQueue;
-use crate::limits;
 use crate::running::Progress;
+use crate::{limits, link_ports};
 
 /// Everything that the control thread owns.
 pub(crate) struct ControlCore {
@@ -125,19 +125,11 @@ impl ControlCore {
                 begun = self.admin_handler.begin_upgrade(predecessor) => begun?,
                 _ = command.wait_for(|command| *command != RunCommand::Serve) => return Ok(()),
             }
+        } else {
+            link_ports::load(self.state_dir.path());
         }
-        let Components {
-            cores,
-            stacks,
-            registry,
-            daemons,
-            listeners,
-            memory,
-            turbo,
-            cluster,
-            hydra,
-            ..
-        } = &self.components;
+        let Components { cores, stacks, registry, daemons, listeners, memory, turbo, .. } =
+            &self.components;
         let stack = TorStack::new(&self.arti, stacks.plan(), stacks.share())
             .map_err(|error| error.to_string())?;
         let is_upgrade = predecessor.is_some();
@@ -149,6 +141,7 @@ impl ControlCore {
         let watch_progress = self.watch_progress();
         let mut cluster_may_start = owns_dir();
         let run_cluster = async {
+            let Components { cluster, hydra, .. } = &self.components;
             if cluster_may_start.wait_for(|owns| *owns).await.is_ok() {
                 cluster.start_membership(is_upgrade);
             }
@@ -167,6 +160,7 @@ impl ControlCore {
             () = memory.watch(registry, listeners, cores, stack.queue_quota()) => Ok(()),
             () = turbo.run() => Ok(()),
             () = crate::defence::watch_outages(&self.components) => Ok(()),
+            () = link_ports::keep(self.state_dir.path(), owns_dir()) => Ok(()),
             () = run_cluster => Ok(()),
             () = follow_daemon_count => Ok(()),
             () = cores.group.watch_lag() => Ok(()),
@@ -179,6 +173,9 @@ impl ControlCore {
         end_daemons.send_replace(true);
         daemons.await;
         stack.store_state();
+        if *self.owns_state_dir.borrow() {
+            link_ports::store_at_end(self.state_dir.path());
+        }
         ended
     }
 

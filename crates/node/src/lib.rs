@@ -37,6 +37,7 @@ mod handlers;
 mod hostname_files;
 pub mod launch;
 pub mod limits;
+mod link_ports;
 pub mod options;
 pub mod preflight;
 mod reload;

@@ -6,11 +6,10 @@
 //! 2. The request waits for a *build slot*: a core builds at most
 //!    [`limits::RENDEZVOUS_BUILDING_MAX`] circuits at a time. `slots` decides which builds are
 //!    abandoned for newer requests.
-//! 3. `attempts` builds the circuit.
+//! 3. [`CircuitAttempts`] builds the circuit.
 //! 4. A [`session`] serves the streams until the circuit closes. A core keeps as many circuits open
 //!    as fit into its share of the memory; [`eviction`] closes circuits to make room.
 
-mod attempts;
 mod core_choice;
 pub(crate) mod dispatch;
 pub mod referral;
@@ -22,6 +21,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use rustbalance_runtime::{self as runtime, Mailbox};
+use rustbalance_tor::attempts::{BuildTimes, CircuitAttempts};
 use rustbalance_tor::circuits::CircuitError;
 use rustbalance_tor::stack::CircuitPool;
 use tor_hscrypto::RendCookie;
@@ -29,7 +29,6 @@ use tor_linkspec::OwnedCircTarget;
 use tor_linkspec::verbatim::VerbatimLinkSpecCircTarget;
 use tor_netdir::{NetDir, Timeliness};
 
-use self::attempts::{BuildTimes, CircuitAttempts};
 use self::dispatch::Dispatcher;
 use self::session::{ClientCircuitError, RendezvousCircuit, ServeStream, Session};
 use self::slots::{Slot, Slots};
@@ -83,7 +82,7 @@ pub(crate) async fn run(
 ) {
     let local = &context.local;
     let slots = Slots::new(context.settings.rendezvous_building_max, &local.counters);
-    let build_times = Arc::new(BuildTimes::new());
+    let build_times = Arc::new(BuildTimes::default());
     // Record whether our own (native) circuit engine builds the circuits, rather than arti.
     if rustbalance_tor::stack::native::pool_engine(pool).is_some() {
         local.circuits.set_native();

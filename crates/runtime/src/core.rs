@@ -116,7 +116,7 @@ pub struct CoreGroup {
     /// The bytes of the links that have closed.
     closed_link_bytes: Arc<LinkBytes>,
     /// The guards to which closed links led, and the recent failures to open a link.
-    guard_history: Arc<GuardHistory>,
+    pub(crate) guard_history: Arc<GuardHistory>,
     /// The highest totals that [`CoreGroup::link_bytes`] has returned.
     reported_link_bytes: LinkBytes,
     /// The number that the next link gets.
@@ -299,6 +299,9 @@ impl CoreGroup {
             first_hop: Mutex::default(),
             guard_history: Arc::clone(&self.guard_history),
             engine_handle: OnceLock::new(),
+            ends: OnceLock::new(),
+            second_link: OnceLock::new(),
+            has_timed_out: AtomicBool::new(false),
             is_direct,
             index: Arc::clone(&self.link_index),
         });

@@ -10,6 +10,7 @@ use std::net::SocketAddr;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
+use crate::half_open::HalfOpenLinks;
 use crate::limits;
 
 /// A relay's ed25519 identity.
@@ -28,6 +29,10 @@ pub struct FirstHop {
     pub created_at: Option<Instant>,
     /// When the relay last answered a CREATE with DESTROY.
     pub refused_at: Option<Instant>,
+    /// How many CREATEs the relay has refused since it last created a circuit.
+    pub refused_in_a_row: u32,
+    /// When bytes last came from the relay, exact to a second.
+    pub heard_at: Option<Instant>,
     /// When the oldest unanswered CREATE was sent.
     pub asked_at: Option<Instant>,
     /// When a CREATE was last found to be [overdue](Self::is_late). This remains set after that
@@ -44,21 +49,23 @@ impl FirstHop {
         self.relay.filter(|_| self.is_guard)
     }
 
-    /// Whether the relay has sent nothing for [`limits::GUARD_ANSWER_MS_MAX`] after a CREATE.
+    /// Whether the relay has sent nothing for more than [`limits::GUARD_ANSWER_MS_MAX`] after a
+    /// CREATE.
     pub fn is_silent(&self, now: Instant) -> bool {
-        is_older(self.silent_since, Duration::from_millis(limits::GUARD_ANSWER_MS_MAX), now)
+        let span =
+            Duration::from_millis(limits::GUARD_ANSWER_MS_MAX + limits::SILENT_LINK_GRACE_MS);
+        is_older(self.silent_since, span, now)
+    }
+
+    /// Whether the relay has sent nothing for `CREATE_LATE_MS` after a CREATE, so that our packets
+    /// may not reach it.
+    pub(crate) fn is_unanswered(&self, now: Instant) -> bool {
+        is_older(self.silent_since, Duration::from_millis(limits::CREATE_LATE_MS), now)
     }
 
     /// Whether a CREATE is *overdue*: unanswered for `CREATE_LATE_MS` or longer.
     pub fn is_late(&self, now: Instant) -> bool {
         is_older(self.asked_at, Duration::from_millis(limits::CREATE_LATE_MS), now)
-    }
-
-    /// Whether the relay has recently created a multi-hop circuit, and has not recently refused a
-    /// circuit.
-    pub fn makes_circuits(&self, now: Instant) -> bool {
-        is_within(self.created_at, Duration::from_secs(limits::REFUSED_SLOW_SECONDS), now)
-            && !is_within(self.refused_at, Duration::from_millis(limits::REFUSED_WINDOW_MS), now)
     }
 }
 
@@ -132,6 +139,7 @@ pub(crate) struct GuardHistory {
     guards: Mutex<BTreeMap<RelayIdentity, Instant>>,
     /// The key is the number of the stack.
     ended_links: Mutex<BTreeMap<u16, EndedLinks>>,
+    pub(crate) half_open: HalfOpenLinks,
 }
 
 impl GuardHistory {
@@ -177,7 +185,7 @@ mod tests {
     use super::{EndedLinks, FirstHop, GuardHistory};
     use crate::limits::{
         GUARD_ANSWER_MS_MAX, GUARD_COUNTED_SECONDS, GUARD_DOWN_MS, GUARD_UNDO_MS_MAX,
-        REFUSED_SLOW_SECONDS, REFUSED_WINDOW_MS,
+        SILENT_LINK_GRACE_MS,
     };
 
     #[test]
@@ -220,9 +228,10 @@ mod tests {
         assert!(excused(asked, GUARD_ANSWER_MS_MAX / 6) && excused(asked, GUARD_ANSWER_MS_MAX));
         let given_up = FirstHop { late_at: Some(start), ..FirstHop::default() };
         assert!(excused(given_up, 100) && !excused(given_up, GUARD_UNDO_MS_MAX));
-        assert!(!asked.is_silent(at(GUARD_ANSWER_MS_MAX)), "other cells have come");
+        assert!(!asked.is_silent(at(2 * GUARD_ANSWER_MS_MAX)), "other cells have come");
         let silent = FirstHop { silent_since: Some(start), ..asked };
-        assert!(!silent.is_silent(at(100)) && silent.is_silent(at(GUARD_ANSWER_MS_MAX)));
+        assert!(!silent.is_silent(at(GUARD_ANSWER_MS_MAX)));
+        assert!(silent.is_silent(at(GUARD_ANSWER_MS_MAX + SILENT_LINK_GRACE_MS)));
     }
 
     #[test]
@@ -237,17 +246,5 @@ mod tests {
         assert!(ends.should_undo_failures(&open, has_address, now));
         ends.note_failed(other.expect("a valid address"), now);
         assert!(!ends.should_undo_failures(&open, has_address, now));
-    }
-
-    #[test]
-    fn a_guard_makes_circuits_while_it_is_used_and_refuses_none() {
-        let now = Instant::now();
-        assert!(!FirstHop::default().makes_circuits(now), "a link for the directory");
-        let used = FirstHop { created_at: Some(now), ..FirstHop::default() };
-        assert!(used.makes_circuits(now));
-        assert!(!used.makes_circuits(now + Duration::from_secs(REFUSED_SLOW_SECONDS)));
-        let refusing = FirstHop { refused_at: Some(now), ..used };
-        assert!(!refusing.makes_circuits(now));
-        assert!(refusing.makes_circuits(now + Duration::from_millis(REFUSED_WINDOW_MS)));
     }
 }

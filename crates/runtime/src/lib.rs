@@ -27,6 +27,7 @@ pub mod driver;
 pub mod executor;
 pub mod fd_passing;
 pub mod first_hop;
+pub mod half_open;
 pub mod kernel_socket;
 mod lag;
 mod lag_record;

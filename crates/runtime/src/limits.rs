@@ -176,12 +176,23 @@ pub const DESTROYS_HELD_MAX: usize = 4096;
 /// How often the control core measures each core's lag: how long a task waits before it runs.
 pub const LAG_POLL_MS: u64 = 1000;
 
-/// The period in which a guard's refusals of circuits are counted. At
-/// `rustbalance_tor::limits::REFUSED_MAX` refusals, circuit requests are slowed down.
-pub const REFUSED_WINDOW_MS: u64 = 10_000;
-
-/// After this time without a refusal by a guard, circuit requests are no longer slowed down.
+/// A guard's refusals of circuits are forgotten after this time without another.
 pub const REFUSED_SLOW_SECONDS: u64 = 60;
+
+/// How long a guard may hold a link whose packets do not arrive. Linux gives up after 15 minutes of
+/// retransmissions (`tcp_retries2`), and an idle link may have its first one after 5 minutes.
+pub const HALF_OPEN_SECONDS_MAX: u64 = 1800;
+
+/// Once packets pass again, a guard notices a half-open link by its next retransmission. Linux
+/// retransmits at least every 120 s (`TCP_RTO_MAX`).
+pub(crate) const HALF_OPEN_NOTICED_SECONDS: u64 = 125;
+
+/// How many half-open links are remembered at most; one more replaces the oldest.
+pub(crate) const HALF_OPEN_LINKS_MAX: usize = 1024;
+
+/// A silent link is closed this much later than the kernel gives up its unacknowledged bytes, so
+/// that the kernel tells lost packets from a relay that hangs.
+pub(crate) const SILENT_LINK_GRACE_MS: u64 = 5_000;
 
 const _: () = assert!(DESTROY_HELD_MS < GUARD_UNDO_MS_MAX);
 const _: () = assert!(6 * CREATE_LATE_MS < GUARD_ANSWER_MS_MAX);

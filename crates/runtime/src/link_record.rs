@@ -5,13 +5,14 @@
 
 use std::any::Any;
 use std::collections::BTreeMap;
-use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, OnceLock, PoisonError, RwLock, Weak};
 
 use rand::seq::IndexedRandom as _;
 
 use crate::core::{CoreId, current_group};
 use crate::first_hop::{FirstHop, GuardHistory, RelayIdentity};
+use crate::half_open::{LinkEnds, SecondLink};
 use crate::time;
 
 /// The runtime's record of one link to a relay. The core that polls the link updates the record,
@@ -39,6 +40,13 @@ pub struct LinkRecord {
     /// It is stored as `Any` because its type belongs to `rustbalance_link`, which depends on this
     /// crate.
     pub(crate) engine_handle: OnceLock<Arc<dyn Any + Send + Sync>>,
+    /// The ends of the link's connection, once this process has its socket. Never set for a direct
+    /// link.
+    pub(crate) ends: OnceLock<LinkEnds>,
+    /// Set with the handshake if the relay may count an earlier link too.
+    pub(crate) second_link: OnceLock<SecondLink>,
+    /// Whether the kernel has given the connection up, without the relay's knowledge.
+    pub(crate) has_timed_out: AtomicBool,
     /// Whether the link was opened for one-hop circuits, in single onion mode.
     pub(crate) is_direct: bool,
     /// The index that lists the link by its relay.
@@ -69,6 +77,15 @@ impl Drop for LinkRecord {
             let cores = self.index.guard_cores.write();
             cores.unwrap_or_else(PoisonError::into_inner).retain(|(link, _)| *link != self.number);
             self.guard_history.note_closed(guard, now);
+            // A link that was only silent may end at a proxy, which goes on holding the guard's
+            // side.
+            let has_timed_out = *self.has_timed_out.get_mut();
+            if let Some(ends) = self.ends.get()
+                && (has_timed_out || first_hop.is_unanswered(now))
+            {
+                let unused_since = first_hop.heard_at.unwrap_or(now);
+                self.guard_history.half_open.add(*ends, has_timed_out, unused_since, now);
+            }
             self.guard_history.with_ended_links(self.stack, |ended| ended.closed_at = Some(now));
         } else if first_hop.relay.is_none() && !self.is_direct {
             // The link's handshake has failed.
@@ -122,6 +139,12 @@ pub fn set_shared(record: &LinkRecord, link: Arc<dyn Any + Send + Sync>) {
 /// Update a link's [`FirstHop`]. The link enters the index once its relay is known.
 pub fn set_first_hop(record: &Arc<LinkRecord>, first_hop: FirstHop) {
     let mut current = record.first_hop.lock().unwrap_or_else(PoisonError::into_inner);
+    // Under the lock, so that a reader who finds the relay finds this too.
+    if let (None, Some(_), Some(ends)) = (current.relay, first_hop.relay, record.ends.get())
+        && let Some(second) = record.guard_history.half_open.note_handshake(*ends, time::now())
+    {
+        let _ = record.second_link.set(second);
+    }
     let before = std::mem::replace(&mut *current, first_hop);
     drop(current);
     if let (None, Some(relay)) = (before.relay, first_hop.relay) {
@@ -132,6 +155,44 @@ pub fn set_first_hop(record: &Arc<LinkRecord>, first_hop: FirstHop) {
         let mut cores = record.index.guard_cores.write().unwrap_or_else(PoisonError::into_inner);
         cores.extend(record.data_core().map(|core| (record.number, core)));
     }
+}
+
+/// Returns whether the relay may count an earlier link beside this one.
+pub fn second_link(record: &LinkRecord) -> Option<SecondLink> {
+    record.second_link.get().copied()
+}
+
+/// Records a link that an earlier process has left without the guard's knowledge.
+pub fn add_half_open(ends: LinkEnds) {
+    if let Some(group) = current_group() {
+        group.guard_history.half_open.add(ends, true, time::now(), time::now());
+    }
+}
+
+/// Selects the open links that [`guard_link_ends`] returns.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum UnansweredLinks {
+    /// Those on which the guard does not answer.
+    Only,
+    /// All.
+    AndOthers,
+}
+
+/// Returns the ends of the half-open links, and of open links to guards. Behind a proxy there are
+/// none, because the proxy ends its connections itself.
+pub fn guard_link_ends(selected: UnansweredLinks) -> Vec<LinkEnds> {
+    let Some(group) = current_group() else { return Vec::new() };
+    let now = time::now();
+    let is_selected = |hop: FirstHop| {
+        hop.is_guard && (selected == UnansweredLinks::AndOthers || hop.is_unanswered(now))
+    };
+    let open = group
+        .links()
+        .into_iter()
+        .filter_map(|link| link.ends.get().copied().filter(|_| is_selected(link.first_hop())));
+    let is_proxy = |peer| group.reachable.get().is_some_and(|reachable| reachable.is_proxy(peer));
+    let half_open = group.guard_history.half_open.to_reset(now).into_iter();
+    half_open.chain(open).filter(|ends| !is_proxy(ends.peer)).collect()
 }
 
 /// Returns the shared handles (see [`set_shared`]) of a stack's links to `relay`, newest first.

@@ -9,6 +9,7 @@
 
 mod attempt;
 mod handover;
+mod same_port;
 
 use std::io;
 use std::net::{Ipv4Addr, SocketAddr};
@@ -63,6 +64,8 @@ pub fn check_source(source: Ipv4Addr) -> io::Result<()> {
 fn new_socket(peer: SocketAddr, source: Option<Ipv4Addr>) -> io::Result<socket2::Socket> {
     let domain = socket2::Domain::for_address(peer);
     let socket = socket2::Socket::new(domain, socket2::Type::STREAM, None)?;
+    // Lets a later link have this port while the kernel still keeps the connection in TIME_WAIT.
+    socket.set_reuse_address(true)?;
     if let Some(source) = source {
         if !peer.is_ipv4() {
             return Err(io::ErrorKind::AddrNotAvailable.into());
@@ -72,6 +75,26 @@ fn new_socket(peer: SocketAddr, source: Option<Ipv4Addr>) -> io::Result<socket2:
         socket.bind(&SocketAddr::from((source, 0)).into())?;
     }
     Ok(socket)
+}
+
+impl LinkSocket {
+    /// Connects `socket`, on the calling core's driver.
+    async fn connect(socket: socket2::Socket, peer: SocketAddr) -> io::Result<LinkSocket> {
+        if let Some(remote_queue) = ring::current_remote_queue() {
+            let connected = ring::connect_socket(remote_queue, socket, peer.into()).await?;
+            return Ok(LinkSocket::Ring(connected));
+        }
+        socket.set_nonblocking(true)?;
+        let socket = TcpSocket::from_std_stream(socket.into());
+        Ok(LinkSocket::Tokio(socket.connect(peer).await?, Vec::new()))
+    }
+
+    fn options(&self) -> socket2::SockRef<'_> {
+        match self {
+            LinkSocket::Tokio(socket, _) => socket2::SockRef::from(socket),
+            LinkSocket::Ring(socket) => socket2::SockRef::from(socket),
+        }
+    }
 }
 
 impl LinkStream {
@@ -117,21 +140,13 @@ impl LinkStream {
     /// Connect on the calling core.
     async fn open(peer: SocketAddr) -> io::Result<LinkStream> {
         let group = current_group();
-        let socket = new_socket(peer, group.as_ref().and_then(|group| group.source()))?;
-        let socket = match ring::current_remote_queue() {
-            Some(remote_queue) => {
-                LinkSocket::Ring(ring::connect_socket(remote_queue, socket, peer.into()).await?)
-            }
-            None => {
-                socket.set_nonblocking(true)?;
-                let socket = TcpSocket::from_std_stream(socket.into());
-                LinkSocket::Tokio(socket.connect(peer).await?, Vec::new())
-            }
+        let source = group.as_ref().and_then(|group| group.source());
+        let may_be_guard = group.as_deref().filter(|_| !opens_direct());
+        let socket = match same_port::connect(may_be_guard, peer, source).await? {
+            Some(socket) => socket,
+            None => LinkSocket::connect(new_socket(peer, source)?, peer).await?,
         };
-        let options = match &socket {
-            LinkSocket::Tokio(socket, _) => socket2::SockRef::from(socket),
-            LinkSocket::Ring(socket) => socket2::SockRef::from(socket),
-        };
+        let options = socket.options();
         // The callers batch cells, so Nagle's algorithm would only add delay.
         options.set_tcp_nodelay(true)?;
         options.set_tcp_notsent_lowat(limits::LINK_UNSENT_BYTES_MAX)?;
@@ -139,11 +154,10 @@ impl LinkStream {
         // guard. By default the kernel would keep the connection for a quarter of an hour, and arti
         // would keep trying to use it.
         options.set_tcp_user_timeout(Some(Duration::from_millis(limits::GUARD_ANSWER_MS_MAX)))?;
-        Ok(LinkStream {
-            socket,
-            record: group.map(|group| group.record_link(peer, opens_direct())),
-            awaits_proxy_request: false,
-        })
+        let record = group.map(|group| group.record_link(peer, opens_direct()));
+        let link = LinkStream { socket, record, awaits_proxy_request: false };
+        link.note_connected();
+        Ok(link)
     }
 
     /// Returns the record with the link's counters and state.

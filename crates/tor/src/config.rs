@@ -103,6 +103,8 @@ pub struct ArtiSettings {
     configured_bytes_max: Option<u64>,
     /// Whether `channel.padding` is `reduced`.
     has_reduced_padding: bool,
+    /// Whether relays pad our links, as they do unless the configuration asks for less padding.
+    pub(crate) has_padding_of_relays: bool,
     /// Whether clients' circuits run on RustBalance's own [`crate::engine`] instead of arti.
     has_native_circuits: bool,
     /// Whether single onion mode, which allows circuits of one hop, is switched on.
@@ -386,6 +388,7 @@ fn resolve(table: &toml::Table) -> Result<ArtiSettings, Vec<ArtiSettingsError>> 
         shares_state: false,
         configured_bytes_max: memory_max.map(|bytes| bytes.as_usize() as u64),
         has_reduced_padding: padding == Some("reduced"),
+        has_padding_of_relays: padding.is_none_or(|padding| padding == "normal"),
         has_native_circuits: false,
         is_single_onion: false,
     })

@@ -150,7 +150,7 @@ impl DirectLinks {
 
 /// Allocates an arti circuit on `channel`, and spawns its reactor on the calling core. No CREATE is
 /// sent yet.
-async fn pending_tunnel(channel: &Arc<Channel>) -> Option<PendingClientTunnel> {
+pub(crate) async fn pending_tunnel(channel: &Arc<Channel>) -> Option<PendingClientTunnel> {
     let (pending, reactor) = channel.new_tunnel(Arc::new(FixedTimeout)).await.ok()?;
     runtime::spawn(Box::pin(reactor.run()).map(drop));
     Some(pending)

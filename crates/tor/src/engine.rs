@@ -7,6 +7,7 @@
 //! | type | one for each | job |
 //! |---|---|---|
 //! | `StackPaths` | stack | has the guards, vanguards and middle relays to choose from |
+//! | `PathPlanner` | core | chooses the relays of each stem, also of circuits to HSDirs |
 //! | [`CoreEngine`] | data core | builds stems, and extends them to their last hop |
 //! | `EngineDriver` | data core | runs the engine, and moves cells between it and the links |
 //! | [`NativeCircuit`], [`NativeStream`] | circuit, stream | are the handles that other tasks use |
@@ -21,12 +22,17 @@ mod error;
 mod guard_choice;
 mod held_link;
 mod mutex;
+mod observer;
 mod path_bias;
 mod paths;
+mod planner;
+mod point_moves;
 pub(crate) mod point_paths;
 mod relays;
 mod stems;
 mod substitutes;
+mod trials;
+mod tunnel;
 pub(crate) mod vanguards;
 
 pub use rustbalance_circuit::handshake::{Introduced, IntroductionKeys};
@@ -36,4 +42,5 @@ pub use self::circuit::{NativeCircuit, NativeStream};
 pub use self::error::NativeError;
 pub(crate) use self::guard_choice::NO_GUARD;
 pub(crate) use self::paths::StackPaths;
+pub(crate) use self::planner::PathPlanner;
 pub use self::stems::CoreEngine;

@@ -48,11 +48,12 @@ use tor_netdir::{NetDir, NetDirProvider, Timeliness};
 pub(crate) use self::pool_task_directory::PoolTaskDirectory;
 use self::probe::Reachability;
 pub(crate) use self::probe::{GuardAccess, is_primary};
+use crate::health::StackHealth;
 use crate::limits;
 
 /// Returns, for each open link of a stack, how its relay has answered our CREATEs. Skips the direct
 /// links of single onion mode, which do not lead to guards.
-pub(crate) fn first_hops(stack: u16) -> impl Iterator<Item = FirstHop> {
+fn first_hops(stack: u16) -> impl Iterator<Item = FirstHop> {
     let links = open_links().into_iter();
     links.filter(move |link| link.stack == stack && !link.is_direct()).map(|link| link.first_hop())
 }
@@ -62,6 +63,8 @@ pub(crate) struct GuardSupervisor {
     pub(crate) manager: GuardMgr<CoreRuntime>,
     /// The Tor directory, which has the addresses of relays. Set when the stack's tasks start.
     pub(crate) directory: OnceLock<Weak<dyn NetDirProvider>>,
+    /// The record of how the stack's guards and vanguards do.
+    pub(crate) health: Arc<StackHealth>,
     links: Arc<ChanMgr<CoreRuntime>>,
     stack: u16,
     /// Whether a guard can be reached. Written by the probe and by the request that starts the
@@ -85,10 +88,12 @@ impl GuardSupervisor {
         tasks: Vec<FutureObj<'static, ()>>,
         links: Arc<ChanMgr<CoreRuntime>>,
         stack: u16,
+        health: StackHealth,
     ) -> Arc<GuardSupervisor> {
         let guards = Arc::new(GuardSupervisor {
             manager,
             directory: OnceLock::new(),
+            health: Arc::new(health),
             links,
             stack,
             reachability: watch::Sender::new(Reachability::Unknown),

@@ -10,6 +10,8 @@
 //! onion services.
 
 mod advance_builds;
+pub mod attempts;
+mod circuit_rate;
 pub mod circuits;
 mod compat;
 pub mod config;
@@ -18,6 +20,7 @@ mod directory;
 pub mod engine;
 mod error;
 mod guards;
+mod health;
 pub mod limits;
 pub mod load;
 pub mod network;

@@ -14,6 +14,7 @@ pub(crate) use rustbalance_runtime::limits::*;
 pub(crate) use rustbalance_types::limits::*;
 
 pub(crate) mod guards;
+pub(crate) mod health;
 
 /// The most links that a stack in single onion mode opens directly to rendezvous and introduction
 /// points. At the limit, the link that has been idle longest is closed. If none is idle, the client
@@ -70,12 +71,6 @@ pub(crate) const STEM_AGE_SECONDS: std::ops::Range<u64> = 1800..3600;
 
 /// Minimum and maximum time from one check of a core's stems to the next.
 pub(crate) const STEM_CHECK_MS: std::ops::Range<u64> = 250..16_000;
-
-/// After this many failed extensions in a row a vanguard is skipped, if its set has another.
-pub(crate) const VANGUARD_FAILURES_MAX: u32 = 3;
-
-/// How long a failing vanguard is skipped.
-pub(crate) const VANGUARD_SKIPPED_SECONDS: u64 = 60;
 
 /// The most circuits that arti builds at a time in one process; at the limit a rendezvous starts no
 /// build. A limit is needed because each build takes 42 kB. Even if the client has left, arti
@@ -203,9 +198,8 @@ pub const DIRECTORY_ATTEMPTS_MAX: u32 = u32::MAX;
 /// publisher uses the stack, because a publisher runs the check too. A check is cheap.
 pub const LINKS_POLL_SECONDS: u64 = 5;
 
-/// Requests for circuits are slowed down once guards have refused this many circuits within
-/// `REFUSED_WINDOW_MS`. One refusal is not enough, because a busy relay refuses a circuit now and
-/// then.
+/// A guard is passed over once it has refused this many circuits in a row. One refusal is not
+/// enough, because a busy relay refuses a circuit now and then.
 pub const REFUSED_MAX: usize = 3;
 
 /// Initial pause between two circuits once a guard refuses circuits: the rate that the public

@@ -1,21 +1,16 @@
 //! Counts the circuits on each link of a Tor stack, and makes requests for circuits wait while they
 //! are rate-limited. The stack's circuit pools and circuit engines all share one `Load`.
 //!
-//! Circuits are rate-limited while all guards refuse circuits, or while another process (in an
-//! upgrade) has a link to the same guard. Each request then waits for a *turn*, the permission to
+//! Circuits are rate-limited while [no guard takes them at any rate](crate::health), or while
+//! another process (in an upgrade) has a link to the same guard. Each request then waits for a
+//! *turn*, the permission to
 //! start one circuit; [`crate::turns`] decides the order. Even without a rate limit, descriptor
 //! uploads and polls of HSDirs start one after another, because all services may want them at the
 //! same moment.
 //!
-//! A guard's defence against denial of service refuses a circuit by answering with DESTROY instead
-//! of CREATED (dos-spec, `DoSCircuitCreation*`). Further requests at full speed would keep that
-//! defence active. So such refusals start our rate limit, unless another guard accepts circuits.
-//! Only the first hop can answer this way. Refusals by later relays look different, and do not
-//! start the rate limit.
-//!
-//! A circuit that arti builds in advance is counted only once we use it, and if it is refused this
-//! module does not learn of that. arti limits those builds itself: it runs one at a time, and
-//! pauses for half a minute when several have failed.
+//! A circuit that arti builds in advance is counted only once we use it, and takes no turn. arti
+//! limits those builds itself: it runs one at a time, and pauses for half a minute when several
+//! have failed.
 
 use std::collections::BTreeMap;
 use std::future::Future;
@@ -29,7 +24,7 @@ use tor_proto::Error as ProtocolError;
 use tor_proto::channel::Channel;
 use tor_proto::circuit::UniqId;
 
-use crate::guards::first_hops;
+use crate::health::StackHealth;
 use crate::limits;
 use crate::turns::{GuardAllowance, GuardShare, Purpose, Turn, Turns};
 
@@ -89,7 +84,7 @@ impl Drop for CountedCircuit {
 /// The circuit counts of a stack's links, and the queue of its requests for circuits.
 #[derive(Debug)]
 pub(crate) struct Load {
-    stack: u16,
+    health: Arc<StackHealth>,
     links: Mutex<Links>,
     /// Decides when requests have to wait.
     turns: Mutex<Turns>,
@@ -107,7 +102,7 @@ pub(crate) struct Load {
 impl Load {
     /// Create empty counts. `share` is this process's part of the guards' rate limit, if another
     /// process uses the same guards.
-    pub(crate) fn new(stack: u16, share: Option<GuardShare>) -> Load {
+    pub(crate) fn new(health: Arc<StackHealth>, share: Option<GuardShare>) -> Load {
         let now = Instant::now();
         let mut turns = Turns::default();
         turns.set_share(share, now);
@@ -116,15 +111,18 @@ impl Load {
         let refused_total = AtomicU64::new(0);
         let (upload_spacing, poll_spacing) = Default::default();
         let turns = Mutex::new(turns);
-        Load { stack, links, turns, upload_spacing, poll_spacing, allowance, refused_total }
+        Load { health, links, turns, upload_spacing, poll_spacing, allowance, refused_total }
     }
 
     fn links(&self) -> MutexGuard<'_, Links> {
         self.links.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
+    /// Returns the turns, at the pace that the guards allow now.
     fn turns(&self) -> MutexGuard<'_, Turns> {
-        self.turns.lock().unwrap_or_else(PoisonError::into_inner)
+        let mut turns = self.turns.lock().unwrap_or_else(PoisonError::into_inner);
+        turns.set_guard_pace(self.health.pace(), Instant::now());
+        turns
     }
 
     fn allowance(&self) -> MutexGuard<'_, GuardAllowance> {
@@ -182,17 +180,31 @@ impl Load {
 
     /// Whether circuits have to wait for their turn now.
     pub(crate) fn is_rate_limited(&self) -> bool {
-        self.turns().is_rate_limited(Instant::now())
+        self.turns().is_rate_limited()
     }
 
     /// Returns how many more clients would soon get a turn.
     pub(crate) fn client_turns_free(&self) -> usize {
-        self.turns().client_turns_free(Instant::now())
+        self.turns().client_turns_free()
     }
 
-    /// Record that a circuit was built, which shortens the pause after refusals.
+    /// Takes a turn if that needs no wait, and delays no request.
+    pub(crate) fn take_spare_turn(&self) -> bool {
+        self.turns().take_spare_turn(Instant::now())
+    }
+
+    /// Reads the state of the links if that is due, and lets the requests go that it allows.
+    pub(crate) fn poll_health(&self) {
+        self.health.poll_links_if_due();
+        drop(self.turns());
+    }
+
+    /// Record that a circuit was built, which may end the rate limit.
     pub(crate) fn note_built(&self) {
-        self.turns().back_off.note_built(Instant::now());
+        if self.health.pace().is_some() {
+            self.health.poll_links();
+            drop(self.turns());
+        }
     }
 
     /// Whether an introduction point or a descriptor upload is waiting for its turn.
@@ -225,7 +237,7 @@ impl Load {
             Purpose::Rendezvous => return self.wait_for_client_turn(Instant::now()).await,
         };
         loop {
-            let was_rate_limited = self.turns().is_rate_limited(Instant::now());
+            let was_rate_limited = self.turns().is_rate_limited();
             self.wait_in_queue(purpose, Instant::now()).await?;
             // A busy core ends this sleep late, so circuits begin no faster than the core can build
             // them. Unlike a limit on concurrent builds, the sleep does not slow builds down when
@@ -233,7 +245,7 @@ impl Load {
             let _spacing = spacing.lock().await;
             runtime::sleep(Duration::from_millis(limits::DESCRIPTOR_TURNS_APART_MS)).await;
             // If the rate limit has begun during this wait, queue again.
-            if was_rate_limited || !self.turns().is_rate_limited(Instant::now()) {
+            if was_rate_limited || !self.turns().is_rate_limited() {
                 return Ok(());
             }
         }
@@ -318,21 +330,11 @@ impl Load {
         if let Some(link) = link {
             link.refused_total.fetch_add(1, Ordering::Relaxed);
         }
-        let now = Instant::now();
-        let has_working_guard = first_hops(self.stack).any(|hop| hop.makes_circuits(now));
-        // `note_refused` returns `true` only for the refusal that starts the rate limit.
-        if !has_working_guard && self.turns().back_off.note_refused(now) {
-            tracing::warn!("a guard refuses circuits: building circuits more slowly for a while");
-        }
+        self.health.poll_links();
     }
 
     pub(crate) fn refused_total(&self) -> u64 {
         self.refused_total.load(Ordering::Relaxed)
-    }
-
-    /// Whether requests are being slowed down because guards have recently refused circuits.
-    pub(crate) fn is_backing_off(&self) -> bool {
-        self.turns().back_off.is_on(Instant::now())
     }
 }
 
@@ -353,19 +355,18 @@ fn number_after(text: &str, prefix: &str) -> Option<u64> {
 #[cfg(test)]
 mod tests {
     use std::pin::pin;
+    use std::sync::Arc;
     use std::time::{Duration, Instant};
 
     use futures::future::{join, join_all};
     use futures::{FutureExt as _, poll};
-    use tor_circmgr::Error as ArtiError;
-    use tor_proto::Error as ProtocolError;
 
     use super::{CircuitLaunchError, GuardShare, Load, Purpose, number_after};
+    use crate::health::StackHealth;
     use crate::limits;
 
-    /// The error of a circuit that has failed at the first hop.
-    fn failed(error: ProtocolError) -> ArtiError {
-        ArtiError::Protocol { action: "creating first hop", peer: None, error, unique_id: None }
+    fn new_load() -> Load {
+        Load::new(Arc::new(StackHealth::new(0, 2, true)), None)
     }
 
     #[test]
@@ -377,7 +378,7 @@ mod tests {
 
     #[tokio::test]
     async fn uploads_and_polls_begin_one_after_another_and_hold_up_nothing_else() {
-        let load = Load::new(0, None);
+        let load = new_load();
         let begin = async |purpose| {
             load.wait_for_turn(purpose).await.expect("no relay refuses");
             Instant::now()
@@ -401,7 +402,7 @@ mod tests {
 
     #[tokio::test]
     async fn an_upload_that_has_not_begun_keeps_to_the_share_of_an_upgrade() {
-        let load = Load::new(0, None);
+        let load = new_load();
         let mut upload = pin!(load.wait_for_turn(Purpose::Upload));
         assert!(poll!(&mut upload).is_pending());
         let shared = Instant::now();
@@ -411,24 +412,13 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn once_a_guard_refuses_clients_that_have_left_get_no_turn() {
-        let load = Load::new(0, None);
-        let fail = |error| async { Err::<(), _>(failed(error)) };
-        // A failure other than a refusal does not slow requests down.
-        for _ in 0..10 {
-            load.run_and_record(fail(ProtocolError::CircuitClosed))
-                .await
-                .expect_err("the build fails");
-        }
+    async fn under_a_rate_limit_clients_that_have_left_get_no_turn() {
+        let load = new_load();
         let patience = Duration::from_millis(limits::REFUSED_WAIT_MS_MAX);
         let long_ago = Instant::now().checked_sub(patience).expect("the machine runs for longer");
-        for _ in 0..limits::REFUSED_MAX {
-            assert!(!load.is_backing_off() && load.client_turns_free() == usize::MAX);
-            load.wait_for_client_turn(long_ago).await.expect("circuits are not rationed");
-            let error = load.run_and_record(fail(ProtocolError::CircRefused("no"))).await;
-            assert!(matches!(error, Err(CircuitLaunchError::Circuit(_))));
-        }
-        assert!(load.is_backing_off());
+        assert_eq!(load.client_turns_free(), usize::MAX);
+        load.wait_for_client_turn(long_ago).await.expect("circuits are not rationed");
+        load.set_share(Some(GuardShare::Old(1)));
         assert!(matches!(
             load.wait_for_client_turn(long_ago).await,
             Err(CircuitLaunchError::Braked)

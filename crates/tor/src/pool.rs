@@ -13,7 +13,7 @@ use tor_proto::circuit::UniqId;
 use tor_rtcompat::scheduler::TaskHandle;
 
 use crate::direct::DirectLinks;
-use crate::engine::CoreEngine;
+use crate::engine::{CoreEngine, PathPlanner};
 use crate::guards::{GuardSupervisor, PoolTaskDirectory};
 use crate::load::{CircuitLaunchError, CountedCircuit, Load};
 use crate::turns::Purpose;
@@ -29,6 +29,8 @@ pub struct CircuitPool {
     pub(crate) allows_local_addrs: bool,
     /// The core's own circuit engine; `None` if arti carries this core's circuits.
     pub(crate) engine: Option<CoreEngine>,
+    /// Chooses the paths of the core's circuits; `None` if arti chooses them.
+    pub(crate) planner: Option<Arc<PathPlanner>>,
     /// In single onion mode, the stack's direct links to rendezvous and introduction points.
     pub(crate) direct: Option<Arc<DirectLinks>>,
     /// The handles of the pool's background tasks. Dropping them would stop the tasks.

@@ -42,7 +42,7 @@ use self::upgrade_directory::UpgradeDownload;
 use crate::advance_builds::AdvanceBuilds;
 use crate::config::{ArtiSettings, report};
 use crate::directory::Directory;
-use crate::engine::{CoreEngine, StackPaths};
+use crate::engine::{CoreEngine, PathPlanner, StackPaths};
 pub use crate::error::StackError;
 use crate::error::cannot;
 use crate::guards::PoolTaskDirectory;
@@ -135,7 +135,7 @@ impl TorStack {
         let provider = plan.directory(Arc::clone(&fetcher) as _);
         protocols::check(provider.as_ref())?;
         let (advance_builds, tasks) = managers.launch(&provider, share)?;
-        let load = Arc::new(Load::new(0, share));
+        let load = Arc::new(Load::new(Arc::clone(&managers.guards.health), share));
         Ok(Arc::new(TorStack {
             paths: managers.paths(settings, 0, &load, &provider)?,
             managers,
@@ -180,7 +180,7 @@ impl TorStack {
         plan.relay_share(number).apply(&reachable, &managers.guards.manager, &directory);
         let fetcher = None;
         let skews = Skews::default();
-        let load = Arc::new(Load::new(number, share));
+        let load = Arc::new(Load::new(Arc::clone(&managers.guards.health), share));
         Ok(Arc::new(TorStack {
             paths: managers.paths(settings, number, &load, &directory)?,
             managers,
@@ -380,12 +380,12 @@ impl TorStack {
         let pool = Arc::new(HsCircPool::new(&self.managers.circmgr));
         let guards = Arc::clone(&self.managers.guards);
         let is_data_core = runtime::current_core().is_some_and(|core| core.data_index().is_some());
-        let paths = self.paths.as_ref().filter(|_| is_data_core);
+        let planner = self.paths.clone().map(PathPlanner::new).map(Arc::new);
         let task_directory = Arc::new(PoolTaskDirectory {
             directory: self.directory(),
             guards: Arc::clone(&guards),
-            // A core with a circuit engine does not need arti to build circuits in advance.
-            is_used: paths.is_none().into(),
+            // A core that chooses its paths itself does not need arti to build circuits in advance.
+            is_used: planner.is_none().into(),
         });
         let (tasks, futures) = without_spawning(|| {
             pool.launch_background_tasks(&CoreRuntime, &(task_directory.clone() as _))
@@ -402,7 +402,8 @@ impl TorStack {
         let allows_local_addrs = self.allows_local_addrs;
         Ok(CircuitPool {
             direct: self.paths.as_ref().and_then(|paths| paths.direct.clone()),
-            engine: paths.map(CoreEngine::start),
+            engine: planner.clone().filter(|_| is_data_core).map(CoreEngine::start),
+            planner,
             pool,
             directory: self.directory(),
             guards,
@@ -449,6 +450,7 @@ impl TorStack {
     pub async fn meet_links(&self) {
         // The result is not needed: the call updates the estimate of what the guards would accept.
         self.creates_left();
+        self.load.poll_health();
         let links = open_links();
         let links: Vec<_> =
             links.iter().filter(|link| link.stack == self.number && !link.is_direct()).collect();
@@ -506,9 +508,10 @@ impl TorStack {
         self.load.refused_total()
     }
 
-    /// Whether a guard has recently refused several circuits, so that requests are rate-limited.
+    /// Whether a guard refuses all circuits and no other takes them, so that requests are
+    /// rate-limited.
     pub fn is_refused_circuits(&self) -> bool {
-        self.load.is_backing_off()
+        self.managers.guards.health.are_guards_refusing()
     }
 
     /// Write guards and vanguards to disk now.

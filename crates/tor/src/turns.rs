@@ -1,7 +1,7 @@
 //! Decides in which order, and how fast, requests for circuits may start while circuits are
-//! rate-limited. They are rate-limited after guards have refused circuits, and during an upgrade,
-//! when the old and the new process have links to the same guards. A *turn* is the permission to
-//! start one circuit.
+//! rate-limited. They are rate-limited while no guard takes circuits at any rate, and during an
+//! upgrade, when the old and the new process have links to the same guards. A *turn* is the
+//! permission to start one circuit.
 //!
 //! Each [`Purpose`] has a queue. In order of priority, the queues hold introduction points,
 //! descriptor uploads, clients' rendezvous, and polls ([`Purpose::Look`]). A turn goes to the head
@@ -23,6 +23,7 @@ use std::time::{Duration, Instant};
 
 use tokio::sync::oneshot;
 
+use crate::circuit_rate::{CircuitPace, CircuitRate};
 use crate::limits;
 
 /// The purpose of a circuit, in order of priority.
@@ -106,8 +107,8 @@ struct TurnRequest {
 /// The requests that wait for a turn, and the two rate limits that make them wait.
 #[derive(Debug, Default)]
 pub(crate) struct Turns {
-    /// Slows requests down after refusals.
-    pub(crate) back_off: BackOff,
+    /// Slows requests down while every guard refuses circuits, is silent, or is rationed.
+    guard_limit: Option<CircuitRate>,
     /// Slows requests down while another process has links to our guards.
     share_limit: Option<CircuitRate>,
     /// The waiting requests, by [`Purpose`].
@@ -121,15 +122,12 @@ pub(crate) struct Turns {
 impl Turns {
     /// Ask for a turn for a request that was made at `requested_at`.
     pub(crate) fn ask(&mut self, purpose: Purpose, requested_at: Instant, now: Instant) -> Turn {
-        self.grant_due_turns(now);
-        if self.is_rate_limited(now)
+        if self.is_rate_limited()
             && purpose.deadline(requested_at).is_some_and(|deadline| deadline <= now)
         {
             return Turn::Never;
         }
-        if self.next_turn_at(now) <= now {
-            // No other request is waiting, or `grant_due_turns` would have used this turn.
-            self.note_turn(now);
+        if self.take_spare_turn(now) {
             return Turn::Now;
         }
         let queue = &mut self.waiting[purpose as usize];
@@ -186,16 +184,26 @@ impl Turns {
     }
 
     /// Whether circuits are rate-limited now.
-    pub(crate) fn is_rate_limited(&self, now: Instant) -> bool {
-        self.share_limit.is_some() || self.back_off.is_on(now)
+    pub(crate) fn is_rate_limited(&self) -> bool {
+        self.share_limit.is_some() || self.guard_limit.is_some()
+    }
+
+    /// Takes the next turn if it is due and no request waits for it.
+    pub(crate) fn take_spare_turn(&mut self, now: Instant) -> bool {
+        self.grant_due_turns(now);
+        let is_spare = self.next_turn_at(now) <= now;
+        if is_spare {
+            self.note_turn(now);
+        }
+        is_spare
     }
 
     /// Returns how many more clients would soon get a turn. While circuits are rate-limited the
     /// result is at most one. Further clients should wait in the caller's queue, because the queue
     /// here does not sort them by proof-of-work effort.
-    pub(crate) fn client_turns_free(&self, now: Instant) -> usize {
+    pub(crate) fn client_turns_free(&self) -> usize {
         let mut clients = self.waiting[Purpose::Rendezvous as usize].iter();
-        match self.is_rate_limited(now) {
+        match self.is_rate_limited() {
             true => usize::from(clients.all(|waiting| waiting.grant.is_closed())),
             false => usize::MAX,
         }
@@ -209,82 +217,41 @@ impl Turns {
 
     /// Returns the earliest time of the next turn.
     pub(crate) fn next_turn_at(&self, now: Instant) -> Instant {
-        let share_allows_at =
-            self.share_limit.as_ref().map_or(now, |share_limit| share_limit.next_turn_at(now));
-        self.back_off.next_turn_at(now).max(share_allows_at)
+        let limits = self.guard_limit.iter().chain(&self.share_limit);
+        limits.map(|limit| limit.next_turn_at(now)).fold(now, Instant::max)
     }
 
     /// Record that a turn has been granted, which delays the next one.
     fn note_turn(&mut self, now: Instant) {
-        self.back_off.note_turn(now);
-        if let Some(share_limit) = &mut self.share_limit {
-            share_limit.note_turn(now);
+        for limit in self.guard_limit.iter_mut().chain(&mut self.share_limit) {
+            limit.note_turn(now);
         }
+    }
+
+    /// Sets the pace to which the guards keep all circuits; `None` lifts the limit.
+    pub(crate) fn set_guard_pace(&mut self, pace: Option<CircuitPace>, now: Instant) {
+        if pace == self.guard_limit.as_ref().map(CircuitRate::pace) {
+            return;
+        }
+        self.guard_limit = pace.map(|pace| match self.guard_limit.take() {
+            Some(limit) if limit.pace().burst == pace.burst => limit.with_pause(pace.pause, now),
+            _ => CircuitRate::new(pace, now),
+        });
+        self.grant_due_turns(now);
     }
 
     /// Set this process's share of the guards' rate limit; `None` gives it the whole limit.
     pub(crate) fn set_share(&mut self, share: Option<GuardShare>, now: Instant) {
         self.share_limit = share.map(|share| match (self.share_limit.take(), share) {
             (Some(share_limit), GuardShare::Serving | GuardShare::Leaving) => {
-                share_limit.with_share(share, now)
+                share_limit.with_pause(share.pause(), now)
             }
             (_, GuardShare::Old(burst) | GuardShare::New(burst)) => {
-                CircuitRate::new(burst, share, now)
+                CircuitRate::new(CircuitPace { burst, pause: share.pause() }, now)
             }
-            (None, _) => CircuitRate::new(0, share, now),
+            (None, _) => CircuitRate::new(CircuitPace { burst: 0, pause: share.pause() }, now),
         });
         self.grant_due_turns(now);
-    }
-}
-
-/// A token bucket in which each turn takes one token. It allows a burst of circuits, and then one
-/// circuit after each pause.
-#[derive(Debug)]
-struct CircuitRate {
-    tokens: u64,
-    tokens_max: u64,
-    /// When a token was last added.
-    refilled_at: Instant,
-    /// The time that it takes to gain one token.
-    pause: Duration,
-}
-
-impl CircuitRate {
-    /// Create a bucket that starts with `burst` tokens, and refills at the rate of `share`.
-    fn new(burst: u64, share: GuardShare, now: Instant) -> CircuitRate {
-        CircuitRate {
-            tokens: burst,
-            tokens_max: burst.max(1),
-            refilled_at: now,
-            pause: share.pause(),
-        }
-    }
-
-    /// Change the refill rate to that of `share`, and keep the tokens.
-    fn with_share(mut self, share: GuardShare, now: Instant) -> CircuitRate {
-        self.refill(now);
-        CircuitRate { pause: share.pause(), ..self }
-    }
-
-    /// Returns the earliest time of the next turn.
-    fn next_turn_at(&self, now: Instant) -> Instant {
-        if self.tokens > 0 { now } else { self.refilled_at + self.pause }
-    }
-
-    /// Add the tokens that are due for the time that has passed.
-    fn refill(&mut self, now: Instant) {
-        while self.tokens < self.tokens_max && self.refilled_at + self.pause <= now {
-            self.tokens += 1;
-            self.refilled_at += self.pause;
-        }
-        if self.tokens >= self.tokens_max {
-            self.refilled_at = now;
-        }
-    }
-
-    fn note_turn(&mut self, now: Instant) {
-        self.refill(now);
-        self.tokens = self.tokens.saturating_sub(1);
     }
 }
 
@@ -327,69 +294,6 @@ impl GuardAllowance {
 
     pub(crate) fn circuits_left(&self) -> u64 {
         self.remaining_milli / 1_000
-    }
-}
-
-/// Slows requests down after guards have refused circuits. The back-off switches on when several
-/// circuits were refused in a short time, and off when none was refused for a while. While it is
-/// on, it enforces a pause between two circuits. The pause doubles with each refusal, and halves
-/// with each circuit that is built.
-#[derive(Debug, Default)]
-pub(crate) struct BackOff {
-    /// The times of the latest refusals, the oldest first.
-    refusal_times: VecDeque<Instant>,
-    /// The back-off is on until this time.
-    ends_at: Option<Instant>,
-    /// The pause between two circuits.
-    pause: Duration,
-    /// The earliest time of the next turn.
-    next_circuit_at: Option<Instant>,
-}
-
-impl BackOff {
-    pub(crate) fn is_on(&self, now: Instant) -> bool {
-        self.ends_at.is_some_and(|ends_at| now < ends_at)
-    }
-
-    /// Returns the earliest time of the next turn.
-    fn next_turn_at(&self, now: Instant) -> Instant {
-        match self.next_circuit_at {
-            Some(next) if self.is_on(now) => next.max(now),
-            _ => now,
-        }
-    }
-
-    /// Record that a turn has been granted, which delays the next one.
-    fn note_turn(&mut self, now: Instant) {
-        if self.is_on(now) {
-            self.next_circuit_at = Some(self.next_turn_at(now) + self.pause);
-        }
-    }
-
-    /// Record a refused circuit; returns whether that has switched the back-off on.
-    pub(crate) fn note_refused(&mut self, now: Instant) -> bool {
-        let window = Duration::from_millis(limits::REFUSED_WINDOW_MS);
-        self.refusal_times.retain(|at| now.saturating_duration_since(*at) < window);
-        self.refusal_times.push_back(now);
-        if self.refusal_times.len() > limits::REFUSED_MAX {
-            self.refusal_times.pop_front();
-        }
-        let was_on = self.is_on(now);
-        if !was_on && self.refusal_times.len() < limits::REFUSED_MAX {
-            return false;
-        }
-        let shortest = Duration::from_millis(limits::REFUSED_PAUSE_MS_MIN);
-        let longest = Duration::from_millis(limits::REFUSED_PAUSE_MS_MAX);
-        self.pause = if was_on { (self.pause * 2).min(longest) } else { shortest };
-        self.ends_at = Some(now + Duration::from_secs(limits::REFUSED_SLOW_SECONDS));
-        !was_on
-    }
-
-    pub(crate) fn note_built(&mut self, now: Instant) {
-        if self.is_on(now) {
-            let shortest = Duration::from_millis(limits::REFUSED_PAUSE_MS_MIN);
-            self.pause = (self.pause / 2).max(shortest);
-        }
     }
 }
 

@@ -214,6 +214,9 @@ impl Drop for LinkTask {
         if let Some(lost) = self.lost_guard_link.upgrade().filter(|_| connection.is_guest()) {
             lost.get_or_init(DialHold::new);
         }
+        if let Err(error) = self.end {
+            connection.stream.note_error(error);
+        }
         self.deliver(&mut connection.parties);
         self.link.is_closed.store(true, Ordering::SeqCst);
         connection.parties.ports.values().for_each(|port| port.engine_waker.wake_by_ref());

@@ -7,6 +7,8 @@
 //! |---|---|
 //! | an attempt fails | backs off and tries again; after three failures, chooses another relay |
 //! | the circuit is lost | keeps the relay and the keys, so that cached descriptors stay valid |
+//! | a relay of the circuit hangs or is slow | moves the point to a circuit on a better path |
+//! | all points of the instance are down | replaces one point, as after a restart |
 //! | the point has used up its lifetime or its INTRODUCE2 messages | replaces the point |
 //! | the relay has left the consensus | replaces the point, as C tor does |
 //! | an instance outside this process uses the same relay | may have to replace the point |
@@ -40,6 +42,7 @@ mod reported_points;
 mod retry;
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use rand::RngExt as _;
@@ -84,6 +87,8 @@ pub(crate) struct Points {
     lingering: LingeringPoints<LingeringCircuit>,
     /// This form's handle on the point store, which keeps points across reloads and restarts.
     store: FormPoints,
+    /// Whether a point has been up since the start, or since the last outage of all points.
+    has_been_up: AtomicBool,
 }
 
 /// The point of a slot, with its relay.
@@ -134,6 +139,7 @@ impl Points {
             relays: Relays::new(table, reservations),
             lingering: LingeringPoints::new(LingeringCircuit::is_gone, |gone| gone.claim.end()),
             store: table.form_points(),
+            has_been_up: AtomicBool::new(false),
         })
     }
 
@@ -191,7 +197,7 @@ impl Points {
             *last_known = Some(relay.clone());
             Ok((self.establish(Some(slot), claim, &relay).await?, relay))
         };
-        let (point, relay) = match established.await {
+        let (mut point, relay) = match established.await {
             Ok(established) => established,
             Err(PointEvent::Spent) => {
                 self.withdraw(slot);
@@ -199,6 +205,7 @@ impl Points {
             }
             Err(event) => {
                 self.withdraw(slot);
+                self.note_outage_once();
                 return (event, Some(chosen));
             }
         };
@@ -207,11 +214,16 @@ impl Points {
         // the point there before the publisher learns of it.
         self.table.note_unpublished_point(&claim.keys);
         self.reported.set_point(slot.into(), Some(point.description.clone()));
-        let is_spent = tokio::select! {
-            () = point.circuit.wait_for_close() => false,
-            () = self.store.until(|| !point.delivers_to(&self.introductions)) => false,
-            () = self.store.until(|| claim.keys.is_retired()) => true,
-            () = self.wait_until_spent(claim, &relay, &point.description) => true,
+        self.has_been_up.store(true, Ordering::Relaxed);
+        let is_spent = loop {
+            let better_circuit = tokio::select! {
+                () = point.circuit.wait_for_close() => break false,
+                () = self.store.until(|| !point.delivers_to(&self.introductions)) => break false,
+                () = self.store.until(|| claim.keys.is_retired()) => break true,
+                () = self.wait_until_spent(claim, &relay, &point.description) => break true,
+                circuit = Box::pin(self.better_circuit(slot, &point, &relay)) => circuit,
+            };
+            point = Box::pin(self.move_point(slot, claim, point, &relay, better_circuit)).await;
         };
         if is_spent {
             if claim.keys.is_retired() {
@@ -227,6 +239,18 @@ impl Points {
         }
         tracing::debug!(slot, "an introduction point has lost its circuit");
         (PointEvent::Lost(up_since.elapsed()), Some(chosen))
+    }
+
+    /// Has one point replaced if none of the instance is up any more. While the points were down,
+    /// clients may have found them all failing, and C tor's client avoids those for two minutes.
+    fn note_outage_once(&self) {
+        let instance = self.local.entry.number;
+        if self.store.phase() == FormPhase::Active
+            && !self.store.has_open_point_of(instance)
+            && self.has_been_up.swap(false, Ordering::Relaxed)
+        {
+            self.store.note_outage(instance);
+        }
     }
 
     /// Wait until a point is due for replacement. Does not return while a newer form or process is

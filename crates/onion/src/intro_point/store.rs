@@ -187,6 +187,12 @@ impl FormPoints {
         self.all().iter().any(|point| point.keys.is_published() && point.is_open())
     }
 
+    /// Whether a point in a slot of `instance` has its circuit in this process.
+    pub(crate) fn has_open_point_of(&self, instance: u16) -> bool {
+        let is_of_instance = |place: PointPlace| place.instance == instance && place.slot.is_some();
+        self.all().iter().any(|point| is_of_instance(point.place()) && point.is_open())
+    }
+
     /// Ends all published points. Their circuits still answer clients until `grace_ends`.
     pub(crate) fn retire(&self, grace_ends: Instant) {
         for point in self.all().iter().filter(|point| point.keys.is_published()) {

@@ -14,9 +14,12 @@ use tor_netdir::Timeliness;
 use tor_proto::ClientTunnel;
 use tor_proto::client::stream::DataStream;
 
+use crate::attempts::{CircuitAttempts, LAST_HOP_TIME};
+use crate::engine::PathPlanner;
 use crate::limits;
-use crate::load::CircuitLaunchError;
+use crate::load::{CircuitLaunchError, is_refusal};
 use crate::stack::CircuitPool;
+use crate::turns::Purpose;
 
 /// The kind of circuit that carries a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -118,12 +121,13 @@ impl CircuitPool {
         let netdir = self.directory().netdir(Timeliness::Timely);
         let netdir = netdir.map_err(RequestError::Directory)?;
         let circuits = self.circuits();
-        let tunnel = match circuit {
-            DirCircuit::Service => {
+        let tunnel = match (&self.planner, circuit) {
+            (Some(planner), _) => Box::pin(self.planned_tunnel(planner, &hsdir, circuit)).await?,
+            (None, DirCircuit::Service) => {
                 let tunnel = circuits.get_or_launch_svc_dir(&netdir, hsdir);
                 Tunnel::Service(self.build(Box::pin(tunnel)).await?)
             }
-            DirCircuit::Client => {
+            (None, DirCircuit::Client) => {
                 let tunnel = circuits.get_or_launch_client_dir(&netdir, hsdir);
                 Tunnel::Client(self.build(Box::pin(tunnel)).await?)
             }
@@ -138,4 +142,37 @@ impl CircuitPool {
             .await
             .map_err(|error| RequestError::Failed(Box::new(error)))
     }
+
+    /// Builds a circuit to `hsdir` on a path of the planner's choice. A second attempt begins if
+    /// the first fails or is late, so a relay that hangs costs a request seconds.
+    async fn planned_tunnel(
+        &self,
+        planner: &PathPlanner,
+        hsdir: &OwnedCircTarget,
+        circuit: DirCircuit,
+    ) -> Result<Tunnel, CircuitLaunchError> {
+        let is_upload = circuit == DirCircuit::Service;
+        let purpose = if is_upload { Purpose::Upload } else { Purpose::Look };
+        // The caller has waited for the first turn.
+        let has_turn = &AtomicBool::new(true);
+        let attempts = CircuitAttempts {
+            retries: 1,
+            late_after: self.guards.health.late_after() + LAST_HOP_TIME,
+            wait_for_rate_limit: || async move {
+                if has_turn.swap(false, Ordering::Relaxed) {
+                    Ok(())
+                } else {
+                    self.turn(purpose).await
+                }
+            },
+            build: |_| planner.tunnel_to(hsdir, is_upload),
+            is_before_point: is_refused,
+        };
+        let tunnel = attempts.first_built().await?;
+        Ok(if is_upload { Tunnel::Service(tunnel.into()) } else { Tunnel::Client(tunnel.into()) })
+    }
+}
+
+fn is_refused(error: &CircuitLaunchError) -> bool {
+    matches!(error, CircuitLaunchError::Circuit(error) if is_refusal(error))
 }

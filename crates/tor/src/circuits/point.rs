@@ -16,7 +16,7 @@ use tor_cell::relaycell::hs::est_intro::{DosParams, EstablishIntroDetails};
 use tor_cell::relaycell::msg::Introduce2;
 use tor_circmgr::ServiceOnionServiceIntroTunnel;
 use tor_hscrypto::ops::HsMacKey;
-use tor_linkspec::{CircTarget as _, OwnedCircTarget};
+use tor_linkspec::{CircTarget as _, OwnedCircTarget, RelayIds};
 use tor_llcrypto::pk::ed25519;
 use tor_netdir::NetDir;
 
@@ -141,6 +141,21 @@ impl CircuitPool {
         let circuit = Box::pin(self.circuit_to_point(&netdir, relay, slot));
         let circuit = runtime::timeout(time_limit, circuit).await;
         circuit.map_err(|_| CircuitError::NoAnswer("circuit"))?.map(BuiltPointCircuit)
+    }
+
+    /// Waits until the point with this `circuit` to `relay` should get a circuit on another path.
+    /// Never returns for a circuit of arti's.
+    #[doc(hidden)]
+    pub async fn wait_for_better_path(
+        &self,
+        circuit: &PointCircuit,
+        relay: &OwnedCircTarget,
+        slot: PathSlot<'_>,
+    ) {
+        let (AnyPointCircuit::Native(point), Some(planner)) = (&circuit.0, &self.planner) else {
+            return std::future::pending().await;
+        };
+        planner.wait_for_better_path(&point.path, &RelayIds::from_relay_ids(relay), slot).await;
     }
 
     /// Build a circuit to `relay` through a guard.

@@ -4,12 +4,13 @@
 //! Asking arti for every stem would be slow: each guard selection takes a lock that all cores
 //! share, and each report of a guard's status wakes the control core. So a core asks arti several
 //! times in a row, until it has seen all guards in use, and caches them. The cache lasts for
-//! [`limits::GUARD_CACHE_MS`], or until a guard fails. Only the first stem through each cached
-//! guard reports that guard's status to arti.
+//! [`limits::GUARD_CACHE_MS`], or until a guard has no link. Only the first stem through each
+//! cached guard reports that guard's status to arti.
 //!
-//! A stem for a client prefers a *local* guard: one whose link runs on the same core. The client's
-//! cells then stay on that core. Each client still gets a random guard: a new client is handed to
-//! the core of a randomly drawn guard, unless that core is busy (ADR 0028).
+//! Of the guards that do best, a stem for a client prefers a *local* guard: one whose link runs on
+//! the same core. The client's cells then stay on that core. Each client still gets a random guard:
+//! a new client is handed to the core of a randomly drawn guard, unless that core is busy (ADR
+//! 0028).
 
 use std::time::{Duration, Instant};
 
@@ -34,26 +35,22 @@ pub(crate) const NO_GUARD: NativeError = NativeError::NoRelay("guard");
 /// `None` if an earlier stem has taken it.
 pub(super) type ChosenGuard = (Ed25519Identity, Option<GuardMonitor>);
 
-/// One core's cache of guards, and whether the core currently prefers local guards.
+/// One core's cache of guards.
 #[derive(Default)]
 pub(super) struct GuardChoice {
     cached: Vec<ChosenGuard>,
     cached_until: Option<Instant>,
-    /// Until this time the core does not prefer local guards, because a guard has failed to create
-    /// a circuit.
-    no_preference_until: Option<Instant>,
-    /// For this many more stems the core does not prefer local guards. The number is raised when a
-    /// stem fails at a hop after its guard, because the guard may have caused the failure.
-    no_preference_stems: u8,
 }
 
 impl GuardChoice {
-    /// Choose the guard of a stem.
-    pub(super) fn choose(
+    /// Choose the guard of a stem: one that is not `avoided`, with the lowest `rank`.
+    pub(super) fn choose<Rank: Ord>(
         &mut self,
         paths: &StackPaths,
         netdir: &NetDir,
         kind: StemKind,
+        avoided: Option<RelayIdSet>,
+        rank: impl Fn(&Ed25519Identity) -> Rank,
     ) -> Result<ChosenGuard, NativeError> {
         let now = time::now();
         let mut link_cores = self.link_cores(paths);
@@ -64,24 +61,14 @@ impl GuardChoice {
             self.cached_until = Some(now + Duration::from_millis(limits::GUARD_CACHE_MS));
             link_cores = self.link_cores(paths);
         }
-        let prefers_local = kind == StemKind::Rendezvous && self.may_prefer_local(now);
-        let preferred = current_core().filter(|_| prefers_local);
-        let index = candidates(&link_cores, preferred, is_serving).choose(&mut rand::rng());
-        let (guard, monitor) = &mut self.cached[index.ok_or(NO_GUARD)?];
+        let is_allowed = |guard| avoided.as_ref().is_none_or(|avoided| !avoided.contains(guard));
+        let ranks: Vec<_> =
+            self.cached.iter().map(|(guard, _)| is_allowed(guard).then(|| rank(guard))).collect();
+        let preferred = current_core().filter(|_| kind == StemKind::Rendezvous);
+        let index = candidates(&ranks, &link_cores, preferred, is_serving).choose(&mut rand::rng());
+        let Some(index) = index else { return primary_guard(&paths.guards, avoided) };
+        let (guard, monitor) = &mut self.cached[index];
         Ok((*guard, monitor.take()))
-    }
-
-    /// Record that a guard has refused a circuit, or is late with its answer.
-    pub(super) fn note_failed(&mut self) {
-        self.clear_cache();
-        self.no_preference_until =
-            Some(time::now() + Duration::from_secs(limits::NO_PREFERENCE_SECONDS));
-    }
-
-    /// Record that a circuit could not be extended in time.
-    pub(super) fn note_extension_failed(&mut self) {
-        self.no_preference_stems =
-            self.no_preference_stems.saturating_add(limits::NO_PREFERENCE_STEMS);
     }
 
     /// Drop the cached guards, so that the next stem asks arti again. A monitor that is dropped
@@ -89,14 +76,6 @@ impl GuardChoice {
     pub(super) fn clear_cache(&mut self) {
         self.cached.clear();
         self.cached_until = None;
-    }
-
-    /// Whether the next stem for a client may prefer a local guard. Each call also counts
-    /// `no_preference_stems` down by one.
-    fn may_prefer_local(&mut self, now: Instant) -> bool {
-        let remaining = self.no_preference_stems.checked_sub(1);
-        self.no_preference_stems = remaining.unwrap_or(0);
-        remaining.is_none() && self.no_preference_until <= Some(now)
     }
 
     /// Replace the cache with the guards that arti has in use now.
@@ -128,7 +107,7 @@ impl GuardChoice {
 
 /// Ask arti for a primary guard that is not in `avoided`. Fails if arti offers a non-primary guard:
 /// such guards are dialled only by the task that probes for a reachable guard.
-pub(super) fn primary_guard(
+fn primary_guard(
     guards: &GuardSupervisor,
     avoided: Option<RelayIdSet>,
 ) -> Result<ChosenGuard, NativeError> {
@@ -147,45 +126,48 @@ pub(super) fn primary_guard(
     Ok((*guard.ed_identity().ok_or(NO_GUARD)?, Some(monitor)))
 }
 
-/// Returns the guards to choose from, as indices into `link_cores`, which has the core of each
-/// guard's link.
+/// Returns the guards to choose from, as indices into `ranks` and `link_cores`. These have each
+/// guard's rank, or `None` if it may not be chosen, and the core of its link.
 ///
-/// Two conditions are checked: the `preferred` core runs a guard's link, and every guard's link is
-/// on a core that serves clients. If both hold, only the guards on the `preferred` core are
-/// returned. Otherwise all guards are returned.
-fn candidates(
+/// Only the guards with the lowest rank are returned. Of those, only the ones on the `preferred`
+/// core are returned, if it has any and every guard's link is on a core that serves clients.
+fn candidates<Rank: Ord>(
+    ranks: &[Option<Rank>],
     link_cores: &[Option<CoreId>],
     preferred: Option<CoreId>,
     serves_clients: impl Fn(u16) -> bool,
 ) -> impl Iterator<Item = usize> {
+    let lowest = ranks.iter().flatten().min();
+    let best =
+        (0..ranks.len()).filter(move |index| lowest.is_some() && ranks[*index].as_ref() == lowest);
     let has_clients =
         |owner: &Option<CoreId>| owner.and_then(CoreId::data_index).is_some_and(&serves_clients);
-    let prefers_local = link_cores.iter().all(has_clients) && link_cores.contains(&preferred);
-    (0..link_cores.len()).filter(move |index| !prefers_local || link_cores[*index] == preferred)
+    let prefers_local = link_cores.iter().all(has_clients)
+        && best.clone().any(|index| link_cores[index] == preferred);
+    best.filter(move |index| !prefers_local || link_cores[*index] == preferred)
 }
 
 #[cfg(test)]
 mod tests {
-    use super::{CoreId, Duration, GuardChoice, Instant, candidates, limits};
+    use super::{CoreId, candidates};
 
     #[test]
-    fn a_failure_ends_the_preference_for_some_stems_or_for_some_time() {
-        let mut choice = GuardChoice::default();
-        choice.note_extension_failed();
-        let impartial = (0..100).position(|_| choice.may_prefer_local(Instant::now()));
-        assert_eq!(impartial, Some(limits::NO_PREFERENCE_STEMS.into()));
-        let before = Instant::now();
-        choice.note_failed();
-        assert!((0..1000).all(|_| !choice.may_prefer_local(before)));
-        let later = Instant::now() + Duration::from_secs(limits::NO_PREFERENCE_SECONDS);
-        assert!(choice.may_prefer_local(later));
+    fn a_core_leaves_its_own_guard_for_one_that_does_better() {
+        let link_cores = [0, 1].map(|core| Some(CoreId::data(core)));
+        let of = |ranks: [_; 2]| {
+            Vec::from_iter(candidates(&ranks, &link_cores, link_cores[0], |_| true))
+        };
+        assert_eq!(of([Some(1), Some(0)]), [1]);
+        assert_eq!(of([None, Some(5)]), [1]);
+        assert_eq!(of([Some(1), Some(1)]), [0]);
+        assert!(of([None, None]).is_empty());
     }
 
     #[test]
     fn a_core_keeps_to_its_own_guards_only_while_every_guard_gets_clients() {
         let [first, second, third, resting] = [0, 1, 2, 3].map(|core| Some(CoreId::data(core)));
         let of = |link_cores: [_; 2], core| {
-            Vec::from_iter(candidates(&link_cores, core, |core| core < 3))
+            Vec::from_iter(candidates(&[Some(0); 2], &link_cores, core, |core| core < 3))
         };
         assert_eq!([first, second].map(|core| of([first, second], core)), [[0], [1]]);
         for (link_cores, core) in [

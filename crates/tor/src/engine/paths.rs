@@ -1,6 +1,6 @@
 //! Chooses the relays of a stem, by arti's rules (vanguards-spec, "Path construction"). A *stem* is
 //! a circuit up to the hop before its rendezvous or introduction point. The code that builds stems
-//! (`engine::build`) chooses the guard, and calls this module for the other hops.
+//! (`engine::planner`) chooses the guard, and calls this module for the other hops.
 //!
 //! | vanguard mode | hops of the stem | rule for each hop |
 //! |---|---|---|
@@ -37,6 +37,7 @@ use crate::config::ArtiSettings;
 use crate::direct::DirectLinks;
 use crate::error::StackError;
 use crate::guards::GuardSupervisor;
+use crate::health::HopPosition;
 use crate::limits;
 use crate::load::Load;
 
@@ -60,6 +61,7 @@ pub(crate) struct StackPaths {
     /// Bytes that the engines of the process may hold.
     pub(super) memory_bytes_max: u64,
     has_reduced_padding: bool,
+    pub(super) has_padding_of_relays: bool,
     pub(super) chooser: RelayChooser,
     /// In the vanguard mode `lite`, the manager that rotates the engine's own vanguards. The field
     /// only keeps the manager running.
@@ -72,7 +74,7 @@ pub(super) enum StemKind {
     /// A rendezvous point. A client has chosen this relay, so the hop before it must not be a
     /// vanguard.
     Rendezvous,
-    /// The relay of an introduction point.
+    /// The relay of an introduction point, or the HSDir of an upload.
     Introduction,
 }
 
@@ -122,6 +124,7 @@ impl StackPaths {
                 .data_bytes_max()
                 .unwrap_or(limits::ENGINE_MEMORY_BYTES_DEFAULT),
             has_reduced_padding: settings.has_reduced_padding(),
+            has_padding_of_relays: settings.has_padding_of_relays,
             chooser: RelayChooser::new(mode, vanguards, subnets),
             _vanguards: vanguard_manager,
         })
@@ -158,7 +161,7 @@ impl RelayChooser {
         guard: Relay<'a>,
         kind: StemKind,
         point: Option<&RelayIds>,
-        rank: impl Fn(&Ed25519Identity) -> Rank,
+        rank: impl Fn(HopPosition) -> Rank,
     ) -> Result<Vec<Relay<'a>>, NativeError> {
         let sets = self.vanguards.sets();
         let l2 = Some(&sets.l2_vanguards[..]);
@@ -186,7 +189,8 @@ impl RelayChooser {
                     let relays = self.layer_relays(netdir, set).into_iter();
                     let mut usable: Vec<_> = relays.filter(|relay| is_usable(relay)).collect();
                     usable.shuffle(&mut rand::rng());
-                    let chosen = usable.into_iter().min_by_key(|relay| rank(relay.id()));
+                    let chosen =
+                        usable.into_iter().min_by_key(|relay| rank((index + 1, *relay.id())));
                     chosen.ok_or(NativeError::NoRelay("vanguard"))?
                 }
             };
@@ -360,7 +364,7 @@ mod tests {
         for slot in [0, 1, 2].repeat(20) {
             let slot = paths.slot(Some(slot));
             let guard = netdir.by_id(&identity(20)).expect("the guard is listed");
-            let rank = |relay: &Ed25519Identity| slot.uses_of(relay);
+            let rank = |(_, relay)| slot.uses_of(&relay);
             let stem =
                 chooser.choose_stem(&netdir, guard, super::StemKind::Introduction, None, rank);
             let path = stem.expect("there are relays")[1..].iter().map(|hop| *hop.id()).collect();

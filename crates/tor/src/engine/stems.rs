@@ -22,22 +22,20 @@ use std::time::{Duration, Instant};
 
 use futures::channel::oneshot;
 use rand::RngExt as _;
-use rustbalance_circuit::Hop;
 use rustbalance_runtime::core::data_core_count;
 use rustbalance_runtime::{self as runtime, time};
 use tor_linkspec::{CircTarget, RelayIds};
 use tor_netdir::{NetDir, Timeliness};
 
-use super::build::{Stem, StemBuilder};
+use super::build::{self, Stem, StemBuilder};
 use super::driver::EngineDriver;
 use super::error::NativeError;
 use super::mutex::lock;
+use super::paths::StemKind;
+use super::planner::{PathPlanner, StemNeeds};
 use super::point_paths::{PathSlot, PointPath};
-use super::{NativeCircuit, StackPaths, relays};
+use super::{NativeCircuit, StackPaths, relays, trials};
 use crate::limits;
-
-/// How often the build of an introduction circuit checks whether arti has chosen the vanguards yet.
-const VANGUARDS_POLL: Duration = Duration::from_millis(20);
 
 /// A handle that builds circuits on one core's circuit engine. Clones share the engine and its pool
 /// of stems.
@@ -45,7 +43,7 @@ const VANGUARDS_POLL: Duration = Duration::from_millis(20);
 pub struct CoreEngine(Arc<StemPool>);
 
 struct StemPool {
-    builder: StemBuilder,
+    builder: Arc<StemBuilder>,
     state: Mutex<Stems>,
 }
 
@@ -165,12 +163,6 @@ impl StemDemand {
         self.build_seconds += (time.as_secs_f64() - self.build_seconds) / 8.0;
     }
 
-    /// The time after which a build is late.
-    fn late_after(&self) -> Duration {
-        let minimum = Duration::from_millis(limits::guards::STEM_LATE_MS_MIN);
-        Duration::from_secs_f64(2.0 * self.build_seconds).max(minimum)
-    }
-
     /// Returns the pool's target size: how many stems should be ready or being built.
     fn target_size(&self, now: Instant) -> usize {
         let peak_clients = self.decayed(self.peak_clients, limits::STEM_PEAK_SECONDS, now) as usize;
@@ -179,14 +171,16 @@ impl StemDemand {
 }
 
 impl CoreEngine {
-    pub(crate) fn start(paths: &Arc<StackPaths>) -> CoreEngine {
+    pub(crate) fn start(planner: Arc<PathPlanner>) -> CoreEngine {
+        let paths = &planner.paths;
         let driver = EngineDriver::start(Arc::clone(&paths.counts), core_memory_bytes_max(paths));
         let demand = StemDemand::new(time::now());
         let (ready, waiting, builds) = Default::default();
         let state = Mutex::new(Stems { ready, waiting, builds, last_request_number: 0, demand });
-        let pool =
-            Arc::new(StemPool { builder: StemBuilder::new(Arc::clone(paths), driver), state });
+        let builder = Arc::new(StemBuilder::new(planner, driver));
+        let pool = Arc::new(StemPool { builder, state });
         runtime::spawn(StemPool::maintain(Arc::downgrade(&pool)));
+        runtime::spawn(StemPool::follow_health(Arc::downgrade(&pool)));
         CoreEngine(pool)
     }
 
@@ -203,7 +197,11 @@ impl CoreEngine {
         let hop = relays::hop(point, netdir.params()).ok_or(NativeError::NoRelay("point"))?;
         let stem = self.0.request(netdir, RelayIds::from_relay_ids(point));
         self.0.refill();
-        self.extend_to_point(stem.await.unwrap_or(Err(NativeError::TooManyBuilds))?, &hop).await
+        let circuit = stem.await.unwrap_or(Err(NativeError::TooManyBuilds))?.circuit;
+        // The client has named this hop, so its outcome counts against no relay.
+        circuit.extend(&hop)?;
+        circuit.wait_for_answer().await.map_err(NativeError::Closed)?;
+        Ok(self.count_open(circuit))
     }
 
     /// Build a circuit to the relay of an introduction point. Its stem is built for it, and not
@@ -215,25 +213,24 @@ impl CoreEngine {
         relay: &impl CircTarget,
         slot: PathSlot<'_>,
     ) -> Result<(NativeCircuit, PointPath), NativeError> {
-        let StemPool { builder, state } = &*self.0;
         let hop = relays::hop(relay, netdir.params()).ok_or(NativeError::NoRelay("point"))?;
-        while builder.paths.chooser.lacks_vanguards() {
-            runtime::sleep(VANGUARDS_POLL).await;
-        }
-        let late_after = lock(state).demand.late_after();
+        self.0.builder.planner.wait_for_vanguards().await;
         let relay = RelayIds::from_relay_ids(relay);
-        let stem = builder.build(Some(slot), Some(&relay), late_after).await?;
-        let path = Arc::clone(&stem.relays);
-        Ok((self.extend_to_point(stem, &hop).await?, path))
+        let needs =
+            StemNeeds { slot: Some(slot), ..StemNeeds::new(StemKind::Introduction, Some(&relay)) };
+        let Stem { circuit, mut observer, .. } = self.0.builder.build(needs).await?;
+        build::extend(&circuit, &[hop], &mut observer).await.map_err(|error| match error {
+            NativeError::Stem(cause) => NativeError::Closed(cause),
+            other => other,
+        })?;
+        Ok((self.count_open(circuit), observer.relays))
     }
 
-    /// Extend a stem to `hop`, the rendezvous or introduction point.
-    async fn extend_to_point(&self, stem: Stem, hop: &Hop) -> Result<NativeCircuit, NativeError> {
-        let mut circuit = stem.circuit;
-        circuit.extend(hop)?;
-        circuit.wait_for_answer().await.map_err(NativeError::Closed)?;
-        circuit.counted = Some(self.0.builder.paths.load.count_open_on(&circuit.link.channel));
-        Ok(circuit)
+    /// Counts a circuit that has its last hop towards its link's load.
+    fn count_open(&self, mut circuit: NativeCircuit) -> NativeCircuit {
+        let load = &self.0.builder.planner.paths.load;
+        circuit.counted = Some(load.count_open_on(&circuit.link.channel));
+        circuit
     }
 
     /// Build a circuit whose only hop is `point`. Returns `None` unless the stack is in single
@@ -244,7 +241,8 @@ impl CoreEngine {
         netdir: &NetDir,
         point: &impl CircTarget,
     ) -> Option<Result<NativeCircuit, NativeError>> {
-        let relay = netdir.by_ids(point).filter(|_| self.0.builder.paths.direct.is_some())?;
+        let relay =
+            netdir.by_ids(point).filter(|_| self.0.builder.planner.paths.direct.is_some())?;
         Some(self.0.builder.build_direct(netdir, &relay).await)
     }
 }
@@ -258,7 +256,9 @@ impl StemPool {
         point: RelayIds,
     ) -> oneshot::Receiver<Result<Stem, NativeError>> {
         let (answer, answered) = oneshot::channel();
-        let (chooser, mut state) = (&self.builder.paths.chooser, lock(&self.state));
+        let StackPaths { chooser, guards, .. } = &*self.builder.planner.paths;
+        let verdicts = guards.health.verdicts();
+        let mut state = lock(&self.state);
         state.demand.note_client(time::now());
         // All stems on a link close with it, so if the first stem is closed, others probably are
         // too.
@@ -266,13 +266,15 @@ impl StemPool {
             state.ready.retain(|ready| ready.stem.circuit.is_open());
         }
         let fits = |ReadyStem { stem, .. }: &ReadyStem| {
-            stem.circuit.is_open() && chooser.can_lead_to(netdir, &stem.relays, &point)
+            let relays = &stem.observer.relays;
+            stem.circuit.is_open()
+                && !verdicts.harm(relays)
+                && chooser.can_lead_to(netdir, relays, &point)
         };
-        // Prefer a stem without a failing relay: a relay may have fallen silent since the stem was
+        // Prefer a stem without a suspected relay, which may have fallen silent since the stem was
         // built.
-        let is_healthy =
-            |stem: &Stem| !stem.relays.iter().any(|relay| self.builder.is_failing(relay));
-        let healthy = state.ready.iter().position(|ready| is_healthy(&ready.stem) && fits(ready));
+        let is_healthy = |ready: &ReadyStem| !verdicts.suspect(&ready.stem.observer.relays);
+        let healthy = state.ready.iter().position(|ready| is_healthy(ready) && fits(ready));
         if let Some(index) = healthy.or_else(|| state.ready.iter().position(fits)) {
             let _ = answer.send(Ok(state.ready.remove(index).stem));
         } else if state.builds.free_capacity() > 0 {
@@ -290,7 +292,7 @@ impl StemPool {
         state.waiting.retain(|request| !request.answer.is_canceled());
         let target = state.demand.target_size(time::now());
         let missing = state.builds.builds_to_start(target, state.ready.len(), state.waiting.len());
-        let paths = &self.builder.paths;
+        let paths = &self.builder.planner.paths;
         if missing > 0 && paths.direct.is_none() && !paths.load.is_rate_limited() {
             (0..missing).for_each(|_| self.spawn_build(&mut state, None));
         }
@@ -300,11 +302,12 @@ impl StemPool {
     /// client that needs the stem, if there is one. The build continues even if that client leaves.
     fn spawn_build(self: &Arc<Self>, state: &mut Stems, request: Option<(u64, RelayIds)>) {
         state.builds.in_time += 1;
-        let late_after = state.demand.late_after();
+        let late_after = self.builder.planner.paths.guards.health.late_after();
         let pool = Arc::clone(self);
         runtime::spawn(async move {
             let (number, point) = request.unzip();
-            let mut build = pin!(pool.builder.build(None, point.as_ref(), late_after));
+            let mut build =
+                pin!(pool.builder.build(StemNeeds::new(StemKind::Rendezvous, point.as_ref())));
             let in_time = runtime::timeout(late_after, &mut build).await.ok();
             let was_late = in_time.is_none();
             let built = match in_time {
@@ -333,14 +336,16 @@ impl StemPool {
     /// client whose rendezvous point it can lead to, or else into the pool. An error goes only to
     /// the request that started the build.
     fn deliver(&self, built: Result<Stem, NativeError>, number: Option<u64>) {
-        let (paths, mut state, now) = (&self.builder.paths, lock(&self.state), time::now());
+        let (paths, mut state, now) = (&self.builder.planner.paths, lock(&self.state), time::now());
         state.waiting.retain(|request| !request.answer.is_canceled());
         let requester = state.waiting.iter().position(|request| Some(request.number) == number);
         let stem = match built {
             Ok(stem) => stem,
             Err(error) => {
                 tracing::debug!("no stem: {error}");
-                let _ = requester.map(|index| state.waiting.remove(index).answer.send(Err(error)));
+                if let Some(index) = requester {
+                    let _ = state.waiting.remove(index).answer.send(Err(error));
+                }
                 return;
             }
         };
@@ -348,7 +353,7 @@ impl StemPool {
         let newest_fitting = || {
             let netdir = paths.directory.netdir(Timeliness::Timely).ok()?;
             state.waiting.iter().rposition(|request| {
-                paths.chooser.can_lead_to(&netdir, &stem.relays, &request.point)
+                paths.chooser.can_lead_to(&netdir, &stem.observer.relays, &request.point)
             })
         };
         if let Some(index) = requester.or_else(newest_fitting) {
@@ -368,8 +373,8 @@ impl StemPool {
         while let Some(pool) = pool.upgrade() {
             pool.drop_unneeded_stems();
             pool.refill();
-            pool.builder.trim(core_memory_bytes_max(&pool.builder.paths));
-            let guards = Arc::clone(&pool.builder.paths.guards);
+            pool.builder.trim(core_memory_bytes_max(&pool.builder.planner.paths));
+            let guards = Arc::clone(&pool.builder.planner.paths.guards);
             drop(pool);
             // Check early when a guard becomes reachable again: all stems were lost when the last
             // link to a guard closed.
@@ -378,10 +383,27 @@ impl StemPool {
         }
     }
 
-    /// Drop the stems that have closed or are too old. Also drop stems beyond the target size, once
-    /// they are [`limits::STEM_SURPLUS_SECONDS`] old.
+    /// Starts trials, and replaces the stems that a new verdict spoils, until the pool is dropped.
+    async fn follow_health(pool: Weak<StemPool>) {
+        let changes = pool.upgrade().map(|pool| pool.builder.planner.paths.guards.health.changes());
+        let Some(mut changes) = changes else { return };
+        while let Some(pool) = pool.upgrade() {
+            trials::start_due(&pool.builder);
+            if changes.borrow_and_update().has_changed() {
+                pool.drop_unneeded_stems();
+                pool.refill();
+            }
+            drop(pool);
+            runtime::sleep(Duration::from_millis(limits::health::POLL_MS)).await;
+        }
+    }
+
+    /// Drop the stems that have closed, are too old, or lead through a relay that harms circuits.
+    /// Also drop stems beyond the target size, once they are [`limits::STEM_SURPLUS_SECONDS`] old.
     fn drop_unneeded_stems(&self) {
+        let verdicts = self.builder.planner.paths.guards.health.verdicts();
         let (mut state, now) = (lock(&self.state), time::now());
+        state.ready.retain(|ready| !verdicts.harm(&ready.stem.observer.relays));
         let mut surplus = state.ready.len().saturating_sub(state.demand.target_size(now));
         state.ready.retain(|ready| {
             let age = now.saturating_duration_since(ready.built_at);

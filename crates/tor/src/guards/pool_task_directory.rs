@@ -1,8 +1,8 @@
 //! Keeps arti's circuit pools from building circuits in advance, in two cases:
 //!
 //! * No link to a primary guard is open. Each pool would then dial a different guard.
-//! * The pool's circuits would never be used. A core that runs our own circuit engine needs arti's
-//!   circuits only to reach backends that are onion services.
+//! * The pool's circuits would never be used. With our own circuit engine, a core needs the pool's
+//!   circuits in advance only to reach backends that are onion services.
 //!
 //! A pool's background task asks for the Tor directory before it builds a circuit, and builds
 //! nothing if it gets none. So the task is given a wrapper that withholds the directory in both

@@ -246,8 +246,11 @@ impl Probe {
                 other => break other,
             }
         };
-        // Guards that already have a link come first.
-        primaries.sort_by_cached_key(|guard| !self.has_link(guard));
+        // Guards that already have a link come first, and of those the ones that do well.
+        let verdicts = self.guards.health.verdicts();
+        primaries.sort_by_cached_key(|guard| {
+            (!self.has_link(guard), verdicts.rank((0, guard.identity)))
+        });
         if let Some(found) = self.dial_until_one_is_up(&mut primaries).await {
             return Some(found);
         }

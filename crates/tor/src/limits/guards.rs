@@ -18,19 +18,6 @@ pub(crate) const GUARD_CACHE_MS: u64 = 5_000;
 /// With two guards in use, the chance of missing one is 1 in 32,768.
 pub(crate) const GUARD_DRAWS_MAX: usize = 16;
 
-/// A core normally prefers the guards whose links run on that core. It suspends this preference for
-/// this long after a guard has failed to create a circuit.
-pub(crate) const NO_PREFERENCE_SECONDS: u64 = 60;
-
-/// When a stem fails at a hop after its guard, the guard may be the cause. So for this many stems,
-/// the core does not prefer the guards whose links it runs. Such failures are too common to suspend
-/// the preference for [`NO_PREFERENCE_SECONDS`].
-pub(crate) const NO_PREFERENCE_STEMS: u8 = 8;
-
-/// The build of a stem counts as late after twice the usual build time, but no sooner than this.
-/// Another build is then started, and the late build continues too.
-pub(crate) const STEM_LATE_MS_MIN: u64 = 1_000;
-
 /// A guard's success rate is computed each time this many stems through it have been built or have
 /// failed (C tor's `pb_mincircs`).
 pub(crate) const PATH_BIAS_STEMS: u32 = 150;

@@ -7,7 +7,7 @@ use rustbalance_link::rtcompat::without_spawning;
 use rustbalance_runtime as runtime;
 use tor_chanmgr::{ChanMgr, ChanMgrConfig, Dormancy, ProxyProtocol};
 use tor_circmgr::CircMgr;
-use tor_guardmgr::GuardMgr;
+use tor_guardmgr::{GuardMgr, VanguardConfig, VanguardMode};
 use tor_netdir::NetDirProvider;
 use tor_netdir::params::NetParameters;
 use tor_persist::{FsStateMgr, StateMgr};
@@ -19,6 +19,7 @@ use crate::config::{ArtiSettings, report};
 use crate::engine::StackPaths;
 use crate::error::{StackError, cannot};
 use crate::guards::GuardSupervisor;
+use crate::health::StackHealth;
 use crate::load::Load;
 use crate::partition::GuardPlan;
 use crate::quota::QueueQuota;
@@ -87,7 +88,13 @@ impl Managers {
         let (guardmgr, tasks) = without_spawning(|| {
             GuardMgr::new(runtime, state.clone(), config).map_err(cannot("start the guard manager"))
         });
-        let guards = GuardSupervisor::start(guardmgr?, tasks, Arc::clone(&chanmgr), number);
+        let vanguard_layers = match AsRef::<VanguardConfig>::as_ref(config).mode() {
+            VanguardMode::Disabled => 0,
+            VanguardMode::Lite => 1,
+            _ => 2,
+        };
+        let health = StackHealth::new(number, vanguard_layers, settings.has_native_circuits());
+        let guards = GuardSupervisor::start(guardmgr?, tasks, Arc::clone(&chanmgr), number, health);
         let circmgr =
             CircMgr::new(config, state.clone(), &runtime, Arc::clone(&chanmgr), &guards.manager)
                 .map_err(cannot("start the circuit manager"))?;

@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 use tokio::sync::oneshot;
 use tokio::sync::oneshot::error::TryRecvError;
 
-use super::{BackOff, CircuitRate, GuardAllowance, GuardShare, Purpose, Turn, Turns};
+use super::{CircuitPace, CircuitRate, GuardAllowance, GuardShare, Purpose, Turn, Turns};
 use crate::limits;
 
 /// A request that has to wait.
@@ -19,9 +19,8 @@ fn wait(turns: &mut Turns, purpose: Purpose, now: Instant) -> oneshot::Receiver<
 /// Turns with the back-off on; the first turn is taken.
 fn backed_off(now: Instant) -> Turns {
     let mut turns = Turns::default();
-    for _ in 0..limits::REFUSED_MAX {
-        turns.back_off.note_refused(now);
-    }
+    let pause = Duration::from_millis(limits::REFUSED_PAUSE_MS_MIN);
+    turns.set_guard_pace(Some(CircuitPace { burst: 1, pause }), now);
     assert!(matches!(turns.ask(Purpose::Rendezvous, now, now), Turn::Now));
     turns
 }
@@ -152,39 +151,17 @@ fn clients_delay_the_uploads_of_many_services_by_a_bounded_number_of_turns() {
 }
 
 #[test]
-fn several_refusals_in_a_short_time_slow_down_and_it_passes() {
+fn a_longer_pause_gives_no_new_turn_and_the_end_of_the_pace_lets_all_go() {
     let start = Instant::now();
-    let at = |ms: u64| start + Duration::from_millis(ms);
-    let mut back_off = BackOff::default();
-    // A few refusals, far apart: no back-off.
-    for turn in 0..5 {
-        assert!(!back_off.note_refused(at(turn * limits::REFUSED_WINDOW_MS)));
-    }
-    let begun = 6 * limits::REFUSED_WINDOW_MS;
-    assert_eq!(back_off.next_turn_at(at(begun)), at(begun));
-    let put_on: Vec<bool> =
-        (0..limits::REFUSED_MAX).map(|_| back_off.note_refused(at(begun))).collect();
-    assert!(put_on.last() == Some(&true) && put_on.iter().filter(|on| **on).count() == 1);
-    // Circuits one after another, each after the pause.
-    for turn in 0..20 {
-        assert_eq!(
-            back_off.next_turn_at(at(begun)),
-            at(begun + turn * limits::REFUSED_PAUSE_MS_MIN)
-        );
-        back_off.note_turn(at(begun));
-    }
-    // The pause grows with each refusal, up to a bound, and shrinks with each circuit that is
-    // built.
-    for _ in 0..20 {
-        assert!(!back_off.note_refused(at(begun)));
-    }
-    assert_eq!(back_off.pause, Duration::from_millis(limits::REFUSED_PAUSE_MS_MAX));
-    (0..20).for_each(|_| back_off.note_built(at(begun)));
-    assert_eq!(back_off.pause, Duration::from_millis(limits::REFUSED_PAUSE_MS_MIN));
-    assert!(back_off.refusal_times.len() <= limits::REFUSED_MAX);
-    let passed = begun + limits::REFUSED_SLOW_SECONDS * 1000;
-    assert!(back_off.is_on(at(passed - 1)) && !back_off.is_on(at(passed)));
-    assert_eq!(back_off.next_turn_at(at(passed)), at(passed));
+    let mut turns = backed_off(start);
+    let pause = Duration::from_millis(limits::REFUSED_PAUSE_MS_MAX);
+    turns.set_guard_pace(Some(CircuitPace { burst: 1, pause }), start);
+    assert_eq!(turns.next_turn_at(start), start + pause);
+    let mut waiting: Vec<_> =
+        (0..5).map(|_| wait(&mut turns, Purpose::Rendezvous, start)).collect();
+    assert!(!turns.take_spare_turn(start) && turns.client_turns_free() == 0);
+    turns.set_guard_pace(None, start);
+    assert!(waiting.iter_mut().all(|told| told.try_recv().is_ok()));
 }
 
 /// Circuits that this share allows from `from` on, if each is asked for as soon as possible.
@@ -203,17 +180,14 @@ fn greedy(pace: &mut CircuitRate, from: Instant, seconds: u64) -> Vec<Instant> {
 fn two_processes_that_share_a_guard_stay_below_what_it_allows() {
     let start = Instant::now();
     let burst = (limits::GUARD_CREATES_BURST - limits::GUARD_CREATES_RESERVE) / 2;
-    let (old, new) = (GuardShare::Old(burst), GuardShare::New(burst));
-    let (mut old, mut new) =
-        (CircuitRate::new(burst, old, start), CircuitRate::new(burst, new, start));
+    let [mut old, mut new] = [GuardShare::Old(burst), GuardShare::New(burst)]
+        .map(|share| CircuitRate::new(CircuitPace { burst, pause: share.pause() }, start));
     let mut asked = greedy(&mut old, start, 60);
     asked.extend(greedy(&mut new, start, 60));
     assert!(asked.iter().filter(|at| **at == start).count() as u64 == 2 * burst, "at once");
     let settled = start + Duration::from_secs(60);
-    let (mut old, mut new) = (
-        old.with_share(GuardShare::Leaving, settled),
-        new.with_share(GuardShare::Serving, settled),
-    );
+    let mut old = old.with_pause(GuardShare::Leaving.pause(), settled);
+    let mut new = new.with_pause(GuardShare::Serving.pause(), settled);
     asked.extend(greedy(&mut old, settled, 60));
     asked.extend(greedy(&mut new, settled, 60));
     asked.sort();

@@ -281,6 +281,7 @@ impl LinkConnection {
         let socket = self.stream.ring_socket().ok()?;
         let adopted = socket.adopt_beside(self.forwarding.tcp_fd.take()?).ok()?;
         self.forwarding.guest_socket = Some(std::mem::replace(socket, adopted));
+        self.stream.note_connected();
         self.forwarding.step = HandoverStep::Idle;
         self.session = Some(TlsSession::InPlace(Box::new(layer)));
         Some(())

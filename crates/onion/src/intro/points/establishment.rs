@@ -1,5 +1,5 @@
-//! Establishes an introduction point on a new circuit, or takes over its existing circuit after a
-//! reload.
+//! Establishes an introduction point on a new circuit, takes over its existing circuit after a
+//! reload, or moves it to a circuit on a better path.
 //!
 //! A *form* is the service under one configuration; during a reload the old form runs beside the
 //! new one. A *claim* is a form's handle on a stored point, with the point's keys and relay. A
@@ -8,6 +8,7 @@
 
 use std::sync::Arc;
 
+use rustbalance_tor::circuits::BuiltPointCircuit;
 use rustbalance_tor::turns::Purpose;
 use tor_linkspec::OwnedCircTarget;
 use tor_netdir::Timeliness;
@@ -70,6 +71,50 @@ impl Points {
         claim.set_established(core, &point);
         self.table.note_point_up();
         Ok(point)
+    }
+
+    /// Waits until `point` should leave its path, and returns a circuit to its `relay` on another.
+    pub(super) async fn better_circuit(
+        &self,
+        slot: u8,
+        point: &EstablishedPoint,
+        relay: &OwnedCircTarget,
+    ) -> BuiltPointCircuit {
+        let path = self.paths.slot(Some(slot));
+        loop {
+            self.pool.wait_for_better_path(&point.circuit, relay, path).await;
+            self.store.until(|| self.store.phase() == FormPhase::Active).await;
+            match self.pool.build_point_circuit(Purpose::Point, false, relay, path).await {
+                Ok(circuit) => return circuit,
+                Err(error) => tracing::debug!(slot, "an introduction point cannot move: {error}"),
+            }
+            point.circuit.record_path(path);
+        }
+    }
+
+    /// Establishes `point` again on `circuit`; its relay then closes the old circuit. The keys
+    /// stay, so descriptors remain good. Returns the old point if that fails.
+    pub(super) async fn move_point(
+        &self,
+        slot: u8,
+        claim: &PointClaim,
+        point: Arc<EstablishedPoint>,
+        relay: &OwnedCircTarget,
+        circuit: BuiltPointCircuit,
+    ) -> Arc<EstablishedPoint> {
+        // A newer form or process may have taken the point over during the build.
+        if self.store.phase() == FormPhase::Active
+            && let Ok(moved) =
+                intro_point::establish(circuit, relay, &claim.keys, self.dos, &self.introductions)
+                    .await
+        {
+            tracing::debug!(slot, "an introduction point has moved to another path");
+            let moved = Arc::new(moved);
+            claim.set_established(self.local.entry.core, &moved);
+            return moved;
+        }
+        point.circuit.record_path(self.paths.slot(Some(slot)));
+        point
     }
 
     /// If the point was published before, waits until this form may take it over from the older

@@ -1,4 +1,4 @@
-//! Builds one circuit to a rendezvous point, with several attempts if necessary.
+//! Builds one circuit to a rendezvous point or an HSDir, with several attempts if necessary.
 //!
 //! The next attempt begins when one fails or is late. The first circuit that is built wins, and the
 //! others close.
@@ -20,7 +20,7 @@ use rustbalance_runtime as runtime;
 /// The expected build time of a core's first circuit: a second on the public network.
 const FIRST_ESTIMATE: Duration = Duration::from_secs(1);
 /// The extra time that C tor allows for the hop to the rendezvous point.
-const LAST_HOP_TIME: Duration = Duration::from_secs(1);
+pub(crate) const LAST_HOP_TIME: Duration = Duration::from_secs(1);
 /// The maximum number of *free* retries, which are allowed in addition to
 /// `CircuitAttempts::retries`. A retry is free if the attempt before it failed before reaching the
 /// rendezvous point. The point has not seen that attempt, and the retry may use another guard.
@@ -28,43 +28,46 @@ const FREE_RETRIES_MAX: u32 = 4;
 
 /// How long the circuits of one core take to build: the smoothed mean and deviation of RFC 6298.
 #[derive(Debug)]
-pub(super) struct BuildTimes(Mutex<(Duration, Duration)>);
+pub struct BuildTimes(Mutex<(Duration, Duration)>);
 
-impl BuildTimes {
-    pub(super) fn new() -> BuildTimes {
+impl Default for BuildTimes {
+    fn default() -> BuildTimes {
         BuildTimes(Mutex::new((FIRST_ESTIMATE, FIRST_ESTIMATE / 4)))
     }
+}
 
-    pub(super) fn note(&self, time: Duration) {
+impl BuildTimes {
+    /// Records the time of a build.
+    pub fn note(&self, time: Duration) {
         let mut times = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         let (mean, deviation) = *times;
         *times = ((7 * mean + time) / 8, (3 * deviation + mean.abs_diff(time)) / 4);
     }
 
     /// Returns the time after which an attempt counts as late.
-    pub(super) fn late_after(&self) -> Duration {
+    pub fn late_after(&self) -> Duration {
         let (mean, deviation) = *self.0.lock().unwrap_or_else(PoisonError::into_inner);
         mean + 4 * deviation + LAST_HOP_TIME
     }
 }
 
-/// The attempts of one rendezvous: how many, how far apart, and how each is made.
-pub(super) struct CircuitAttempts<Wait, Build, E> {
+/// The attempts at one circuit: how many, how far apart, and how each is made.
+pub struct CircuitAttempts<Wait, Build, E> {
     /// How many attempts may follow the first.
-    pub(super) retries: u32,
+    pub retries: u32,
     /// How long an attempt may run before the next attempt begins beside it.
-    pub(super) late_after: Duration,
+    pub late_after: Duration,
     /// Waits until the rate limit allows an attempt. If the wait fails, that attempt is not made.
-    pub(super) wait_for_rate_limit: Wait,
+    pub wait_for_rate_limit: Wait,
     /// Makes the attempt with the given number, counted from 0.
-    pub(super) build: Build,
+    pub build: Build,
     /// Whether an error occurred before the circuit reached the rendezvous point.
-    pub(super) is_before_point: fn(&E) -> bool,
+    pub is_before_point: fn(&E) -> bool,
 }
 
 impl<Wait, Build, E> CircuitAttempts<Wait, Build, E> {
     /// Runs the attempts. Returns the first circuit that is built, or the last error.
-    pub(super) async fn first_built<T, WaitFuture, BuildFuture>(self) -> Result<T, E>
+    pub async fn first_built<T, WaitFuture, BuildFuture>(self) -> Result<T, E>
     where
         Wait: Fn() -> WaitFuture,
         WaitFuture: Future<Output = Result<(), E>>,
@@ -207,7 +210,7 @@ mod tests {
 
     #[test]
     fn an_attempt_is_late_a_second_after_nearly_all_others_have_ended() {
-        let times = BuildTimes::new();
+        let times = BuildTimes::default();
         (0..100).for_each(|_| times.note(Duration::from_millis(300)));
         assert!(times.late_after() < Duration::from_millis(310) + LAST_HOP_TIME);
         (0..20).for_each(|turn| times.note(Duration::from_secs(2 + turn % 2)));

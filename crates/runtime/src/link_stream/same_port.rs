@@ -1,0 +1,76 @@
+//! Dials a guard from the port of a [half-open](crate::half_open) link to it, and records what the
+//! next link has to know of this one.
+
+use std::io;
+use std::net::{Ipv4Addr, SocketAddr};
+use std::sync::atomic::Ordering;
+
+use super::{LinkSocket, LinkStream, new_socket};
+use crate::core::CoreGroup;
+use crate::half_open::LinkEnds;
+use crate::time;
+
+/// Connects to `peer` from the port of a half-open link. Returns `None` if there is no such link
+/// from today's source address, or if the port is taken.
+pub(super) async fn connect(
+    group: Option<&CoreGroup>,
+    peer: SocketAddr,
+    source: Option<Ipv4Addr>,
+) -> io::Result<Option<LinkSocket>> {
+    let Some(socket) = group.and_then(|group| bind(group, peer, source)) else { return Ok(None) };
+    match LinkSocket::connect(socket, peer).await {
+        // Our kernel is still closing the old connection.
+        Err(error) if error.kind() == io::ErrorKind::AddrNotAvailable => Ok(None),
+        connected => connected.map(Some),
+    }
+}
+
+fn bind(group: &CoreGroup, peer: SocketAddr, source: Option<Ipv4Addr>) -> Option<socket2::Socket> {
+    let mut half_open = group.guard_history.half_open.to_reset(time::now());
+    half_open.retain(|ends| ends.peer == peer);
+    if half_open.is_empty() {
+        return None;
+    }
+    // The address is the one that any link would have now, so no link bypasses a new route.
+    let mut local = match source {
+        Some(source) => SocketAddr::from((source, 0)),
+        None => routed_source(peer)?,
+    };
+    let source_hash = LinkEnds::new(local, peer).source_hash;
+    local.set_port(half_open.iter().find(|ends| ends.source_hash == source_hash)?.port);
+    let socket = new_socket(peer, None).ok()?;
+    socket.bind(&local.into()).ok()?;
+    Some(socket)
+}
+
+/// Returns the source address that the kernel chooses for `peer`. No packet is sent.
+fn routed_source(peer: SocketAddr) -> Option<SocketAddr> {
+    let domain = socket2::Domain::for_address(peer);
+    let socket = socket2::Socket::new(domain, socket2::Type::DGRAM, None).ok()?;
+    socket.connect(&peer.into()).ok()?;
+    socket.local_addr().ok()?.as_socket()
+}
+
+#[doc(hidden)]
+impl LinkStream {
+    /// Records the ends of the connection. Call when the stream has got its TCP socket.
+    pub fn note_connected(&self) {
+        let Some(record) = self.record.as_ref().filter(|record| !record.is_direct) else { return };
+        let local = self.socket.options().local_addr().ok().and_then(|local| local.as_socket());
+        if let Some(ends) = local.map(|local| LinkEnds::new(local, record.peer)) {
+            record.guard_history.half_open.note_connected(ends, time::now());
+            let _ = record.ends.set(ends);
+        }
+    }
+
+    /// Records the error with which the link has ended.
+    pub fn note_error(&self, error: io::ErrorKind) {
+        use io::ErrorKind::{HostUnreachable, NetworkUnreachable, TimedOut};
+        // At a timeout the kernel reports the last ICMP error, if there was one.
+        if let (Some(record), TimedOut | HostUnreachable | NetworkUnreachable) =
+            (&self.record, error)
+        {
+            record.has_timed_out.store(true, Ordering::Relaxed);
+        }
+    }
+}

@@ -1,0 +1,94 @@
+//! Waits for the hops of one build, and reports the build's outcome to the stack's record of
+//! [health](crate::health), once.
+//!
+//! Only the guard, the vanguards and one hop behind them are judged. A rendezvous point always lies
+//! further out, so a client cannot cause a verdict by the relay that it names.
+
+use std::pin::pin;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use rustbalance_runtime::core::note_circuit_started;
+use rustbalance_runtime::{self as runtime, time};
+
+use super::StackPaths;
+use super::error::NativeError;
+use super::point_paths::PointPath;
+use crate::limits;
+
+/// How long a relay may take to answer before the build is given up.
+const ANSWER_TIME_MAX: Duration = Duration::from_millis(limits::GUARD_ANSWER_MS_MAX);
+/// How long a relay may take to answer before the hop counts as failed.
+const HOP_TIME_MAX: Duration = Duration::from_millis(limits::health::HOP_MS_MAX);
+
+/// Observes one build.
+pub(super) struct BuildObserver {
+    paths: Arc<StackPaths>,
+    /// The identities of the stem's relays, the guard first.
+    pub(super) relays: PointPath,
+    is_trial: bool,
+    late_after: Duration,
+    pub(super) started_at: Instant,
+    /// The index of the hop whose answer is awaited next.
+    hop: usize,
+    /// The index of the last hop that is judged; `None` once the outcome is reported.
+    last_judged_hop: Option<usize>,
+}
+
+impl BuildObserver {
+    /// Call just before the CREATE2 is sent. Fails if the guard's ration allows no circuit now.
+    pub(super) fn begin(
+        paths: &Arc<StackPaths>,
+        relays: PointPath,
+        is_trial: bool,
+    ) -> Result<BuildObserver, NativeError> {
+        let health = &paths.guards.health;
+        let last_judged_hop = Some(health.begin_build(&relays[0]).ok_or(NativeError::Guard)?);
+        note_circuit_started();
+        Ok(BuildObserver {
+            paths: Arc::clone(paths),
+            relays,
+            is_trial,
+            late_after: health.late_after().min(HOP_TIME_MAX),
+            started_at: time::now(),
+            hop: 0,
+            last_judged_hop,
+        })
+    }
+
+    /// Waits for the `answer` to the next CREATE2 or EXTEND2. `is_of_link` tells the errors that
+    /// the guard's link shows itself: a refusal, and its own end. Returns `None` without an answer
+    /// in [`ANSWER_TIME_MAX`].
+    pub(super) async fn next_hop<T, E>(
+        &mut self,
+        answer: impl Future<Output = Result<T, E>>,
+        is_of_link: impl FnOnce(&E) -> bool,
+    ) -> Option<Result<T, E>> {
+        let mut answer = pin!(answer);
+        let health = &self.paths.guards.health;
+        let hop = self.hop;
+        self.hop += 1;
+        let Some(last_judged_hop) = self.last_judged_hop.take() else {
+            return runtime::timeout(ANSWER_TIME_MAX, answer).await.ok();
+        };
+        let mut answered = runtime::timeout(self.late_after, &mut answer).await;
+        if answered.is_err() {
+            health.note_overdue(&self.relays, hop);
+            answered = runtime::timeout(HOP_TIME_MAX - self.late_after, &mut answer).await;
+        }
+        match &answered {
+            Ok(Ok(_)) if hop < last_judged_hop => self.last_judged_hop = Some(last_judged_hop),
+            Ok(Ok(_)) => {
+                let time = time::now().saturating_duration_since(self.started_at);
+                health.note_built(&self.relays, time, self.is_trial);
+                self.paths.load.note_built();
+            }
+            Ok(Err(error)) if is_of_link(error) => {}
+            Ok(Err(_)) | Err(_) => health.note_failed(&self.relays, hop),
+        }
+        match answered {
+            Ok(answered) => Some(answered),
+            Err(_) => runtime::timeout(ANSWER_TIME_MAX - HOP_TIME_MAX, answer).await.ok(),
+        }
+    }
+}

@@ -1,0 +1,51 @@
+//! Decides when an introduction point moves to another path: when a relay of its path is lastingly
+//! silent, failing or slow, or when all points of its instance are behind one of several guards.
+//!
+//! A point moves only if a better path exists, and only so often, because an attacker can slow a
+//! path by flooding its point. The new path has the same guards and vanguards to choose from.
+
+use rustbalance_runtime::{self as runtime, time};
+use tor_linkspec::RelayIds;
+use tor_llcrypto::pk::ed25519::Ed25519Identity;
+
+use super::paths::StemKind;
+use super::planner::{PathPlanner, StemNeeds};
+use super::point_paths::PathSlot;
+
+impl PathPlanner {
+    /// Waits until the point in `slot`, at the relay `point`, should leave `path`. Counts the move.
+    pub(crate) async fn wait_for_better_path(
+        &self,
+        path: &[Ed25519Identity],
+        point: &RelayIds,
+        slot: PathSlot<'_>,
+    ) {
+        let mut changes = self.paths.guards.health.changes();
+        runtime::sleep_until(slot.next_move_at(time::now())).await;
+        while !self.has_better_path(path, point, slot).await {
+            // Cannot fail: `self` holds the sender.
+            let _ = changes.changed().await;
+        }
+        slot.note_move(time::now());
+    }
+
+    async fn has_better_path(
+        &self,
+        path: &[Ed25519Identity],
+        point: &RelayIds,
+        slot: PathSlot<'_>,
+    ) -> bool {
+        let Some(guard) = path.first() else { return false };
+        let verdicts = self.paths.guards.health.verdicts();
+        let is_harmed = verdicts.harm_lastingly(path);
+        if !is_harmed && !slot.is_first_of_all_behind(guard) {
+            return false;
+        }
+        let needs =
+            StemNeeds { slot: Some(slot), ..StemNeeds::new(StemKind::Introduction, Some(point)) };
+        let plan = self.plan(needs).await;
+        plan.is_ok_and(|plan| {
+            !verdicts.harm(&plan.relays) && (is_harmed || plan.relays[0] != *guard)
+        })
+    }
+}

@@ -1,0 +1,41 @@
+//! Builds the *trials* that the stack's record of [health](crate::health) asks for: stems through a
+//! suspected relay, which no client gets. Each data core's engine polls for them.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use rustbalance_runtime as runtime;
+
+use super::StackPaths;
+use super::build::StemBuilder;
+use super::paths::StemKind;
+use super::planner::StemNeeds;
+use crate::limits::health as limits;
+
+/// Reads the links, and starts the trials that are due.
+pub(super) fn start_due(builder: &Arc<StemBuilder>) {
+    let paths = &builder.planner.paths;
+    paths.load.poll_health();
+    let quiet_max = quiet_max(paths);
+    while let Some(position) = paths.guards.health.take_trial(quiet_max) {
+        // A trial does not wait for a turn: the next one is due soon.
+        if !paths.load.take_spare_turn() {
+            return;
+        }
+        let builder = Arc::clone(builder);
+        runtime::spawn(async move {
+            let needs =
+                StemNeeds { trial: Some(position), ..StemNeeds::new(StemKind::Rendezvous, None) };
+            let error = builder.build(needs).await.err();
+            tracing::debug!(hop = position.0, ?error, "a trial has ended");
+        });
+    }
+}
+
+/// Returns the time within which a healthy guard sends a cell on an idle link.
+fn quiet_max(paths: &StackPaths) -> Duration {
+    let (_, longest) = paths.padding((*paths.directory.params()).as_ref());
+    let is_padded = paths.has_padding_of_relays && !longest.is_zero();
+    let silence = if is_padded { longest } else { Duration::from_secs(limits::KEEPALIVE_SECONDS) };
+    silence + Duration::from_millis(limits::PADDING_OVERDUE_MS)
+}

@@ -1,0 +1,218 @@
+//! Judges guards by their links: refusals, silence, and links that a guard may count twice.
+//!
+//! A guard's defence against denial of service refuses every CREATE, and a relay that is only
+//! overloaded refuses a part. So refusals count only in a row, and one created circuit ends them.
+
+use std::collections::BTreeMap;
+use std::time::{Duration, Instant};
+
+use rustbalance_runtime::first_hop::FirstHop;
+use rustbalance_runtime::half_open::SecondLink;
+use tor_llcrypto::pk::ed25519::Ed25519Identity;
+
+use super::verdict::{RelayFinding, RelayVerdict, back_off};
+use crate::circuit_rate::{CircuitPace, CircuitRate};
+use crate::limits::{self, health};
+
+/// An open link that may lead to a guard.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct GuardLink {
+    pub(super) hop: FirstHop,
+    pub(super) second_link: Option<SecondLink>,
+}
+
+#[derive(Debug)]
+struct GuardRecord {
+    /// `None` for a guard without a link.
+    link: Option<FirstHop>,
+    /// `Good`, `Refusing` or `Silent`.
+    verdict: RelayVerdict,
+    /// When the verdict began.
+    since: Instant,
+    next_trial_at: Instant,
+    /// The circuits that the guard may get while it may count two links, and the end of that time.
+    ration: Option<(CircuitRate, Instant)>,
+}
+
+/// The guards that have a link, or that have lost theirs in silence or taken none.
+#[derive(Debug, Default)]
+pub(super) struct GuardRecords(BTreeMap<Ed25519Identity, GuardRecord>);
+
+fn has_passed(ms: u64, since: Instant, now: Instant) -> bool {
+    since + Duration::from_millis(ms) <= now
+}
+
+impl GuardRecord {
+    fn new(verdict: RelayVerdict, now: Instant) -> GuardRecord {
+        GuardRecord { link: None, verdict, since: now, next_trial_at: now, ration: None }
+    }
+
+    fn note_link(&mut self, GuardLink { hop, second_link }: GuardLink, now: Instant) {
+        let is_recent = |at| !has_passed(1000 * limits::REFUSED_SLOW_SECONDS, at, now);
+        let verdict = if hop.silent_since.is_some_and(|at| has_passed(health::SILENT_MS, at, now)) {
+            RelayVerdict::Silent
+        } else if hop.refused_in_a_row as usize >= limits::REFUSED_MAX
+            && hop.refused_at.is_some_and(is_recent)
+        {
+            RelayVerdict::Refusing
+        } else {
+            RelayVerdict::Good
+        };
+        self.link = Some(hop);
+        if std::mem::replace(&mut self.verdict, verdict) != verdict {
+            self.since = now;
+            self.next_trial_at = now + self.refusal_pause(now);
+        }
+        self.ration = second_link.filter(|link| now < link.until).map(|link| {
+            self.ration.take().unwrap_or_else(|| (ration(link.unused_since, now), link.until))
+        });
+    }
+
+    fn refusal_pause(&self, now: Instant) -> Duration {
+        back_off(self.since, limits::REFUSED_PAUSE_MS_MIN, limits::REFUSED_PAUSE_MS_MAX, now)
+    }
+
+    fn is_lasting(&self, now: Instant) -> bool {
+        has_passed(health::GUARD_LASTING_MS, self.since, now)
+    }
+
+    fn has_allowance(&self, now: Instant) -> bool {
+        self.ration.as_ref().is_none_or(|(rate, _)| rate.next_turn_at(now) <= now)
+    }
+
+    /// Whether circuits go to this guard. The link of a former guard may stay open for hours.
+    fn is_in_use(&self, now: Instant) -> bool {
+        let is_recent = |at| !has_passed(1000 * limits::REFUSED_SLOW_SECONDS, at, now);
+        self.link.is_some_and(|hop| {
+            self.ration.is_some()
+                || hop.is_guard
+                    && (self.verdict != RelayVerdict::Good || hop.created_at.is_some_and(is_recent))
+        })
+    }
+
+    /// Returns the pace to which the guard's trouble keeps new circuits.
+    fn trouble_pace(&self, now: Instant) -> Option<CircuitPace> {
+        let is_slowed = self.verdict == RelayVerdict::Refusing
+            || self.verdict == RelayVerdict::Silent && self.is_lasting(now);
+        is_slowed.then(|| CircuitPace { burst: 1, pause: self.refusal_pause(now) })
+    }
+}
+
+/// Returns the ration of a guard whose allowance has been refilling since `unused_since`.
+fn ration(unused_since: Instant, now: Instant) -> CircuitRate {
+    let regained =
+        limits::GUARD_CREATES_PER_SECOND * now.saturating_duration_since(unused_since).as_secs();
+    let burst = regained.min(limits::GUARD_CREATES_BURST);
+    let burst = burst.saturating_sub(limits::GUARD_CREATES_RESERVE);
+    CircuitRate::new(
+        CircuitPace { burst, pause: Duration::from_millis(health::RATION_PAUSE_MS) },
+        now,
+    )
+}
+
+impl GuardRecords {
+    /// Takes in the state of all open links.
+    pub(super) fn note_links(&mut self, links: &[GuardLink], now: Instant) {
+        let had_link = self.link_count() > 0;
+        for record in self.0.values_mut() {
+            record.link = None;
+        }
+        for link in links {
+            let Some(relay) = link.hop.relay else { continue };
+            let new = || GuardRecord::new(RelayVerdict::Good, now);
+            self.0.entry(relay.into()).or_insert_with(new).note_link(*link, now);
+        }
+        // If no guard had a link, the fault was probably our own network's.
+        let is_outage_over = !had_link && self.link_count() > 0;
+        self.0.retain(|_, record| {
+            record.link.is_some()
+                || record.verdict == RelayVerdict::Silent
+                    && !is_outage_over
+                    && !has_passed(1000 * health::VERDICT_SECONDS_MAX, record.since, now)
+        });
+    }
+
+    /// Records that no link to `guard` has opened.
+    pub(super) fn note_unreachable(&mut self, guard: Ed25519Identity, now: Instant) {
+        self.0.entry(guard).or_insert_with(|| GuardRecord::new(RelayVerdict::Silent, now));
+    }
+
+    /// Counts a CREATE to `guard`. Returns `false` if its ration allows none now.
+    pub(super) fn take_circuit(&mut self, guard: &Ed25519Identity, now: Instant) -> bool {
+        let Some(record) = self.0.get_mut(guard) else { return true };
+        let is_allowed = record.has_allowance(now);
+        if let Some((rate, _)) = record.ration.as_mut().filter(|_| is_allowed) {
+            rate.note_turn(now);
+        }
+        is_allowed
+    }
+
+    /// Returns a guard that is due for a trial: it refuses circuits, has no link, or has sent
+    /// nothing for `quiet_max`. A silent link needs none, because a CREATE already waits there.
+    pub(super) fn take_trial(
+        &mut self,
+        quiet_max: Duration,
+        now: Instant,
+    ) -> Option<Ed25519Identity> {
+        let pause = |record: &GuardRecord| match (record.link, record.verdict) {
+            (None, _) => {
+                Some(back_off(record.since, health::TRIAL_MS_MIN, health::TRIAL_MS_MAX, now))
+            }
+            (Some(_), RelayVerdict::Refusing) => Some(record.refusal_pause(now)),
+            (Some(hop), _) => {
+                let is_quiet = hop.heard_at.is_some_and(|at| at + quiet_max <= now);
+                (hop.is_guard && is_quiet && hop.silent_since.is_none())
+                    .then_some(Duration::from_millis(health::TRIAL_MS_MIN))
+            }
+        };
+        self.0.iter_mut().find_map(|(guard, record)| {
+            record.next_trial_at = now + pause(record).filter(|_| record.next_trial_at <= now)?;
+            Some(*guard)
+        })
+    }
+
+    pub(super) fn findings(&self, now: Instant) -> impl Iterator<Item = RelayFinding> {
+        self.0.iter().flat_map(move |(guard, record)| {
+            let finding =
+                |verdict, is_lasting| RelayFinding { position: (0, *guard), verdict, is_lasting };
+            let is_lasting = record.verdict == RelayVerdict::Silent && record.is_lasting(now);
+            let trouble =
+                (record.verdict != RelayVerdict::Good).then(|| finding(record.verdict, is_lasting));
+            let ration =
+                (!record.has_allowance(now)).then(|| finding(RelayVerdict::Rationed, false));
+            trouble.into_iter().chain(ration)
+        })
+    }
+
+    /// Returns the pace for all new circuits, or `None` if a guard takes them at any rate. Unless
+    /// we `choose_guards`, any circuit may go to a rationed guard.
+    pub(super) fn pace(&self, choose_guards: bool, now: Instant) -> Option<CircuitPace> {
+        let in_use = self.0.values().filter(|record| record.is_in_use(now));
+        let working = in_use.clone().filter(|record| record.trouble_pace(now).is_none());
+        let rations = working.clone().filter_map(|record| Some(record.ration.as_ref()?.0.pace()));
+        let Some(smallest) = rations.clone().min_by_key(|pace| pace.burst) else {
+            let slowed = in_use.map(|record| record.trouble_pace(now));
+            return slowed.min_by_key(|pace| pace.map(|pace| pace.pause))?;
+        };
+        if !choose_guards {
+            return Some(smallest);
+        }
+        let count = rations.clone().count();
+        (count == working.count()).then(|| CircuitPace {
+            burst: rations.map(|pace| pace.burst).sum(),
+            pause: smallest.pause / u32::try_from(count).unwrap_or(1),
+        })
+    }
+
+    /// Whether a guard has refused all circuits for some seconds, and no other takes them.
+    pub(super) fn are_refusing(&self, now: Instant) -> bool {
+        let mut in_use = self.0.values().filter(|record| record.is_in_use(now));
+        in_use.clone().all(|record| record.verdict != RelayVerdict::Good)
+            && in_use
+                .any(|record| record.verdict == RelayVerdict::Refusing && record.is_lasting(now))
+    }
+
+    pub(super) fn link_count(&self) -> usize {
+        self.0.values().filter(|record| record.link.is_some()).count()
+    }
+}

@@ -1,0 +1,257 @@
+//! Judges guards and vanguards by the circuits that are built through them.
+//!
+//! An extension that fails counts against both its relays, because either may be the cause. A relay
+//! is cleared when it has extended a circuit itself. A build is *slow* if it takes half as long
+//! again as the median build through its guard; that counts against its vanguards, and a build that
+//! is not slow clears them. The innocent relays are on other paths too, so only the guilty one
+//! collects a run.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::time::{Duration, Instant};
+
+use tor_llcrypto::pk::ed25519::Ed25519Identity;
+
+use super::verdict::{HopPosition, RelayFinding, RelayVerdict, back_off};
+use crate::limits::health as limits;
+
+/// The run of bad builds through one relay.
+#[derive(Debug)]
+struct HopRecord {
+    failed_builds: u32,
+    slow_builds: u32,
+    /// Whether the answer to an extension is late, and may yet come.
+    is_overdue: bool,
+    /// When the relay became the slow vanguard of its layer.
+    slow_since: Option<Instant>,
+    /// When the relay began to count as failing.
+    failing_since: Option<Instant>,
+    /// When a build last counted against the relay.
+    noted_at: Instant,
+    first_trial_at: Option<Instant>,
+    next_trial_at: Instant,
+}
+
+/// The relays with a run of bad builds, and the usual time of a build.
+#[derive(Debug)]
+pub(super) struct HopRecords {
+    /// How many hops of a path are guard or vanguard.
+    fixed_hops: usize,
+    records: BTreeMap<HopPosition, HopRecord>,
+    /// The times of the latest builds through each guard, the oldest first.
+    build_times: BTreeMap<Ed25519Identity, GuardBuildTimes>,
+}
+
+#[derive(Debug)]
+struct GuardBuildTimes {
+    latest: VecDeque<Duration>,
+    /// The median of `latest`, once there are enough.
+    usual: Option<Duration>,
+    noted_at: Instant,
+}
+
+impl HopRecord {
+    /// Returns the verdict, and when it began.
+    fn verdict(&self) -> (RelayVerdict, Option<Instant>) {
+        let is_suspected = self.is_overdue
+            || self.failed_builds > 0
+            || self.slow_builds >= limits::SLOW_BUILDS_SUSPECTED;
+        match (self.failing_since, self.slow_since) {
+            (since @ Some(_), _) => (RelayVerdict::Failing, since),
+            (None, since @ Some(_)) => (RelayVerdict::Slow, since),
+            (None, None) if is_suspected => (RelayVerdict::Suspected, None),
+            (None, None) => (RelayVerdict::Good, None),
+        }
+    }
+
+    fn note_extended(&mut self) {
+        self.failed_builds = 0;
+        self.failing_since = None;
+        self.is_overdue = false;
+    }
+}
+
+impl GuardBuildTimes {
+    fn note(&mut self, time: Duration, now: Instant) {
+        if self.latest.len() >= limits::BUILD_TIMES.end {
+            self.latest.pop_front();
+        }
+        self.latest.push_back(time);
+        self.noted_at = now;
+        let mut times = [Duration::ZERO; limits::BUILD_TIMES.end];
+        let times = &mut times[..self.latest.len()];
+        times.copy_from_slice(self.latest.make_contiguous());
+        let middle = (times.len() - 1) / 2;
+        let is_enough = times.len() >= limits::BUILD_TIMES.start;
+        self.usual = is_enough.then(|| *times.select_nth_unstable(middle).1);
+    }
+}
+
+impl HopRecords {
+    /// Creates the record for paths with so many layers of vanguards.
+    pub(super) fn new(vanguard_layers: usize) -> HopRecords {
+        HopRecords {
+            fixed_hops: 1 + vanguard_layers,
+            records: BTreeMap::new(),
+            build_times: BTreeMap::new(),
+        }
+    }
+
+    /// Returns the index of the last hop that is judged: the one behind the last vanguard.
+    pub(super) fn last_judged_hop(&self) -> usize {
+        self.fixed_hops
+    }
+
+    /// Records that the answer of `hop` is late.
+    pub(super) fn note_overdue(&mut self, path: &[Ed25519Identity], hop: usize, now: Instant) {
+        for position in self.blamed(path, hop) {
+            self.record(position, now).is_overdue = true;
+        }
+    }
+
+    /// Records that a circuit on `path` has not reached `hop`.
+    pub(super) fn note_failed(&mut self, path: &[Ed25519Identity], hop: usize, now: Instant) {
+        let blamed = self.blamed(path, hop);
+        for position in self.positions(path).take(hop.saturating_sub(1)) {
+            self.records.entry(position).and_modify(HopRecord::note_extended);
+        }
+        for position in blamed {
+            let record = self.record(position, now);
+            record.failed_builds += 1;
+            if record.failed_builds >= limits::FAILED_BUILDS_MAX {
+                record.failing_since.get_or_insert(now);
+            }
+        }
+    }
+
+    /// Records that a circuit on `path` has reached its last judged hop after `time`.
+    pub(super) fn note_built(
+        &mut self,
+        path: &[Ed25519Identity],
+        time: Duration,
+        is_trial: bool,
+        now: Instant,
+    ) {
+        let usual = self.build_times.get(&path[0]).and_then(|times| times.usual);
+        let excess_min = Duration::from_millis(limits::SLOW_EXCESS_MS_MIN);
+        let is_slow = usual.is_some_and(|usual| time > usual + (usual / 2).max(excess_min));
+        let is_explained = self.positions(path).any(|position| self.is_slow(position));
+        // Trials lead through the worst relays, and would make their time the usual one.
+        if !is_trial && !is_explained {
+            let new = || GuardBuildTimes { latest: VecDeque::new(), usual: None, noted_at: now };
+            self.build_times.entry(path[0]).or_insert_with(new).note(time, now);
+        }
+        for position @ (hop, _) in self.positions(path) {
+            if !is_slow || hop == 0 {
+                self.records.remove(&position);
+                continue;
+            }
+            let counts = !is_explained || self.is_slow(position);
+            let is_layer_whole =
+                !self.records.keys().any(|other| other.0 == hop && self.is_slow(*other));
+            let record = self.record(position, now);
+            record.note_extended();
+            record.slow_builds = record.slow_builds.saturating_add(counts.into());
+            if is_layer_whole && counts && record.slow_builds >= limits::SLOW_BUILDS_MAX {
+                record.slow_since = Some(now);
+            }
+        }
+    }
+
+    /// Forgets the relays that no build has used for long, and gives a slow vanguard its share back
+    /// when its time is over.
+    pub(super) fn expire(&mut self, now: Instant) {
+        let is_over = |since| since + Duration::from_secs(limits::VERDICT_SECONDS_MAX) <= now;
+        self.records.retain(|_, record| !is_over(record.noted_at));
+        for record in self.records.values_mut() {
+            if record.slow_since.take_if(|since| is_over(*since)).is_some() {
+                record.slow_builds = limits::SLOW_BUILDS_SUSPECTED;
+                record.first_trial_at = None;
+                record.next_trial_at = now;
+            }
+        }
+        while self.build_times.len() > limits::GUARDS_TIMED_MAX
+            && let Some((oldest, _)) =
+                self.build_times.iter().min_by_key(|(_, times)| times.noted_at)
+        {
+            self.build_times.remove(&oldest.clone());
+        }
+    }
+
+    /// Returns a relay that is due for a trial.
+    pub(super) fn take_trial(&mut self, now: Instant) -> Option<HopPosition> {
+        self.records.iter_mut().find_map(|(position, record)| {
+            let (verdict, since) = record.verdict();
+            (verdict != RelayVerdict::Good && record.next_trial_at <= now).then(|| {
+                let since = since.unwrap_or(*record.first_trial_at.get_or_insert(now));
+                record.next_trial_at =
+                    now + back_off(since, limits::TRIAL_MS_MIN, limits::TRIAL_MS_MAX, now);
+                *position
+            })
+        })
+    }
+
+    pub(super) fn findings(&self, now: Instant) -> impl Iterator<Item = RelayFinding> {
+        let lasting = Duration::from_millis(limits::VANGUARD_LASTING_MS);
+        self.records.iter().filter_map(move |(position, record)| {
+            let (verdict, since) = record.verdict();
+            // A guard that does not extend new circuits still carries the open ones.
+            let is_lasting = position.0 > 0 && since.is_some_and(|since| since + lasting <= now);
+            (verdict != RelayVerdict::Good).then_some(RelayFinding {
+                position: *position,
+                verdict,
+                is_lasting,
+            })
+        })
+    }
+
+    /// Returns the time after which a build is late: twice the usual time through the slowest guard
+    /// of the latest builds.
+    pub(super) fn late_after(&self) -> Duration {
+        let newest = self.build_times.values().map(|times| times.noted_at).max();
+        let span = Duration::from_secs(limits::VERDICT_SECONDS_MAX);
+        let recent = self.build_times.values().filter(|times| Some(times.noted_at + span) > newest);
+        let minimum = Duration::from_millis(limits::LATE_MS_MIN);
+        (2 * recent.filter_map(|times| times.usual).max().unwrap_or(minimum)).max(minimum)
+    }
+
+    /// Returns the guard and the vanguards of a path.
+    fn positions<'a>(
+        &self,
+        path: &'a [Ed25519Identity],
+    ) -> impl Iterator<Item = HopPosition> + use<'a> {
+        path.iter().copied().enumerate().take(self.fixed_hops)
+    }
+
+    /// Returns the relays against which trouble at `hop` counts. If one of the two is known to
+    /// fail, that explains the trouble.
+    fn blamed(&self, path: &[Ed25519Identity], hop: usize) -> Vec<HopPosition> {
+        let mut blamed: Vec<_> =
+            self.positions(path).filter(|(index, _)| *index == hop || index + 1 == hop).collect();
+        let is_failing = |position: &HopPosition| {
+            self.records.get(position).is_some_and(|record| record.failing_since.is_some())
+        };
+        if blamed.iter().any(is_failing) {
+            blamed.retain(is_failing);
+        }
+        blamed
+    }
+
+    fn is_slow(&self, position: HopPosition) -> bool {
+        self.records.get(&position).is_some_and(|record| record.slow_since.is_some())
+    }
+
+    fn record(&mut self, position: HopPosition, now: Instant) -> &mut HopRecord {
+        let record = self.records.entry(position).or_insert(HopRecord {
+            failed_builds: 0,
+            slow_builds: 0,
+            is_overdue: false,
+            slow_since: None,
+            failing_since: None,
+            noted_at: now,
+            first_trial_at: None,
+            next_trial_at: now + Duration::from_millis(limits::TRIAL_MS_MIN),
+        });
+        record.noted_at = now;
+        record
+    }
+}

@@ -1,0 +1,134 @@
+//! Shares a stack's record among its cores, and feeds it the clock and the state of the links.
+
+use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::{Duration, Instant};
+
+use rustbalance_runtime::{link_record, open_links, time};
+use tokio::sync::watch;
+use tor_llcrypto::pk::ed25519::Ed25519Identity;
+
+use super::guards::GuardLink;
+use super::record::RelayHealth;
+use super::verdict::{HopPosition, Verdicts};
+use crate::circuit_rate::CircuitPace;
+use crate::limits::health as limits;
+
+/// The record of one stack. Every core reads and writes it.
+#[derive(Debug)]
+pub(crate) struct StackHealth {
+    stack: u16,
+    /// Whether the guard of a circuit is our choice, and not arti's.
+    chooses_guards: bool,
+    state: Mutex<HealthState>,
+    /// The verdicts that harm circuits, and the number of links, at the last poll.
+    summary: watch::Sender<(Verdicts, usize)>,
+}
+
+#[derive(Debug)]
+struct HealthState {
+    record: RelayHealth,
+    polled_at: Instant,
+    /// Whether the guards refused all circuits at the last poll.
+    are_guards_refusing: bool,
+}
+
+impl StackHealth {
+    pub(crate) fn new(stack: u16, vanguard_layers: usize, chooses_guards: bool) -> StackHealth {
+        let record = RelayHealth::new(vanguard_layers);
+        let state = HealthState { record, polled_at: time::now(), are_guards_refusing: false };
+        StackHealth {
+            stack,
+            chooses_guards,
+            state: state.into(),
+            summary: watch::Sender::default(),
+        }
+    }
+
+    /// Reads the state of the stack's links now.
+    pub(crate) fn poll_links(&self) {
+        let links = open_links();
+        let of_stack = links.iter().filter(|link| link.stack == self.stack && !link.is_direct());
+        let mut state = self.state();
+        let guard_links = of_stack.map(|link| GuardLink {
+            hop: link.first_hop(),
+            second_link: link_record::second_link(link),
+        });
+        let now = time::now();
+        state.record.note_links(&Vec::from_iter(guard_links), now);
+        state.polled_at = now;
+        let are_refusing = state.record.guards.are_refusing(now);
+        let were_refusing = std::mem::replace(&mut state.are_guards_refusing, are_refusing);
+        let summary = (state.record.verdicts(now).harmful(), state.record.guards.link_count());
+        drop(state);
+        if are_refusing && !were_refusing {
+            tracing::warn!("a guard refuses circuits: building circuits more slowly for a while");
+        }
+        if *self.summary.borrow() != summary {
+            self.summary.send_replace(summary);
+        }
+    }
+
+    /// Reads the state of the links, unless another core has just done so.
+    pub(crate) fn poll_links_if_due(&self) {
+        let polled_at = self.state().polled_at;
+        if polled_at + Duration::from_millis(limits::POLL_MS / 2) <= time::now() {
+            self.poll_links();
+        }
+    }
+
+    /// Returns a receiver that is notified when a path may have become worse or better.
+    pub(crate) fn changes(&self) -> watch::Receiver<(Verdicts, usize)> {
+        self.summary.subscribe()
+    }
+
+    pub(crate) fn verdicts(&self) -> Verdicts {
+        self.state().record.verdicts(time::now())
+    }
+
+    /// Returns the pace to which the guards keep all new circuits, if any.
+    pub(crate) fn pace(&self) -> Option<CircuitPace> {
+        self.state().record.guards.pace(self.chooses_guards, time::now())
+    }
+
+    /// Whether a guard has refused all circuits for some seconds, and no other takes them.
+    pub(crate) fn are_guards_refusing(&self) -> bool {
+        self.state().are_guards_refusing
+    }
+
+    /// Returns the time after which a build is late.
+    pub(crate) fn late_after(&self) -> Duration {
+        self.state().record.hops.late_after()
+    }
+
+    /// Counts a CREATE to `guard`. Returns `None` if the guard's ration allows none now, and else
+    /// the index of the last hop whose outcome the caller reports.
+    pub(crate) fn begin_build(&self, guard: &Ed25519Identity) -> Option<usize> {
+        let record = &mut self.state().record;
+        record.guards.take_circuit(guard, time::now()).then(|| record.hops.last_judged_hop())
+    }
+
+    pub(crate) fn note_unreachable(&self, guard: Ed25519Identity) {
+        self.state().record.guards.note_unreachable(guard, time::now());
+    }
+
+    pub(crate) fn note_overdue(&self, path: &[Ed25519Identity], hop: usize) {
+        self.state().record.hops.note_overdue(path, hop, time::now());
+    }
+
+    pub(crate) fn note_failed(&self, path: &[Ed25519Identity], hop: usize) {
+        self.state().record.note_failed(path, hop, time::now());
+    }
+
+    pub(crate) fn note_built(&self, path: &[Ed25519Identity], time: Duration, is_trial: bool) {
+        self.state().record.hops.note_built(path, time, is_trial, time::now());
+    }
+
+    /// Returns a relay that is due for a trial. A healthy guard sends something within `quiet_max`.
+    pub(crate) fn take_trial(&self, quiet_max: Duration) -> Option<HopPosition> {
+        self.state().record.take_trial(quiet_max, time::now())
+    }
+
+    fn state(&self) -> MutexGuard<'_, HealthState> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}

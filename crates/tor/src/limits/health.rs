@@ -1,0 +1,72 @@
+//! The limits by which [`crate::health`] judges guards and vanguards. A *trial* is a stem that no
+//! client gets, built to learn how one relay does.
+
+use std::ops::Range;
+
+/// How often the links are read, and trials begin.
+pub(crate) const POLL_MS: u64 = 1_000;
+
+/// A guard that sends nothing for this long after a CREATE gets no further circuit.
+pub(crate) const SILENT_MS: u64 = 2_000;
+
+/// A guard gets a trial when its padding is overdue by this much.
+pub(crate) const PADDING_OVERDUE_MS: u64 = 2_500;
+
+/// On a link without padding, C tor sends a cell after this time (`KeepalivePeriod`).
+pub(crate) const KEEPALIVE_SECONDS: u64 = 300;
+
+/// A build is late after twice the usual time, but no sooner than this. Another build is then
+/// started, and the late build continues too.
+pub(crate) const LATE_MS_MIN: u64 = 1_000;
+
+/// A hop counts as failed if it has not answered in this time, because a client has left by then.
+pub(crate) const HOP_MS_MAX: u64 = 5_000;
+
+/// After this many failed builds in a row a relay is passed over.
+pub(crate) const FAILED_BUILDS_MAX: u32 = 3;
+
+/// After this many slow builds in a row a vanguard gets trials.
+pub(crate) const SLOW_BUILDS_SUSPECTED: u32 = 2;
+
+/// After this many slow builds in a row a vanguard is passed over.
+pub(crate) const SLOW_BUILDS_MAX: u32 = 4;
+
+/// A build that takes less than this longer than the usual one is not slow.
+pub(crate) const SLOW_EXCESS_MS_MIN: u64 = 250;
+
+/// The fewest and the most builds of which the median is the usual time.
+pub(crate) const BUILD_TIMES: Range<usize> = 5..31;
+
+/// The most guards whose build times are kept; those of the longest unused one are dropped.
+pub(crate) const GUARDS_TIMED_MAX: usize = 8;
+
+/// The shortest time between two trials of a relay. It doubles while the verdict holds.
+pub(crate) const TRIAL_MS_MIN: u64 = 2_000;
+
+/// The longest time between two trials of a relay.
+pub(crate) const TRIAL_MS_MAX: u64 = 30_000;
+
+/// The longest that a vanguard is passed over as slow before it has its share again. Any other
+/// verdict ends after this time without a build that confirms it.
+pub(crate) const VERDICT_SECONDS_MAX: u64 = 600;
+
+/// A guard's silence or refusals count as lasting after this time. Introduction points then leave
+/// a silent guard.
+pub(crate) const GUARD_LASTING_MS: u64 = 3_000;
+
+/// Introduction points leave a vanguard whose verdict has held for this long: through three trials.
+pub(crate) const VANGUARD_LASTING_MS: u64 = 10_000;
+
+/// How often a point may move to another path without a pause.
+pub(crate) const POINT_MOVES_BURST: u64 = 3;
+
+/// The pause between further moves of a point.
+pub(crate) const POINT_MOVE_SECONDS: u64 = 300;
+
+/// The pause between two circuits through a guard that may count two links from us.
+pub(crate) const RATION_PAUSE_MS: u64 = 550;
+
+const _: () = assert!(RATION_PAUSE_MS * super::GUARD_CREATES_PER_SECOND > 1_000);
+const _: () = assert!(SLOW_BUILDS_SUSPECTED < SLOW_BUILDS_MAX);
+const _: () = assert!(HOP_MS_MAX < super::GUARD_ANSWER_MS_MAX);
+const _: () = assert!(TRIAL_MS_MAX < 1_000 * VERDICT_SECONDS_MAX);
