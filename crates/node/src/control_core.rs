@@ -102,6 +102,7 @@ impl ControlCore {
             .unwrap_or_else(|_| Err("the control core panicked".to_owned()));
         self.command.send_replace(RunCommand::Stop);
         self.components.data_cores.join();
+        runtime::blocking::wait_for_disk();
         self.components.added.erase_files_at_end();
         tracing::debug!("released {}", self.state_dir.path().display());
         self.progress.send_modify(|progress| {

@@ -364,15 +364,16 @@ impl DataCore {
         // other cores then drop that stack, which frees its stored state for the new stack.
         self.stacks.unregister(self.number);
         let control_stack = self.stacks.wait_for(0).await;
-        let leader = self.stacks.plan().leader(self.number);
-        if leader != self.number {
-            // The stack numbered `leader` chooses the guards for this stack. It must write them to
-            // disk before this stack starts.
-            self.stacks.wait_for(leader).await.store_state();
-        }
+        // The leader is the stack that chooses the guards for this stack.
+        let leader = match self.stacks.plan().leader(self.number) {
+            leader if leader == self.number => None,
+            leader => Some(self.stacks.wait_for(leader).await),
+        };
         // In an upgrade, this process may build only a share of the circuits that guards allow.
-        let guard_share = self.stacks.share();
-        let stack = TorStack::beside(&control_stack, &self.arti, self.number, guard_share)?;
+        let guard_share = || self.stacks.share();
+        let stack =
+            TorStack::open_beside(&control_stack, leader, &self.arti, self.number, guard_share);
+        let stack = stack.await?;
         self.stacks.register(self.number, &stack);
         Ok(stack)
     }

@@ -310,6 +310,7 @@ mod tests {
                 cookie: cookie.into(),
                 congestion_control,
                 received: Instant::now(),
+                tag_write: Default::default(),
             };
             let text = referral::encode(request).expect("its specifiers fit");
             let read = referral::decode(&text, Instant::now()).expect("it was just written");

@@ -121,10 +121,14 @@ pub(crate) async fn run(
 async fn connect_in_time(
     context: Arc<RendezvousContext>,
     pool: CircuitPool,
-    request: RendezvousRequest,
+    mut request: RendezvousRequest,
     slot: Slot,
     build_times: Arc<BuildTimes>,
 ) -> Option<Session> {
+    if !request.tag_write.allows_serving().await {
+        context.local.counters.note_replay_refused();
+        return None;
+    }
     let cookie = request.cookie;
     let received = request.received;
     let deadline = Duration::from_millis(limits::RENDEZVOUS_BUILD_MS_MAX);

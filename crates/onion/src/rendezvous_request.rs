@@ -10,6 +10,7 @@ use tor_hscrypto::RendCookie;
 
 use self::handshake::ClientHandshake;
 use self::point::RendezvousPoint;
+use crate::intro_point::replay::TagWrite;
 
 /// A client that waits at a rendezvous point, with everything that is needed to connect to it.
 pub struct RendezvousRequest {
@@ -21,6 +22,8 @@ pub struct RendezvousRequest {
     pub(crate) congestion_control: bool,
     /// When the INTRODUCE2 arrived.
     pub(crate) received: Instant,
+    /// The rendezvous begins only after the INTRODUCE2 is in the replay log.
+    pub(crate) tag_write: TagWrite,
 }
 
 impl std::fmt::Debug for RendezvousRequest {

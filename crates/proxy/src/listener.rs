@@ -24,8 +24,8 @@ mod place;
 use std::io;
 use std::os::fd::OwnedFd;
 use std::path::Path;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
@@ -87,8 +87,8 @@ pub struct ClientListener {
     /// Set when the listener must stop accepting.
     ended: watch::Sender<bool>,
     /// The file of a unix socket. It is removed when the listener ends, unless another process has
-    /// replaced it.
-    file: Option<SocketFile>,
+    /// replaced it. `end` takes it, so that a data core never drops it.
+    file: Mutex<Option<SocketFile>>,
 }
 
 impl std::fmt::Debug for ClientListener {
@@ -123,13 +123,13 @@ impl Prepared {
     /// # Errors
     /// The error of `rename(2)` on the socket's file.
     pub fn take_place(self) -> Result<Arc<ClientListener>, ListenerError> {
-        let Prepared(mut listener) = self;
-        if let (Some(temporary), BackendAddress::Unix(path)) =
-            (listener.file.take(), &listener.config.address)
+        let Prepared(listener) = self;
+        let temporary = listener.file().take();
+        if let (Some(temporary), BackendAddress::Unix(path)) = (temporary, &listener.config.address)
         {
             let address = listener.config.address.to_string();
             let moved = temporary.move_to(path);
-            listener.file = Some(moved.map_err(|source| ListenerError { address, source })?);
+            *listener.file() = Some(moved.map_err(|source| ListenerError { address, source })?);
         }
         Ok(Arc::new(listener))
     }
@@ -179,7 +179,7 @@ impl ClientListener {
             open_log_limit: Repeats::new(),
             next_serial: AtomicU32::new(1),
             ended: watch::channel(false).0,
-            file,
+            file: Mutex::new(file),
         }))
     }
 
@@ -219,7 +219,7 @@ impl ClientListener {
 
     /// Whether clients can reach the listener; `false` if the file of its unix socket is gone.
     pub fn is_in_place(&self) -> bool {
-        self.file.as_ref().is_none_or(SocketFile::is_there)
+        self.file().as_ref().is_none_or(SocketFile::is_there)
     }
 
     /// Returns the listener's configuration.
@@ -230,11 +230,15 @@ impl ClientListener {
     /// Stop accepting. Connections that are already accepted or open are still served.
     pub fn end(&self) {
         self.ended.send_replace(true);
-        if let Some(file) = &self.file {
-            file.remove();
+        if let Some(file) = self.file().take() {
+            drop(file);
             // Refuse clients that still connect, instead of leaving them in the backlog.
             let _ = self.reservation.shutdown(std::net::Shutdown::Both);
         }
+    }
+
+    fn file(&self) -> MutexGuard<'_, Option<SocketFile>> {
+        self.file.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Accept connections on the calling data core, until [`ClientListener::end`].

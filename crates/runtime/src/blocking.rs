@@ -1,9 +1,12 @@
-//! A small thread pool for blocking jobs, which must not stall the threads that carry clients.
-//! `rustbalance_link` runs arti's rare blocking calls here, and the passing of links to the new
-//! process in an upgrade.
+//! Threads for blocking jobs, which must not stall the threads that carry clients.
 //!
-//! When a job finds no free thread, one is started, up to [`limits::BLOCKING_THREADS_MAX`]. Threads
-//! do not end.
+//! * [`spawn`] uses a small pool. `rustbalance_link` runs arti's rare blocking calls there, and the
+//!   passing of links to the new process in an upgrade.
+//! * [`on_disk`] uses the one thread `disk`, which runs its jobs in order. It does the file
+//!   operations of the data cores, and those that arti would do under a lock that data cores take.
+//!   A disk that stalls holds up only this thread. Each caller bounds the jobs that it queues.
+//!
+//! When a job finds no free thread, one is started, up to the pool's limit. Threads do not end.
 
 use std::collections::VecDeque;
 use std::panic::AssertUnwindSafe;
@@ -17,72 +20,110 @@ use crate::{limits, pinning};
 type Job = Box<dyn FnOnce() + Send>;
 
 struct ThreadPool {
+    thread_name: &'static str,
+    threads_max: usize,
+    state: Mutex<ThreadPoolState>,
+    /// Signalled when there is a job.
+    has_job: Condvar,
+}
+
+struct ThreadPoolState {
     jobs: VecDeque<Job>,
     idle_threads: usize,
     threads: usize,
 }
 
-/// The only pool of the process.
-static POOL: Mutex<ThreadPool> =
-    Mutex::new(ThreadPool { jobs: VecDeque::new(), idle_threads: 0, threads: 0 });
-
-/// Signalled when there is a job.
-static HAS_JOB: Condvar = Condvar::new();
+static BLOCKING: ThreadPool = ThreadPool::new("blocking", limits::BLOCKING_THREADS_MAX);
+static DISK: ThreadPool = ThreadPool::new("disk", 1);
 
 /// Rate-limits the log message about a thread that could not be started.
 static NO_THREAD_LOG: Repeats = Repeats::new();
-
-fn pool() -> MutexGuard<'static, ThreadPool> {
-    POOL.lock().unwrap_or_else(PoisonError::into_inner)
-}
-
-/// The body of a pool thread: run jobs, and wait for more.
-fn run_jobs() {
-    pinning::unpin_current_thread();
-    let mut pool = pool();
-    loop {
-        pool = match pool.jobs.pop_front() {
-            Some(job) => {
-                drop(pool);
-                job();
-                self::pool()
-            }
-            None => {
-                pool.idle_threads += 1;
-                let mut woken = HAS_JOB.wait(pool).unwrap_or_else(PoisonError::into_inner);
-                woken.idle_threads -= 1;
-                woken
-            }
-        };
-    }
-}
 
 /// Run `job` on a thread of the pool. The receiver gets the job's result, or the job's panic. The
 /// receiver is cancelled if the pool has no thread and cannot start one.
 pub fn spawn<T: Send + 'static>(
     job: impl FnOnce() -> T + Send + 'static,
 ) -> oneshot::Receiver<std::thread::Result<T>> {
-    let (sender, receiver) = oneshot::channel();
-    let job = Box::new(move || {
-        // The receiver may have been dropped.
-        let _ = sender.send(std::panic::catch_unwind(AssertUnwindSafe(job)));
-    });
-    let mut pool = pool();
-    if pool.idle_threads <= pool.jobs.len() && pool.threads < limits::BLOCKING_THREADS_MAX {
-        match std::thread::Builder::new().name("blocking".to_owned()).spawn(run_jobs) {
-            Ok(_) => pool.threads += 1,
-            Err(error) => {
-                if let Some(repeat_note) = NO_THREAD_LOG.say() {
-                    tracing::error!("no thread for a blocking job: {error}{repeat_note}");
+    BLOCKING.spawn(job)
+}
+
+/// As [`spawn`], but on the thread `disk`, after all jobs that were queued there before. The job
+/// also runs if the receiver is dropped.
+#[doc(hidden)]
+pub fn on_disk<T: Send + 'static>(
+    job: impl FnOnce() -> T + Send + 'static,
+) -> oneshot::Receiver<std::thread::Result<T>> {
+    DISK.spawn(job)
+}
+
+/// Blocks until the thread `disk` has run all jobs that were queued before the call.
+#[doc(hidden)]
+pub fn wait_for_disk() {
+    let (sender, receiver) = std::sync::mpsc::sync_channel::<()>(0);
+    drop(on_disk(move || drop(sender)));
+    // Returns when the sender is dropped.
+    let _ = receiver.recv();
+}
+
+impl ThreadPool {
+    const fn new(thread_name: &'static str, threads_max: usize) -> ThreadPool {
+        let state = ThreadPoolState { jobs: VecDeque::new(), idle_threads: 0, threads: 0 };
+        ThreadPool { thread_name, threads_max, state: Mutex::new(state), has_job: Condvar::new() }
+    }
+
+    fn spawn<T: Send + 'static>(
+        &'static self,
+        job: impl FnOnce() -> T + Send + 'static,
+    ) -> oneshot::Receiver<std::thread::Result<T>> {
+        let (sender, receiver) = oneshot::channel();
+        let job = Box::new(move || {
+            // The receiver may have been dropped.
+            let _ = sender.send(std::panic::catch_unwind(AssertUnwindSafe(job)));
+        });
+        let mut state = self.state();
+        if state.idle_threads <= state.jobs.len() && state.threads < self.threads_max {
+            let thread = std::thread::Builder::new().name(self.thread_name.to_owned());
+            match thread.spawn(|| self.run_jobs()) {
+                Ok(_) => state.threads += 1,
+                Err(error) => {
+                    if let Some(repeat_note) = NO_THREAD_LOG.say() {
+                        tracing::error!("no thread for a blocking job: {error}{repeat_note}");
+                    }
                 }
             }
         }
+        if state.threads > 0 {
+            state.jobs.push_back(job);
+            self.has_job.notify_one();
+        }
+        receiver
     }
-    if pool.threads > 0 {
-        pool.jobs.push_back(job);
-        HAS_JOB.notify_one();
+
+    /// The body of a pool thread: run jobs, and wait for more.
+    fn run_jobs(&self) {
+        pinning::unpin_current_thread();
+        let mut state = self.state();
+        loop {
+            state = match state.jobs.pop_front() {
+                Some(job) => {
+                    drop(state);
+                    job();
+                    self.state()
+                }
+                None => {
+                    state.idle_threads += 1;
+                    let mut woken =
+                        self.has_job.wait(state).unwrap_or_else(PoisonError::into_inner);
+                    woken.idle_threads -= 1;
+                    woken
+                }
+            };
+        }
     }
-    receiver
+
+    fn state(&self) -> MutexGuard<'_, ThreadPoolState> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
 }
 
 #[cfg(test)]

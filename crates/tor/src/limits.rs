@@ -203,6 +203,10 @@ pub const DIRECTORY_ATTEMPTS_MAX: u32 = u32::MAX;
 /// publisher uses the stack, because a publisher runs the check too. A check is cheap.
 pub const LINKS_POLL_SECONDS: u64 = 5;
 
+/// How often a stack reads the guards that another stack or process writes, and tries that
+/// process's lock. arti adopts the result once a minute.
+pub(crate) const STATE_REFRESH_SECONDS: u64 = 10;
+
 /// Requests for circuits are slowed down once guards have refused this many circuits within
 /// `REFUSED_WINDOW_MS`. One refusal is not enough, because a busy relay refuses a circuit now and
 /// then.

@@ -170,9 +170,36 @@ impl TorStack {
         number: u16,
         share: Option<GuardShare>,
     ) -> Result<Arc<TorStack>, StackError> {
+        let managers = Managers::new(settings, first.plan, number, &first.queue_quota)?;
+        TorStack::launch_beside(first, managers, settings, number, share)
+    }
+
+    /// As [`TorStack::beside`], but does not block on the disk. The guards of `leader`, if that is
+    /// another stack, are written first.
+    #[doc(hidden)]
+    pub async fn open_beside(
+        first: &TorStack,
+        leader: Option<Arc<TorStack>>,
+        settings: &ArtiSettings,
+        number: u16,
+        share: impl FnOnce() -> Option<GuardShare>,
+    ) -> Result<Arc<TorStack>, StackError> {
+        if let Some(leader) = leader {
+            leader.queue_state();
+        }
+        let managers = Managers::open(settings, first.plan, number, &first.queue_quota).await?;
+        TorStack::launch_beside(first, managers, settings, number, share())
+    }
+
+    fn launch_beside(
+        first: &TorStack,
+        managers: Managers,
+        settings: &ArtiSettings,
+        number: u16,
+        share: Option<GuardShare>,
+    ) -> Result<Arc<TorStack>, StackError> {
         let queue_quota = first.queue_quota.clone();
         let plan = first.plan;
-        let managers = Managers::new(settings, plan, number, &queue_quota)?;
         let directory = first.directory();
         let (advance_builds, tasks) = managers.launch(&directory, share)?;
         // Restrict the guards before any task of the managers runs and asks for a guard.
@@ -511,8 +538,14 @@ impl TorStack {
         self.load.is_backing_off()
     }
 
-    /// Write guards and vanguards to disk now.
+    /// Write guards and vanguards to disk now. Blocks.
     pub fn store_state(&self) {
+        self.queue_state();
+        runtime::blocking::wait_for_disk();
+    }
+
+    /// Queues the guards for the thread `disk`.
+    fn queue_state(&self) {
         if let Err(error) = self.managers.guards.manager.store_persistent_state() {
             tracing::warn!("cannot write the guard state: {}", report(&error));
         }

@@ -1,6 +1,8 @@
 //! The storage in which arti's managers keep the guards and vanguards of one Tor stack. It wraps
-//! arti's state files, and handles three cases differently:
+//! arti's state files, and handles four cases differently:
 //!
+//! * arti loads and stores its state under locks that data cores take, and a stack's tasks may run
+//!   on a data core. So arti gets a copy in memory, and the thread `disk` reads and writes the files.
 //! * A failed write is only logged. If arti's managers saw the error they would end their tasks,
 //!   and vanguards would no longer rotate.
 //! * During an upgrade the old process holds the lock on the files. The new process reads the same
@@ -9,73 +11,96 @@
 //! * A stack may use the guards of another stack, its *leader*. Such a *follower* reads the guards
 //!   from the leader's files, and writes only its vanguards to its own files.
 
-use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use rustbalance_runtime as runtime;
+use rustbalance_runtime::{self as runtime, blocking};
 use rustbalance_types::repeats::Repeats;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
+use serde_json::Value;
 use tor_persist::{Error, FsStateMgr, LockStatus, StateMgr};
 
 use crate::engine::vanguards::StoredVanguards;
 use crate::limits;
 
+/// The storage key of the guards.
+const GUARDS: &str = "guards";
+
 /// The storage key of the vanguards. A follower keeps them in its own files: arti reads vanguards
 /// only at the start, so two stacks with the same file would overwrite each other's sets.
 const VANGUARDS: &str = "vanguards";
 
-/// The storage key of the circuit timeout that arti has learned. Loading it always returns nothing.
-/// While arti lacks the lock, it would prefer a stored timeout to the fixed one that we set. It
-/// would then give up guards that miss the stored timeout.
-const TIMEOUTS: &str = "circuit_timeouts";
-
 /// arti's state files. A write without the lock is skipped.
+///
+/// Only the guards and the vanguards are loaded, and never the circuit timeout that arti has
+/// learned. While arti lacks the lock, it would prefer a stored timeout to the fixed one that we
+/// set. It would then give up guards that miss the stored timeout.
 #[derive(Clone, Debug)]
 pub(crate) struct StateFiles {
-    own_files: FsStateMgr,
-    /// For a follower, the files of its leader.
-    leader_files: Option<FsStateMgr>,
-    /// Whether the lock was taken, and arti has not learnt that yet.
-    is_lock_new: Arc<AtomicBool>,
-    /// The vanguards whose write was skipped for lack of the lock.
-    unwritten_vanguards: Arc<Mutex<Option<serde_json::Value>>>,
-    /// Limits how often a failed write is logged.
-    write_warnings: Arc<Repeats>,
+    files: Arc<CachedFiles>,
     /// A copy of the vanguards that arti has stored most recently, even if the write to disk was
     /// skipped. The circuit engine reads them here.
     pub(crate) vanguards: StoredVanguards,
 }
 
+#[derive(Debug)]
+struct CachedFiles {
+    own: FsStateMgr,
+    /// For a follower, the files of its leader.
+    leader: Option<FsStateMgr>,
+    /// Never locked during I/O.
+    cache: Mutex<StateCache>,
+    /// Limits how often a failed read or write is logged.
+    warnings: Repeats,
+}
+
+#[derive(Debug, Default)]
+struct StateCache {
+    /// The guards and the vanguards, as they were last read or stored.
+    values: BTreeMap<&'static str, Value>,
+    /// The newest value of each key that waits for the disk; vanguards also wait for the lock.
+    unwritten: BTreeMap<String, Value>,
+    /// Whether this process holds the lock on the stack's own files.
+    has_lock: bool,
+    /// Whether arti knows that it has the lock. Never true for a follower.
+    is_lock_reported: bool,
+}
+
 impl StateFiles {
-    /// Create the storage of a stack; `leader_files` is given for a follower. A follower always
-    /// tells arti that it does not have the lock. arti then reloads the state every minute, and so
-    /// picks up the guards that the leader has written.
-    pub(crate) fn new(own_files: FsStateMgr, leader_files: Option<FsStateMgr>) -> StateFiles {
-        StateFiles {
-            own_files,
-            leader_files,
-            is_lock_new: Arc::default(),
-            unwritten_vanguards: Arc::default(),
-            write_warnings: Arc::default(),
-            vanguards: StoredVanguards::default(),
-        }
+    /// Tries to lock the files of a stack, and reads them; `leader` is given for a follower. A
+    /// follower always tells arti that it does not have the lock. arti then reloads the state every
+    /// minute, and so picks up the guards that the leader has written. Blocks.
+    pub(crate) fn open(
+        own: FsStateMgr,
+        leader: Option<FsStateMgr>,
+    ) -> Result<StateFiles, Box<Error>> {
+        let files = CachedFiles { own, leader, cache: Mutex::default(), warnings: Repeats::new() };
+        let files = Arc::new(files);
+        files.refresh()?;
+        files.read(VANGUARDS)?;
+        let state = StateFiles { files, vanguards: StoredVanguards::default() };
+        // arti's managers start with the guards that were just read, so they need no reload.
+        let _ = state.try_lock()?;
+        Ok(state)
     }
 
-    /// Whether this process holds the lock on the stack's own files, after `try_lock`. Unlike
-    /// `can_store`, this can be true for a follower.
+    /// Whether this process holds the lock on the stack's own files. Unlike `can_store`, this can
+    /// be true for a follower.
     pub(crate) fn holds_own_lock(&self) -> bool {
-        self.own_files.can_store()
+        self.files.cache().has_lock
     }
 
     /// Take the lock on the stack's own files, if it is free. Returns whether it is held now.
+    /// Blocks.
     pub(crate) fn take_lock(&self) -> bool {
-        self.lock_own_files().is_ok_and(|status| status.held())
+        let is_held = || self.files.own.try_lock().is_ok_and(|status| status.held());
+        self.holds_own_lock() || is_held() && self.files.refresh().is_ok()
     }
 
-    /// Take the lock as soon as the old process of an upgrade has ended; arti tries only once a
-    /// minute. Never returns if this process holds the lock already.
+    /// Take the lock as soon as the old process of an upgrade has ended. Never returns if this
+    /// process holds the lock already. Call on the control core.
     pub(crate) async fn wait_for_new_lock(&self) {
         if self.holds_own_lock() {
             std::future::pending::<()>().await;
@@ -85,138 +110,224 @@ impl StateFiles {
         }
     }
 
-    #[expect(clippy::result_large_err, reason = "the error type of arti's trait")]
-    fn lock_own_files(&self) -> Result<LockStatus, Error> {
-        // This mutex keeps the write below from overtaking a later one.
-        let mut unwritten = self.unwritten_vanguards.lock().unwrap_or_else(PoisonError::into_inner);
-        let status = self.own_files.try_lock()?;
-        if status == LockStatus::NewlyAcquired {
-            self.is_lock_new.store(true, Ordering::Relaxed);
-            if let Some(vanguards) = unwritten.take() {
-                self.write(VANGUARDS, &vanguards);
+    /// While another process or stack writes the guards, keeps reading them and trying the lock.
+    /// The task runs on the calling core, and ends with the storage.
+    pub(crate) fn spawn_refresh(&self) {
+        let files = Arc::downgrade(&self.files);
+        runtime::spawn(async move {
+            loop {
+                runtime::sleep(Duration::from_secs(limits::STATE_REFRESH_SECONDS)).await;
+                let Some(files) = files.upgrade() else { return };
+                if files.leader.is_none() && files.cache().has_lock {
+                    return;
+                }
+                let refresh = move || files.warn_of_failure("read", GUARDS, files.refresh());
+                let _ = blocking::on_disk(refresh).await;
             }
+        });
+    }
+}
+
+impl CachedFiles {
+    /// Tries the lock, and then reads the guards. Blocks.
+    fn refresh(self: &Arc<Self>) -> Result<(), Box<Error>> {
+        let has_lock = self.own.try_lock()?.held();
+        self.read(GUARDS)?;
+        if has_lock && !std::mem::replace(&mut self.cache().has_lock, true) {
+            self.queue_write(VANGUARDS);
         }
-        Ok(status)
+        Ok(())
     }
 
-    fn write(&self, key: &str, value: &impl Serialize) {
-        if let Err(error) = self.own_files.store(key, value)
-            && let Some(more) = self.write_warnings.say()
-        {
-            tracing::warn!("cannot store arti's {key}: {error}{more}");
+    fn queue_write(self: &Arc<Self>, key: &str) {
+        let files = Arc::clone(self);
+        let key = key.to_owned();
+        drop(blocking::on_disk(move || files.write(&key)));
+    }
+
+    /// Reads one file into the cache. Blocks.
+    fn read(&self, key: &'static str) -> Result<(), Box<Error>> {
+        if let Some(value) = self.source_of(key).load(key)? {
+            self.cache().values.insert(key, value);
         }
+        Ok(())
+    }
+
+    /// Writes the unwritten value of `key`. Blocks.
+    fn write(&self, key: &str) {
+        let Some(value) = self.cache().unwritten.remove(key) else { return };
+        self.warn_of_failure("store", key, self.own.store(key, &value));
+    }
+
+    fn source_of(&self, key: &str) -> &FsStateMgr {
+        self.leader.as_ref().filter(|_| key != VANGUARDS).unwrap_or(&self.own)
+    }
+
+    fn warn_of_failure(&self, action: &str, key: &str, result: Result<(), impl std::fmt::Display>) {
+        if let Err(error) = result
+            && let Some(more) = self.warnings.say()
+        {
+            tracing::warn!("cannot {action} arti's {key}: {error}{more}");
+        }
+    }
+
+    fn cache(&self) -> MutexGuard<'_, StateCache> {
+        self.cache.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
 impl StateMgr for StateFiles {
     fn load<D: DeserializeOwned>(&self, key: &str) -> Result<Option<D>, Error> {
-        match &self.leader_files {
-            _ if key == TIMEOUTS => Ok(None),
-            Some(leader) if key != VANGUARDS => leader.load(key),
-            _ => self.own_files.load(key),
+        let loaded = self.files.cache().values.get(key).map(D::deserialize).transpose();
+        match loaded {
+            Ok(loaded) => Ok(loaded),
+            // Only arti can make its error for a damaged file, and that error ends the start.
+            Err(_) => self.files.source_of(key).load(key),
         }
     }
 
     fn store<S: Serialize>(&self, key: &str, value: &S) -> Result<(), Error> {
         if key == VANGUARDS {
             self.vanguards.note(value);
-            let mut unwritten =
-                self.unwritten_vanguards.lock().unwrap_or_else(PoisonError::into_inner);
-            if self.holds_own_lock() {
-                self.write(key, value);
-            } else {
-                *unwritten = serde_json::to_value(value).ok();
-            }
-        } else if self.can_store() {
-            self.write(key, value);
         }
+        if key != VANGUARDS && !self.can_store() {
+            return Ok(());
+        }
+        let queued = serde_json::to_value(value).map(|value| {
+            let mut cache = self.files.cache();
+            if let Some(key) = [GUARDS, VANGUARDS].into_iter().find(|loaded| *loaded == key) {
+                cache.values.insert(key, value.clone());
+            }
+            if cache.unwritten.insert(key.to_owned(), value).is_none() && cache.has_lock {
+                self.files.queue_write(key);
+            }
+        });
+        self.files.warn_of_failure("store", key, queued);
         Ok(())
     }
 
     fn can_store(&self) -> bool {
-        self.leader_files.is_none() && self.own_files.can_store()
+        self.files.cache().is_lock_reported
     }
 
     fn try_lock(&self) -> Result<LockStatus, Error> {
-        let status = self.lock_own_files()?;
-        let is_new = self.is_lock_new.swap(false, Ordering::Relaxed);
-        match self.leader_files {
-            None if is_new => Ok(LockStatus::NewlyAcquired),
-            None => Ok(status),
-            Some(_) => Ok(LockStatus::NoLock),
-        }
+        let mut cache = self.files.cache();
+        Ok(if self.files.leader.is_some() || !cache.has_lock {
+            LockStatus::NoLock
+        } else if std::mem::replace(&mut cache.is_lock_reported, true) {
+            LockStatus::AlreadyHeld
+        } else {
+            LockStatus::NewlyAcquired
+        })
     }
 
+    /// Blocks. arti's managers never call it.
     fn unlock(&self) -> Result<(), Error> {
-        self.own_files.unlock()
+        let mut cache = self.files.cache();
+        cache.has_lock = false;
+        cache.is_lock_reported = false;
+        drop(cache);
+        blocking::wait_for_disk();
+        self.files.own.unlock()
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use std::path::Path;
+
+    use rustbalance_runtime::blocking::{on_disk, wait_for_disk};
     use tor_persist::{FsStateMgr, LockStatus, StateMgr as _};
 
     use super::StateFiles;
 
     /// Files below a directory.
-    fn files(dir: &std::path::Path) -> FsStateMgr {
+    fn files(dir: &Path) -> FsStateMgr {
         let trusting = fs_mistrust::Mistrust::new_dangerously_trust_everyone();
         FsStateMgr::from_path_and_mistrust(dir, &trusting).expect("the directory can be used")
     }
 
-    fn read(files: &StateFiles, key: &str) -> Option<String> {
-        files.load(key).expect("it can be read")
+    fn open(dir: &Path, leader: Option<&Path>) -> StateFiles {
+        StateFiles::open(files(dir), leader.map(files)).expect("the files can be read")
+    }
+
+    /// Reads a key, after all writes and a refresh.
+    fn read(state: &StateFiles, key: &str) -> Option<String> {
+        wait_for_disk();
+        state.files.refresh().expect("it can be read");
+        state.load(key).expect("it can be read")
     }
 
     #[test]
     fn what_another_process_holds_is_read_and_not_written() {
         let dir = tempfile::tempdir().expect("a temporary directory can be made");
-        let old = StateFiles::new(files(dir.path()), None);
-        let new = StateFiles::new(files(dir.path()), None);
+        let old = open(dir.path(), None);
+        let new = open(dir.path(), None);
         assert!(old.try_lock().expect("it can be tried").held() && old.holds_own_lock());
         assert!(!new.try_lock().expect("it can be tried").held() && !new.holds_own_lock());
         old.store("guards", &"the old one's").expect("it is locked");
         new.store("guards", &"the new one's").expect("it is skipped");
         assert_eq!(read(&new, "guards").as_deref(), Some("the old one's"));
         old.unlock().expect("it is locked");
-        assert!(new.try_lock().expect("it can be tried").held());
+        new.files.refresh().expect("it can be read");
+        assert_eq!(new.try_lock().expect("it can be tried"), LockStatus::NewlyAcquired);
         new.store("guards", &"the new one's").expect("it is ours");
-        assert_eq!(read(&new, "guards").as_deref(), Some("the new one's"));
+        assert_eq!(read(&old, "guards").as_deref(), Some("the new one's"));
     }
 
     #[test]
     fn vanguards_that_were_chosen_without_the_lock_are_written_with_it() {
         let dir = tempfile::tempdir().expect("a temporary directory can be made");
-        let old = StateFiles::new(files(dir.path()), None);
-        let new = StateFiles::new(files(dir.path()), None);
+        let old = open(dir.path(), None);
+        let new = open(dir.path(), None);
+        let stored = || {
+            wait_for_disk();
+            files(dir.path()).load::<String>("vanguards").expect("it can be read")
+        };
         assert!(old.take_lock() && !new.take_lock());
         old.store("vanguards", &"the old one's").expect("it is locked");
         new.store("vanguards", &"the new one's").expect("it is skipped");
-        assert_eq!(read(&new, "vanguards").as_deref(), Some("the old one's"));
+        assert_eq!(stored().as_deref(), Some("the old one's"));
         old.unlock().expect("it is locked");
         assert!(new.take_lock());
-        assert_eq!(read(&new, "vanguards").as_deref(), Some("the new one's"));
+        assert_eq!(stored().as_deref(), Some("the new one's"));
         // arti still learns once that the lock is new.
         assert_eq!(new.try_lock().expect("it can be tried"), LockStatus::NewlyAcquired);
         assert_eq!(new.try_lock().expect("it can be tried"), LockStatus::AlreadyHeld);
     }
 
     #[test]
+    fn arti_does_not_wait_for_a_stalled_disk_and_the_newest_value_is_written() {
+        let dir = tempfile::tempdir().expect("a temporary directory can be made");
+        let state = open(dir.path(), None);
+        let (stall, stall_ends) = std::sync::mpsc::sync_channel::<()>(0);
+        drop(on_disk(move || stall_ends.recv()));
+        for guards in ["older", "newer"] {
+            state.store("guards", &guards).expect("it is queued");
+        }
+        let stored = || files(dir.path()).load::<String>("guards").expect("it can be read");
+        assert_eq!(state.load::<String>("guards").expect("a copy").as_deref(), Some("newer"));
+        assert_eq!(stored(), None);
+        drop(stall);
+        wait_for_disk();
+        assert_eq!(stored().as_deref(), Some("newer"));
+    }
+
+    #[test]
     fn a_circuit_timeout_that_was_learned_earlier_is_not_read() {
         let dir = tempfile::tempdir().expect("a temporary directory can be made");
-        let state = StateFiles::new(files(dir.path()), None);
-        assert!(state.try_lock().expect("it can be tried").held());
+        let state = open(dir.path(), None);
         state.store("circuit_timeouts", &"a second").expect("it is locked");
         assert_eq!(read(&state, "circuit_timeouts"), None);
+        assert_eq!(read(&open(dir.path(), None), "circuit_timeouts"), None);
     }
 
     #[test]
     fn a_write_that_fails_is_no_error_to_arti() {
         let dir = tempfile::tempdir().expect("a temporary directory can be made");
-        let state = StateFiles::new(files(dir.path()), None);
-        assert!(state.try_lock().expect("it can be tried").held());
+        let state = open(dir.path(), None);
         std::fs::create_dir(dir.path().join("state/vanguards.json")).expect("it is writable");
-        assert!(state.own_files.store("vanguards", &1).is_err(), "it cannot be written");
+        assert!(state.files.own.store("vanguards", &1).is_err(), "it cannot be written");
         state.store("vanguards", &1).expect("arti's task goes on");
     }
 
@@ -224,8 +335,8 @@ mod tests {
     fn who_follows_reads_the_leaders_guards_and_keeps_vanguards() {
         let dir = tempfile::tempdir().expect("a temporary directory can be made");
         let (first, second) = (dir.path().join("state"), dir.path().join("state-1"));
-        let leader = StateFiles::new(files(&first), None);
-        let follower = StateFiles::new(files(&second), Some(files(&first)));
+        let leader = open(&first, None);
+        let follower = open(&second, Some(&first));
         assert!(leader.try_lock().expect("it can be tried").held());
         assert!(!follower.try_lock().expect("it can be tried").held() && !follower.can_store());
         assert!(follower.holds_own_lock(), "its own files are free");
@@ -234,7 +345,7 @@ mod tests {
             stack.store("vanguards", &who).expect("it is stored");
         }
         assert_eq!(read(&follower, "guards").as_deref(), Some("leader"));
-        assert_eq!(read(&follower, "vanguards").as_deref(), Some("follower"));
-        assert_eq!(read(&leader, "vanguards").as_deref(), Some("leader"));
+        assert_eq!(read(&open(&second, Some(&first)), "vanguards").as_deref(), Some("follower"));
+        assert_eq!(read(&open(&first, None), "vanguards").as_deref(), Some("leader"));
     }
 }

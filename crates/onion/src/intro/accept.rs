@@ -32,6 +32,7 @@ use super::pow::PowDefence;
 use super::subcredentials::Subcredentials;
 use crate::intro_point::Introduction;
 use crate::intro_point::backlog::Backlog;
+use crate::intro_point::replay::TagWrite;
 use crate::rendezvous::dispatch::Dispatcher;
 use crate::rendezvous_request::RendezvousRequest;
 use crate::rendezvous_request::handshake::ClientHandshake;
@@ -157,7 +158,9 @@ pub(crate) fn read_request(
     let congestion_control = asks_congestion_control(payload)?;
     let specifiers = payload.link_specifiers().to_vec();
     let point = Box::new(RendezvousPoint { specifiers, ntor_key: *ntor_key });
-    Ok(RendezvousRequest { point, client, cookie: *payload.cookie(), congestion_control, received })
+    let cookie = *payload.cookie();
+    let tag_write = TagWrite::default();
+    Ok(RendezvousRequest { point, client, cookie, congestion_control, received, tag_write })
 }
 
 /// Check a rendezvous point against the directory; this implements [`PointCheck`].

@@ -7,9 +7,10 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use rustbalance_types::counters::InstanceCounters;
+use rustbalance_types::repeats::Repeats;
 
 use crate::intro_point::PointKeys;
-use crate::intro_point::replay::MessageMac;
+use crate::intro_point::replay::{MessageMac, TagRefusal};
 use crate::rendezvous::dispatch::Dispatcher;
 use crate::rendezvous_request::RendezvousRequest;
 use crate::rendezvous_request::point::RendezvousPoint;
@@ -18,8 +19,11 @@ use crate::rendezvous_request::point::RendezvousPoint;
 /// leave the proof-of-work queue.
 const LOG_TARGET: &str = "rustbalance_onion::intro::accept";
 
-/// Why an INTRODUCE2 was not served. All of these are counted. Only a panic is logged above debug
-/// level, since any client can cause the other errors at will.
+/// Rate-limits the warning about a stalled disk.
+static DISK_WARNINGS: Repeats = Repeats::new();
+
+/// Why an INTRODUCE2 was not served. All of these are counted. Only a panic and a stalled disk are
+/// logged above debug level, since any client can cause the other errors at will.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum IntroductionError {
     #[error("replayed INTRODUCE2")]
@@ -42,6 +46,8 @@ pub(crate) enum IntroductionError {
     NoMemory,
     #[error("no core can take another client")]
     Overloaded,
+    #[error("too many replay tags wait for the disk")]
+    DiskStalled,
     #[error("the introduction's code panicked")]
     Panicked,
 }
@@ -83,6 +89,12 @@ pub(super) fn count_error(error: &IntroductionError, counters: &InstanceCounters
         // `Overload::refuses` has already counted this refusal.
         E::NoMemory => {}
         E::Overloaded => counters.note_queue_full(),
+        E::DiskStalled => {
+            counters.note_queue_full();
+            if let Some(more) = DISK_WARNINGS.say() {
+                tracing::warn!(target: LOG_TARGET, "new clients are refused: {error}{more}");
+            }
+        }
         E::NoDirectory => counters.note_introduction_no_directory(),
         E::Panicked => {
             counters.note_introduction_panicked();
@@ -102,23 +114,27 @@ impl DecryptedClient {
     /// core or another node. Returns whether a core or a node has taken the request.
     ///
     /// # Errors
-    /// The message or the cookie was seen before, or the rendezvous point is unusable.
+    /// The message or the cookie was seen before, the rendezvous point is unusable, or the disk has
+    /// stalled for too many messages.
     pub(crate) fn begin_rendezvous(
         self,
         dispatcher: &Dispatcher,
         point_check: PointCheck<'_>,
         now: Instant,
     ) -> Result<bool, IntroductionError> {
-        let DecryptedClient { instance, request, keys, mac } = self;
+        let DecryptedClient { instance, mut request, keys, mac } = self;
         point_check(&request.point)?;
         let cookie = request.cookie.into();
         if !dispatcher.cookies.insert(cookie, now) {
             return Err(IntroductionError::CookieSeen);
         }
-        if !keys.replay_cache.insert(&mac) {
+        request.tag_write = keys.replay_cache.insert(&mac, now).map_err(|refusal| {
             dispatcher.cookies.forget(&cookie);
-            return Err(IntroductionError::Replay);
-        }
+            match refusal {
+                TagRefusal::Replay => IntroductionError::Replay,
+                TagRefusal::DiskStalled => IntroductionError::DiskStalled,
+            }
+        })?;
         keys.count_introduction();
         let has_memory = !dispatcher.overload.is_short();
         let is_taken = dispatcher.place(instance, request, has_memory);

@@ -46,6 +46,14 @@ pub const MEMORY_REFUSE_PERCENT: u64 = 90;
 /// lingers. The point closes when the cache is full, since it could not detect a replay then.
 pub const INTRODUCTIONS_SEEN_MAX: usize = 2 * INTRODUCTIONS_PER_POINT_MAX as usize;
 
+/// A rendezvous waits for its message's tag to reach the replay log. Once a point's oldest unwritten
+/// tag has waited for this long, the disk counts as stalled, and the point's clients no longer wait.
+pub(crate) const TAG_WRITE_MS_MAX: u64 = 250;
+
+/// The most tags of one point that wait for a stalled disk, and so the most messages of one point
+/// that a crash can forget. At the limit the point refuses new clients.
+pub(crate) const TAGS_UNWRITTEN_MAX: usize = 4096;
+
 /// The most lingering points of one instance. Only a flood replaces points fast enough to reach
 /// this limit. Each further point then closes the oldest.
 pub const POINTS_LINGERING_MAX: usize = 40;
@@ -223,6 +231,7 @@ const _: () = assert!(PUBLISHER_POLL_SECONDS < PUBLISH_ROUND_INTERVAL_SECONDS);
 const _: () = assert!(CLOCK_SKEW_WARN_MS < CLOCK_SKEW_PUBLISH_MS_MAX);
 const _: () = assert!(RENDEZVOUS_BUILDING_MAX as u64 <= RENDEZVOUS_OPEN_MAX);
 const _: () = assert!(RENDEZVOUS_ATTEMPT_MS_MAX < RENDEZVOUS_BUILD_MS_MAX);
+const _: () = assert!(TAGS_UNWRITTEN_MAX < INTRODUCTIONS_SEEN_MAX);
 const _: () = assert!(INTRODUCTIONS_SEEN_MAX > INTRODUCTIONS_PER_POINT_MAX as usize);
 // Two uploads to one HSDir must be a second apart, because the revision counter counts seconds.
 const _: () = assert!(PUBLISH_DEBOUNCE_MS >= 1_000 && UPLOAD_BACKOFF_MS_MIN >= 1_000);

@@ -190,8 +190,16 @@ impl Dispatcher {
     pub(crate) async fn next_referrals(&self, count: usize) -> Vec<String> {
         let first = self.referrals.waiting.recv().await;
         let others = std::iter::from_fn(|| self.referrals.waiting.try_recv());
-        let requests = std::iter::once(first).chain(others).take(count);
+        let mut requests = Vec::new();
+        for mut request in Vec::from_iter(std::iter::once(first).chain(others).take(count)) {
+            if request.tag_write.allows_serving().await {
+                requests.push(request);
+            } else if let Some(local) = self.table.local_instances().first() {
+                local.counters.note_replay_refused();
+            }
+        }
         requests
+            .into_iter()
             .filter_map(|request| match request.received.elapsed().as_millis() {
                 age if age <= u128::from(REFERRAL_AGE_MS_MAX) => encode(request),
                 _ => {

@@ -100,7 +100,7 @@ pub enum Taken {
 
 /// Encode a request; `None` if its rendezvous point or its handshake cannot be encoded.
 pub fn encode(request: RendezvousRequest) -> Option<String> {
-    let RendezvousRequest { point, client, cookie, congestion_control, received } = request;
+    let RendezvousRequest { point, client, cookie, congestion_control, received, .. } = request;
     let age_ms = u32::try_from(received.elapsed().as_millis()).ok()?;
     let (keys, answer) = client.into_parts()?;
     let mut bytes = Zeroizing::new(Vec::with_capacity(1024));
@@ -138,6 +138,7 @@ pub fn decode(text: &str, now: Instant) -> Option<RendezvousRequest> {
         cookie: cookie.into(),
         congestion_control,
         received,
+        tag_write: Default::default(),
     })
 }
 

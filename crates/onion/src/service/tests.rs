@@ -50,6 +50,7 @@ impl Clients {
             cookie: cookie.into(),
             congestion_control: true,
             received: Instant::now(),
+            tag_write: Default::default(),
         }
     }
 }

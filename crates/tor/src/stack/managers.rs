@@ -4,13 +4,13 @@ use std::sync::Arc;
 
 use rustbalance_link::CoreRuntime;
 use rustbalance_link::rtcompat::without_spawning;
-use rustbalance_runtime as runtime;
+use rustbalance_runtime::{self as runtime, blocking};
 use tor_chanmgr::{ChanMgr, ChanMgrConfig, Dormancy, ProxyProtocol};
 use tor_circmgr::CircMgr;
 use tor_guardmgr::GuardMgr;
 use tor_netdir::NetDirProvider;
 use tor_netdir::params::NetParameters;
-use tor_persist::{FsStateMgr, StateMgr};
+use tor_persist::FsStateMgr;
 use tor_rtcompat::scheduler::TaskHandle;
 
 use super::inherited_links::{self, VerifiedLinks};
@@ -38,41 +38,41 @@ pub(super) struct Managers {
 }
 
 impl Managers {
-    /// Make the managers of stack `number`. They keep their state in the directory `state`
-    /// (`state-N` for stack N above 0), next to the cache of the Tor directory.
+    /// Opens the storage of stack `number`, and makes its managers. Blocks.
     pub(super) fn new(
         settings: &ArtiSettings,
         plan: GuardPlan,
         number: u16,
         queue_quota: &QueueQuota,
     ) -> Result<Managers, StackError> {
+        // An earlier stack of this process keeps its lock until its last write.
+        blocking::wait_for_disk();
+        Managers::with_state(settings, open_state(settings, plan, number)?, number, queue_quota)
+    }
+
+    /// As [`Managers::new`], but the thread `disk` opens the storage.
+    pub(super) async fn open(
+        settings: &ArtiSettings,
+        plan: GuardPlan,
+        number: u16,
+        queue_quota: &QueueQuota,
+    ) -> Result<Managers, StackError> {
+        let copy = Box::new(settings.clone());
+        let opened = blocking::on_disk(move || open_state(&copy, plan, number)).await;
+        let opened = opened.map_err(cannot("start the thread for the disk"))?;
+        let state = opened.unwrap_or_else(|panic| std::panic::resume_unwind(panic))?;
+        Managers::with_state(settings, state, number, queue_quota)
+    }
+
+    fn with_state(
+        settings: &ArtiSettings,
+        state: StateFiles,
+        number: u16,
+        queue_quota: &QueueQuota,
+    ) -> Result<Managers, StackError> {
         let runtime = CoreRuntime;
         let config = settings.config();
         restrict_links(settings);
-        let directory = config.dir_mgr_config().map_err(cannot("read arti's configuration"))?;
-        let state_dir = |stack: u16| match stack {
-            0 => directory.cache_dir.with_file_name("state"),
-            _ => directory.cache_dir.with_file_name(format!("state-{stack}")),
-        };
-        let state_error = |error: tor_persist::Error| StackError::State {
-            path: state_dir(number),
-            problem: report(&error),
-        };
-        let files = |stack| {
-            let files = FsStateMgr::from_path_and_mistrust(state_dir(stack), config.fs_mistrust());
-            files.map_err(state_error)
-        };
-        // If another stack chooses this stack's guards, they are read from that stack's files.
-        let leader = Some(plan.leader(number)).filter(|leader| *leader != number);
-        let leader = leader.map(files).transpose()?;
-        let state = StateFiles::new(files(number)?, leader);
-        // In an upgrade (`shares_state`) the old process still holds the lock, which is no error.
-        // The lock is taken once the old process has ended.
-        let is_locked_by_us =
-            state.try_lock().map_err(state_error)?.held() || state.holds_own_lock();
-        if !is_locked_by_us && !settings.shares_state() {
-            return Err(StackError::Locked { path: state_dir(number) });
-        }
         let params = NetParameters::from_map(settings.override_net_params());
         let chanmgr = ChanMgr::new(
             runtime,
@@ -104,6 +104,7 @@ impl Managers {
         share: Option<GuardShare>,
     ) -> Result<(AdvanceBuilds, Vec<TaskHandle>), StackError> {
         let _ = self.guards.directory.set(Arc::downgrade(directory));
+        self.state.spawn_refresh();
         let circuits = self
             .circmgr
             .launch_background_tasks(&CoreRuntime, directory, self.state.clone())
@@ -136,6 +137,39 @@ impl Managers {
         }
         Ok(paths.map(Arc::new))
     }
+}
+
+/// Opens the storage of stack `number`: the directory `state` (`state-N` for stack N above 0), next
+/// to the cache of the Tor directory. Blocks.
+fn open_state(
+    settings: &ArtiSettings,
+    plan: GuardPlan,
+    number: u16,
+) -> Result<StateFiles, StackError> {
+    let config = settings.config();
+    let directory = config.dir_mgr_config().map_err(cannot("read arti's configuration"))?;
+    let state_dir = |stack: u16| match stack {
+        0 => directory.cache_dir.with_file_name("state"),
+        _ => directory.cache_dir.with_file_name(format!("state-{stack}")),
+    };
+    let state_error = |error: tor_persist::Error| StackError::State {
+        path: state_dir(number),
+        problem: report(&error),
+    };
+    let files = |stack| {
+        let files = FsStateMgr::from_path_and_mistrust(state_dir(stack), config.fs_mistrust());
+        files.map_err(state_error)
+    };
+    // If another stack chooses this stack's guards, they are read from that stack's files.
+    let leader = Some(plan.leader(number)).filter(|leader| *leader != number);
+    let leader = leader.map(files).transpose()?;
+    let state = StateFiles::open(files(number)?, leader).map_err(|error| state_error(*error))?;
+    // In an upgrade (`shares_state`) the old process still holds the lock, which is no error. This
+    // process takes the lock once the old process has ended.
+    if !state.holds_own_lock() && !settings.shares_state() {
+        return Err(StackError::Locked { path: state_dir(number) });
+    }
+    Ok(state)
 }
 
 /// Have the runtime open links only to the addresses of `path_rules.reachable_addrs`.

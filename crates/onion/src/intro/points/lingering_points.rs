@@ -150,7 +150,7 @@ mod tests {
         for number in 0..limits::INTRODUCTIONS_SEEN_MAX as u64 {
             let mut body = [0; 40];
             body[8..16].copy_from_slice(&number.to_le_bytes());
-            assert!(of_full.replay_cache.insert(&body));
+            assert!(of_full.replay_cache.accepts(&body));
         }
         let answers = |keys: &PointKeys| points.has_usable(&keys.session_id(), now);
         assert_eq!(

@@ -2,10 +2,10 @@
 //! point has served. The point's file begins with an encrypted record of the point's keys, and the
 //! tags follow that record.
 //!
-//! A data core appends a tag before the rendezvous begins, without fsync. During an upgrade, the
-//! old and the new process append to the same file, and the kernel orders their appends. After each
-//! append, a process reads what the other process has appended before it. If the same tag is there
-//! already, the other process serves the message.
+//! Tags are appended without fsync. During an upgrade, the old and the new process append to the
+//! same file, and the kernel orders their appends. After each append, a process reads what the
+//! other process has appended before it. If the same tag is there already, the other process serves
+//! the message. Everything here blocks, and no data core calls it.
 
 use std::collections::HashSet;
 use std::fs::File;

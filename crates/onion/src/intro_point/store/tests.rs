@@ -149,7 +149,7 @@ impl Drop for TestProcess {
 
 /// Whether a point accepts the message with this number.
 fn accepts(point: &PointClaim, number: u32) -> bool {
-    point.keys.replay_cache.insert(&number.to_be_bytes().repeat(8))
+    point.keys.replay_cache.accepts(&number.to_be_bytes().repeat(8))
 }
 
 #[test]
