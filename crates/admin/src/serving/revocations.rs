@@ -162,6 +162,13 @@ impl OldProcess {
         matches!(read, Ok(1..) | Err(Errno::EAGAIN | Errno::EINTR))
     }
 
+    /// Whether the connection was opened and has closed since, which means that the old process has
+    /// ended.
+    #[doc(hidden)]
+    pub fn has_ended(&self) -> bool {
+        self.stream.is_some() && !self.is_connected()
+    }
+
     /// Make the old process revoke each authorized client of the service `onion` that is not in
     /// `update`.
     ///

@@ -106,8 +106,13 @@ impl UpgradeLinks {
         while self.inherited().is_some() {
             if self.has_lost_guard() {
                 // The link may have closed because the old process is exiting: give it time.
-                sleep(Duration::from_millis(limits::HANDOVER_END_MS_MAX)).await;
-                if old_process_runs() {
+                let ended = async {
+                    while old_process_runs() {
+                        sleep(POLL_INTERVAL).await;
+                    }
+                };
+                let wait_max = Duration::from_millis(limits::HANDOVER_END_MS_MAX);
+                if timeout(wait_max, ended).await.is_err() {
                     return;
                 }
                 // The upgrade continues without the old process's links.

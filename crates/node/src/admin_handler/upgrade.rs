@@ -7,6 +7,9 @@
 //! If possible, both processes use the same links to their guards. Otherwise a guard sees two links
 //! from one address, and limits the rate of new circuits. Each process then keeps to its share of
 //! that rate, a [`GuardShare`].
+//!
+//! If the old process ends before its time, the new process waits for nothing more, and continues
+//! as after a crash.
 
 use std::io;
 use std::os::unix::net::UnixStream;
@@ -208,9 +211,19 @@ impl AdminHandler {
     /// Use the old process's links. If it offers none, the guards will see two links from one
     /// address, so limit this process's rate of new circuits. Call it before the first link opens.
     pub(crate) async fn begin_upgrade(&self, predecessor: &Predecessor) -> Result<(), String> {
-        let failed = |error| format!("cannot get the links of the old process: {error}");
-        if let Some(stream) = predecessor.ask_for_links().map_err(failed)? {
-            return self.links.inherit(stream).await.map_err(failed);
+        let inherited = async {
+            let Some(stream) = predecessor.ask_for_links()? else { return Ok(false) };
+            self.links.inherit(stream).await.map(|()| true)
+        };
+        match inherited.await {
+            Ok(false) => {}
+            Ok(true) => return Ok(()),
+            Err(error) => {
+                let wait_max = Duration::from_millis(limits::HANDOVER_END_MS_MAX);
+                let ended = tokio::time::timeout(wait_max, self.wait_for_old_process_end()).await;
+                return ended
+                    .map_err(|_| format!("cannot get the links of the old process: {error}"));
+            }
         }
         // `creates` is how many circuits this process may build without a pause.
         let HandoverTerms { creates, rest_ms, .. } = predecessor.offer;
@@ -236,6 +249,17 @@ impl AdminHandler {
         self.old_process.get().is_some_and(|old_process| old_process.is_connected())
     }
 
+    /// Whether the old process is known to have ended.
+    fn has_old_process_ended(&self) -> bool {
+        self.old_process.get().is_some_and(|old_process| old_process.has_ended())
+    }
+
+    async fn wait_for_old_process_end(&self) {
+        while !self.has_old_process_ended() {
+            tokio::time::sleep(Duration::from_millis(20)).await;
+        }
+    }
+
     /// Make the old process release the state directory, and lock the directory for this process.
     ///
     /// First wait, with a timeout, for the introduction points, because each late point would cause
@@ -250,7 +274,7 @@ impl AdminHandler {
         let has_points =
             || registry.all().iter().all(|shared| shared.service.has_essential_points());
         let points_ready = async {
-            while !has_points() || is_throttled(stacks) {
+            while (!has_points() || is_throttled(stacks)) && !self.has_old_process_ended() {
                 tokio::time::sleep(Duration::from_millis(20)).await;
             }
         };
@@ -269,7 +293,7 @@ impl AdminHandler {
         self.state_dir.lock_soon().await.map_err(|error| format!("cannot take over: {error}"))?;
         // Leave the introduction points to the old process for now: it needs them if this process
         // fails before it is ready.
-        defer_points(registry, true);
+        defer_points(registry, !self.has_old_process_ended());
         Ok(successor)
     }
 
@@ -310,9 +334,62 @@ impl AdminHandler {
         progress: &watch::Sender<Progress>,
     ) -> Result<(), String> {
         let Components { registry, stacks, .. } = &self.components;
+        tokio::select! {
+            biased;
+            () = self.wait_for_old_process_end() => {}
+            published = self.wait_until_published(successor.offer.stands_by, progress) => published?,
+        }
+        if *self.command.borrow() != RunCommand::Serve {
+            // This process was told to stop, so it does not take over. The old process keeps its
+            // links and introduction points.
+            return std::future::pending().await;
+        }
+        self.links.take_sockets().await;
+        // Tell the old process that this process has published, so that the old process ends.
+        let notified = successor.published().await;
+        if notified.is_err() {
+            registry.all().iter().for_each(|shared| shared.service.take_abandoned_points());
+        }
+        let is_rationed = !successor.shares_links() && !self.has_old_process_ended();
+        if is_rationed && stacks.share().is_none() {
+            set_guard_share(stacks, Some(GuardShare::New(0)));
+        }
+        defer_points(registry, false);
+        registry.erase_unused_points();
+        self.components.added.erase_unused_files();
+        progress.send_modify(|progress| progress.takes_over = false);
+        match notified {
+            Ok(()) => {
+                tracing::info!("took over: the old process ends soon");
+                // Until it drains, the old process serves the clients that hold its descriptor.
+                successor.drains().await;
+                set_guard_share(stacks, is_rationed.then_some(GuardShare::Serving));
+                tracing::info!("the old process takes no new clients, and drains");
+            }
+            Err(_) if self.has_old_process_ended() => {
+                tracing::warn!("took over: the old process has ended early, as in a crash");
+            }
+            Err(error) => tracing::warn!("the old process does not answer: {error}"),
+        }
+        // Wait until the old process has really exited. Even if it does not answer, or has closed
+        // the upgrade connection, it may still have clients and keys.
+        successor.ended().await;
+        while self.is_old_process_connected() {
+            tokio::time::sleep(Duration::from_millis(20)).await;
+        }
+        Ok(())
+    }
+
+    /// Waits until this process has published its descriptors. With `may_skip_publishing`, it is
+    /// enough that a service waits only for its cluster.
+    async fn wait_until_published(
+        &self,
+        may_skip_publishing: bool,
+        progress: &watch::Sender<Progress>,
+    ) -> Result<(), String> {
+        let Components { registry, stacks, .. } = &self.components;
         let wait_max = extended_timeout(registry, limits::HANDOVER_PUBLISH_SECONDS_MAX);
         let mut updates = progress.subscribe();
-        let may_skip_publishing = successor.offer.stands_by;
         // `latest.stands_by`: each service is published, or waits only for its cluster.
         let ready =
             updates.wait_for(|latest| latest.ready || may_skip_publishing && latest.stands_by);
@@ -335,38 +412,6 @@ impl AdminHandler {
         let _ = tokio::time::timeout(wait_max, uploads_caught_up).await;
         #[cfg(feature = "fault-injection")]
         rustbalance_components::fault::while_unready().await;
-        if *self.command.borrow() != RunCommand::Serve {
-            // This process was told to stop, so it does not take over. The old process keeps its
-            // links and introduction points.
-            return std::future::pending().await;
-        }
-        self.links.take_sockets().await;
-        // Tell the old process that this process has published, so that the old process ends.
-        let notified = successor.published().await;
-        let is_rationed = !successor.shares_links();
-        if is_rationed && stacks.share().is_none() {
-            set_guard_share(stacks, Some(GuardShare::New(0)));
-        }
-        defer_points(registry, false);
-        registry.erase_unused_points();
-        self.components.added.erase_unused_files();
-        progress.send_modify(|progress| progress.takes_over = false);
-        match notified {
-            Ok(()) => {
-                tracing::info!("took over: the old process ends soon");
-                // Until it drains, the old process serves the clients that hold its descriptor.
-                successor.drains().await;
-                set_guard_share(stacks, is_rationed.then_some(GuardShare::Serving));
-                tracing::info!("the old process takes no new clients, and drains");
-            }
-            Err(error) => tracing::warn!("the old process does not answer: {error}"),
-        }
-        // Wait until the old process has really exited. Even if it does not answer, or has closed
-        // the upgrade connection, it may still have clients and keys.
-        successor.ended().await;
-        while self.is_old_process_connected() {
-            tokio::time::sleep(Duration::from_millis(20)).await;
-        }
         Ok(())
     }
 }

@@ -27,6 +27,7 @@ mod record;
 mod tests;
 mod writer;
 
+use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Instant;
@@ -131,6 +132,19 @@ impl FormPoints {
         let old_has_points = self.all().iter().any(|point| point.state().is_of_old_process);
         self.store.is_deferred.store(is_deferred && old_has_points, Ordering::Relaxed);
         self.note_change();
+    }
+
+    /// Takes over the deferred points from an old process that has died or hangs. Clients have
+    /// found those points down, so each instance replaces one, as after a crash.
+    pub(crate) fn take_abandoned(&self) {
+        if !self.store.is_deferred.load(Ordering::Relaxed) {
+            return;
+        }
+        let mut points = self.all();
+        points.retain(|point| point.state().is_of_old_process);
+        let instances: BTreeSet<u16> = points.iter().map(|point| point.place().instance).collect();
+        instances.into_iter().for_each(|instance| self.note_outage(instance));
+        self.set_deferred(false);
     }
 
     /// Returns a receiver that is notified when the phase changes, and when a point moves, ends or

@@ -54,6 +54,12 @@ impl Service {
         self.form_points().set_deferred(is_deferred);
     }
 
+    /// Takes the deferred points over from an old process that has died or hangs, and replaces one
+    /// point of each instance.
+    pub fn take_abandoned_points(&self) {
+        self.form_points().take_abandoned();
+    }
+
     /// Whether a published point of the address has its circuit in this process.
     pub fn has_open_points(&self) -> bool {
         self.form_points().has_open_point()

@@ -372,6 +372,19 @@ fn in_an_upgrade_one_process_is_active_and_one_serves_a_message() {
 }
 
 #[test]
+fn an_old_process_that_dies_frees_one_slot_as_a_crash_does() {
+    let (machine, _root) = machine();
+    let old = machine.start();
+    let _there = [0, 1].map(|slot| old.publish(slot));
+    let new = machine.take_over(&old);
+    drop(old);
+    new.service.take_abandoned_points();
+    let points = new.claim_all();
+    assert_eq!(Vec::from_iter(points.iter().filter_map(|point| point.place().slot)), [1]);
+    assert_eq!((points.len(), new.phase()), (2, FormPhase::Active));
+}
+
+#[test]
 fn an_old_process_that_goes_on_follows_what_the_new_one_has_done() {
     let (machine, _root) = machine();
     let old = machine.start();
