@@ -6,7 +6,8 @@
 //! sends and receives its cells through the first, as `shared::connection::forwarding` describes.
 //!
 //! 1. The old process [offers](offer_all) each link, and the new one
-//!    [becomes a guest](InheritedLinks::receive) on it.
+//!    [becomes a guest](InheritedLinks::receive) on it, if it would have opened the link
+//!    [in the same way](LinkTerms).
 //! 2. The new process's arti [verifies](verify_inherited) each link by its recorded handshake.
 //! 3. Once it is ready, the new process [takes over](InheritedLinks::take_over) the sockets and the
 //!    TLS states. The old process is then the guest until it exits.
@@ -19,8 +20,8 @@
 mod tests;
 
 use std::io;
-use std::net::SocketAddr;
-use std::os::fd::OwnedFd;
+use std::net::{Ipv4Addr, SocketAddr};
+use std::os::fd::{AsFd as _, OwnedFd};
 use std::os::unix::net::UnixStream;
 use std::sync::{Arc, PoisonError, Weak};
 use std::time::Duration;
@@ -29,6 +30,7 @@ use futures::channel::oneshot;
 use rustbalance_runtime::core::{LinkRecord, cores_of_stack};
 use rustbalance_runtime::first_hop::RelayIdentity;
 use rustbalance_runtime::link_stream::{LinkStream, is_dialling};
+use rustbalance_runtime::socket_origin::{self, OriginDifference};
 use rustbalance_runtime::{blocking, fd_passing, link_record, open_links, time};
 
 use crate::limits;
@@ -38,6 +40,16 @@ use crate::shared::{LinkConnection, LinkPipe, LostGuardLink, SharedLink};
 
 /// The version of the hand-over protocol. Links pass only between processes with the same version.
 pub const VERSION: u32 = 1;
+
+/// How this process opens links. The new process compares each offered link with its own terms, and
+/// also the link's socket with one of its own (see [`socket_origin`]).
+#[derive(Clone, Debug, Default)]
+pub struct LinkTerms {
+    /// The setting for padding. A relay keeps what was negotiated for the life of a link.
+    pub padding: String,
+    /// The addresses to which links are bound.
+    pub sources: Vec<Ipv4Addr>,
+}
 
 /// The links that the new process has inherited from the old process.
 #[derive(Default)]
@@ -58,6 +70,30 @@ pub struct InheritedLink {
     pub is_direct: bool,
 }
 
+impl LinkTerms {
+    /// Called in the new process. Reads the old process's offers from `stream` without accepting
+    /// any, and returns why a link to a guard cannot pass, if there is such a link. Blocks.
+    pub fn check_offers(&self, stream: &UnixStream) -> io::Result<Option<&'static str>> {
+        set_timeouts(stream)?;
+        let mut to_guards = receive_offers(stream)?.into_iter().filter(|(offer, _)| offer.is_guard);
+        Ok(to_guards.find_map(|(offer, [_, tcp])| self.refusal(&offer, &tcp)))
+    }
+
+    /// Returns why an offered link, with the socket `tcp`, cannot pass to this process.
+    fn refusal(&self, offer: &LinkOffer, tcp: &OwnedFd) -> Option<&'static str> {
+        if !offer.padding.is_empty() && offer.padding != self.padding.as_bytes() {
+            return Some("their padding differs");
+        }
+        match socket_origin::difference(tcp.as_fd(), offer.peer, &self.sources) {
+            Ok(None) => None,
+            Ok(Some(OriginDifference::Namespace)) => Some("they are in another network namespace"),
+            Ok(Some(OriginDifference::Owner)) => Some("another user or group has opened them"),
+            Ok(Some(OriginDifference::Route)) => Some("the route to a relay has changed"),
+            Err(_) => Some("their sockets cannot be examined"),
+        }
+    }
+}
+
 /// Whether every link to a guard can be handed over to another process. A link that uses TLS 1.2
 /// cannot.
 pub fn can_pass_guards() -> bool {
@@ -72,7 +108,7 @@ pub fn shares_all_guards() -> bool {
 
 /// Called in the old process. Sends an offer on `stream` for each link that arti has verified and
 /// that can be handed over. An empty message ends the list.
-pub async fn offer_all(stream: UnixStream) -> io::Result<()> {
+pub async fn offer_all(stream: UnixStream, terms: LinkTerms) -> io::Result<()> {
     let deadline = time::now() + Duration::from_secs(limits::OFFER_DIAL_SECONDS_MAX);
     while is_dialling() && time::now() < deadline {
         time::sleep(Duration::from_millis(10)).await;
@@ -81,7 +117,7 @@ pub async fn offer_all(stream: UnixStream) -> io::Result<()> {
     transfer_blocking(stream, move |stream| {
         for (record, link) in links {
             let offered = link.with_connection(|connection| {
-                let offer = build_offer(&record, connection)?;
+                let offer = build_offer(&record, connection, &terms)?;
                 Some((offer, connection.add_guest()))
             });
             if let Some((offer, sockets)) = offered.flatten() {
@@ -103,9 +139,10 @@ pub fn remove_guests() {
 
 impl InheritedLinks {
     /// Called in the new process. Reads the old process's offers from `stream`, and becomes a guest
-    /// on each offered link.
-    pub async fn receive(stream: UnixStream) -> io::Result<InheritedLinks> {
+    /// on each offered link that fits its `terms`.
+    pub async fn receive(stream: UnixStream, terms: &LinkTerms) -> io::Result<InheritedLinks> {
         let mut offers = transfer_blocking(stream, receive_offers).await?;
+        offers.retain(|(offer, [_, tcp])| terms.refusal(offer, tcp).is_none());
         // Assign links round-robin, guards first, so that a stack's guards get different cores.
         offers.sort_by_key(|(offer, _)| (offer.stack, !offer.is_guard));
         let mut inherited = InheritedLinks::default();
@@ -180,7 +217,11 @@ fn all_guard_links(check: fn(&mut LinkConnection) -> bool) -> bool {
 }
 
 /// Builds a link's offer. Returns `None` if the link is not verified or cannot be handed over.
-fn build_offer(record: &LinkRecord, connection: &mut LinkConnection) -> Option<LinkOffer> {
+fn build_offer(
+    record: &LinkRecord,
+    connection: &mut LinkConnection,
+    terms: &LinkTerms,
+) -> Option<LinkOffer> {
     let relay = record.first_hop().relay.filter(|_| connection.can_hand_over())?;
     let is_guard = connection.leads_to_guard();
     let transcript = connection.transcript();
@@ -193,6 +234,7 @@ fn build_offer(record: &LinkRecord, connection: &mut LinkConnection) -> Option<L
         peer: record.peer,
         certificate: transcript.certificate.clone(),
         cells: transcript.cells.clone(),
+        padding: terms.padding.clone().into_bytes(),
     })
 }
 
@@ -229,10 +271,15 @@ async fn transfer_blocking<T: Send + 'static>(
     stream: UnixStream,
     transfer: impl FnOnce(&UnixStream) -> io::Result<T> + Send + 'static,
 ) -> io::Result<T> {
+    set_timeouts(&stream)?;
+    let result = blocking::spawn(move || transfer(&stream)).await.map_err(io::Error::other)?;
+    result.unwrap_or_else(|panic| std::panic::resume_unwind(panic))
+}
+
+/// Makes `stream` block, for a limited time.
+fn set_timeouts(stream: &UnixStream) -> io::Result<()> {
     let timeout = Some(Duration::from_secs(limits::OFFER_SECONDS_MAX));
     stream.set_nonblocking(false)?;
     stream.set_read_timeout(timeout)?;
-    stream.set_write_timeout(timeout)?;
-    let result = blocking::spawn(move || transfer(&stream)).await.map_err(io::Error::other)?;
-    result.unwrap_or_else(|panic| std::panic::resume_unwind(panic))
+    stream.set_write_timeout(timeout)
 }

@@ -71,6 +71,10 @@ pub(crate) const OFFER_SECONDS_MAX: u64 = 10;
 /// being opened. A link that opens later is not offered.
 pub(crate) const OFFER_DIAL_SECONDS_MAX: u64 = 3;
 
+/// The new process waits at most this long for a link's state after it has asked for the state. It
+/// then ends the link, and dials the relay again.
+pub(crate) const LINK_STATE_SECONDS_MAX: u64 = 10;
+
 /// The maximum size of the state that is passed to the new process with a link. The state has four
 /// bytes for each circuit ID. If it is larger, the link is closed.
 pub(crate) const LINK_STATE_BYTES_MAX: usize = 64 << 20;

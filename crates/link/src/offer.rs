@@ -2,11 +2,12 @@
 //! decodes the message that describes one link, a [`LinkOffer`]:
 //!
 //! ```text
-//!   stack: 2 | is_direct | is_guard | relay: 32 | age in ms: 8 | peer | certificate | cells
+//!   stack: 2 | is_direct | is_guard | relay: 32 | age in ms: 8
+//!     | peer | certificate | cells | padding
 //! ```
 //!
-//! Sizes are in bytes, and each flag has one byte. The last three fields each have a four-byte
-//! length prefix. `peer` is written as text.
+//! Sizes are in bytes, and each flag has one byte. The last four fields each have a four-byte
+//! length prefix. `peer` is written as text. An earlier release neither sends nor reads `padding`.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -32,6 +33,8 @@ pub(crate) struct LinkOffer {
     pub(crate) certificate: Vec<u8>,
     /// The cells that the relay sent in the handshake.
     pub(crate) cells: Vec<u8>,
+    /// The old process's setting for padding; empty if it is not known.
+    pub(crate) padding: Vec<u8>,
 }
 
 impl LinkOffer {
@@ -40,7 +43,8 @@ impl LinkOffer {
         bytes.extend([u8::from(self.is_direct), u8::from(self.is_guard)]);
         bytes.extend(self.relay);
         bytes.extend((self.age.as_millis() as u64).to_be_bytes());
-        for field in [self.peer.to_string().as_bytes(), &self.certificate, &self.cells] {
+        let peer = self.peer.to_string();
+        for field in [peer.as_bytes(), &self.certificate, &self.cells, &self.padding] {
             bytes.extend((field.len() as u32).to_be_bytes());
             bytes.extend(field);
         }
@@ -58,6 +62,7 @@ impl LinkOffer {
             peer: str::from_utf8(take_prefixed(&mut bytes)?).ok()?.parse().ok()?,
             certificate: take_prefixed(&mut bytes)?.to_vec(),
             cells: take_prefixed(&mut bytes)?.to_vec(),
+            padding: take_prefixed(&mut bytes).unwrap_or_default().to_vec(),
         })
     }
 }

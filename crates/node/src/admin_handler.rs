@@ -425,16 +425,18 @@ async fn verify(shared: &ServiceShared) -> VerifiedStatus {
 }
 
 /// Find the process to take over from in an upgrade: the one that listens on this configuration's
-/// admin socket. `link_settings` are the settings with which this process opens links to relays.
-/// The old process shares its links only if it has the same settings.
+/// admin socket. The old process shares its links only if this process, with the settings `arti`
+/// and so many `stacks`, would have opened them in the same way.
 ///
 /// # Errors
 /// A sentence for the operator that says what prevents the upgrade.
 pub(crate) fn find_predecessor(
     config: &Config,
-    link_settings: Option<&str>,
+    arti: &rustbalance_tor::ArtiSettings,
+    stacks: u16,
 ) -> Result<Option<Predecessor>, String> {
-    let found = Predecessor::find_with_links(&config.admin_socket(), link_settings)
+    let sources = &config.turbo.source_addresses;
+    let found = links::find_old_process(&config.admin_socket(), arti, stacks, sources)
         .map_err(|error| error.to_string())?;
     let canonical = |path: &std::path::Path| std::fs::canonicalize(path).ok();
     match found {

@@ -22,7 +22,6 @@ use rustbalance_proxy::handler::Handlers;
 use rustbalance_proxy::passed::{PassedSocket, PassedSockets};
 use rustbalance_runtime::{IoChoice, driver, memory, pinning};
 use rustbalance_tor::ArtiSettings;
-use rustbalance_tor::stack::link_settings;
 use rustbalance_types::log_book::LogBook;
 use rustbalance_types::state_dir::StateDir;
 use rustbalance_vault::unlock::{Found, Unlocker};
@@ -346,8 +345,7 @@ fn find_predecessor(
 ) -> Result<Option<Predecessor>, LaunchError> {
     let config_error = |error| LaunchError::Config(vec![error]);
     if take_over {
-        let links = link_settings(arti, stacks, &config.turbo.source_addresses);
-        let found = admin_handler::find_predecessor(config, links.as_deref());
+        let found = admin_handler::find_predecessor(config, arti, stacks);
         if let Some(predecessor) = found.map_err(config_error)? {
             return Ok(Some(predecessor));
         }

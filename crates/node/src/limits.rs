@@ -25,6 +25,11 @@ pub(crate) const DRAIN_LAST_CLIENTS_MS: u64 = 2_000;
 
 // Upgrade: a new process takes over from an old one. The limits are in the order of the steps.
 
+/// A new process that cannot use the old process's links begins the upgrade a second time. It
+/// repeats that request for at most this long while the old process refuses it.
+#[cfg(feature = "admin")]
+pub(crate) const HANDOVER_REPEAT_MS_MAX: u64 = 3_000;
+
 /// Longest time that a new process waits before it opens its first link. Guards limit the rate of
 /// new circuits from one address, and the wait lets that allowance refill.
 pub const HANDOVER_REST_MS_MAX: u64 = 15_000;

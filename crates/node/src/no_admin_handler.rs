@@ -82,7 +82,11 @@ impl AdminHandler {
     }
 }
 
-pub(crate) fn find_predecessor(_: &Config, _: Option<&str>) -> Result<Option<Predecessor>, String> {
+pub(crate) fn find_predecessor(
+    _: &Config,
+    _: &rustbalance_tor::ArtiSettings,
+    _: u16,
+) -> Result<Option<Predecessor>, String> {
     Ok(None)
 }
 

@@ -42,6 +42,8 @@ mod park;
 pub mod pinning;
 pub mod reachable;
 pub mod ring;
+#[doc(hidden)]
+pub mod socket_origin;
 pub mod spare;
 #[cfg(any(test, feature = "fault-injection"))]
 pub mod testing;

@@ -101,8 +101,8 @@ pub struct ArtiSettings {
     shares_state: bool,
     /// The value of `system.memory.max`, if it is a number of bytes.
     configured_bytes_max: Option<u64>,
-    /// Whether `channel.padding` is `reduced`.
-    has_reduced_padding: bool,
+    /// The value of `channel.padding`.
+    padding: String,
     /// Whether clients' circuits run on RustBalance's own [`crate::engine`] instead of arti.
     has_native_circuits: bool,
     /// Whether single onion mode, which allows circuits of one hop, is switched on.
@@ -200,7 +200,13 @@ impl ArtiSettings {
     }
 
     pub(crate) fn has_reduced_padding(&self) -> bool {
-        self.has_reduced_padding
+        self.padding == "reduced"
+    }
+
+    /// Returns the value of `channel.padding`.
+    #[doc(hidden)]
+    pub fn padding(&self) -> &str {
+        &self.padding
     }
 
     /// Sets whether clients' circuits run on RustBalance's own (*native*) circuit engine, or on
@@ -385,7 +391,7 @@ fn resolve(table: &toml::Table) -> Result<ArtiSettings, Vec<ArtiSettingsError>> 
         budget_bytes_max: None,
         shares_state: false,
         configured_bytes_max: memory_max.map(|bytes| bytes.as_usize() as u64),
-        has_reduced_padding: padding == Some("reduced"),
+        padding: padding.unwrap_or("normal").to_owned(),
         has_native_circuits: false,
         is_single_onion: false,
     })

@@ -3,7 +3,7 @@
 
 use std::io::{Read as _, Write as _};
 use std::os::unix::net::UnixStream;
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 use std::time::{Duration, SystemTime};
 
 use futures::channel::oneshot;
@@ -16,12 +16,15 @@ use rustbalance_runtime::{CoreGroup, CoreId, sleep, timeout};
 use rustls::SupportedCipherSuite;
 use tor_rtcompat::SleepProvider as _;
 
-use super::{InheritedLinks, can_pass_guards, offer_all, receive_offers, verify_inherited};
+use super::{
+    InheritedLinks, LinkTerms, can_pass_guards, inherit, offer_all, receive_offers,
+    verify_inherited,
+};
 use crate::creates::tests::certs;
 use crate::shared::tests::{RelayStream, VERSIONS, echo, exchange, link_to, numbered};
 use crate::shared::{LinkPipe, SharedLink};
 use crate::tls::tests::SUITES;
-use crate::{CoreRuntime, replay};
+use crate::{CoreRuntime, limits, replay};
 
 const RELAY: [u8; 32] = [9; 32];
 /// Longer than a link's certificate lasts.
@@ -64,9 +67,13 @@ async fn first_process(
     (link, pipe, destroyed)
 }
 
+fn terms(padding: &str) -> LinkTerms {
+    LinkTerms { padding: padding.to_owned(), sources: Vec::new() }
+}
+
 async fn offered() -> UnixStream {
     let (old, new) = UnixStream::pair().expect("descriptors are left");
-    offer_all(old).await.expect("the socket has room");
+    offer_all(old, terms("reduced")).await.expect("the socket has room");
     new
 }
 
@@ -74,7 +81,8 @@ async fn offered() -> UnixStream {
 async fn next_process(circuit: u32) -> (InheritedLinks, LinkPipe) {
     let stream = offered().await;
     CoreGroup::new().enter(CoreId::data(0));
-    let inherited = InheritedLinks::receive(stream).await.expect("the offers are whole");
+    let inherited =
+        InheritedLinks::receive(stream, &terms("reduced")).await.expect("the offers are whole");
     let mut stream = None;
     verify_inherited(0, |link| {
         let behind = CoreRuntime.wallclock().elapsed().expect("the clock is set back");
@@ -174,6 +182,36 @@ fn a_guest_whose_guard_is_lost_leaves_the_dialling_to_the_old_process() {
         assert!(timeout(Duration::from_millis(200), &mut dial).await.is_err());
         drop(inherited);
         dial.await.expect("the guard listens");
+    });
+}
+
+#[test]
+fn a_link_with_other_padding_does_not_pass() {
+    on_ring(|| async {
+        let (_link, mut pipe, _relay) = first_process(SUITES[0]).await;
+        for (padding, refusal) in [("reduced", None), ("normal", Some("their padding differs"))] {
+            let checked = terms(padding).check_offers(&offered().await);
+            assert_eq!(checked.expect("the offers are whole"), refusal);
+        }
+        let inherited = InheritedLinks::receive(offered().await, &terms("normal")).await;
+        assert!(inherited.expect("the offers are whole").links.is_empty());
+        round_trip(&mut pipe, 100, 1).await;
+    });
+}
+
+#[test]
+fn a_guest_whose_host_never_sends_the_state_ends_the_link_at_the_relay_too() {
+    on_ring(|| async {
+        let (_link, _pipe, relay) = first_process(SUITES[0]).await;
+        let mut offers = receive_offers(&offered().await).expect("the offers are whole");
+        let (offer, [_unix, tcp]) = offers.pop().expect("the link was offered");
+        let (_silent_host, unix) = UnixStream::pair().expect("descriptors are left");
+        let link = inherit(offer, [unix.into(), tcp], Weak::new()).expect("this is a data core");
+        InheritedLinks { links: vec![Arc::clone(&link)], ..Default::default() }.take_over();
+        let wait_max = Duration::from_secs(3 * limits::LINK_STATE_SECONDS_MAX);
+        let ended = timeout(wait_max, relay).await.expect("the wait is bounded");
+        ended.expect("the relay sees the link's end");
+        assert!(link.with_connection(|_| ()).is_none());
     });
 }
 

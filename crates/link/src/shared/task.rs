@@ -67,6 +67,7 @@ impl LinkTask {
         if self.poll_receive(connection, cx)?.is_ready() {
             return Poll::Ready(Ok(()));
         }
+        connection.check_state_timer(cx)?;
         let handover_ended = was_handing_over && !connection.is_handing_over();
         poll_timer(&mut self.padding_timer, cx, || connection.pad());
         let LinkParties { late_destroys, for_arti, .. } = &mut connection.parties;

@@ -7,15 +7,20 @@
 //! own, and [`super::ration`] keeps both below the guards' rate limit for new circuits.
 
 use std::io;
+use std::net::Ipv4Addr;
 use std::os::unix::net::UnixStream;
+use std::path::Path;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Mutex, MutexGuard, OnceLock, PoisonError};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
-use rustbalance_link::handover::{self, InheritedLinks};
+use rustbalance_admin::client::AskError;
+use rustbalance_admin::upgrade::Predecessor;
+use rustbalance_link::handover::{self, InheritedLinks, LinkTerms};
 use rustbalance_runtime::link_stream::DialHold;
+use rustbalance_tor::ArtiSettings;
 use rustbalance_tor::stack::link_settings;
 use tokio::time::{sleep, timeout};
 
@@ -28,6 +33,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(10);
 pub(super) struct UpgradeLinks {
     /// The settings with which this process opens links; `None` if its links cannot be handed over.
     settings: Option<String>,
+    terms: LinkTerms,
     /// In the old process: whether all of its links to guards are shared with the new process.
     are_shared: AtomicBool,
     /// In the old process: blocks new connections to guards, once the new process has taken over.
@@ -36,10 +42,45 @@ pub(super) struct UpgradeLinks {
     inherited: Mutex<Option<InheritedLinks>>,
 }
 
+/// Begins the upgrade with the process at the admin socket `path`, if there is one. Blocks.
+///
+/// Only an offered link shows whether it fits this process. If one does not, this process ends the
+/// dialogue, and begins another with settings that cannot match. So the old process, of whichever
+/// release, rations its circuits before a guard sees a second link.
+pub(super) fn find_old_process(
+    path: &Path,
+    arti: &ArtiSettings,
+    stacks: u16,
+    sources: &[Ipv4Addr],
+) -> Result<Option<Predecessor>, AskError> {
+    let settings = link_settings(arti, stacks, sources);
+    let found = Predecessor::find_with_links(path, settings.as_deref())?;
+    // An error is ignored here: it recurs when this process asks for the links to use them.
+    let offers = found.as_ref().and_then(|old| old.ask_for_links().ok()?);
+    let refusal = offers.and_then(|offers| link_terms(arti, sources).check_offers(&offers).ok()?);
+    let Some(reason) = refusal else { return Ok(found) };
+    tracing::warn!("the old process's links cannot pass, so circuits are rationed: {reason}");
+    drop(found);
+    let deadline = Instant::now() + Duration::from_millis(limits::HANDOVER_REPEAT_MS_MAX);
+    loop {
+        std::thread::sleep(POLL_INTERVAL);
+        match Predecessor::find_with_links(path, Some(reason)) {
+            // The old process may not have noticed the end of the first dialogue yet.
+            Err(AskError::Refused { .. }) if Instant::now() < deadline => {}
+            found => return found,
+        }
+    }
+}
+
+fn link_terms(arti: &ArtiSettings, sources: &[Ipv4Addr]) -> LinkTerms {
+    LinkTerms { padding: arti.padding().to_owned(), sources: sources.to_vec() }
+}
+
 impl UpgradeLinks {
     pub(super) fn new(options: &Options) -> UpgradeLinks {
         UpgradeLinks {
             settings: link_settings(&options.arti, options.stacks, &options.source_addresses),
+            terms: link_terms(&options.arti, &options.source_addresses),
             are_shared: AtomicBool::new(false),
             dial_hold: OnceLock::new(),
             inherited: Mutex::default(),
@@ -52,7 +93,7 @@ impl UpgradeLinks {
         let offered = match (self.settings.as_deref(), theirs) {
             (None, _) => Err("they go through a proxy"),
             (_, None) => Err("the new process is of an earlier release, or uses a proxy"),
-            (ours, theirs) if ours != theirs => Err("the settings of links have changed"),
+            (ours, theirs) if ours != theirs => Err("the new process opens links in another way"),
             _ if !handover::can_pass_guards() => Err("a guard has only TLS 1.2"),
             _ => Ok(()),
         };
@@ -67,7 +108,7 @@ impl UpgradeLinks {
     /// In the old process: send the offered links to the new process over `stream`.
     pub(super) fn send(&self, stream: UnixStream) -> BoxFuture<'static, io::Result<()>> {
         match self.are_shared() {
-            true => handover::offer_all(stream).boxed(),
+            true => handover::offer_all(stream, self.terms.clone()).boxed(),
             false => async { Err(io::Error::other("no links were offered")) }.boxed(),
         }
     }
@@ -93,7 +134,7 @@ impl UpgradeLinks {
 
     /// Start to use the old process's links, while that process still owns their sockets.
     pub(super) async fn inherit(&self, stream: UnixStream) -> io::Result<()> {
-        let links = InheritedLinks::receive(stream).await?;
+        let links = InheritedLinks::receive(stream, &self.terms).await?;
         *self.inherited() = Some(links);
         tracing::info!("using the links of the old process");
         Ok(())

@@ -16,6 +16,9 @@ use crate::config::{ArtiSettings, report};
 /// Returns the settings that decide how links are opened, as text. The old process hands its links
 /// to the new one only if both return the same text. Returns `None` if links go through a proxy:
 /// such links cannot be handed over, because the proxy's handshake is not recorded.
+///
+/// Earlier releases compare the text too, so it cannot grow. The new process checks all else that
+/// has shaped a link on the link itself: see [`handover::LinkTerms`].
 pub fn link_settings(arti: &ArtiSettings, stacks: u16, sources: &[Ipv4Addr]) -> Option<String> {
     let reachable: Vec<String> = arti.reachable().iter().map(ToString::to_string).collect();
     let sources: Vec<String> = sources.iter().map(ToString::to_string).collect();

@@ -14,12 +14,14 @@
 //! ```
 //!
 //! The export consumes the TLS state, so the two processes never both encrypt with it. If either
-//! process fails after the old one has stopped receiving, the link closes.
+//! process fails after the old one has stopped receiving, the link closes. It also closes if the
+//! state does not arrive in time.
 //!
 //! TAKE, STATE and STATE_END are variable-length cells that exist only on the unix socket. A relay
 //! cannot forge them, because the host forwards only the cells of the guest's circuits.
 
 use std::io;
+use std::net::{Shutdown, TcpStream};
 use std::os::fd::{AsFd as _, OwnedFd};
 use std::os::unix::net::UnixStream;
 use std::pin::Pin;
@@ -61,6 +63,8 @@ pub(super) struct Forwarding {
     guest_socket: Option<Socket>,
     /// In the host: a timer that expires if the guest's socket stays full for too long.
     stall_timer: Option<Sleep>,
+    /// In the new process: a timer that expires if the state does not arrive.
+    state_timer: Option<Sleep>,
     /// Whether this process has sent a file descriptor of the TCP socket to another process.
     was_fd_shared: bool,
     /// In the new process: the received file descriptor of the TCP socket, until it is adopted.
@@ -162,6 +166,27 @@ impl LinkConnection {
             self.send_message(TAKE, &[]);
             self.forwarding.step = HandoverStep::AwaitingState(Zeroizing::default());
         }
+    }
+
+    /// In the new process: fails once the state is overdue. The TCP connection is shut down then,
+    /// because a host that hangs would keep it open beside the next link to the relay.
+    pub(crate) fn check_state_timer(&mut self, cx: &mut Context<'_>) -> io::Result<()> {
+        let Forwarding { step: HandoverStep::AwaitingState(_), state_timer, tcp_fd, .. } =
+            &mut self.forwarding
+        else {
+            return Ok(());
+        };
+        let wait_max = Duration::from_secs(limits::LINK_STATE_SECONDS_MAX);
+        if Pin::new(state_timer.get_or_insert_with(|| time::sleep(wait_max))).poll(cx).is_pending()
+        {
+            return Ok(());
+        }
+        tracing::warn!("the old process does not hand a link over: closing the link");
+        if let Some(tcp_fd) = tcp_fd.take() {
+            // Fails only for a connection that has ended.
+            let _ = TcpStream::from(tcp_fd).shutdown(Shutdown::Both);
+        }
+        Err(io::ErrorKind::TimedOut.into())
     }
 
     /// Forwards the guest's next cells to the relay, or removes a guest that has disconnected.
@@ -282,6 +307,7 @@ impl LinkConnection {
         let adopted = socket.adopt_beside(self.forwarding.tcp_fd.take()?).ok()?;
         self.forwarding.guest_socket = Some(std::mem::replace(socket, adopted));
         self.forwarding.step = HandoverStep::Idle;
+        self.forwarding.state_timer = None;
         self.session = Some(TlsSession::InPlace(Box::new(layer)));
         Some(())
     }
