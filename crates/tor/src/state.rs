@@ -2,7 +2,7 @@
 //! arti's state files, and handles four cases differently:
 //!
 //! * arti loads and stores its state under locks that data cores take, and a stack's tasks may run
-//!   on a data core. So arti gets a copy in memory, and the thread `disk` reads and writes the files.
+//!   on a data core. So arti gets a copy in memory, and the thread `disk` handles the files.
 //! * A failed write is only logged. If arti's managers saw the error they would end their tasks,
 //!   and vanguards would no longer rotate.
 //! * During an upgrade the old process holds the lock on the files. The new process reads the same

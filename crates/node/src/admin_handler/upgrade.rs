@@ -334,10 +334,11 @@ impl AdminHandler {
         progress: &watch::Sender<Progress>,
     ) -> Result<(), String> {
         let Components { registry, stacks, .. } = &self.components;
+        let published = self.wait_until_published(successor.offer.stands_by, progress);
         tokio::select! {
             biased;
             () = self.wait_for_old_process_end() => {}
-            published = self.wait_until_published(successor.offer.stands_by, progress) => published?,
+            published = published => published?,
         }
         if *self.command.borrow() != RunCommand::Serve {
             // This process was told to stop, so it does not take over. The old process keeps its

@@ -46,8 +46,9 @@ pub const MEMORY_REFUSE_PERCENT: u64 = 90;
 /// lingers. The point closes when the cache is full, since it could not detect a replay then.
 pub const INTRODUCTIONS_SEEN_MAX: usize = 2 * INTRODUCTIONS_PER_POINT_MAX as usize;
 
-/// A rendezvous waits for its message's tag to reach the replay log. Once a point's oldest unwritten
-/// tag has waited for this long, the disk counts as stalled, and the point's clients no longer wait.
+/// A rendezvous waits for its message's tag to reach the replay log. Once a point's oldest
+/// unwritten tag has waited for this long, the disk counts as stalled, and the point's clients no
+/// longer wait.
 pub(crate) const TAG_WRITE_MS_MAX: u64 = 250;
 
 /// The most tags of one point that wait for a stalled disk, and so the most messages of one point
