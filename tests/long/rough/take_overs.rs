@@ -59,7 +59,7 @@ fn stored_points(service: &Service) -> BTreeSet<PathBuf> {
 /// a point, and serve a client that has the old descriptor. C tor's client avoids a failed point
 /// for two minutes.
 fn old_process_fails(signal: Signal, step: &str) -> String {
-    let lab = Lab::shared(Size::Small).expect("a lab can be had");
+    let lab = Lab::shared(Size::Full).expect("a lab can be had");
     let service = Service::start(&lab, &Spec { instances: 1, vanguards: None, ..Spec::default() });
     let client = lab.client("returning").expect("a client starts");
     let client = client.with_timeout(Duration::from_secs(15));
@@ -113,13 +113,9 @@ fn links_pass_within_a_network_namespace_and_not_into_another() {
     if !nix::unistd::geteuid().is_root() {
         return skipped("a network namespace needs root");
     }
-    let lab = Lab::shared(Size::Small).expect("a lab can be had");
-    let pages = lab.pattern_backend().expect("loopback has ports");
-    let namespace = || {
-        let (inside, far) = lab.far(Latency::ms(5, 0)).expect("root can make a namespace");
-        far.reach(pages.parse().expect("an address")).expect("the namespace is new");
-        (inside, far)
-    };
+    let lab = Lab::shared(Size::Full).expect("a lab can be had");
+    let pages = lab.pattern_backend().expect("the lab's directory is writable");
+    let namespace = || lab.far(Latency::ms(5, 0)).expect("root can make a namespace");
     let (first, first_network) = namespace();
     let (second, second_network) = namespace();
     let top_lines = "drain_s = 3".to_owned();
