@@ -2,7 +2,9 @@
 //! defaults, every hop has a delay, and eight new clients come each second. The tests need root.
 
 mod age;
+mod frozen_disk;
 mod hung_guard;
 mod refusals;
+mod take_overs;
 mod uplink;
 mod vanguards;

@@ -198,6 +198,10 @@ pub const DIRECTORY_ATTEMPTS_MAX: u32 = u32::MAX;
 /// publisher uses the stack, because a publisher runs the check too. A check is cheap.
 pub const LINKS_POLL_SECONDS: u64 = 5;
 
+/// How often a stack reads the guards that another stack or process writes, and tries that
+/// process's lock. arti adopts the result once a minute.
+pub(crate) const STATE_REFRESH_SECONDS: u64 = 10;
+
 /// A guard is passed over once it has refused this many circuits in a row. One refusal is not
 /// enough, because a busy relay refuses a circuit now and then.
 pub const REFUSED_MAX: usize = 3;

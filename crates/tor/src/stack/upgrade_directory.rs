@@ -131,7 +131,7 @@ impl TorStack {
             tracing::warn!("the Tor directory is usable, but incomplete: {problem}");
             return Ok(true);
         }
-        if self.managers.state.take_lock() {
+        if self.managers.state.take_lock().await {
             return fetcher.use_permanent_cache().map(|()| false);
         }
         let problem =

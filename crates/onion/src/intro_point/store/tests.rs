@@ -149,7 +149,7 @@ impl Drop for TestProcess {
 
 /// Whether a point accepts the message with this number.
 fn accepts(point: &PointClaim, number: u32) -> bool {
-    point.keys.replay_cache.insert(&number.to_be_bytes().repeat(8))
+    point.keys.replay_cache.accepts(&number.to_be_bytes().repeat(8))
 }
 
 #[test]
@@ -369,6 +369,19 @@ fn in_an_upgrade_one_process_is_active_and_one_serves_a_message() {
     old.service.retire_points(Instant::now());
     old.stop();
     assert_eq!(machine.files().len(), 1, "the old process changes no file");
+}
+
+#[test]
+fn an_old_process_that_dies_frees_one_slot_as_a_crash_does() {
+    let (machine, _root) = machine();
+    let old = machine.start();
+    let _there = [0, 1].map(|slot| old.publish(slot));
+    let new = machine.take_over(&old);
+    drop(old);
+    new.service.take_abandoned_points();
+    let points = new.claim_all();
+    assert_eq!(Vec::from_iter(points.iter().filter_map(|point| point.place().slot)), [1]);
+    assert_eq!((points.len(), new.phase()), (2, FormPhase::Active));
 }
 
 #[test]
