@@ -10,6 +10,8 @@
 //! are published.
 
 pub(crate) mod files;
+#[cfg(test)]
+mod released;
 mod request;
 
 use std::hash::{BuildHasher as _, RandomState};

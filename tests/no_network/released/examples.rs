@@ -10,7 +10,13 @@ mod embed_axum_17311ff;
 mod embed_axum_23b8155;
 #[path = "examples/9a7d4dd/embed_axum.rs"]
 mod embed_axum_9a7d4dd;
+#[path = "examples/ac3aea46/embed_axum.rs"]
+mod embed_axum_ac3aea46;
+#[path = "examples/ac3aea46/embed_gate.rs"]
+mod embed_gate_ac3aea46;
 #[path = "examples/17311ff/embed_hello.rs"]
 mod embed_hello_17311ff;
 #[path = "examples/9a7d4dd/embed_hello.rs"]
 mod embed_hello_9a7d4dd;
+#[path = "examples/ac3aea46/embed_hello.rs"]
+mod embed_hello_ac3aea46;

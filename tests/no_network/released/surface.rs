@@ -1,5 +1,5 @@
-//! The commands, configuration keys, status fields, metrics, routes and admin socket of each
-//! release keep working.
+//! The commands, configuration keys, status fields, metrics, routes, admin socket and control port
+//! of each release keep working.
 //!
 //! `surface/COMMIT.txt` is what `surface/record.py` has taken from a release's binary and source.
 //! A line is never removed from such a list. Its first word says what has to hold:

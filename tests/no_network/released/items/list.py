@@ -7,8 +7,10 @@
 it. All cargo features count as on. Released are:
 
 * the documented items of the crate root and the types that they expose, with their methods;
-* the names in LIST, which has the earlier releases, in the shape that the tree gives them;
+* the fields and variants of the hidden types in LIST, which has the earlier releases;
 * the paths of the types that those lines mention.
+
+A hidden item that has a line in LIST gets no second one: what it has gained since is not released.
 """
 
 import re
@@ -404,6 +406,8 @@ class Release:
         self.add_paths()
 
     def add(self, name, make, is_documented):
+        if not is_documented and name in self.earlier:
+            return
         self.library.mentioned = set()
         try:
             self.lines.add(f'item!("{name}" {make()});')

@@ -9,6 +9,10 @@
 //! | `series NAME LABELS` | `/metrics` has this series |
 //! | `route METHOD PATH STATUS` | a request with the token and without a body gets this status |
 //! | `schema NAME WORD` | this schema of the API has this property, or this word |
+//! | `control [SCRIPT,REPLY]` | the control port's replies have these words, in this order |
+//!
+//! A `SCRIPT` is one connection, as in `control_port/scripts.txt`. A word of a `REPLY` that ends
+//! with `*` has any ending.
 
 use std::io::{BufRead as _, BufReader, Read as _, Write as _};
 use std::net::{TcpListener, TcpStream};
@@ -16,6 +20,7 @@ use std::os::unix::net::UnixStream;
 use std::time::Duration;
 
 use serde_json::Value;
+use support::controller::{Controller, cookie_login};
 use support::program::Place;
 use support::running::Process;
 
@@ -56,6 +61,18 @@ impl Served<'_> {
         );
         stream.write_all(head.as_bytes()).expect("it reads");
         BufReader::new(stream)
+    }
+
+    /// All replies of the control port to a script.
+    fn control(&self, script: &str) -> String {
+        let address = format!("unix:{}", self.place.path("control.sock").display());
+        let mut controller = Controller::connect(&address);
+        let mut commands = format!("{script}|QUIT|");
+        if let Some(rest) = commands.strip_prefix('>') {
+            commands = format!("{}|{rest}", cookie_login(&self.place.path("cookie")));
+        }
+        controller.send(&commands.replace('|', "\r\n"));
+        controller.rest()
     }
 
     /// The body of a page.
@@ -112,6 +129,20 @@ fn the_admin_socket_answers_its_lines() {
     holds_in_a_process("line", |served, line| {
         let (request, shape) = first_word(line);
         difference(&parsed(shape), &served.ask(request))
+    });
+}
+
+#[test]
+fn the_control_port_keeps_its_replies() {
+    holds_in_a_process("control", |served, line| {
+        let [script, released]: [String; 2] = serde_json::from_str(line).expect("two texts");
+        let reply = served.control(&script);
+        let mut words = reply.split_whitespace();
+        let has_all = released.split_whitespace().all(|wanted| match wanted.strip_suffix('*') {
+            Some(start) => words.any(|word| word.starts_with(start)),
+            None => words.any(|word| word == wanted),
+        });
+        (!has_all).then(|| format!("{reply:?}"))
     });
 }
 

@@ -7,7 +7,9 @@ TREE is the release's source, and BINARY is built from it. The source proposes t
 confirms commands and settings, and gives exit codes and answers. Needs Python 3.11.
 """
 
+import base64
 import copy
+import hashlib
 import http.client
 import json
 import pathlib
@@ -24,6 +26,9 @@ SCRATCH = tempfile.TemporaryDirectory()
 HERE = pathlib.Path(SCRATCH.name)
 ONION = "pg6mmjiyjmcrsslvykfwnntlaru7p5svn6y2ymmju6nubxndf4pscryd.onion"
 PORT = 19180
+CLIENT = "QUQPACMJGCTVI5ELPXOLIPXXLIG36OQNEY4BV5HLUSUY5KU3JZVA"
+# What `tor --hash-password pw` has printed.
+PASSWORD = "16:1BBCD7094EABE0FA604B33FD0ADA8B632FBEF8E345A921CB41C9108744"
 NO_NETWORK = {
     "fallback_caches": [{"rsa_identity": "23061d3f4c1a7b8f23061d3f4c1a7b8f23061d3f",
                          "ed_identity": "iwpE9XjMO1n2S8Uz9sQm2nsbGgSN0SCQWzRQ8fWl3W8",
@@ -36,8 +41,9 @@ ARGUMENTS = {
     "N": ["5"], "MBIT": ["100"], "INSTANCE": ["0"], "PORT": ["80"], "SECONDS": ["60"], "TIME": ["10m", "1h"],
     "ADDR": ["127.0.0.1:8080", "[::1]:8080", "unix:/run/app.sock"],
     "ID": ["1/666", "fc00:dead:beef:4dad:0:1:0:29a"], "IO": ["auto", "uring", "epoll"],
-    "SHELL": ["bash", "zsh", "fish"], "DATE": ["2026-01-01", "2026-01-01T00:00:00Z"],
-    "IDENTITY": ["ab" * 32], "TICKET": ["ticket"],
+    "PID": ["1"], "SHELL": ["bash", "zsh", "fish"], "DATE": ["2026-01-01", "2026-01-01T00:00:00Z"],
+    "IDENTITY": ["ab" * 32], "HEX": ["ab" * 16], "TICKET": ["ticket"],
+    "PORT=BACKEND": ["80=127.0.0.1:8080", "80=[::1]:8080", "80=unix:/run/app.sock"],
 }
 # What a flag needs beside it, where the usage does not say.
 NEEDS = {"descriptor verify --every": "--watch", "cluster ticket --grant": "--for " + "ab" * 32,
@@ -63,10 +69,12 @@ EXITS = [
     "log", "log explode", "top --once", "turbo status", "hydra status", "hydra swap 9",
     "vault status", "vault lock", "cluster status", "admin token", "client list",
     "client add alice", "client remove alice --disconnect", "cluster approve 0",
+    "service add mirror --port 80=127.0.0.1:2", "service add mirror --port 81=127.0.0.1:2",
+    "service list", "service remove mirror", "service remove main",
 ]]
 OUTPUTS = [f"{command} --json --config rustbalance.toml" for command in [
     "status", "descriptor show", "descriptor verify", "backend list", "doctor", "turbo status",
-    "hydra status", "vault status",
+    "hydra status", "vault status", "service add --port 80=127.0.0.1:2", "service list",
 ]]
 LINES = [
     {"command": "status"}, {"command": "descriptor"}, {"command": "verify"},
@@ -81,7 +89,14 @@ LINES = [
       for circuit, verdict, seconds in [
           ("1024/1", "banned", 600), ("1024/1", "preferred", 86400), ("1024/1", "normal", 0),
           ("0/666", "banned", 600), ("0/666", "normal", 0), ("0/666", "banned", 86401)]),
+    {"command": "add_service", "clients": [f"descriptor:x25519:{CLIENT}"],
+     "service": {"name": "added", "port": [{"virtual": 80, "hello": True}]}},
+    {"command": "list_services"}, {"command": "remove_service", "service": "added"},
+    {"command": "remove_service", "service": "main"},
 ]
+# For the control port, beside the scripts with which the release's tests compare it with C tor.
+SCRIPTS = [">GETINFO config/names", ">GETINFO events/names", ">GETINFO signal/names",
+           ">SIGNAL RELOAD", ">ADD_ONION {KEY} Port=80 Flags=PoWDefensesEnabled"]
 # Values to try beside those of the example and the reference. Keys of [arti] stand only here.
 SETTINGS = {
     "state_dir": ["state"], "memory_max": ["2 GiB", "500 MB", "32 MiB", "100 %"],
@@ -98,6 +113,8 @@ SETTINGS = {
     "admin.onionbalance_socket": ["onionbalance.sock"], "admin.listen": ["127.0.0.1:6"],
     "service.clients.directory": ["clients"], "single_onion.confirmed": [[ONION]],
     "service.remote.client_key": ["client.auth_private"],
+    "control.listen": ["unix:control.sock", "127.0.0.1:7", "[::1]:7"],
+    "control.cookie_file": ["cookie"],
     "vault.unlock": ["file:torrc", "identity:torrc", "credential:name"],
     "arti.vanguards.mode": ["full", "lite", "disabled"], "arti.system.memory.max": ["2 GB"],
     "arti.channel.padding": ["reduced"], "arti.channel.outbound_proxy": ["socks5://127.0.0.1:2"],
@@ -170,7 +187,7 @@ def commands(path):
     yield from (f"{path} {flag}" for flag in ["-h", "--help"] + ["-V", "--version"] * (not path))
     if "<COMMAND>" in usage:
         return
-    entries = re.findall(r"^(?:  (-\w), |      |  )(--[\w-]+|[<[][A-Z]+[]>])( \[?<[\w.]+>\]?)?"
+    entries = re.findall(r"^(?:  (-\w), |      |  )(--[\w-]+|[<[][A-Z]+[]>])( \[?<[\w.=]+>\]?)?"
                          r"(.*?)(?=^  -\w, |^      --|^  [<[][A-Z]|^\w|\Z)", text, re.S | re.M)
 
     def values(name):
@@ -181,7 +198,7 @@ def commands(path):
         return [word for word in words if word] or ARGUMENTS.get(name, ["text"])
 
     def filled(text):
-        return re.sub(r"[<[]([A-Z][\w.]*)[]>]", lambda name: values(name[1])[0], text)
+        return re.sub(r"[<[]([A-Z][\w.=]*)[]>]", lambda name: values(name[1])[0], text)
 
     needed = " ".join(usage.split()[1 + len(path.split()):])
     group = re.search(r"<(--.*?\|.*?)>(?= <|$)", needed)
@@ -259,6 +276,8 @@ def settings():
     if "[cluster]" in example:
         base["admin"] = {"listen": "127.0.0.1:6"}
         base["cluster"] = {"enabled": True, "listen": "127.0.0.1:5"}
+    if "[control]" in example:
+        base["control"] = {"listen": "127.0.0.1:8", "hashed_password": PASSWORD}
     assert is_accepted(base), run("check --config rustbalance.toml").stderr
     yield f"base {compact(base)}"
     if "[single_onion]" in example:
@@ -354,12 +373,41 @@ def over_http():
         yield f"route {method.upper()} {path} {request(method.upper(), path).status}"
 
 
+def replies(script):
+    """All that the control port answers on one connection. `>` logs in with the cookie."""
+    login = f"AUTHENTICATE {(HERE / 'cookie').read_bytes().hex()}|" * script.startswith(">")
+    with socket.socket(socket.AF_UNIX) as stream:
+        stream.connect(str(HERE / "control.sock"))
+        stream.sendall(f"{login}{script.removeprefix('>')}|QUIT|".replace("|", "\r\n").encode())
+        return stream.recv(1 << 20, socket.MSG_WAITALL).decode()
+
+
+def on_the_control_port():
+    listed = (TREE / "tests/no_network/control_port/scripts.txt").read_text().splitlines()
+    for script in [line for line in listed if line and not line.startswith("#")] + SCRIPTS:
+        key, service = bytearray(hashlib.sha512(script.encode()).digest()), "no address"
+        key[0], key[31] = key[0] & 248, key[31] & 63 | 64
+        key = "ED25519-V3:" + base64.b64encode(key).decode()
+        if "{KEY}" in script or "{ID}" in script:
+            added = replies(f">ADD_ONION {key} Port=80 Flags=Detach")
+            service = re.search(r"ServiceID=(\w+)", added)[1]
+            replies(f">DEL_ONION {service}")
+        script = script.replace("{KEY}", key).replace("{ID}", service).replace("{CLIENT}", CLIENT)
+        reply = re.sub(rf"(?!{service})\b[a-z2-7]{{55}}d\b", "*", replies(script))
+        reply = re.sub(r'(SERVERHASH=|SERVERNONCE=|COOKIEFILE=|V3:|version=|Tor=")\S+', r"\1*", reply)
+        # Else the list would reduce a run of spaces to one.
+        yield "control " + compact([script, reply]).replace("  ", " \\u0020")
+
+
 def of_the_process():
     port = {"virtual": 80, "backends": ["127.0.0.1:2"]}
     config = {"state_dir": "state", "service": [{"port": [port]}], "turbo": {"instances": 1},
               "listen": [{"address": "unix:$PLACE/front.sock", "virtual": 80}]}
     if has_http := bool(document("openapi.json")):
         config["admin"] = {"listen": "127.0.0.1:$PORT"}
+    if has_control := bool(document("control-port.md")):
+        config["control"] = {"listen": "unix:$PLACE/control.sock", "cookie_file": "cookie",
+                             "hashed_password": PASSWORD}
     yield f"process {compact(config)}"
     configure(json.loads(compact(config).replace("$PORT", str(PORT)).replace("$PLACE", str(HERE))))
     process = subprocess.Popen([BINARY, "run", "--config", "rustbalance.toml"], cwd=HERE,
@@ -367,6 +415,7 @@ def of_the_process():
     try:
         time.sleep(5)
         yield from over_http() if has_http else []
+        yield from on_the_control_port() if has_control else []
         for line in LINES:
             if "unknown variant" not in compact(answer := ask(line)):
                 yield f"line {compact(line)} {compact(shape(answer))}"

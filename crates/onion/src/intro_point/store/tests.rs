@@ -1,5 +1,7 @@
 //! Which points a later process or form inherits, with real files and without circuits.
 
+mod released;
+
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::sync::Arc;

@@ -1,4 +1,4 @@
-//! The nonces that release 9a7d4dd has stored, from `tests/no_network/released/stored/`.
+//! The nonces and the effort that releases have stored, from `tests/no_network/released/stored/`.
 
 use std::path::PathBuf;
 use std::time::{Duration, SystemTime};
@@ -10,6 +10,7 @@ use tor_hscrypto::time::TimePeriod;
 
 use super::{PowProcess, START, state};
 use crate::descriptor::period::PeriodKeys;
+use crate::descriptor::tests::keys;
 
 fn fixture(name: &str) -> PathBuf {
     rustbalance_types::testing::repository().join("tests/no_network/released/stored").join(name)
@@ -40,4 +41,15 @@ fn a_solution_that_a_release_has_accepted_is_refused() {
         std::fs::copy(file.path(), directory.join(file.file_name())).expect("there is room");
     }
     assert_eq!(effort(upgraded), None);
+}
+
+#[test]
+fn the_effort_that_a_release_has_stored_is_suggested() {
+    let (period, state) = (keys(), state());
+    let directory = state.path().join("pow-main");
+    std::fs::create_dir(&directory).expect("the state directory is writable");
+    let stored = fixture("ac3aea46/pow/effort.json");
+    std::fs::copy(stored, directory.join("effort.json")).expect("there is room");
+    let written_seconds = 29_977_664 * 60;
+    assert_eq!(PowProcess::new(&period, state.path()).poll(written_seconds + 60).effort, 8);
 }
