@@ -312,10 +312,14 @@ impl Client {
         })
     }
 
-    /// Remove the slots of half-closed streams whose time has expired.
+    /// Remove the slots of half-closed streams whose time has expired, unless the client still
+    /// owes a message for them.
     fn remove_expired_slots(&mut self, memory: &mut Memory, now: Instant) {
         let before = self.slots.len();
-        self.slots.retain(|_, old| !matches!(old, Slot::HalfClosed { until, .. } if *until < now));
+        self.slots.retain(|_, slot| match slot {
+            Slot::Open(_) => true,
+            Slot::HalfClosed { until, flow } => now <= *until || flow.awaits_reader(),
+        });
         memory.used_bytes -= (before - self.slots.len()) * SLOT_BYTES;
         self.sweep_at_len = 2 * self.slots.len() + 4;
     }

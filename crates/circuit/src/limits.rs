@@ -77,7 +77,8 @@ pub const AFTER_XOFF_BYTES_MAX: usize = 1024 * 1024;
 pub const IN_FLIGHT_CELLS_MAX: u16 = 8192;
 
 /// For this long after our END, the client's cells for the stream are silently dropped, provided
-/// that they would have been valid on the open stream. A later cell closes the circuit.
+/// that they would have been valid on the open stream. A later cell closes the circuit, except
+/// for a SENDME or XON that the client owes for data that it had not read.
 pub const HALF_CLOSED_SECONDS: u64 = 120;
 
 /// A circuit whose cells have waited this long for the link counts as blocked in congestion

@@ -270,6 +270,15 @@ impl Flow {
 }
 
 impl EndedFlow {
+    /// Whether the client still owes a SENDME, or the XON after its XOFF. It sends these when its
+    /// application reads, which may be at any time.
+    pub(crate) fn awaits_reader(&self) -> bool {
+        match self.signals {
+            EndedSignals::Windows { sendmes } => sendmes > 0,
+            EndedSignals::XonXoff { is_stopped, .. } => is_stopped,
+        }
+    }
+
     /// Counts a received DATA cell against the remaining allowance.
     pub(crate) fn note_received(&mut self) -> Result<(), CloseCause> {
         self.data_cells = self.data_cells.checked_sub(1).ok_or(CloseCause::Window)?;

@@ -147,6 +147,26 @@ fn the_sendmes_for_a_stream_s_last_cells_may_come_after_our_end() {
 }
 
 #[test]
+fn a_client_that_reads_long_after_our_end_keeps_its_circuit() {
+    for (last, data) in [(SENDME, &[][..]), (DATA, b"late")] {
+        let mut visit = Visit::new(None);
+        visit.client().stream(1).is_slow = true;
+        assert_eq!(visit.download(120 * FULL), 120 * FULL);
+        visit.network.engine.end(visit.stream, reason::DONE, visit.network.now);
+        visit.network.now += Duration::from_secs(10 * limits::HALF_CLOSED_SECONDS);
+        // New streams make the engine remove the ended streams whose time is over.
+        (2..12).for_each(|id| visit.client().begin(id));
+        for _ in 0..if last == SENDME { 2 } else { 1 } {
+            visit.client().say(SENDME, 1, &[]);
+            visit.assert_open();
+        }
+        // A SENDME that is not owed, or data while one is still owed.
+        visit.client().say(last, 1, data);
+        visit.assert_closes(FIRST, CloseCause::NoStream);
+    }
+}
+
+#[test]
 fn cells_after_our_end_have_a_bound_in_number_and_in_time() {
     let seconds = limits::HALF_CLOSED_SECONDS;
     for (vegas, cells, seconds, cause) in [
