@@ -59,6 +59,10 @@ pub(crate) const ENGINES_MAX: usize = 2 * INSTANCES_MAX as usize;
 /// dropped.
 pub(crate) const ID_HELD_SECONDS: u64 = 60;
 
+/// A link that has sent nothing for this long sends a PADDING, also if it is not padded otherwise.
+/// A NAT or firewall then keeps its entry. This is C tor's `KeepalivePeriod`.
+pub(crate) const KEEPALIVE_SECONDS: u64 = 300;
+
 /// In an upgrade, the process that has a link's socket forwards cells to the other process, the
 /// *guest*. Reading from the link pauses while the guest accepts no more cells. If such a pause
 /// lasts this long, the guest loses its circuits on the link.

@@ -172,6 +172,15 @@ impl Multiplexer {
         }
         self.padding.next_check(now, rng)
     }
+
+    /// Appends a PADDING to `wire` if the keepalive is due. Returns the deadline for the next call.
+    pub(crate) fn keep_alive(&mut self, wire: &mut Vec<u8>, now: Instant) -> Instant {
+        if self.padding.keepalive_due(now) <= now {
+            wire.extend_from_slice(&cell::empty(0, command::PADDING));
+            self.padding.note_sent(now);
+        }
+        self.padding.keepalive_due(now)
+    }
 }
 
 impl Ids {

@@ -5,10 +5,14 @@
 //! would thus pad a busy link, which neither arti nor C tor normally does. Therefore the
 //! multiplexer drops arti's PADDING cells, and uses this timer to send its own PADDING after a
 //! random time without any outgoing cell.
+//!
+//! Every link also has a *keepalive*, as in C tor: a PADDING after five minutes without a cell.
 
 use std::time::{Duration, Instant};
 
 use rand::{Rng, RngExt as _};
+
+use crate::limits::KEEPALIVE_SECONDS;
 
 /// Limits how often the timer is checked. The interval between checks is the larger of two values:
 /// the shortest timeout, and the longest timeout divided by this number.
@@ -42,6 +46,11 @@ impl Padding {
     /// kept, a link whose idle periods are all shorter would never be padded again.
     pub(super) fn note_sent(&mut self, now: Instant) {
         (self.sent_at, self.timeout) = (Some(now), None);
+    }
+
+    /// Returns when the keepalive is due. A link that has sent nothing yet counts from `now`.
+    pub(super) fn keepalive_due(&mut self, now: Instant) -> Instant {
+        *self.sent_at.get_or_insert(now) + Duration::from_secs(KEEPALIVE_SECONDS)
     }
 
     /// Returns when to check the timer again. The check may come before the PADDING is due, because

@@ -288,6 +288,23 @@ fn a_link_is_padded_only_while_arti_would_pad_it() {
 }
 
 #[test]
+fn a_link_without_padding_sends_a_keepalive_five_minutes_after_its_last_cell() {
+    let mut link = Link::new();
+    let start = link.now;
+    let check_at = |link: &mut Link, seconds| {
+        let mut wire = Vec::new();
+        link.now = start + Duration::from_secs(seconds);
+        let next = link.multiplexer.keep_alive(&mut wire, link.now);
+        (wire, (next - start).as_secs())
+    };
+    assert_eq!(check_at(&mut link, 100), (Vec::new(), 300));
+    link.send(ONE, 1, CREATE2);
+    assert_eq!(check_at(&mut link, 300), (Vec::new(), 400));
+    assert_eq!(check_at(&mut link, 400), (empty(0, PADDING).to_vec(), 700));
+    assert_eq!(check_at(&mut link, 700), (empty(0, PADDING).to_vec(), 1000));
+}
+
+#[test]
 fn a_cell_that_may_not_leave_is_cut_out_of_its_batch() {
     let mut link = Link::new();
     let cells = [empty(1, CREATE2), empty(2, DESTROY), empty(1, RELAY), empty(3, CREATE2)];

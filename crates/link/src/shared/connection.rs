@@ -109,6 +109,16 @@ impl LinkConnection {
         due
     }
 
+    /// Sends a PADDING if the link has been idle for long. Returns the deadline for the next call.
+    pub(super) fn keep_alive(&mut self) -> Instant {
+        let mut outgoing = Vec::new();
+        let due = self.multiplexer.keep_alive(&mut outgoing, time::now());
+        if !self.is_handing_over() {
+            self.send(outgoing, limits::RECORD_DATA_BYTES_MAX);
+        }
+        due
+    }
+
     /// Decrypts a buffer of received bytes, and routes its cells. Returns `false` if the relay has
     /// closed the link.
     pub(super) fn receive(&mut self, mut received: Vec<u8>) -> io::Result<bool> {

@@ -29,6 +29,8 @@ pub(super) struct LinkTask {
     arti_sent_last: bool,
     /// The timer for the next padding check.
     padding_timer: Option<Sleep>,
+    /// The timer for the next keepalive check.
+    keepalive_timer: Option<Sleep>,
     /// DESTROY cells reach arti after a delay. This timer expires when the next one is due.
     destroy_timer: Option<Sleep>,
     /// How the link ended. It is reported to arti when the task is dropped.
@@ -46,6 +48,7 @@ impl LinkTask {
             is_pipe_full: false,
             arti_sent_last: false,
             padding_timer: None,
+            keepalive_timer: None,
             destroy_timer: None,
             end: Err(io::ErrorKind::ConnectionAborted),
             lost_guard_link,
@@ -69,6 +72,7 @@ impl LinkTask {
         }
         let handover_ended = was_handing_over && !connection.is_handing_over();
         poll_timer(&mut self.padding_timer, cx, || connection.pad());
+        poll_timer(&mut self.keepalive_timer, cx, || Some(connection.keep_alive()));
         let LinkParties { late_destroys, for_arti, .. } = &mut connection.parties;
         poll_timer(&mut self.destroy_timer, cx, || {
             late_destroys.release(for_arti, time::now());
