@@ -54,6 +54,9 @@ mod listeners;
 mod losses;
 #[path = "end_to_end/machine.rs"]
 mod machine;
+#[cfg(feature = "pow")]
+#[path = "end_to_end/marks.rs"]
+mod marks;
 #[path = "end_to_end/offline.rs"]
 mod offline;
 #[path = "end_to_end/onionbalance.rs"]

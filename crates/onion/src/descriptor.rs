@@ -2,41 +2,37 @@
 //!
 //! The vault (the component that holds the master key) provides the period's *credentials*: the
 //! descriptor signing key and its certificate, which the blinded key has signed. As in C tor, all
-//! descriptors of a period have the same signing key. arti's builder makes the certificates of the
-//! introduction points from their public keys. A descriptor lists at most
-//! [`limits::INTRO_POINTS_MAX`] points: C tor clients reject the whole descriptor above that, and
-//! arti's builder does not check it. See rend-spec-v3, section 2.4.
+//! descriptors of a period have the same signing key. A descriptor lists at most
+//! [`limits::INTRO_POINTS_MAX`] points: C tor clients reject the whole descriptor above that. See
+//! rend-spec-v3, section 2.4.
 
+mod auth_clients;
 pub(crate) mod download;
 pub mod hash_ring;
+pub(crate) mod layers;
 pub mod period;
 pub mod point_text;
-pub(crate) mod public_lines;
+mod second_layer;
 pub(crate) mod spread;
 
 use std::num::NonZeroU8;
 use std::sync::Arc;
-use std::time::{Duration, SystemTime};
+use std::time::SystemTime;
 
-use rand::seq::SliceRandom as _;
-use rand::{CryptoRng, RngExt as _};
+use rand::CryptoRng;
 use rustbalance_vault::client_keys::ClientKey;
-use rustbalance_vault::{NoCredentials, PeriodCredentials, SignError};
-use tor_cell::chancell::msg::HandshakeType;
-use tor_hscrypto::RevisionCounter;
+use rustbalance_vault::{NoCredentials, SignError};
 use tor_hscrypto::pk::HsIntroPtSessionIdKey;
 use tor_linkspec::decode::Strictness;
 use tor_linkspec::{OwnedChanTargetBuilder, RelayIds};
-use tor_llcrypto::pk::curve25519;
 use tor_netdir::params::NetParameters;
-use tor_netdoc::NetdocBuilder as _;
-use tor_netdoc::doc::hsdesc::{HsDesc, HsDescBuilder, IntroPointDesc};
-use tor_protover::{Protocols, named};
-use tor_units::IntegerMinutes;
+use tor_netdoc::doc::hsdesc::{HsDesc, IntroPointDesc};
+use tor_protover::named;
 
-use self::period::{PeriodKeys, client_keypair};
+use self::auth_clients::AuthClients;
+use self::layers::LayerKeys;
+use self::period::PeriodKeys;
 use crate::limits;
-use crate::puzzle::v1::sign_with;
 
 /// Why a descriptor could not be built.
 #[derive(Debug, thiserror::Error)]
@@ -130,13 +126,6 @@ pub(crate) fn offered_congestion_control(document: &HsDesc) -> Option<NonZeroU8>
         .map(|(_, increment)| increment)
 }
 
-/// The flow control that we offer: authenticated SENDMEs and congestion control, which doubles a
-/// client's throughput.
-fn flow_control(increment: u8) -> (Protocols, u8) {
-    use tor_protover::named::{FLOWCTRL_AUTH_SENDME, FLOWCTRL_CC};
-    ([FLOWCTRL_AUTH_SENDME, FLOWCTRL_CC].into_iter().collect(), increment)
-}
-
 impl Descriptor {
     /// The document as HSDirs get it.
     pub fn text(&self) -> &str {
@@ -161,28 +150,6 @@ pub(crate) fn point_id(point: &IntroPointDesc) -> [u8; 32] {
     *key.as_bytes()
 }
 
-/// Returns the points sorted by their keys. This order reveals nothing about instances, and is
-/// stable while the points stay the same.
-fn sorted_by_key(points: &[(usize, IntroPointDesc)]) -> Vec<IntroPointDesc> {
-    let mut points: Vec<IntroPointDesc> = points.iter().map(|(_, point)| point.clone()).collect();
-    points.sort_by_cached_key(point_id);
-    points
-}
-
-/// Returns the keys for the `auth-client` lines in random order: those of the clients, the
-/// service's own key, and random keys as padding.
-fn auth_client_keys(
-    clients: &[ClientKey],
-    credentials: &PeriodCredentials,
-    rng: &mut dyn CryptoRng,
-) -> Vec<curve25519::PublicKey> {
-    let own_key = *client_keypair(credentials.reader_key()).public().as_bytes();
-    let mut keys: Vec<[u8; 32]> = clients.iter().map(|key| key.0).chain([own_key]).collect();
-    keys.resize_with(keys.len().next_multiple_of(limits::AUTH_LINES_MULTIPLE), || rng.random());
-    keys.shuffle(rng);
-    keys.into_iter().map(curve25519::PublicKey::from).collect()
-}
-
 /// Build and sign the descriptor of one period, with the period's credentials. `points` has at most
 /// [`limits::INTRO_POINTS_MAX`] points, each with the number of its instance. `rng` supplies the
 /// randomness for the encrypted layers. For a public, anonymous service, `terms` may be just an
@@ -197,7 +164,7 @@ pub fn build<'a>(
     terms: impl Into<DescriptorTerms<'a>>,
     params: &NetParameters,
     now: SystemTime,
-    mut rng: &mut dyn CryptoRng,
+    rng: &mut dyn CryptoRng,
 ) -> Result<Descriptor, DescriptorError> {
     let DescriptorTerms { offer, clients, is_single_onion } = terms.into();
     let count = points.len();
@@ -205,40 +172,20 @@ pub fn build<'a>(
         return Err(DescriptorError::TooManyPoints { count, max: limits::INTRO_POINTS_MAX });
     }
     let credentials = period.credentials.as_ref().map_err(NoCredentials::clone)?;
-    let points = sorted_by_key(points);
-    let expiry = now + Duration::from_secs(limits::DESCRIPTOR_CERT_LIFETIME_SECONDS);
-    let auth_keys = clients.map(|clients| auth_client_keys(clients, credentials, rng));
-    let builder = HsDescBuilder::default()
-        .blinded_id(&period.public.blinded)
-        .hs_desc_sign(credentials.signing_key())
-        .hs_desc_sign_cert(credentials.certificate(now)?)
-        .create2_formats(&[HandshakeType::NTOR])
-        .auth_required(None)
-        .is_single_onion_service(is_single_onion)
-        .intro_points(&points)
-        .intro_auth_key_cert_expiry(expiry)
-        .intro_enc_key_cert_expiry(expiry)
-        .flow_control(offer.congestion_control.map(flow_control))
-        .lifetime(IntegerMinutes::new(limits::DESCRIPTOR_LIFETIME_MINUTES))
-        .revision_counter(RevisionCounter::from(revision))
-        .subcredential(period.public.subcredential)
-        .auth_clients(auth_keys.as_deref())
-        // No limit here: the size is checked below, with an error that says what to do.
-        .max_generated_len(usize::MAX);
-    let text = sign_with(builder, period.puzzle.as_ref(), |builder| builder.build_sign(&mut rng))
-        .map_err(|error| DescriptorError::Encode(error.to_string()))?;
-    let (text, max) = match clients {
-        // With client authorization only the HSDirs' limit applies. The `auth-client` lines can be
-        // so large that listing fewer points would not help.
-        Some(_) => (Some(text), size_max(usize::MAX, params)),
-        None => {
-            let signing = credentials.signing_key();
-            let padded = public_lines::padded(&text, &period.public, revision, signing, rng);
-            (padded, size_max(count, params))
-        }
-    };
-    let text =
-        text.ok_or_else(|| DescriptorError::Encode("its first layer is unreadable".into()))?;
+    let points = second_layer::points(points.iter().map(|(_, point)| point), credentials, now)
+        .ok_or_else(|| DescriptorError::Encode("an introduction point is malformed".into()))?;
+    let head =
+        second_layer::head(is_single_onion, offer.congestion_control, period.puzzle.as_ref());
+    let text = LayerKeys { period: &period.public, revision }.seal(
+        head + &points,
+        &AuthClients::derive(&period.public, credentials, clients),
+        &credentials.certificate(now)?,
+        credentials.signing_key(),
+        rng,
+    );
+    // With client authorization only the HSDirs' limit applies. The `auth-client` lines can be so
+    // large that listing fewer points would not help.
+    let max = size_max(if clients.is_some() { usize::MAX } else { count }, params);
     let bytes = text.len();
     if bytes > max {
         return Err(DescriptorError::TooLarge { points: count, bytes, max });

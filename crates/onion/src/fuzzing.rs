@@ -22,10 +22,9 @@ use tor_netdoc::doc::hsdesc::IntroPointDesc;
 
 use self::author::{AuthoredDescriptor, REVISION_DEFAULT};
 use crate::descriptor::download::is_oversized;
+use crate::descriptor::layers::LayerKeys;
 use crate::descriptor::period::PeriodKeys;
-use crate::descriptor::{
-    Descriptor, DescriptorError, Offer, build, point_id, point_text, public_lines,
-};
+use crate::descriptor::{Descriptor, DescriptorError, Offer, build, point_id, point_text};
 use crate::external::foreign::{Foreign, ForeignKeys};
 use crate::external::managed::ManagedReader;
 use crate::intro::accept;
@@ -113,7 +112,8 @@ pub fn descriptor(data: &[u8]) -> bool {
     let (held, foreign) = read_descriptor(&forged);
     assert!(matches!(held, Held::Unreadable(_)) && foreign.is_none(), "a forgery is accepted");
     assert_eq!(is_oversized(data, &keys.public.blinded.id(), 0), !data.is_empty());
-    let opened = public_lines::open(&forged, &keys.public, REVISION_DEFAULT);
+    let layer_keys = LayerKeys { period: &keys.public, revision: REVISION_DEFAULT };
+    let opened = layer_keys.open_first(&forged);
     assert!(opened.is_none_or(|(head, layer)| head.len() + layer.len() < forged.len()));
 
     let authored = AuthoredDescriptor::new(data, keys, *now);
@@ -122,7 +122,7 @@ pub fn descriptor(data: &[u8]) -> bool {
         let Held::Descriptor(held) = held else { panic!("the outer layer is valid: {held:?}") };
         assert_eq!(held.revision, Some(REVISION_DEFAULT));
         assert!(!is_oversized(authored.text.as_bytes(), &keys.public.blinded.id(), 0));
-        let opened = public_lines::open(&authored.text, &keys.public, REVISION_DEFAULT);
+        let opened = layer_keys.open_first(&authored.text);
         let (_, layer) = opened.expect("the first layer is text");
         assert_eq!(layer, authored.first_layer.trim_end_matches('\0'));
     }

@@ -160,7 +160,7 @@ impl PeriodCredentials {
     }
 
     /// The secret key with which the service reads its own descriptors under client authorization.
-    /// It is the same on every node, and is used for nothing else.
+    /// It is the same on every node, and also seeds their `auth-client` lines and order of points.
     pub fn reader_key(&self) -> [u8; 32] {
         let digest = Sha3_256::new().chain_update("rustbalance descriptor reader 1\n");
         stack::wiped(|| digest.chain_update(self.counter_key.expose()).finalize().into())

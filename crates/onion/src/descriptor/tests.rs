@@ -5,6 +5,7 @@ use std::time::{Duration, SystemTime};
 use rand::CryptoRng;
 use rustbalance_types::secret::SecretBytes;
 use rustbalance_vault::MasterKey;
+use rustbalance_vault::client_keys::ClientKey;
 use tor_bytes::Reader;
 use tor_checkable::Timebound as _;
 use tor_hscrypto::pk::{HsIntroPtSessionIdKey, HsSvcNtorKeypair};
@@ -14,6 +15,7 @@ use tor_llcrypto::pk::{curve25519, ed25519};
 use tor_netdir::params::NetParameters;
 use tor_netdoc::doc::hsdesc::{HsDesc, IntroPointDesc};
 
+use super::layers::LayerKeys;
 use super::period::PeriodKeys;
 use super::{DescriptorError, Offer, at_same_relay, build, point_id};
 use crate::limits;
@@ -83,22 +85,58 @@ fn arti_reads_what_we_publish_and_finds_every_point() {
 }
 
 #[test]
-fn the_order_of_points_says_nothing_of_instances_and_stays() {
-    let mut points = points(20);
-    let order = |points: &[(usize, IntroPointDesc)]| -> Vec<usize> {
-        let number = |point: &IntroPointDesc| {
-            points.iter().position(|(_, listed)| listed.ipt_sid_key() == point.ipt_sid_key())
-        };
-        super::sorted_by_key(points)
-            .iter()
-            .map(|point| number(point).expect("it is one of them"))
-            .collect()
+fn the_order_of_points_follows_nothing_that_a_client_sees_and_stays() {
+    let listed = |keys: &PeriodKeys, points: &[(usize, IntroPointDesc)]| {
+        let params = NetParameters::default();
+        let built = build(keys, points, 7, &OFFER, &params, SystemTime::now(), &mut rand::rng());
+        let read = keys.read_keys().decrypt(built.expect("it can be built").text());
+        read.expect("it is ours").dangerously_assume_timely().intro_points().to_vec()
     };
-    let there = order(&points);
-    assert_ne!(there, (0..20).collect::<Vec<_>>(), "one in two trillion million");
+    let ids = |points: &[IntroPointDesc]| points.iter().map(point_id).collect::<Vec<_>>();
+    let ours = keys();
+    let mut points = points(20);
+    // Each of the orders that are excluded here has a chance of one in 20!.
+    let first = listed(&ours, &points);
+    assert!(!first.is_sorted_by_key(point_id));
+    assert!(!first.is_sorted_by_key(|point| *point.ipt_ntor_key().as_bytes()));
+    assert!(!first.is_sorted_by_key(|point| *point.svc_ntor_key().as_bytes()));
+    assert_ne!(ids(&first), ids(&listed(&keys(), &points)), "the order depends on a secret");
     points.reverse();
-    let back: Vec<usize> = order(&points).iter().map(|at| 19 - at).collect();
-    assert_eq!(back, there);
+    assert_eq!(ids(&first), ids(&listed(&ours, &points)));
+}
+
+#[test]
+fn auth_client_lines_stay_in_a_period_and_all_change_with_the_clients() {
+    use super::auth_clients::AuthClients;
+    use super::period::client_keypair;
+
+    let [alice, bob] = [[1; 32], [2; 32]].map(|secret| *client_keypair(secret).public().as_bytes());
+    let derive = |keys: &PeriodKeys, clients: &[[u8; 32]]| {
+        let clients: Vec<ClientKey> = clients.iter().copied().map(ClientKey).collect();
+        let credentials = keys.credentials.as_ref().expect("the master key is there");
+        AuthClients::derive(&keys.public, credentials, Some(&clients))
+    };
+    let ours = keys();
+    let both = derive(&ours, &[alice, bob]);
+    assert_eq!(both.lines, derive(&ours, &[bob, alice]).lines);
+    for other in [derive(&ours, &[alice]), derive(&keys(), &[alice, bob])] {
+        assert_ne!(other.cookie(), both.cookie());
+        assert!(other.lines.lines().skip(1).all(|line| !both.lines.contains(line)));
+    }
+}
+
+#[test]
+fn a_descriptor_has_c_tors_sizes() {
+    let keys = keys();
+    let params = NetParameters::default();
+    let many: Vec<_> = (0..100).map(|number| ClientKey([number; 32])).collect();
+    let sizes = [(1, None), (16, None), (16, Some(&many[..]))].map(|(count, clients)| {
+        let terms = super::DescriptorTerms { clients, ..(&OFFER).into() };
+        let now = SystemTime::now();
+        let built = build(&keys, &points(count), 1_234_567, terms, &params, now, &mut rand::rng());
+        built.expect("it can be built").text.len()
+    });
+    assert_eq!(sizes, [14_108, 27_648, 41_188]);
 }
 
 #[test]
@@ -140,8 +178,6 @@ fn a_document_that_the_network_does_not_take_is_too_large() {
 
 #[test]
 fn lines_come_in_sixteens_and_only_authorized_keys_read_a_private_descriptor() {
-    use rustbalance_vault::client_keys::ClientKey;
-
     use crate::descriptor::period::{ReadKeys, client_keypair};
 
     let keys = keys();
@@ -159,7 +195,8 @@ fn lines_come_in_sixteens_and_only_authorized_keys_read_a_private_descriptor() {
     let large = [(Some(175), 16, 176, 50_000), (Some(limits::CLIENTS_MAX), 3, 352, 50_000)];
     for (clients, count, lines, bytes_max) in sizes.into_iter().chain(large) {
         let text = build(clients, count).expect("it fits").text;
-        let (_, layer) = super::public_lines::open(&text, &keys.public, 7).expect("it is ours");
+        let (_, layer) =
+            LayerKeys { period: &keys.public, revision: 7 }.open_first(&text).expect("it is ours");
         assert_eq!(
             (layer.matches("\nauth-client ").count(), text.len() < bytes_max),
             (lines, true)

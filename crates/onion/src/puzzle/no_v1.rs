@@ -3,9 +3,6 @@
 
 use tor_cell::relaycell::hs::intro_payload::IntroduceHandshakePayload;
 use tor_hscrypto::pk::HsBlindId;
-use tor_netdoc::doc::hsdesc::HsDescBuilder;
-
-use super::Puzzle;
 
 /// Uninhabited: without the feature, no solution can be parsed.
 pub(crate) enum ClaimedProof {}
@@ -41,13 +38,4 @@ impl SeedVerifier {
     pub(crate) fn accepts(&self, proof: &ClaimedProof) -> bool {
         match *proof {}
     }
-}
-
-/// Calls `sign` with the unchanged builder.
-pub(crate) fn sign_with<T>(
-    builder: HsDescBuilder<'_>,
-    _: Option<&Puzzle>,
-    sign: impl FnOnce(HsDescBuilder<'_>) -> T,
-) -> T {
-    sign(builder)
 }

@@ -1,20 +1,11 @@
-//! Verifies clients' proofs of work, and writes the puzzle into descriptors. The scheme is `v1` of
-//! hspow-spec (Equi-X with an effort), implemented with arti's crates. No other file of the library
-//! needs the feature `pow`.
-
-use std::time::{Duration, SystemTime};
+//! Verifies clients' proofs of work. The scheme is `v1` of hspow-spec (Equi-X with an effort),
+//! implemented with arti's crates. No other file of the library needs the feature `pow`.
 
 use tor_cell::relaycell::hs::intro_payload::IntroduceHandshakePayload;
 use tor_cell::relaycell::hs::pow::ProofOfWork;
 use tor_cell::relaycell::hs::pow::v1::ProofOfWorkV1;
-use tor_checkable::timed::TimeRangeBound;
 use tor_hscrypto::pk::HsBlindId;
-use tor_hscrypto::pow::v1::{Instance, RuntimeOption, Seed, Solution, Verifier};
-use tor_netdoc::doc::hsdesc::HsDescBuilder;
-use tor_netdoc::doc::hsdesc::pow::PowParams;
-use tor_netdoc::doc::hsdesc::pow::v1::PowParamsV1;
-
-use super::Puzzle;
+use tor_hscrypto::pow::v1::{Instance, RuntimeOption, Solution, Verifier};
 
 /// A client's solution, not yet verified.
 pub(crate) struct ClaimedProof(ProofOfWorkV1);
@@ -63,19 +54,4 @@ impl SeedVerifier {
         Solution::try_from_bytes(nonce, proof.effort(), head, proof.solution())
             .is_ok_and(|solution| self.0.check(&solution).is_ok())
     }
-}
-
-/// Adds the puzzle's `pow-params` line, if there is a puzzle, to the descriptor in `builder`, and
-/// calls `sign` with the result.
-pub(crate) fn sign_with<T>(
-    builder: HsDescBuilder<'_>,
-    puzzle: Option<&Puzzle>,
-    sign: impl FnOnce(HsDescBuilder<'_>) -> T,
-) -> T {
-    let params = puzzle.map(|puzzle| {
-        let expires = SystemTime::UNIX_EPOCH + Duration::from_secs(puzzle.expires_seconds);
-        let seed = TimeRangeBound::new(Seed::from(puzzle.seed), ..expires);
-        PowParams::V1(PowParamsV1::new(seed, puzzle.effort.into()))
-    });
-    sign(builder.pow_params(params.as_ref()))
 }
