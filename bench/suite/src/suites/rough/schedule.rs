@@ -34,7 +34,7 @@ pub enum Target {
 /// A fault with a beginning and an end.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Fault {
-    /// Both guards refuse 5 % of CREATEs, and all other relays 6 %.
+    /// Both guards refuse 5 % of CREATEs, and all vanguards 6 %.
     BadDay,
     /// The first relay refuses half of its CREATEs, and the second cannot extend circuits.
     Overload(Target, Target),
@@ -59,7 +59,7 @@ impl Step {
     /// Returns its name in results.
     pub fn name(&self) -> String {
         let name = match self.fault {
-            Fault::BadDay => "all relays refuse 5 to 6 %",
+            Fault::BadDay => "relays refuse 5 to 6 %",
             Fault::Overload(..) => "half refused, no extends",
             Fault::Frozen(Target::Guard(_)) => "a guard frozen",
             Fault::Frozen(Target::Vanguard(_)) => "a vanguard frozen",

@@ -14,14 +14,14 @@ use super::subject::Subject;
 struct Refusals {
     /// A guard of the services.
     guard: u32,
-    /// Any other relay.
-    other: u32,
+    /// A vanguard.
+    vanguard: u32,
 }
 
 /// A relay calls itself overloaded from 0.5 %. The share of failed extends is assumed.
-const USUAL: Refusals = Refusals { guard: 5, other: 20 };
+const USUAL: Refusals = Refusals { guard: 5, vanguard: 20 };
 /// The refusals of [`Fault::BadDay`].
-const BAD_DAY: Refusals = Refusals { guard: 50, other: 60 };
+const BAD_DAY: Refusals = Refusals { guard: 50, vanguard: 60 };
 
 /// A schedule under way.
 pub struct Weather<'a> {
@@ -98,12 +98,12 @@ impl<'a> Weather<'a> {
         Ok(())
     }
 
-    /// Sets the refusals of all relays.
+    /// Sets the refusals of the services' relays. No relay on a client's path refuses: a client
+    /// process would add up the failures of all its users, and shun each point for two minutes.
     fn refuse(&self, refusals: Refusals) {
-        for relay in self.rough.relays() {
-            let is_guard = self.rough.all_guards().any(|guard| guard.nickname == relay.nickname);
-            relay.refuse(if is_guard { refusals.guard } else { refusals.other });
-        }
+        self.rough.all_guards().for_each(|guard| guard.refuse(refusals.guard));
+        let vanguards = self.rough.vanguards(2).iter().chain(self.rough.vanguards(3));
+        vanguards.for_each(|vanguard| vanguard.refuse(refusals.vanguard));
     }
 
     /// Returns a target's relay.
