@@ -6,7 +6,8 @@
 //! * A failed write is only logged. If arti's managers saw the error they would end their tasks,
 //!   and vanguards would no longer rotate.
 //! * During an upgrade the old process holds the lock on the files. The new process reads the same
-//!   guards and vanguards, and its writes are skipped until one of arti's tasks gets the lock.
+//!   guards and vanguards, and its writes are skipped until it gets the lock. It then writes its
+//!   vanguards at once: arti would write them only with the next consensus.
 //! * A stack may use the guards of another stack, its *leader*. Such a *follower* reads the guards
 //!   from the leader's files, and writes only its vanguards to its own files.
 

@@ -4,6 +4,8 @@
 //! A point moves only if a better path exists, and only so often, because an attacker can slow a
 //! path by flooding its point. The new path has the same guards and vanguards to choose from.
 
+use std::time::Duration;
+
 use rustbalance_runtime::{self as runtime, time};
 use tor_linkspec::RelayIds;
 use tor_llcrypto::pk::ed25519::Ed25519Identity;
@@ -11,6 +13,12 @@ use tor_llcrypto::pk::ed25519::Ed25519Identity;
 use super::paths::StemKind;
 use super::planner::{PathPlanner, StemNeeds};
 use super::point_paths::PathSlot;
+use crate::health::RelayVerdict;
+use crate::limits;
+
+/// How often a point on a bad path looks for a better one. A guard that stops refusing circuits
+/// causes no notification.
+const RETRY_INTERVAL: Duration = Duration::from_millis(limits::REFUSED_PAUSE_MS_MAX);
 
 impl PathPlanner {
     /// Waits until the point in `slot`, at the relay `point`, should leave `path`. Counts the move.
@@ -20,11 +28,15 @@ impl PathPlanner {
         point: &RelayIds,
         slot: PathSlot<'_>,
     ) {
-        let mut changes = self.paths.guards.health.changes();
+        let health = &self.paths.guards.health;
+        let mut changes = health.changes();
         runtime::sleep_until(slot.next_move_at(time::now())).await;
         while !self.has_better_path(path, point, slot).await {
-            // Cannot fail: `self` holds the sender.
-            let _ = changes.changed().await;
+            tokio::select! {
+                // Cannot fail: `self` holds the sender.
+                _ = changes.changed() => {}
+                () = runtime::sleep(RETRY_INTERVAL), if health.verdicts().harm(path) => {}
+            }
         }
         slot.note_move(time::now());
     }
@@ -45,7 +57,10 @@ impl PathPlanner {
             StemNeeds { slot: Some(slot), ..StemNeeds::new(StemKind::Introduction, Some(point)) };
         let plan = self.plan(needs).await;
         plan.is_ok_and(|plan| {
-            !verdicts.harm(&plan.relays) && (is_harmed || plan.relays[0] != *guard)
+            // A build that the guard refuses would use up a move.
+            verdicts.of((0, plan.relays[0])) <= RelayVerdict::Suspected
+                && !verdicts.harm(&plan.relays)
+                && (is_harmed || plan.relays[0] != *guard)
         })
     }
 }

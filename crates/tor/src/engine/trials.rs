@@ -32,10 +32,12 @@ pub(super) fn start_due(builder: &Arc<StemBuilder>) {
     }
 }
 
-/// Returns the time within which a healthy guard sends a cell on an idle link.
+/// Returns the time within which a healthy guard nearly always sends a cell on an idle link.
 fn quiet_max(paths: &StackPaths) -> Duration {
     let (_, longest) = paths.padding((*paths.directory.params()).as_ref());
-    let is_padded = paths.has_padding_of_relays && !longest.is_zero();
-    let silence = if is_padded { longest } else { Duration::from_secs(limits::KEEPALIVE_SECONDS) };
-    silence + Duration::from_millis(limits::PADDING_OVERDUE_MS)
+    if paths.has_padding_of_relays && !longest.is_zero() {
+        longest * limits::QUIET_PADDING_TIMEOUTS
+    } else {
+        Duration::from_secs(limits::QUIET_SECONDS_UNPADDED)
+    }
 }

@@ -19,7 +19,8 @@ use crate::limits::{self, health};
 /// The relays of each layer, by number.
 const LAYERS: [&[u8]; 3] = [&[0, 1], &[10, 11, 12, 13], &[20, 21, 22, 23, 24, 25]];
 const STEP_MS: u64 = 125;
-const QUIET_MAX: Duration = Duration::from_secs(12);
+/// With the public network's `nf_ito_high`.
+const QUIET_MAX: Duration = Duration::from_millis(9_500 * health::QUIET_PADDING_TIMEOUTS as u64);
 
 #[derive(Clone, Copy, Debug, PartialEq)]
 enum Trouble {
@@ -248,7 +249,8 @@ fn a_frozen_guard_is_noticed_without_clients_and_keeps_its_link() {
     each_seed(|world| {
         world.run(30, false);
         world.troubles.insert(0, Trouble::Frozen);
-        world.run(20, false);
+        // That leaves the points eight of the 45 seconds in which service has to be back.
+        world.run(37, false);
         assert!(world.should_point_leave([0, 10, 20]) && !world.should_point_leave([1, 10, 20]));
         assert!(!world.links[0].hop.is_silent(world.now + Duration::from_secs(50)));
         assert_eq!((world.run(30, true).harmed, world.creates[0]), (0, 0));

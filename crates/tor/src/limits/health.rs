@@ -9,11 +9,13 @@ pub(crate) const POLL_MS: u64 = 1_000;
 /// A guard that sends nothing for this long after a CREATE gets no further circuit.
 pub(crate) const SILENT_MS: u64 = 2_000;
 
-/// A guard gets a trial when its padding is overdue by this much.
-pub(crate) const PADDING_OVERDUE_MS: u64 = 2_500;
+/// A guard gets a trial when it has sent nothing for this many of the longest padding timeouts. One
+/// is too few: a relay also restarts its timer at each PADDING of ours.
+pub(crate) const QUIET_PADDING_TIMEOUTS: u32 = 3;
 
-/// On a link without padding, C tor sends a cell after this time (`KeepalivePeriod`).
-pub(crate) const KEEPALIVE_SECONDS: u64 = 300;
+/// On a link without padding, a guard gets a trial after this time without a cell. C tor sends one
+/// after 300 s (`KeepalivePeriod`).
+pub(crate) const QUIET_SECONDS_UNPADDED: u64 = 310;
 
 /// A build is late after twice the usual time, but no sooner than this. Another build is then
 /// started, and the late build continues too.
