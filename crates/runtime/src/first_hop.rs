@@ -67,6 +67,13 @@ impl FirstHop {
     pub fn is_late(&self, now: Instant) -> bool {
         is_older(self.asked_at, Duration::from_millis(limits::CREATE_LATE_MS), now)
     }
+
+    /// Whether the relay has recently created a multi-hop circuit, and has not recently refused a
+    /// circuit. Kept for programs that were written against a release.
+    pub fn makes_circuits(&self, now: Instant) -> bool {
+        is_within(self.created_at, Duration::from_secs(limits::REFUSED_SLOW_SECONDS), now)
+            && !is_within(self.refused_at, Duration::from_millis(limits::REFUSED_WINDOW_MS), now)
+    }
 }
 
 /// The recently closed links and failed connections of one Tor stack (one set of arti's link, guard

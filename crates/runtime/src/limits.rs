@@ -176,6 +176,9 @@ pub const DESTROYS_HELD_MAX: usize = 4096;
 /// How often the control core measures each core's lag: how long a task waits before it runs.
 pub const LAG_POLL_MS: u64 = 1000;
 
+/// How long a refusal counts in `FirstHop::makes_circuits`.
+pub const REFUSED_WINDOW_MS: u64 = 10_000;
+
 /// A guard's refusals of circuits are forgotten after this time without another.
 pub const REFUSED_SLOW_SECONDS: u64 = 60;
 
