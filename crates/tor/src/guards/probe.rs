@@ -14,10 +14,13 @@
 //! | `Primary` | uses a primary guard | `Unknown`, when the guard's link has closed |
 //! | `NonPrimary` | uses the guard that was found | `Primary`; or `Probing` if the link closes |
 //!
-//! Each round dials the primary guards, and then one non-primary guard, a different one in each
-//! round. No failure counts against a guard until a newly opened link proves that our network is
-//! up. That link may lead to a non-primary guard. Before such a guard gets a circuit, all guards
-//! that arti ranks higher are dialled once more.
+//! Each round dials the primary guards, and then one non-primary guard. After a refusal the next
+//! round takes another one. Silence everywhere points to our own network, so the rounds then take
+//! turns among the few best ([`silent_guards_max`]).
+//!
+//! No failure counts against a guard until a newly opened link proves that our network is up. That
+//! link may lead to a non-primary guard. Before such a guard gets a circuit, all guards that arti
+//! ranks higher are dialled once more.
 
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Weak};
@@ -90,6 +93,13 @@ struct Probe {
 /// `usable` resolves at once only for a primary guard.
 pub(crate) fn is_primary(usable: &mut GuardUsable) -> bool {
     usable.now_or_never() == Some(Ok(true))
+}
+
+/// Returns how many silent non-primary guards a probe dials in turn, after `down_for` without a
+/// guard: one, and one more each time that the outage has doubled in length.
+fn silent_guards_max(down_for: Duration) -> usize {
+    let steps = down_for.as_secs() / limits::guards::GUARD_PROBE_WIDEN_SECONDS;
+    1 + (steps + 1).ilog2() as usize
 }
 
 fn is_open(link: &Weak<Channel>) -> bool {
@@ -262,7 +272,16 @@ impl Probe {
         // Only a new link proves that the network is up: a link from before an outage stays open
         // while packets are dropped.
         let had_link = self.has_link(&other);
-        self.dial(&mut other).await.filter(|_| !had_link)?;
+        let dialled = time::now();
+        if self.dial(&mut other).await.is_none() || had_link {
+            let now = time::now();
+            let is_silent = now.saturating_duration_since(dialled) >= PROBE_PAUSE;
+            let down_for = now.saturating_duration_since(self.down_since.unwrap_or(now));
+            if is_silent && others_tried.len() >= silent_guards_max(down_for) {
+                *others_tried = RelayIdSet::new();
+            }
+            return None;
+        }
         // Our network is up. Do not use `other` yet: first dial the guards that arti ranks higher
         // once more. `AttemptAbandoned` counts as neither success nor failure.
         other.report(GuardStatus::AttemptAbandoned).await;
@@ -424,5 +443,18 @@ impl SelectedGuard {
     async fn report(self, status: GuardStatus) {
         self.monitor.report(status);
         let _ = runtime::timeout(PROBE_PAUSE, self.usable).await;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use super::silent_guards_max;
+
+    #[test]
+    fn an_outage_of_five_minutes_dials_two_further_guards_and_one_of_a_day_ten() {
+        let guards = [0, 119, 120, 300, 3_600, 86_400].map(Duration::from_secs);
+        assert_eq!(guards.map(silent_guards_max), [1, 1, 2, 2, 5, 10]);
     }
 }

@@ -11,6 +11,10 @@ pub(crate) const GUARD_PROBE_MS_MAX: u64 = 5_000;
 /// back. Also the wait for a silent primary guard before the next one is dialled in parallel.
 pub(crate) const GUARD_PROBE_PAUSE_MS: u64 = 2_000;
 
+/// While no guard answers at all, a probe dials a second non-primary guard after this time, a third
+/// after three times as long, and a fourth after seven times.
+pub(crate) const GUARD_PROBE_WIDEN_SECONDS: u64 = 120;
+
 /// How long a core caches the guards that arti has selected.
 pub(crate) const GUARD_CACHE_MS: u64 = 5_000;
 
