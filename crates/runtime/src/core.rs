@@ -301,7 +301,7 @@ impl CoreGroup {
             engine_handle: OnceLock::new(),
             ends: OnceLock::new(),
             second_link: OnceLock::new(),
-            has_timed_out: AtomicBool::new(false),
+            end: OnceLock::new(),
             is_direct,
             index: Arc::clone(&self.link_index),
         });

@@ -5,7 +5,7 @@
 
 use std::any::Any;
 use std::collections::BTreeMap;
-use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, OnceLock, PoisonError, RwLock, Weak};
 
 use rand::seq::IndexedRandom as _;
@@ -45,12 +45,21 @@ pub struct LinkRecord {
     pub(crate) ends: OnceLock<LinkEnds>,
     /// Set with the handshake if the relay may count an earlier link too.
     pub(crate) second_link: OnceLock<SecondLink>,
-    /// Whether the kernel has given the connection up, without the relay's knowledge.
-    pub(crate) has_timed_out: AtomicBool,
+    /// Set if the link's end shows whether the relay knows of that end.
+    pub(crate) end: OnceLock<LinkEnd>,
     /// Whether the link was opened for one-hop circuits, in single onion mode.
     pub(crate) is_direct: bool,
     /// The index that lists the link by its relay.
     pub(crate) index: Arc<LinkIndex>,
+}
+
+/// How a link has ended.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum LinkEnd {
+    /// Our kernel has given the connection up, without the relay's knowledge.
+    TimedOut,
+    /// The relay has closed the connection.
+    ClosedByRelay,
 }
 
 /// An index of the open links that have completed their handshake.
@@ -79,8 +88,9 @@ impl Drop for LinkRecord {
             self.guard_history.note_closed(guard, now);
             // A link that was only silent may end at a proxy, which goes on holding the guard's
             // side.
-            let has_timed_out = *self.has_timed_out.get_mut();
+            let has_timed_out = self.end.get() == Some(&LinkEnd::TimedOut);
             if let Some(ends) = self.ends.get()
+                && self.end.get() != Some(&LinkEnd::ClosedByRelay)
                 && (has_timed_out || first_hop.is_unanswered(now))
             {
                 let unused_since = first_hop.heard_at.unwrap_or(now);
@@ -190,9 +200,14 @@ pub fn guard_link_ends(selected: UnansweredLinks) -> Vec<LinkEnds> {
         .links()
         .into_iter()
         .filter_map(|link| link.ends.get().copied().filter(|_| is_selected(link.first_hop())));
-    let is_proxy = |peer| group.reachable.get().is_some_and(|reachable| reachable.is_proxy(peer));
     let half_open = group.guard_history.half_open.to_reset(now).into_iter();
     half_open.chain(open).filter(|ends| !is_proxy(ends.peer)).collect()
+}
+
+/// Whether `peer` is the address of the `outbound_proxy`.
+pub(crate) fn is_proxy(peer: std::net::SocketAddr) -> bool {
+    let Some(group) = current_group() else { return false };
+    group.reachable.get().is_some_and(|reachable| reachable.is_proxy(peer))
 }
 
 /// Returns the shared handles (see [`set_shared`]) of a stack's links to `relay`, newest first.

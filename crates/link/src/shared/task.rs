@@ -155,6 +155,8 @@ impl LinkTask {
                 // End of file, unless receiving was stopped for a hand-over.
                 connection.send_state().ok_or(io::ErrorKind::UnexpectedEof)?;
             } else if !connection.receive(received)? {
+                // The relay has ended TLS in good order.
+                connection.stream.note_error(io::ErrorKind::UnexpectedEof);
                 return Poll::Ready(Ok(()));
             }
         }

@@ -3,11 +3,11 @@
 
 use std::io;
 use std::net::{Ipv4Addr, SocketAddr};
-use std::sync::atomic::Ordering;
 
 use super::{LinkSocket, LinkStream, new_socket};
 use crate::core::CoreGroup;
 use crate::half_open::LinkEnds;
+use crate::link_record::{LinkEnd, is_proxy};
 use crate::time;
 
 /// Connects to `peer` from the port of a half-open link. Returns `None` if there is no such link
@@ -65,12 +65,15 @@ impl LinkStream {
 
     /// Records the error with which the link has ended.
     pub fn note_error(&self, error: io::ErrorKind) {
-        use io::ErrorKind::{HostUnreachable, NetworkUnreachable, TimedOut};
-        // At a timeout the kernel reports the last ICMP error, if there was one.
-        if let (Some(record), TimedOut | HostUnreachable | NetworkUnreachable) =
-            (&self.record, error)
-        {
-            record.has_timed_out.store(true, Ordering::Relaxed);
-        }
+        use io::ErrorKind::{HostUnreachable, NetworkUnreachable, TimedOut, UnexpectedEof};
+        let Some(record) = &self.record else { return };
+        let end = match error {
+            // At a timeout the kernel reports the last ICMP error, if there was one.
+            TimedOut | HostUnreachable | NetworkUnreachable => LinkEnd::TimedOut,
+            // A reset proves nothing: a NAT that has lost the connection sends one too.
+            UnexpectedEof if !is_proxy(record.peer) => LinkEnd::ClosedByRelay,
+            _ => return,
+        };
+        let _ = record.end.set(end);
     }
 }
