@@ -34,6 +34,11 @@ pub(crate) const HANDOVER_REPEAT_MS_MAX: u64 = 3_000;
 /// new circuits from one address, and the wait lets that allowance refill.
 pub const HANDOVER_REST_MS_MAX: u64 = 15_000;
 
+/// A new process that has no introduction point after this time cannot serve, and ends. Each of its
+/// three or more points has then had several attempts.
+#[cfg(feature = "admin")]
+pub(crate) const HANDOVER_FIRST_POINT_SECONDS_MAX: u64 = 20;
+
 /// Longest time that a new process waits for all its introduction points to be established. It then
 /// asks the old process to release the state directory.
 pub const HANDOVER_POINTS_SECONDS_MAX: u64 = 60;

@@ -3,6 +3,9 @@
 
 use std::time::Instant;
 
+use nix::sys::signal::Signal;
+use rustbalance_lab::wait_until;
+use support::recovery::served_again;
 use support::rough::{Outcomes, RoughService, last_for};
 
 /// Seconds in which the service may find out that a guard refuses everything.
@@ -70,4 +73,21 @@ fn two_guards_that_refuse_everything_get_about_two_creates_a_second_and_serve_af
     assert!(creates[0] + creates[1] <= CREATES_MAX, "{creates:?}");
     assert!(first.is_some(), "no client was served afterwards\n{}", site.service.log());
     assert_eq!(site.relays_added(), [].into());
+}
+
+#[test]
+fn a_new_process_that_gets_no_circuit_ends_with_the_reason_and_the_old_one_serves() {
+    let site = RoughService::start();
+    let guards = site.rough.guards();
+    guards.iter().for_each(|guard| guard.refuse(1000));
+    let begun = Instant::now();
+    site.service.signal(Signal::SIGUSR2);
+    let has_failed =
+        || Some(site.service.log()).filter(|log| log.contains("this process continues"));
+    let log = wait_until("the upgrade fails", 60, has_failed)
+        .unwrap_or_else(|error| panic!("{error}\n{}", site.service.log()));
+    println!("the upgrade has failed after {:.1?}", begun.elapsed());
+    assert!(log.contains("no introduction point within 20 s: the guards refuse"), "{log}");
+    guards.iter().for_each(|guard| guard.refuse(0));
+    served_again(&site.clients[0], &site.service, 60);
 }

@@ -268,9 +268,12 @@ impl AdminHandler {
     /// points, the surplus instances are not awaited.
     ///
     /// # Errors
-    /// When the old process still holds the directory.
+    /// When this process gets no introduction point, or the old process still holds the directory.
     pub(crate) async fn take_over(&self, predecessor: Predecessor) -> Result<Successor, String> {
         let Components { registry, stacks, .. } = &self.components;
+        if !predecessor.offer.stands_by {
+            self.wait_for_first_point().await?;
+        }
         let has_points =
             || registry.all().iter().all(|shared| shared.service.has_essential_points());
         let points_ready = async {
@@ -295,6 +298,34 @@ impl AdminHandler {
         // fails before it is ready.
         defer_points(registry, !self.has_old_process_ended());
         Ok(successor)
+    }
+
+    /// Waits until some instance in this process has an introduction point. Returns at once if no
+    /// instance needs one, or if the old process has ended.
+    async fn wait_for_first_point(&self) -> Result<(), String> {
+        let Components { registry, stacks, cores, .. } = &self.components;
+        let lacks_points = || {
+            let services = registry.all();
+            let holders: Vec<_> =
+                services.iter().flat_map(|shared| shared.service.point_holders()).collect();
+            !holders.is_empty() && holders.iter().all(|local| local.points().is_empty())
+        };
+        let first_point = async {
+            while lacks_points() && !self.has_old_process_ended() {
+                tokio::time::sleep(Duration::from_millis(20)).await;
+            }
+        };
+        let seconds = limits::HANDOVER_FIRST_POINT_SECONDS_MAX;
+        tokio::time::timeout(Duration::from_secs(seconds), first_point).await.map_err(|_| {
+            let cause = if running_stacks(stacks).any(|stack| stack.creates_refused_total() > 0) {
+                "the guards refuse circuits"
+            } else if cores.group.links().iter().all(|link| link.first_hop().relay.is_none()) {
+                "no guard is reachable"
+            } else {
+                "no relay has answered"
+            };
+            format!("no introduction point within {seconds} s: {cause}; the old process goes on")
+        })
     }
 
     /// Command the old process to end once this process has published its descriptors, and wait for
