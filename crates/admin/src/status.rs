@@ -23,6 +23,7 @@ pub use rustbalance_onion::status::{
 pub use rustbalance_proxy::status::{BackendState, BackendStatus, CircuitsStatus, ListenStatus};
 pub use rustbalance_tor::status::{LinkStatus, NetworkStatus};
 use rustbalance_types::histogram::Durations;
+pub use rustbalance_types::serving::{PortServingStatus, ServingLevel, ServingStatus, ServingStep};
 use serde::{Deserialize, Serialize};
 
 pub use self::cluster::{ClusterDescriptor, ClusterStatus, NodeRole, NodeState, NodeStatus};

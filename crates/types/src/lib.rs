@@ -5,6 +5,7 @@
 //! |---|---|
 //! | streams and instances | [`stream`], [`circuit_number`], [`role`], [`stage`], [`name32`] |
 //! | counting and limiting | [`counters`], [`histogram`], [`overload`], [`allowance`], [`limits`] |
+//! | whether clients are served | [`serving`] |
 //! | the log | [`log_book`], [`redact`], [`repeats`], [`lost_lines`] |
 //! | stored state | [`state_dir`], [`whole_file`], [`file_version`] |
 //! | other files, secrets | [`bounded_file`], [`no_follow`], [`socket_file`], [`secret`] |
@@ -27,6 +28,7 @@ pub mod redact;
 pub mod repeats;
 pub mod role;
 pub mod secret;
+pub mod serving;
 pub mod socket_file;
 pub mod stage;
 pub mod state_dir;

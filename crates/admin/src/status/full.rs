@@ -13,8 +13,8 @@ use serde::ser::Error as _;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use serde_json::Value;
 
-use super::ProcessStatus;
 use super::merged::Merged;
+use super::{ProcessStatus, ServingStatus};
 
 /// A snapshot of the whole process, from `Running::full_status`. Its JSON form is what `rustbalance
 /// status --json` prints. Dereferences to [`ProcessStatus`].
@@ -37,6 +37,11 @@ pub struct StatusExtension {
     /// Whether the process is ready; see [`FullStatus::is_ready`]. `None` if the status comes from
     /// an earlier release, which lacks this field.
     pub ready: Option<bool>,
+    /// Whether a new client gets through this process: the worst answer of its configured services.
+    /// `None` if the status comes from an earlier release.
+    pub serving: Option<ServingStatus>,
+    /// Whether each Tor stack can build circuits, in the order of the stacks' numbers.
+    pub stacks: Vec<ServingStatus>,
     /// One entry for each of [`ProcessStatus::services`], in the same order.
     pub services: Vec<ServiceStatusExtension>,
 }
@@ -54,6 +59,9 @@ pub struct ServiceStatusExtension {
     /// How many clients a second may currently be taken from the proof-of-work queue; `None` if
     /// proof of work is off.
     pub pow_queue_rate: Option<u32>,
+    /// Whether a new client gets through to this service here, and if not, why. `None` if the
+    /// status comes from an earlier release.
+    pub serving: Option<ServingStatus>,
 }
 
 impl FullStatus {
