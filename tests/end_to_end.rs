@@ -87,6 +87,8 @@ mod systemd;
 mod torrc;
 #[path = "end_to_end/turbo.rs"]
 mod turbo;
+#[path = "end_to_end/unreachable.rs"]
+mod unreachable;
 #[path = "end_to_end/upgrade.rs"]
 mod upgrade;
 #[path = "end_to_end/vaults.rs"]

@@ -63,7 +63,8 @@ impl Node {
                  listen = {address:?}\n{}",
                 more.turbo_lines
             ),
-            top_lines: "drain_s = 3".to_owned(),
+            top_lines: if more.top_lines.is_empty() { "drain_s = 3" } else { &more.top_lines }
+                .to_owned(),
             fault: more.fault.clone(),
             group: nix::unistd::geteuid().is_root().then(|| GROUPS + number as u32),
             ..Spec::default()

@@ -33,11 +33,19 @@ fn format_readiness(status: &FullStatus) -> String {
     // `extension` has further fields of each service. `added` marks a service that was added at run
     // time, and so is not in the configuration.
     let services = status.services.iter().zip(&status.extension.services);
-    let not_ready = services.filter(|(service, extension)| !extension.added && !service.is_ready());
-    let lines = not_ready.map(|(service, _)| {
-        let reason = service.reason.as_deref().unwrap_or("its descriptor is not on the HSDirs");
-        format!("{}: not ready ({reason})\n", service.name)
-    });
+    let lines =
+        services.filter(|(_, extension)| !extension.added).filter_map(|(service, extension)| {
+            // A process of an earlier release has no `serving`.
+            let (serves, cause) = match &extension.serving {
+                Some(serving) => {
+                    let failure = serving.step.zip(serving.cause.as_ref());
+                    (serving.serves(), failure.map(|(step, cause)| format!("{step}: {cause}")))
+                }
+                None => (service.is_ready(), service.reason.clone()),
+            };
+            let cause = cause.as_deref().unwrap_or("its descriptor is not on the HSDirs");
+            (!serves).then(|| format!("{}: not ready ({cause})\n", service.name))
+        });
     cluster_problems(status) + &lines.collect::<String>()
 }
 

@@ -1,40 +1,44 @@
-//! Checks whether a service's instances on this machine can serve clients. Each instance supplies a
-//! *share* of the introduction points in the descriptors. An instance without a backend, or one
-//! that is overloaded, gives up its share, and other instances supply those points instead.
+//! Gives no work to the instances of a service that cannot serve, while others can. It asks
+//! [`crate::serving`] each second, and moves two things:
 //!
-//! | fault that lasts 10 s | instances that give up their share | recovery time |
+//! * *Clients* go to another core or node at the first check that finds a fault.
+//! * An instance's *share* of the introduction points in the descriptors moves when the fault has
+//!   lasted, and returns after a recovery time. Otherwise each wave of clients would cause new
+//!   descriptors with other points.
+//!
+//! | fault | instances that give up their share | recovery time |
 //! |---|---|---|
-//! | no backend is up | all on this machine | 10 s |
+//! | a port has no backend | all on this machine | 10 s |
 //! | memory is short: new clients are refused | all on this machine | 60 s |
-//! | a guard refuses circuits, so they are built one at a time | those on that Tor stack | 60 s |
-//! | introductions are dropped: a queue is full or slow, or cores are full | that instance | 60 s |
+//! | no guard builds circuits, for 10 s | those on that Tor stack | 60 s |
+//! | introductions are dropped for 10 s: a queue is full or slow | that instance | 60 s |
 //!
-//! An instance gets its share back when the fault has been absent for the recovery time.
-//!
-//! An instance with one of the last three faults is *overloaded*. If all instances that have points
-//! are overloaded, all keep their share: no other instance could take it.
-//!
-//! The control core checks each second. Both a fault and the recovery from it have to last for a
-//! while. Otherwise each wave of clients would cause new descriptors with other points.
+//! A machine that has one dead port and one that works keeps its clients and half its share, unless
+//! another machine serves every port. If all instances that have points would give up their share,
+//! all keep it.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use rustbalance_onion::ExternalInstance;
+use rustbalance_onion::publish::permit::Reason;
 use rustbalance_onion::service::LocalInstance;
 use rustbalance_onion::status::Engine;
-use rustbalance_proxy::status::{BackendState, BackendStatus};
+use rustbalance_policy::serving::ServingState;
 use rustbalance_runtime as runtime;
 use rustbalance_types::overload::Overload;
 use rustbalance_types::role::Role;
+use rustbalance_types::serving::{ServingLevel, ServingStep};
+use tokio::sync::watch;
 
+use crate::command::RunCommand;
 use crate::limits;
 use crate::registry::ServiceShared;
+use crate::serving::{self, ServingContext};
 use crate::stacks::Stacks;
 
-/// The reason shown for an instance whose guard refuses circuits.
-const REFUSED: &str = "overloaded: a guard refuses circuits";
+/// The reason shown for an instance whose guards are unreachable, silent, or refuse circuits.
+const REFUSED: &str = "no guard of its Tor stack builds circuits";
 /// The reason shown for an instance that drops introductions.
 const DROPPED: &str = "overloaded: introductions were dropped, since a queue was full or too slow";
 
@@ -91,8 +95,8 @@ impl WatchedInstance {
         WatchedInstance { dropped_total: 0, dropped_at: None, health, reason: DROPPED }
     }
 
-    /// Record the instance's count of dropped introductions, and whether a guard has `refused` its
-    /// circuits. Returns the cause if the instance now counts as overloaded.
+    /// Record the instance's count of dropped introductions, and whether its circuits are `refused`
+    /// or unanswered. Returns the cause if the instance now gives up its share.
     fn note(&mut self, dropped_total: u64, refused: bool, now: Instant) -> Option<&'static str> {
         if dropped_total > self.dropped_total {
             self.dropped_total = dropped_total;
@@ -125,94 +129,94 @@ fn reasons_to_give_up(
     overloaded.iter().map(|why| why.filter(|_| any_healthy || external_serves)).collect()
 }
 
-/// Whether some backend is up, or the service has no backends at all.
-fn has_backend(backends: &[BackendStatus]) -> bool {
-    backends.is_empty() || backends.iter().any(|backend| backend.state == BackendState::Up)
-}
-
-/// Returns a message that lists the ports whose backends are all down, or `None` if there is no
-/// such port. The backends' states come from the service's proxy (`plane`).
-pub fn closed_ports(service: &ServiceShared) -> Option<String> {
-    let mut ports = BTreeMap::<u16, bool>::new();
-    for backend in service.plane.status() {
-        *ports.entry(backend.virtual_port).or_default() |= backend.state == BackendState::Up;
-    }
-    let closed = ports.iter().filter(|(_, is_up)| !**is_up).map(|(port, _)| port.to_string());
-    let closed: Vec<String> = closed.collect();
-    (!closed.is_empty()).then(|| format!("no backend is up for port {}", closed.join(", ")))
-}
-
-/// Check this machine's health and set the shares of a service's instances, for as long as the
-/// future is polled. A service's only instance always keeps its share.
-pub async fn watch(service: &ServiceShared, stacks: &Stacks, overload: &Overload) {
-    let mut machine = MachineHealth::new();
+/// Check whether a service can serve, and move its clients and shares, for as long as the future is
+/// polled. `command` is that of the whole process.
+pub async fn watch(
+    service: &ServiceShared,
+    stacks: &Stacks,
+    overload: &Overload,
+    command: &watch::Receiver<RunCommand>,
+) {
+    let mut share = MachineShare::default();
     let mut watched = Vec::new();
-    let mut closed = None;
+    let mut logged = None;
     loop {
-        match (std::mem::replace(&mut closed, closed_ports(service)), &closed) {
-            (before, now) if before == *now => {}
-            (_, Some(now)) => tracing::warn!(service = service.name(), "degraded: {now}"),
-            (_, None) => tracing::info!(service = service.name(), "each port has a backend again"),
-        }
-        let locals = service.service.local_instances();
+        let command = *command.borrow();
+        let state = serving::check(service, ServingContext { stacks, overload, command });
         let now = Instant::now();
-        let externals = service.service.external_instances().len();
-        if externals > 0 && locals.len() + externals > 1 {
-            machine.check(service, overload, now);
-        } else {
-            // There is no other instance that could take a share.
-            machine = MachineHealth::new();
-            service.service.set_local_percent(100);
-            // Stop referring clients to other nodes for lack of a backend.
-            service.service.referrals.prefer(false);
-        }
-        sync_instances(&mut watched, &locals, WatchedInstance::new);
+        log_change(service, &state, &mut logged);
+        let elsewhere = service.service.best_percent_elsewhere();
+        service.service.referrals.prefer(prefers_others(&state, elsewhere));
+        let percent = share.percent(&state, elsewhere, now);
+        // Without another instance that could take the share, a new descriptor would help no
+        // client.
+        let externals = service.service.external_instances();
+        let has_others = externals.iter().any(|external| external.config.engine != Engine::Ctor);
+        service.service.set_local_percent(if has_others { percent } else { 100 });
+        sync_instances(&mut watched, &service.service.local_instances(), WatchedInstance::new);
         check_instances(&mut watched, service, stacks, now);
         runtime::sleep(Duration::from_millis(limits::HEALTH_POLL_MS)).await;
     }
 }
 
-/// The health flags that affect every instance on this machine.
-struct MachineHealth {
-    /// Whether a backend is up.
-    backends: DebouncedHealth,
-    /// Whether there is memory for new clients.
-    memory: DebouncedHealth,
+/// Logs a change of the level or of the failing step, from the first time that clients are served.
+/// `logged` has the previous values.
+fn log_change(
+    service: &ServiceShared,
+    state: &ServingState,
+    logged: &mut Option<(ServingLevel, Option<ServingStep>)>,
+) {
+    let status = state.status();
+    let is_ending = service.is_replaced()
+        || service.command() != RunCommand::Serve
+        || service.service.publish_right.is_withheld(Reason::HandedOver)
+        || status.step == Some(ServingStep::Process);
+    let has_started =
+        logged.is_some() || status.step.is_none_or(|step| step >= ServingStep::Backend);
+    if is_ending || !has_started {
+        return;
+    }
+    let before = logged.replace((status.level, status.step)).unwrap_or((ServingLevel::Up, None));
+    if before == (status.level, status.step) {
+        return;
+    }
+    let name = service.name();
+    let cause = status.cause.unwrap_or_default();
+    match status.level {
+        ServingLevel::Up => tracing::info!(service = name, "new clients get through again"),
+        ServingLevel::Degraded => tracing::warn!(service = name, "degraded: {cause}"),
+        _ => tracing::warn!(service = name, "down: {cause}"),
+    }
 }
 
-impl MachineHealth {
-    fn new() -> MachineHealth {
-        let backends = DebouncedHealth::new(limits::HEALTH_MS);
-        MachineHealth { backends, memory: DebouncedHealth::new(limits::OVERLOAD_RECOVERY_MS) }
-    }
+/// Whether new clients should go to other nodes. `elsewhere` is the best share of another machine.
+fn prefers_others(state: &ServingState, elsewhere: u8) -> bool {
+    state.has_fault(ServingStep::Guards)
+        || state.stops_all(ServingStep::Backend)
+        || state.has_fault(ServingStep::Backend) && elsewhere == 100
+}
 
-    /// Check the backends and memory. If either is unhealthy, all of the service's instances on
-    /// this machine give up their share.
-    fn check(&mut self, service: &ServiceShared, overload: &Overload, now: Instant) {
-        let was_healthy = self.backends.reported && self.memory.reported;
-        let has_backend = has_backend(&service.plane.status());
-        // Without a backend, pass new clients to other nodes of the cluster at once (*referrals*).
-        // Unlike giving up a share, that needs no new descriptor.
-        service.service.referrals.prefer(!has_backend);
-        let backends = self.backends.note(has_backend, now);
-        let memory = self.memory.note(!overload.is_short(), now);
-        let is_healthy = backends && memory;
-        let name = service.name();
-        if is_healthy == was_healthy {
-            return;
+/// The share of all instances on this machine.
+#[derive(Default)]
+struct MachineShare {
+    /// The percentage at the last fault, and until when it holds.
+    lowered: Option<(u8, Instant)>,
+}
+
+impl MachineShare {
+    /// Returns the percentage of their share that the instances get. `elsewhere` is the best
+    /// percentage of another machine.
+    fn percent(&mut self, state: &ServingState, elsewhere: u8, now: Instant) -> u8 {
+        let until = |ms| now + Duration::from_millis(ms);
+        if state.has_lasted(ServingStep::Memory) {
+            self.lowered = Some((0, until(limits::OVERLOAD_RECOVERY_MS)));
+        } else if state.has_lasted(ServingStep::Backend) {
+            let is_worse = elsewhere == 100 || state.stops_all(ServingStep::Backend);
+            let percent = if is_worse { 0 } else { limits::HEALTH_PARTIAL_PERCENT };
+            self.lowered = Some((percent, until(limits::HEALTH_MS)));
         }
-        match (is_healthy, backends) {
-            (true, _) => tracing::info!(service = name, "served from this machine again"),
-            (false, false) => tracing::warn!(
-                service = name,
-                "no backend is up: instances on other machines take the clients"
-            ),
-            (false, true) => tracing::warn!(
-                service = name,
-                "memory is short: instances on other machines take the clients"
-            ),
-        }
-        service.service.set_local_percent(if is_healthy { 100 } else { 0 });
+        self.lowered.take_if(|(_, until)| *until <= now);
+        self.lowered.map_or(100, |(percent, _)| percent)
     }
 }
 
@@ -239,7 +243,10 @@ fn check_instances(
     now: Instant,
 ) {
     let check = |(local, watched): &mut (Arc<LocalInstance>, WatchedInstance)| {
-        let refused = stacks.guard_refuses_circuits(local.entry.core);
+        let refused = stacks.guard_fault(stacks.number_for_core(local.entry.core)).is_some();
+        // In single onion mode a client's circuit uses no guard.
+        let refused = refused && service.service.settings.single_onion.is_none();
+        local.set_lacks_guards(refused);
         // Also count the introductions that went to another node because all cores here were full.
         let dropped = local.counters.queue_full_total() + local.counters.handed_for_room_total();
         watched.note(dropped, refused, now)
@@ -285,8 +292,12 @@ fn check_instances(
 mod tests {
     use std::time::{Duration, Instant};
 
+    use rustbalance_policy::serving::{FaultScope, ServingFault, ServingState};
+    use rustbalance_types::serving::ServingStep;
+
     use super::{
-        DROPPED, DebouncedHealth, REFUSED, WatchedInstance, reasons_to_give_up, sync_instances,
+        DROPPED, DebouncedHealth, MachineShare, REFUSED, WatchedInstance, prefers_others,
+        reasons_to_give_up, sync_instances,
     };
     use crate::limits;
     use crate::registry::testing::{registry, service};
@@ -304,6 +315,35 @@ mod tests {
         assert!(!health.note(false, start + short + long));
         assert!(!health.note(true, start + 2 * long), "nor is the recovery told at once");
         assert!(health.note(true, start + 3 * long));
+    }
+
+    /// Returns whether clients go elsewhere, and the share, when the `dead` ones of two ports have
+    /// had no backend for `seconds`.
+    fn with_dead_ports(dead: &[u16], seconds: u64, elsewhere: u8) -> (bool, u8) {
+        let mut state = ServingState::default();
+        let start = Instant::now();
+        let end = start + Duration::from_secs(seconds);
+        let fault = |port: &u16| ServingFault {
+            step: ServingStep::Backend,
+            scope: FaultScope::Port(*port),
+            cause: String::new(),
+        };
+        for now in [start, end] {
+            let faults = dead.iter().map(fault).collect();
+            state.note(faults, vec![80, 443], now, std::time::SystemTime::UNIX_EPOCH);
+        }
+        (prefers_others(&state, elsewhere), MachineShare::default().percent(&state, elsewhere, end))
+    }
+
+    #[test]
+    fn a_machine_with_a_dead_port_leaves_its_clients_to_a_better_one_and_to_no_worse() {
+        let partial = limits::HEALTH_PARTIAL_PERCENT;
+        assert_eq!(with_dead_ports(&[], 60, 100), (false, 100));
+        assert_eq!(with_dead_ports(&[80], 1, 100), (true, 100), "a restart costs no descriptor");
+        assert_eq!(with_dead_ports(&[80], 10, 100), (true, 0));
+        assert_eq!(with_dead_ports(&[80], 10, partial), (false, partial));
+        assert_eq!(with_dead_ports(&[80], 10, 0), (false, partial));
+        assert_eq!(with_dead_ports(&[80, 443], 10, partial), (true, 0));
     }
 
     /// Check once a second during `seconds`; returns each report.

@@ -7,7 +7,8 @@
 //! | [`stacks`], [`cores`] | arti's guard and circuit managers; the data cores' I/O drivers |
 //! | [`keys`], [`clients`] | the services' keys, and their authorized clients |
 //! | [`hydra`], [`turbo`] | the swap of flooded instances; the number of instances |
-//! | [`health`], [`memory`] | the checks of whether instances can serve; the memory budget |
+//! | [`serving`], [`health`] | whether a new client gets through; which instances get clients |
+//! | [`memory`] | the memory budget |
 //! | [`cluster`] | this process's part in a cluster |
 //! | [`command`], [`change_lock`] | the stage of shutdown; the lock for changing services |
 //!
@@ -38,6 +39,7 @@ pub mod listeners;
 pub mod memory;
 pub mod onion_clients;
 pub mod registry;
+pub mod serving;
 pub mod single_onion;
 pub mod stacks;
 pub mod turbo;

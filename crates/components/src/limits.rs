@@ -19,6 +19,10 @@ pub(crate) use rustbalance_vault::limits::*;
 /// How often this machine's ability to serve is checked.
 pub const HEALTH_POLL_MS: u64 = 1_000;
 
+/// The percentage of its share that a machine keeps while one of its ports has no backend, another
+/// one works, and no other machine serves every port.
+pub(crate) const HEALTH_PARTIAL_PERCENT: u8 = 50;
+
 /// How long an instance counts as overloaded after it dropped an introduction. A change of health
 /// causes a new descriptor only if it lasts for `HEALTH_MS`. The overload from a single burst of
 /// dropped introductions ends sooner, and so causes no new descriptor.

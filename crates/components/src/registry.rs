@@ -24,6 +24,7 @@ use rustbalance_onion::publish::revision::{RevisionError, Revisions};
 use rustbalance_onion::status::{Engine, PublisherStatus};
 use rustbalance_onion::{ExternalConfig, ExternalInstance, Instances, Service, ServiceSettings};
 use rustbalance_policy::hydra::peers::PeerState;
+use rustbalance_policy::serving::ServingState;
 use rustbalance_proxy::Plane;
 use rustbalance_proxy::config::{CircuitLimits, PortConfig};
 use rustbalance_proxy::handler::Handlers;
@@ -119,6 +120,8 @@ pub struct ServiceShared {
     pub publisher: watch::Sender<PublisherStatus>,
     /// The state of this service on the cluster's other nodes, as input for flood detection.
     pub(crate) peer_state: PeerState,
+    /// Whether a new client gets through. Written by [`crate::serving::check`].
+    pub(crate) serving: Mutex<ServingState>,
     command: watch::Sender<RunCommand>,
     /// The control core's part, until [`Self::take_control_part`] takes it.
     control_part: Mutex<Option<ControlPart>>,
@@ -181,6 +184,7 @@ impl ServiceShared {
             keys: watch::channel(keys).0,
             publisher: watch::channel(PublisherStatus::default()).0,
             peer_state: PeerState::default(),
+            serving: Mutex::default(),
             command: watch::channel(RunCommand::Serve).0,
             control_part: Mutex::new(Some(ControlPart { revisions, replaces })),
         }))
@@ -233,7 +237,7 @@ impl ServiceShared {
     }
 
     /// Whether a newer form of the service has taken over publishing.
-    fn is_replaced(&self) -> bool {
+    pub(crate) fn is_replaced(&self) -> bool {
         self.service.publish_right.is_withheld(Reason::Replaced)
     }
 

@@ -8,10 +8,15 @@
 //! same guards, so this module also holds this process's *share* of that limit.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
 
 use rustbalance_config::CircuitEngine;
+use rustbalance_runtime as runtime;
+use rustbalance_tor::stack::CircuitPool;
 use rustbalance_tor::{ArtiSettings, GuardPlan, GuardShare, TorStack};
 use tokio::sync::watch;
+
+use crate::limits;
 
 /// One slot for each Tor stack.
 pub struct Stacks {
@@ -20,6 +25,8 @@ pub struct Stacks {
     slots: Vec<watch::Sender<Option<Arc<TorStack>>>>,
     /// The value of [`Self::share`].
     share: Mutex<Option<GuardShare>>,
+    /// Written by [`Self::keep_spare_pool`], and read by the publishers.
+    spare_pool: watch::Sender<Option<CircuitPool>>,
     /// The engine that carries clients' circuits.
     pub circuits: CircuitEngine,
 }
@@ -30,7 +37,13 @@ impl Stacks {
         let is_native = arti.has_native_circuits();
         let circuits = if is_native { CircuitEngine::Native } else { CircuitEngine::Arti };
         let slots = (0..plan.stacks()).map(|_| watch::channel(None).0).collect();
-        Stacks { plan, slots, share: Mutex::default(), circuits }
+        Stacks {
+            plan,
+            slots,
+            share: Mutex::default(),
+            spare_pool: watch::Sender::new(None),
+            circuits,
+        }
     }
 
     /// The plan that assigns guards to stacks.
@@ -106,8 +119,32 @@ impl Stacks {
         self.share.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Whether a guard refuses new circuits of the stack that data core `core` uses.
-    pub(crate) fn guard_refuses_circuits(&self, core: u16) -> bool {
-        self.get(self.number_for_core(core)).is_some_and(|stack| stack.is_refused_circuits())
+    /// Returns why no guard of stack `number` builds circuits; `None` if one does, or if the stack
+    /// is not up.
+    pub fn guard_fault(&self, number: u16) -> Option<&'static str> {
+        self.get(number)?.guard_fault()
+    }
+
+    /// Returns a receiver of the pool that [`Self::keep_spare_pool`] provides.
+    pub fn spare_pool(&self) -> watch::Receiver<Option<CircuitPool>> {
+        self.spare_pool.subscribe()
+    }
+
+    /// While the first stack has no guard and another stack has one, provides a circuit pool of
+    /// that other stack, for uploads. Runs on the control core, for as long as the future is
+    /// polled.
+    pub async fn keep_spare_pool(&self) {
+        let mut current: Option<Arc<TorStack>> = None;
+        loop {
+            let others = (1..self.count()).filter(|_| self.guard_fault(0).is_some());
+            let mut running = others.filter_map(|number| self.get(number));
+            let spare = running.find(|stack| stack.guard_fault().is_none());
+            if spare.as_ref().map(Arc::as_ptr) != current.as_ref().map(Arc::as_ptr) {
+                let pool = spare.as_ref().and_then(|stack| stack.circuit_pool().ok());
+                self.spare_pool.send_replace(pool);
+                current = spare;
+            }
+            runtime::sleep(Duration::from_millis(limits::HEALTH_POLL_MS)).await;
+        }
     }
 }

@@ -160,6 +160,7 @@ impl ControlCore {
             () = watch_progress => Ok(()),
             () = memory.watch(registry, listeners, cores, stack.queue_quota()) => Ok(()),
             () = turbo.run() => Ok(()),
+            () = stacks.keep_spare_pool() => Ok(()),
             () = crate::defence::watch_outages(&self.components) => Ok(()),
             () = link_ports::keep(self.state_dir.path(), owns_dir()) => Ok(()),
             () = run_cluster => Ok(()),
@@ -333,13 +334,14 @@ impl ControlCore {
         // must approve each upload of a descriptor.
         let fence = cluster.fence(&service);
         let observer = self.components.control_port.observer(service.keys.borrow().onion_address());
+        let pools = (pool, stacks.spare_pool());
         tokio::select! {
             () = cluster.run_service(&service) => {}
             // Renews the stored credentials, which let the service publish with locked keys.
             () = renewal::run(&service, vault) => {}
-            () = publish_service(&service, control_part, fence, observer, stack, pool) => {}
+            () = publish_service(&service, control_part, fence, observer, stack, pools) => {}
             () = hydra.watch(&service) => {}
-            () = health::watch(&service, stacks, &memory.overload) => {}
+            () = health::watch(&service, stacks, &memory.overload, &self.components.command) => {}
             () = serve_late_clients => {}
         }
         let replaced = service.command() == RunCommand::HandedOver;
@@ -462,7 +464,7 @@ async fn publish_service(
     fence: Option<Arc<dyn Fence>>,
     observer: UploadObserver,
     stack: Arc<TorStack>,
-    pool: CircuitPool,
+    (pool, spare_pool): (CircuitPool, watch::Receiver<Option<CircuitPool>>),
 ) {
     let ControlPart { mut revisions, replaces: old_forms } = control_part;
     // Use weak references. A form that has left the registry must be dropped with its keys, because
@@ -484,6 +486,7 @@ async fn publish_service(
     // The key of a service that was added at run time may have been used elsewhere before. So the
     // publisher has no history of the descriptors that the HSDirs may hold.
     let publisher = publisher.beside(fence).without_history(service.is_added).observed_by(observer);
+    let publisher = publisher.with_spare_pool(spare_pool);
     let forward_status = async {
         while status.changed().await.is_ok() {
             let latest = status.borrow_and_update().clone();

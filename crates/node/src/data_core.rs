@@ -21,15 +21,15 @@ use rustbalance_components::onion_clients::OnionClients;
 use rustbalance_components::registry::{ServiceRegistry, ServiceShared};
 use rustbalance_components::stacks::Stacks;
 use rustbalance_onion::service::LocalInstance;
-use rustbalance_onion::{Instance, InstanceEntry, Instances, ServeStream, SessionStream};
-use rustbalance_proxy::Plane;
+use rustbalance_onion::{Instance, InstanceEntry, Instances, ServeStream, Service, SessionStream};
 use rustbalance_proxy::handoff::Handoff;
+use rustbalance_proxy::{Plane, StreamOutcome};
 use rustbalance_runtime::core::LinkRecord;
 use rustbalance_runtime::{self as runtime, CoreId, pinning};
 use rustbalance_tor::stack::CircuitPool;
 use rustbalance_tor::{ArtiSettings, OnionClient, StackError, TorStack};
 use rustbalance_types::stage::Stage;
-use rustbalance_types::stream::CircuitId;
+use rustbalance_types::stream::{CircuitId, EndReason, IncomingStream as _};
 use tokio::sync::watch;
 
 use crate::thread_slots::ThreadSlots;
@@ -96,6 +96,8 @@ async fn injected_fault(core: u16) {
 struct StreamProxy {
     /// The service's proxy, which chooses a backend for each stream.
     plane: Arc<Plane>,
+    /// The onion side of the service, which knows whether another machine serves.
+    service: Arc<Service>,
     /// The instance that the streams belong to; it holds their counters.
     local: Arc<LocalInstance>,
     /// Counts this core's streams, so that listeners can choose the least busy core.
@@ -111,13 +113,23 @@ impl ServeStream for StreamProxy {
     ) -> impl Future<Output = ()> + Send + 'static {
         let plane = Arc::clone(&self.plane);
         let local = Arc::clone(&self.local);
+        let service = Arc::clone(&self.service);
+        let circuit = stream.circuit_id();
         let count_guard = self.handoff.count(self.core);
         let instance = u16::try_from(instance).unwrap_or(u16::MAX);
         async move {
             // The stream counts towards this core's load until the guard is dropped.
             let _count_guard = count_guard;
-            // The result is not needed: the instance's counters record it.
-            let _ = plane.serve(stream, &local.counters, instance).await;
+            let outcome = plane.serve(stream, &local.counters, instance).await;
+            // C tor's client keeps a circuit whose streams are refused. Without the circuit, the
+            // visitor's next request finds a machine that has a backend.
+            let found_no_backend = matches!(
+                outcome,
+                StreamOutcome::Refused(EndReason::ConnectRefused | EndReason::Timeout)
+            );
+            if found_no_backend && service.best_percent_elsewhere() == 100 {
+                local.close_circuit_of_last_stream(circuit.serial);
+            }
         }
     }
 
@@ -313,6 +325,7 @@ impl DataCore {
         let Some(local) = service.service.local_instance_of(entry) else { return };
         let proxy = StreamProxy {
             plane: Arc::clone(&service.plane),
+            service: Arc::clone(&service.service),
             local: Arc::clone(&local),
             handoff: Arc::clone(&self.listeners.handoff),
             core: usize::from(self.number),

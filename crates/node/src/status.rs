@@ -5,6 +5,8 @@
 //! remote onion service, or another node of the cluster. The *publisher* builds and uploads a
 //! service's descriptors. In names, *named* means selected for the descriptors.
 
+mod serving;
+
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
@@ -13,10 +15,9 @@ use std::time::{Duration, Instant, SystemTime};
 use rustbalance_admin::status::{
     ClientsStatus, ClusterStatus, CoreStatus, DescriptorStatus, FullStatus, InstanceRole,
     InstanceState, InstanceStatus, LookUpsStatus, ProcessStatus, RouletteStatus, ServiceStatus,
-    VaultStatus, VerificationStatus,
+    ServingStatus, VaultStatus, VerificationStatus,
 };
 use rustbalance_components::cores::Cores;
-use rustbalance_components::health;
 use rustbalance_components::registry::ServiceShared;
 use rustbalance_components::stacks::Stacks;
 use rustbalance_onion::service::LocalInstance;
@@ -45,31 +46,24 @@ use crate::components::Components;
 /// Returns the status of the process and of all its services.
 pub(crate) fn full_status(components: &Components) -> FullStatus {
     let served = components.registry.served();
-    let mut status = FullStatus::from(process_status(components, &served));
+    let answers =
+        Vec::from_iter(served.iter().map(|shared| serving::of_service(components, shared)));
+    let mut status = FullStatus::from(process_status(components, &served, &answers));
     status.extension.config_file = components.config_file.get().cloned();
     for (service, shared) in status.extension.services.iter_mut().zip(&served) {
         service.added = shared.is_added;
         service.hostname_file_error = components.hostname_files.error(shared.name());
         service.pow_queue_rate = shared.service.pow.as_ref().map(|pow| pow.queue_rate());
     }
-    status.extension.ready = Some(is_ready(&status, components));
+    serving::add_answers(&mut status, components, answers);
     status
 }
 
-/// Whether clients can connect to every configured service; services that were added at run time do
-/// not count. Computes the value of [`FullStatus::is_ready`].
-fn is_ready(status: &FullStatus, components: &Components) -> bool {
-    // A cluster node has no services that were added at run time, so all its services count.
-    if status.cluster.is_some() {
-        return status.process.is_ready();
-    }
-    let mut services = status.services.iter().zip(&status.extension.services);
-    services.all(|(service, extension)| extension.added || service.is_ready())
-        && components.bootstrap.waiting_for().is_none()
-        && !components.command.borrow().is_draining()
-}
-
-fn process_status(components: &Components, served: &[Arc<ServiceShared>]) -> ProcessStatus {
+fn process_status(
+    components: &Components,
+    served: &[Arc<ServiceShared>],
+    answers: &[ServingStatus],
+) -> ProcessStatus {
     let skew = served.iter().find_map(|shared| shared.publisher.borrow().clock_skew_ms);
     let turbo_status = components.turbo.status();
     let cluster = components.cluster.status();
@@ -100,7 +94,10 @@ fn process_status(components: &Components, served: &[Arc<ServiceShared>]) -> Pro
         daemons: components.daemons.status(),
         services: served
             .iter()
-            .map(|shared| service_status(components, shared, missing_nodes.as_ref()))
+            .zip(answers)
+            .map(|(shared, answer)| {
+                service_status(components, shared, answer, missing_nodes.as_ref())
+            })
             .collect(),
         listens: components.listeners.all().iter().map(|listener| listener.status()).collect(),
         cluster,
@@ -115,7 +112,7 @@ fn network_status(cores: &Cores, bootstrap: &Bootstrap, stacks: &Stacks) -> Netw
     let (trouble, next_try) = match bootstrap.trouble() {
         Some((trouble, next_try)) => (Some(trouble), Some(next_try)),
         None if cores.group.links().is_empty() => (unreachable(attempts.failures), None),
-        None => (None, None),
+        None => (serving::stack_trouble(stacks), None),
     };
     let (mut circuits_closed_total, mut begins_refused_total) = Default::default();
     for stack in running_stacks.clone() {
@@ -186,11 +183,12 @@ fn link_statuses(records: &[Arc<LinkRecord>], stacks: &Stacks) -> Vec<LinkStatus
 }
 
 /// Returns a service's state, and the reason for that state. This is the state that the publisher
-/// reports, unless the process, the keys, the backends or the other nodes have a problem.
+/// reports, unless `answer` has a failing step, or the other nodes have a problem.
 /// `missing_nodes` is the cluster's message about absent nodes, if any.
 fn service_state(
     components: &Components,
     shared: &ServiceShared,
+    answer: &ServingStatus,
     missing_nodes: Option<&String>,
 ) -> (ServiceState, Option<String>) {
     if components.command.borrow().is_draining() {
@@ -211,8 +209,8 @@ fn service_state(
     }
     // A message if the cluster's nodes differ in anonymity, client authorization or proof of work.
     let mismatch = components.cluster.protection_difference(shared);
-    let reasons =
-        [advice.or(reason), health::closed_ports(shared), missing_nodes.cloned(), mismatch];
+    let cause = answer.cause.clone().filter(|cause| reason.as_ref() != Some(cause));
+    let reasons = [advice.or(reason), cause, missing_nodes.cloned(), mismatch];
     let reasons: Vec<String> = reasons.into_iter().flatten().collect();
     match reasons.is_empty() {
         true => (state, None),
@@ -224,11 +222,12 @@ fn service_state(
 fn service_status(
     components: &Components,
     shared: &Arc<ServiceShared>,
+    answer: &ServingStatus,
     missing_nodes: Option<&String>,
 ) -> ServiceStatus {
     let publisher = shared.publisher.borrow().clone();
     let draining = components.command.borrow().is_draining();
-    let (state, reason) = service_state(components, shared, missing_nodes);
+    let (state, reason) = service_state(components, shared, answer, missing_nodes);
     let reasons = reason.into_iter().chain(shared.warning.map(str::to_owned));
     let reason = reasons.reduce(|reason, warning| format!("{reason}; {warning}"));
     let locals = shared.service.local_instances();

@@ -350,6 +350,16 @@ impl OpenCircuits {
         self.by_serial.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
+    /// Asks a circuit to close if it has one stream, and no cells of earlier streams under way.
+    pub(crate) fn close_if_last_stream(&self, serial: u32) {
+        let is_unused = |circuit: &&Arc<OpenCircuit>| {
+            circuit.streams() <= 1 && circuit.delivering_since_ms().is_none()
+        };
+        if let Some(circuit) = self.lock().get(&serial).filter(is_unused) {
+            circuit.request_close();
+        }
+    }
+
     pub(crate) fn set_native(&self) {
         self.are_native.store(true, Ordering::Relaxed);
     }

@@ -1,11 +1,12 @@
-//! The decisions of three features, as state machines without I/O: Hydra (defence against floods),
-//! Roulette (rotation of the published nodes) and Turbo (scaling over cores). An *instance* is a
-//! set of introduction points that carries part of a service.
+//! Decisions as state machines without I/O: Hydra (defence against floods), Roulette (rotation of
+//! the published nodes), Turbo (scaling over cores), and whether clients are served. An *instance*
+//! is a set of introduction points that carries part of a service.
 //!
 //! | module | decides |
 //! |---|---|
 //! | [`hydra`] | whether an instance is flooded, and which unpublished instance replaces it |
 //! | [`roulette`] | which nodes' points the descriptors list ([`roulette::Scheduler::decide`]) |
+//! | [`serving`] | whether a new client gets through to a service, and if not, why |
 //! | [`turbo`] | which instance is added, drained or removed next |
 //!
 //! Each state machine takes time and randomness as arguments, so a test drives it with a list of
@@ -15,4 +16,5 @@
 pub mod hydra;
 pub mod limits;
 pub mod roulette;
+pub mod serving;
 pub mod turbo;

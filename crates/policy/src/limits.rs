@@ -131,3 +131,18 @@ const _: () = assert!(100 - ROULETTE_READY_PERCENT < ROULETTE_PUT_OFF_PERCENT_MA
 const _: () =
     assert!(HYDRA_ALL_UPLOADS_SECONDS_MAX + HYDRA_UPLOADS_SECONDS_MAX < HYDRA_SWAP_SECONDS);
 const _: () = assert!(HYDRA_SWAP_SECONDS >= PUBLISH_ROUND_INTERVAL_SECONDS);
+
+// Whether clients are served: how long a fault of each step has to last before it counts.
+
+/// Longer than a new link to a guard takes. Noticing silent guards takes up to 18 s more.
+pub(crate) const SERVING_GUARDS_MS: u64 = 5_000;
+
+/// Longer than a replacement of all introduction points takes, or a round of uploads.
+pub(crate) const SERVING_POINTS_MS: u64 = 15_000;
+
+/// Longer than a backend needs to restart.
+pub(crate) const SERVING_BACKEND_MS: u64 = 10_000;
+
+/// The circuits that hold the most memory are closed each second. So a shortage that lasts this
+/// long comes from the limit, and not from clients.
+pub(crate) const SERVING_MEMORY_MS: u64 = 20_000;

@@ -49,6 +49,27 @@ pub(crate) enum ConnectError {
     Refused(#[source] io::Error),
 }
 
+impl ConnectError {
+    /// Whether a healthy backend fails in this way when too many clients come.
+    fn may_be_load(&self) -> bool {
+        match self {
+            ConnectError::Refused(error) => error.kind() == io::ErrorKind::WouldBlock,
+            ConnectError::Timeout | ConnectError::Exhausted(_) => true,
+        }
+    }
+}
+
+/// Whether a port can serve a stream, the best first. A port has the state of its best backend.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum BackendAvailability {
+    /// The backend accepts connections, or was not tried yet.
+    Open,
+    /// The backend has not accepted in time. Clients can cause that by their number.
+    Unanswered,
+    /// The backend refuses, fails its checks, has no address, or is drained.
+    Closed,
+}
+
 /// A backend's state, shared by all cores: streams, health checks and the admin handler write it.
 #[derive(Debug)]
 pub(crate) struct Backend {
@@ -65,6 +86,9 @@ pub(crate) struct Backend {
     /// back-off. A time in the past means that the next stream is the trial. The trial moves this
     /// time forward, so that other streams keep skipping the backend.
     back_off_until_ms: AtomicU64,
+    /// Whether the last failure to connect was one that clients can cause by their number: a
+    /// time-out, or the full backlog of a unix socket.
+    was_too_busy: AtomicBool,
     /// Whether health checks have marked the backend down.
     checked_down: AtomicBool,
     /// When the backend last recovered, in [`now_ms`]; 0 if it was never down.
@@ -120,7 +144,10 @@ impl BackendSlot {
             // A host name that is not resolved yet starts no back-off either. The backend is up as
             // soon as the name resolves.
             Err(_) if self.backend.path.is_unknown() => {}
-            Err(_) => self.backend.note_refused(self.trial_until_ms.take().is_some()),
+            Err(error) => {
+                self.backend.was_too_busy.store(error.may_be_load(), Ordering::Relaxed);
+                self.backend.note_refused(self.trial_until_ms.take().is_some());
+            }
         }
         if connected.is_ok() {
             self.trial_until_ms = None;
@@ -144,6 +171,7 @@ impl Backend {
             failed_total: AtomicU64::new(0),
             failed_in_a_row: AtomicU32::new(0),
             back_off_until_ms: AtomicU64::new(0),
+            was_too_busy: AtomicBool::new(false),
             checked_down: AtomicBool::new(false),
             up_since_ms: AtomicU64::new(0),
             command: AtomicU8::new(BackendCommand::Ready as u8),
@@ -181,6 +209,22 @@ impl Backend {
         !self.checked_down.load(Ordering::Relaxed)
             && !self.path.is_unknown()
             && self.back_off_until_ms.load(Ordering::Relaxed) <= now_ms()
+    }
+
+    /// Returns the state of a port that has only this backend.
+    pub(crate) fn port_state(&self) -> BackendAvailability {
+        if self.command() != BackendCommand::Ready
+            || self.is_checked_down()
+            || self.path.is_unknown()
+        {
+            BackendAvailability::Closed
+        } else if !self.has_refused() {
+            BackendAvailability::Open
+        } else if self.was_too_busy.load(Ordering::Relaxed) {
+            BackendAvailability::Unanswered
+        } else {
+            BackendAvailability::Closed
+        }
     }
 
     /// Slow start: decides at random whether a recovered backend takes this stream, with a
@@ -384,7 +428,7 @@ mod tests {
         for place in &mut under_way {
             fail(place).await;
         }
-        assert!(!backend.is_up());
+        assert!(!backend.is_up() && backend.port_state() == super::BackendAvailability::Closed);
         assert_eq!(backend.back_off_ms(), BACKEND_ASIDE_MS_MIN);
         for _ in 0..16 {
             fail(&mut place(&backend, true).expect("a place out of turn")).await;

@@ -76,6 +76,7 @@ use rustbalance_types::counters::{InstanceCounters, OpenGuard};
 use rustbalance_types::stream::{Apart, CircuitId, ClientStream, EndReason, IncomingStream};
 use tokio::sync::watch;
 
+pub use self::backend::BackendAvailability;
 use self::backend::{Backend, BackendSlot, ConnectError};
 use self::config::{BackendAddress, CircuitLimits, PortConfig, PortTarget, Verdict};
 use self::gate::{GateRefusal, Gates, StreamPermit};
@@ -345,6 +346,12 @@ impl Plane {
                 Choice::Slot(..) | Choice::None => return refuse(incoming, reason, counters).await,
             }
         }
+    }
+
+    /// Returns the first port of each range, and whether its backends can serve a stream.
+    #[doc(hidden)]
+    pub fn port_states(&self) -> Vec<(u16, BackendAvailability)> {
+        self.ports().iter().map(|port| (port.config.virtual_first, port.state())).collect()
     }
 
     /// Returns the status of every backend.

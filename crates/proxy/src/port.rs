@@ -23,7 +23,7 @@ use std::sync::Arc;
 use rustbalance_types::circuit_number;
 use rustbalance_types::stream::CircuitId;
 
-use crate::backend::{Backend, BackendSlot};
+use crate::backend::{Backend, BackendAvailability, BackendSlot};
 use crate::buffers::Buffer;
 use crate::config::{
     BackendAddress, BackendConfig, PortConfig, PortTarget, ProxyProtocol, Verdict,
@@ -198,6 +198,12 @@ impl Port {
             }
             _ => Some(Buffer::from_bytes(&proxy_protocol::header(version, circuit, port))),
         }
+    }
+
+    /// Returns the state of the best backend for circuits without a verdict.
+    pub(crate) fn state(&self) -> BackendAvailability {
+        let normal = self.backends.iter().filter(|entry| entry.lane == Verdict::Normal);
+        normal.map(|entry| entry.backend.port_state()).min().unwrap_or(BackendAvailability::Open)
     }
 
     pub(crate) fn status(&self) -> impl Iterator<Item = BackendStatus> + '_ {

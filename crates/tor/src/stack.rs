@@ -541,6 +541,12 @@ impl TorStack {
         self.managers.guards.health.are_guards_refusing()
     }
 
+    /// Returns why no guard of this stack builds circuits; `None` if one does, or none was asked.
+    #[doc(hidden)]
+    pub fn guard_fault(&self) -> Option<&'static str> {
+        self.managers.guards.fault()
+    }
+
     /// Write guards and vanguards to disk now. Blocks.
     pub fn store_state(&self) {
         self.queue_state();

@@ -62,8 +62,20 @@ fn dropped_packets_get_no_address_marked_and_clients_are_served_within_twenty_se
     let site = RoughService::start();
     let load = site.load();
     last_for(BEFORE);
-    site.machine.drop_for(Duration::from_secs(outage_seconds()));
+    site.machine.drop_packets(true);
+    let begun = Instant::now();
+    let mut not_ready_after = None;
+    while begun.elapsed().as_secs() < outage_seconds() {
+        if site.service.status()["ready"] == false {
+            not_ready_after.get_or_insert(begun.elapsed());
+        }
+        last_for(1);
+    }
+    site.machine.drop_packets(false);
+    println!("not ready after {not_ready_after:.1?}");
     recovers(&site, load, Instant::now());
+    assert!(not_ready_after.is_some(), "the service was ready without a network");
+    assert_eq!(site.service.status()["ready"], true);
 }
 
 #[test]

@@ -6,15 +6,16 @@ use std::time::Instant;
 use rustbalance_cluster::protocol::Unable;
 use rustbalance_onion::OwnPoints;
 use rustbalance_onion::publish::permit::Reason;
+use rustbalance_types::serving::ServingStep;
 
 use super::selection;
-use crate::limits;
 use crate::registry::ServiceShared;
+use crate::{limits, serving};
 
 /// Returns the introduction points that this node offers for a service. It offers none while it has
-/// no up-to-date Tor directory.
+/// no up-to-date Tor directory, or no guard.
 ///
-/// A node that has a directory offers its points even if it cannot publish. Serving clients needs
+/// A node that reaches Tor offers its points even if it cannot publish. Serving clients needs
 /// each time period's subcredential, and the data cores know that hours before clients use it.
 pub(super) fn offered_points(service: &ServiceShared) -> OwnPoints {
     match why_unable_to_publish(service) {
@@ -30,14 +31,15 @@ pub(super) fn offered_points(service: &ServiceShared) -> OwnPoints {
 
 /// Returns why this node cannot publish a service's descriptors; `None` if it can.
 pub(super) fn why_unable_to_publish(service: &ServiceShared) -> Option<Unable> {
+    let state = serving::last_state(service);
     let publisher = service.publisher.borrow();
+    // `live` has the time periods to publish for. Before the first check they are unknown.
+    let is_offline = publisher.live.is_none()
+        || [ServingStep::Directory, ServingStep::Guards].iter().any(|step| state.stops_all(*step));
     let permit = &service.service.publish_right;
     let is_recent = |at: Instant| at.elapsed().as_secs() < limits::CLUSTER_DISK_SECONDS;
     match () {
-        // `live` has the time periods to publish for. They are unknown without a Tor directory.
-        () if publisher.live.is_none() || permit.is_withheld(Reason::Offline) => {
-            Some(Unable::Offline)
-        }
+        () if is_offline => Some(Unable::Offline),
         () if permit.is_withheld(Reason::Clock) => Some(Unable::Clock),
         // The keys cannot sign for one of the current time periods.
         () if publisher.lacks_a_period => Some(Unable::NoCredentials),

@@ -75,12 +75,12 @@ fn problem_text<'a>(
         Some(Unable::NoKeys) => "it has no keys; give it a ticket of `cluster ticket --grant`",
         Some(Unable::NoCredentials) => "its credentials do not cover this time period",
         Some(Unable::Clock | Unable::Behind) => "its clock is wrong",
-        Some(Unable::Offline) => "it has no Tor directory",
+        Some(Unable::Offline) => "it has no Tor directory, or reaches no guard",
         Some(Unable::Disk) => "it cannot write to its state directory",
         Some(Unable::Other) => "it cannot publish",
         Some(Unable::Leaves) => return None,
         None if takes_no_clients && shortfall.is_none() => {
-            "it takes no clients: no backend is up, or memory is short"
+            "it takes no clients: a port has no backend, or memory is short"
         }
         None => shortfall?,
     })

@@ -12,12 +12,16 @@
 //! | SIGTERM with `drain_serves_new` | `drain_s` (`Stopping`) | 2 s |
 //! | an upgrade | `drain_s` (`HandedOver`) | `drain_s` (`Drain`) |
 //!
+//! A node whose services all run on another node too skips the first step, whatever
+//! `drain_serves_new` says: new clients go there, and no stream begins that the end would cut.
+//!
 //! Each step ends early once it has nothing to wait for.
 
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use rustbalance_components::command::RunCommand;
+use rustbalance_config::DASHBOARD_SERVICE;
 use tokio::time::{sleep, timeout};
 
 use super::ControlCore;
@@ -51,6 +55,10 @@ impl ControlCore {
     async fn drain_clients(&self) {
         // `handoff` counts the open streams. Those that are open now become its "early streams".
         self.components.listeners.handoff.begin_drain();
+        let is_stopping = *self.command.borrow() == RunCommand::Stopping;
+        if is_stopping && self.do_other_nodes_serve() {
+            self.close_points();
+        }
         self.serve_until(RunCommand::HandedOver, self.wait_for_streams_before_drain()).await;
         self.components.listeners.end();
         let command = *self.command.borrow();
@@ -72,6 +80,13 @@ impl ControlCore {
             // queues.
             sleep(QUIET_TIME).await;
         }
+    }
+
+    /// Whether each service of this node has another machine that serves every port.
+    fn do_other_nodes_serve(&self) -> bool {
+        let services = self.components.registry.configured();
+        let mut cluster_wide = services.iter().filter(|shared| shared.name() != DASHBOARD_SERVICE);
+        self.is_node && cluster_wide.all(|shared| shared.service.best_percent_elsewhere() == 100)
     }
 
     /// Stop accepting new clients.

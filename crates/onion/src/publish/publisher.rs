@@ -54,6 +54,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use rand::CryptoRng;
+use rustbalance_tor::stack::CircuitPool;
 use rustbalance_types::repeats::Repeats;
 use rustbalance_vault::ServiceKeys;
 use tokio::sync::{Semaphore, watch};
@@ -87,6 +88,8 @@ pub struct Publisher {
     fence: Option<Arc<dyn Fence>>,
     /// Notified of each upload.
     observer: Option<UploadObserver>,
+    /// Circuits of another Tor stack, while the first stack has no guard.
+    spare_pool: Option<watch::Receiver<Option<CircuitPool>>>,
     /// The service's keys; the vault may replace them.
     keys: watch::Receiver<Arc<ServiceKeys>>,
     /// The time and text of the last warning about the keys.
@@ -165,6 +168,7 @@ impl Publisher {
             service,
             fence: None,
             observer: None,
+            spare_pool: None,
             keys,
             keys_warning: None,
             published: Published::load(&revisions.sibling_path("published")),
@@ -199,6 +203,13 @@ impl Publisher {
     #[must_use]
     pub fn observed_by(self, observer: UploadObserver) -> Publisher {
         Publisher { observer: Some(observer), ..self }
+    }
+
+    /// While `spare_pool` has a pool, requests to HSDirs use that one in place of the publisher's.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_spare_pool(self, spare_pool: watch::Receiver<Option<CircuitPool>>) -> Publisher {
+        Publisher { spare_pool: Some(spare_pool), ..self }
     }
 
     /// Pass `true` if the key may have been used elsewhere before. HSDirs may then hold descriptors

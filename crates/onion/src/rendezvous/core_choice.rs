@@ -20,16 +20,16 @@ pub(super) fn on_core(locals: &[Arc<LocalInstance>], core: u16) -> Option<&Arc<L
     likely.into_iter().chain(locals).find(|local| local.entry.core == core)
 }
 
-/// Returns the instance for a client, or `None` if the candidates are full or draining. Each
-/// instance may build `building_max` circuits at a time. `is_busy` returns whether a core is short
-/// of CPU time.
+/// Returns the instance for a client, or `None` if the candidates are full, drain or lack guards.
+/// Each instance may build `building_max` circuits at a time. `is_busy` returns whether a core is
+/// short of CPU time.
 pub(super) fn choose<'a>(
     locals: &'a [Arc<LocalInstance>],
     home: Option<&'a Arc<LocalInstance>>,
     building_max: usize,
     is_busy: impl Fn(u16) -> bool,
 ) -> Option<&'a Arc<LocalInstance>> {
-    let takes_clients = |local: &&Arc<LocalInstance>| local.has_room() && !local.is_draining();
+    let takes_clients = |local: &&Arc<LocalInstance>| local.has_room() && !local.is_last_resort();
     let home = home.filter(takes_clients);
     if home.is_some_and(|home| !is_busy(home.entry.core) && is_far_from_full(home, building_max)) {
         return home;
@@ -64,6 +64,18 @@ mod tests {
         };
         let _open: Vec<_> = (0..clients).map(serve).collect();
         locals.iter().map(|local| local.load()).collect()
+    }
+
+    #[test]
+    fn an_instance_without_guards_gets_a_client_only_if_no_other_has_guards() {
+        let service = service(4);
+        let mut clients = crate::service::tests::Clients::new();
+        let locals = service.local_instances();
+        locals[..3].iter().for_each(|local| local.set_lacks_guards(true));
+        let mut dispatch = || service.dispatcher.dispatch(0, clients.next()).ok();
+        assert!((0..20).all(|_| dispatch() == Some(3)));
+        locals[3].set_lacks_guards(true);
+        assert!(dispatch().is_some());
     }
 
     #[test]

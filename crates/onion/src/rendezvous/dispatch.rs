@@ -102,7 +102,7 @@ impl Dispatcher {
         self.referrals.is_open() || self.table.local_instances().iter().any(has_room)
     }
 
-    /// Queues a client for a core, or for another node if this node lacks backends, memory or room.
+    /// Queues a client for a core, or for another node if this node cannot serve or lacks room.
     /// `source` is the number of the instance whose introduction point the client used.
     /// `has_memory` is whether this node has enough memory for a new client. Returns whether a
     /// queue has taken the request; if not, the caller counts the loss.
@@ -112,8 +112,8 @@ impl Dispatcher {
         request: RendezvousRequest,
         has_memory: bool,
     ) -> bool {
-        let has_backend = !self.referrals.lacks_backend();
-        let tries_here = has_memory && has_backend;
+        let prefers_others = self.referrals.prefers_others();
+        let tries_here = has_memory && !prefers_others;
         let request = match tries_here {
             true => match self.dispatch(source, request) {
                 Ok(_) => return true,
@@ -132,18 +132,18 @@ impl Dispatcher {
                 }
                 true
             }
-            // No other node takes the client. If only a backend is missing, serve the client here,
-            // so that its streams are at least refused.
+            // No other node takes the client. Unless memory is short, try it here: its
+            // port may work, or its streams are at least refused.
             Err(Full(request)) => {
-                has_memory && !has_backend && self.dispatch(source, request).is_ok()
+                has_memory && prefers_others && self.dispatch(source, request).is_ok()
             }
         }
     }
 
     /// Queues a client for a core of this node, and returns the number of the chosen instance.
     /// `source` is as in [`Self::place`]. Prefers the core that owns the link to the circuit's
-    /// first hop: a random guard, or in single onion mode the rendezvous point. A draining instance
-    /// is chosen only if no other can take the request.
+    /// first hop: a random guard, or in single onion mode the rendezvous point. An instance that
+    /// drains or lacks guards is chosen only if no other can take the request.
     ///
     /// # Errors
     /// [`NoInstance`] together with the request, if no core can take it.
@@ -164,7 +164,7 @@ impl Dispatcher {
         // The other instances are sorted and tried only if the chosen instance refuses.
         let fallbacks = std::iter::once_with(|| {
             let mut by_load: Vec<_> = locals.iter().filter(|local| local.has_room()).collect();
-            by_load.sort_by_cached_key(|local| (local.is_draining(), local.load()));
+            by_load.sort_by_cached_key(|local| (local.is_last_resort(), local.load()));
             by_load
         });
         let mut refusal = NoInstance::CoresFull;
@@ -245,10 +245,11 @@ impl Dispatcher {
     pub(crate) fn take_referral(&self, text: &str) -> Taken {
         let now = Instant::now();
         let has_short_queue = |local: &Arc<LocalInstance>| {
-            local.has_room() && !local.is_draining() && local.rendezvous.len() < REFERRALS_AT_ONCE
+            local.has_room()
+                && !local.is_last_resort()
+                && local.rendezvous.len() < REFERRALS_AT_ONCE
         };
-        let has_backend = !self.referrals.lacks_backend();
-        let can_serve = has_backend
+        let can_serve = !self.referrals.prefers_others()
             && !self.overload.is_short()
             && self.table.local_instances().iter().any(has_short_queue);
         let Some(request) = decode(text, now).filter(|_| can_serve) else { return Taken::Unable };

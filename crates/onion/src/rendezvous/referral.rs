@@ -1,5 +1,5 @@
 //! *Refers* clients: passes them to another node of the cluster, when this node has decrypted their
-//! INTRODUCE2 but has no backend, no memory or no free core for them.
+//! INTRODUCE2 but has no guard, backend, memory or free core for them.
 //!
 //! A client waits in [`Referrals`] until the cluster sends its request to another node, where
 //! `Dispatcher::take_referral` accepts it. If no node takes the client, this node serves it. A
@@ -41,8 +41,8 @@ pub struct Referrals {
     pub(super) waiting: Mailbox<RendezvousRequest>,
     /// Whether another node can serve clients.
     is_open: Arc<AtomicBool>,
-    /// Whether this node has no backend, so that others serve its clients if they can.
-    lacks_backend: Arc<AtomicBool>,
+    /// Whether other nodes serve this node's clients if they can, because a step fails here.
+    prefers_others: Arc<AtomicBool>,
 }
 
 impl Referrals {
@@ -50,7 +50,7 @@ impl Referrals {
         Referrals {
             waiting: Mailbox::new(REFERRALS_WAITING_MAX),
             is_open: Arc::default(),
-            lacks_backend: Arc::default(),
+            prefers_others: Arc::default(),
         }
     }
 
@@ -59,18 +59,18 @@ impl Referrals {
         self.is_open.store(is_open, Ordering::Relaxed);
     }
 
-    /// Sets whether other nodes are preferred for all clients, because this node has no working
-    /// backend.
-    pub fn prefer(&self, lacks_backend: bool) {
-        self.lacks_backend.store(lacks_backend, Ordering::Relaxed);
+    /// Sets whether other nodes are preferred for all clients, because this node cannot serve
+    /// them all.
+    pub fn prefer(&self, prefers_others: bool) {
+        self.prefers_others.store(prefers_others, Ordering::Relaxed);
     }
 
     pub(crate) fn is_open(&self) -> bool {
         self.is_open.load(Ordering::Relaxed)
     }
 
-    pub(super) fn lacks_backend(&self) -> bool {
-        self.lacks_backend.load(Ordering::Relaxed)
+    pub(super) fn prefers_others(&self) -> bool {
+        self.prefers_others.load(Ordering::Relaxed)
     }
 
     /// Queues a client for another node.

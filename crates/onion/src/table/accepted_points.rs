@@ -5,11 +5,13 @@
 //! reports the points of its own uploads, and the other nodes of a cluster report theirs.
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::{Duration, Instant};
 
 use tor_netdoc::doc::hsdesc::IntroPointDesc;
 
 use super::{InstanceTable, LocalInstance};
 use crate::descriptor::short_point_id;
+use crate::limits::DESCRIPTOR_LIFETIME_MINUTES;
 
 /// The accepted points, each as its short ID: the first four bytes of its key. A node's list is
 /// empty while that node is uploading, or does not publish. Only the control core uses this.
@@ -22,6 +24,18 @@ struct AcceptedLists {
     own: Vec<u32>,
     /// The points that other nodes have published.
     of_peers: Vec<u32>,
+    /// The last of these lists that had a point, and when it was first reported. HSDirs keep those
+    /// descriptors while an upload is under way, and when no node can publish.
+    last: Option<(Vec<u32>, Instant)>,
+}
+
+impl AcceptedLists {
+    /// Call with a list's old and new content.
+    fn note_change(&mut self, before: &[u32], ids: &[u32]) {
+        if !ids.is_empty() && before != ids {
+            self.last = Some((ids.to_vec(), Instant::now()));
+        }
+    }
 }
 
 impl AcceptedPoints {
@@ -33,7 +47,10 @@ impl AcceptedPoints {
 impl InstanceTable {
     /// Sets the short IDs of the accepted points that this process has published.
     pub(crate) fn set_accepted_points(&self, ids: Vec<u32>) {
-        self.accepted.lock().own = ids;
+        let mut lists = self.accepted.lock();
+        let before = std::mem::take(&mut lists.own);
+        lists.note_change(&before, &ids);
+        lists.own = ids;
     }
 
     /// Returns the accepted points of this process's publisher, for reporting to the other nodes.
@@ -45,7 +62,24 @@ impl InstanceTable {
     /// Set the accepted points that the other nodes report.
     #[doc(hidden)]
     pub fn set_accepted_points_of_peers(&self, ids: Vec<u32>) {
-        self.accepted.lock().of_peers = ids;
+        let mut lists = self.accepted.lock();
+        let before = std::mem::take(&mut lists.of_peers);
+        lists.note_change(&before, &ids);
+        lists.of_peers = ids;
+    }
+
+    /// Whether the descriptors that HSDirs have accepted last are still valid, and list a point
+    /// that some instance has now.
+    #[doc(hidden)]
+    pub fn do_hsdirs_list_a_point(&self, now: Instant) -> bool {
+        let instances = self.instance_points();
+        let current = Vec::from_iter(instances.iter().flat_map(|entry| short_ids(&entry.points)));
+        let is_accepted = self.is_accepted();
+        let lifetime = Duration::from_secs(60 * u64::from(DESCRIPTOR_LIFETIME_MINUTES));
+        self.accepted.lock().last.as_ref().is_some_and(|(ids, accepted_at)| {
+            (is_accepted || now < *accepted_at + lifetime)
+                && ids.iter().any(|id| current.contains(id))
+        })
     }
 
     /// Whether HSDirs have accepted the latest descriptors of a node that still publishes.
@@ -85,9 +119,27 @@ fn short_ids(points: &[IntroPointDesc]) -> Vec<u32> {
 
 #[cfg(test)]
 mod tests {
+    use std::time::{Duration, Instant};
+
     use crate::descriptor::short_point_id;
     use crate::descriptor::tests::point;
     use crate::service::tests::service;
+
+    #[test]
+    fn hsdirs_list_a_point_after_its_publisher_has_gone_until_it_closes_or_they_drop_it() {
+        let service = service(1);
+        let local = &service.local_instances()[0];
+        let after_hours = |hours: u64| Instant::now() + Duration::from_secs(3600 * hours);
+        let listed = point(0);
+        service.set_points(local, vec![listed.clone()]);
+        assert!(!service.do_hsdirs_list_a_point(after_hours(0)));
+        service.set_accepted_points_of_peers(vec![short_point_id(listed.ipt_sid_key())]);
+        service.set_accepted_points_of_peers(Vec::new());
+        assert!(service.do_hsdirs_list_a_point(after_hours(2)));
+        assert!(!service.do_hsdirs_list_a_point(after_hours(3)));
+        service.set_points(local, vec![point(1)]);
+        assert!(!service.do_hsdirs_list_a_point(after_hours(0)));
+    }
 
     #[test]
     fn points_are_replaced_only_when_hsdirs_list_a_successor_and_none_of_them() {

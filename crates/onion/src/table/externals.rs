@@ -38,6 +38,19 @@ impl InstanceTable {
         Arc::clone(&self.externals.read().unwrap_or_else(PoisonError::into_inner))
     }
 
+    /// Returns the largest percentage of its share that an instance on another machine has: 100 if
+    /// one serves every port, and 0 if none has points or serves any client.
+    #[doc(hidden)]
+    pub fn best_percent_elsewhere(&self) -> u8 {
+        let externals = self.external_instances();
+        let serving = externals.iter().filter(|external| {
+            external.config.engine != Engine::Ctor
+                && !external.leaves()
+                && !external.points().is_empty()
+        });
+        serving.map(|external| external.percent()).max().unwrap_or(0)
+    }
+
     /// Add an instance that is not in this process. It gets the smallest number that is free, from
     /// the first external number on.
     pub fn add_external(&self, config: ExternalConfig) -> Arc<ExternalInstance> {

@@ -29,6 +29,8 @@ pub struct LocalInstance {
     pub(super) points: Mutex<Arc<Vec<IntroPointDesc>>>,
     /// Whether the instance runs; if not, it gets no work.
     alive: AtomicBool,
+    /// Whether no guard of the instance's Tor stack builds circuits. Written by the control core.
+    lacks_guards: AtomicBool,
     /// Whether the instance still has open introduction points. Written by its core.
     keeps_points: AtomicBool,
     /// Whether the instance is chosen to have introduction points at all. Set once, by
@@ -55,6 +57,7 @@ impl LocalInstance {
             rendezvous: Mailbox::new(limits::RENDEZVOUS_WAITING_MAX),
             points: Mutex::default(),
             alive: AtomicBool::new(false),
+            lacks_guards: AtomicBool::new(false),
             keeps_points: AtomicBool::new(false),
             is_point_holder: AtomicBool::new(role.is_some()),
             drops_introductions: AtomicBool::new(false),
@@ -113,6 +116,23 @@ impl LocalInstance {
     /// Whether the instance runs and may take another client circuit.
     pub(crate) fn has_room(&self) -> bool {
         self.is_alive() && self.circuits_now() < self.circuits.circuits_max()
+    }
+
+    /// Whether the instance should get a client only if no other instance can take that client.
+    pub(crate) fn is_last_resort(&self) -> bool {
+        self.is_draining() || self.lacks_guards.load(Ordering::Relaxed)
+    }
+
+    /// Records whether no guard of the instance's Tor stack builds circuits.
+    #[doc(hidden)]
+    pub fn set_lacks_guards(&self, lacks_guards: bool) {
+        self.lacks_guards.store(lacks_guards, Ordering::Relaxed);
+    }
+
+    /// Closes the client circuit `serial`, unless it has a stream besides the caller's.
+    #[doc(hidden)]
+    pub fn close_circuit_of_last_stream(&self, serial: u32) {
+        self.circuits.close_if_last_stream(serial);
     }
 
     /// Returns the number of client circuits that are open, being built, or waiting to be built.

@@ -170,6 +170,18 @@ impl GuardSupervisor {
         self.reachability.borrow().access() == Some(GuardAccess::Primary)
     }
 
+    /// Returns why no guard builds circuits; `None` if one does, or none was asked.
+    pub(crate) fn fault(&self) -> Option<&'static str> {
+        if matches!(*self.reachability.borrow(), Reachability::Down) {
+            Some("no guard is reachable; check this machine's network and packet filter")
+        } else if self.health.are_guards_refusing() {
+            Some("a guard refuses circuits, and no other guard takes them")
+        } else {
+            let cause = "no guard answers, as when this machine's network drops packets";
+            self.health.are_guards_silent().then_some(cause)
+        }
+    }
+
     /// Wait until the next probe has found a guard.
     pub(crate) async fn wait_for_guard(&self) {
         let mut changes = self.reachability.subscribe();

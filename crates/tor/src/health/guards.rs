@@ -148,19 +148,25 @@ impl GuardRecords {
     }
 
     /// Returns a guard that is due for a trial: it refuses circuits, has no link, or has sent
-    /// nothing for `quiet_max`. A silent link needs none, because a CREATE already waits there.
+    /// nothing for `quiet_max`. Half that time is enough if all guards are quiet, as they are when
+    /// our own network is down. A silent link needs none, because a CREATE already waits there.
     pub(super) fn take_trial(
         &mut self,
         quiet_max: Duration,
         now: Instant,
     ) -> Option<Ed25519Identity> {
+        let guard_links =
+            self.0.values().filter_map(|record| record.link).filter(|hop| hop.is_guard);
+        let last_heard = guard_links.filter_map(|hop| hop.heard_at).max();
+        let are_all_quiet = last_heard.is_some_and(|at| at + quiet_max / 2 <= now);
         let pause = |record: &GuardRecord| match (record.link, record.verdict) {
             (None, _) => {
                 Some(back_off(record.since, health::TRIAL_MS_MIN, health::TRIAL_MS_MAX, now))
             }
             (Some(_), RelayVerdict::Refusing) => Some(record.refusal_pause(now)),
             (Some(hop), _) => {
-                let is_quiet = hop.heard_at.is_some_and(|at| at + quiet_max <= now);
+                let is_quiet =
+                    are_all_quiet || hop.heard_at.is_some_and(|at| at + quiet_max <= now);
                 (hop.is_guard && is_quiet && hop.silent_since.is_none())
                     .then_some(Duration::from_millis(health::TRIAL_MS_MIN))
             }
@@ -210,6 +216,15 @@ impl GuardRecords {
         in_use.clone().all(|record| record.verdict != RelayVerdict::Good)
             && in_use
                 .any(|record| record.verdict == RelayVerdict::Refusing && record.is_lasting(now))
+    }
+
+    /// Whether a guard is silent, and no guard with a link does well.
+    pub(super) fn are_silent(&self) -> bool {
+        let does_well = |record: &GuardRecord| {
+            record.verdict == RelayVerdict::Good && record.link.is_some_and(|hop| hop.is_guard)
+        };
+        self.0.values().any(|record| record.verdict == RelayVerdict::Silent)
+            && !self.0.values().any(does_well)
     }
 
     pub(super) fn link_count(&self) -> usize {

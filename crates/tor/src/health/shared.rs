@@ -95,6 +95,11 @@ impl StackHealth {
         self.state().are_guards_refusing
     }
 
+    /// Whether a guard is silent, and no guard with a link does well.
+    pub(crate) fn are_guards_silent(&self) -> bool {
+        self.state().record.guards.are_silent()
+    }
+
     /// Returns the time after which a build is late.
     pub(crate) fn late_after(&self) -> Duration {
         self.state().record.hops.late_after()

@@ -119,7 +119,7 @@ async fn logout(State(site): State<Arc<Site>>, fields: FormFields) -> impl IntoR
     ([(header::SET_COOKIE, site.set_cookie_value(""))], Redirect::to("/login"))
 }
 
-/// `GET /readyz`: whether Tor clients find the descriptor of every service.
+/// `GET /readyz`: whether a new client gets through to every service. The answer names no cause.
 async fn ready(State(site): State<Arc<Site>>) -> impl IntoResponse {
     match site.is_ready(Instant::now()) {
         true => (StatusCode::OK, "ready\n"),
@@ -158,7 +158,7 @@ impl Site {
         })
     }
 
-    /// Whether Tor clients find the descriptor of every service. Any client can request `/readyz`
+    /// Whether a new client gets through to every service. Any client can request `/readyz`
     /// without a token. So the result is cached for a second, which limits the work for requests.
     fn is_ready(&self, now: Instant) -> bool {
         let mut cached = self.ready.lock().unwrap_or_else(PoisonError::into_inner);

@@ -14,7 +14,7 @@ use std::time::{Duration, Instant, SystemTime};
 use futures::{StreamExt as _, stream};
 use rustbalance_runtime::{self as runtime, Mailbox};
 use rustbalance_tor::stack::{CircuitPool, TorStack};
-use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
 use tor_linkspec::OwnedCircTarget;
 use tor_netdir::Timeliness;
 
@@ -52,6 +52,8 @@ struct Network {
     stack: Arc<TorStack>,
     /// Circuits of the control core.
     pool: CircuitPool,
+    /// Circuits of another Tor stack, while `stack` has no guard.
+    spare_pool: Option<watch::Receiver<Option<CircuitPool>>>,
     /// The service, whose permit to publish is checked again before each upload.
     service: Arc<Service>,
     /// Set if other machines have the key as well.
@@ -74,6 +76,7 @@ impl Publisher {
         let network = Network {
             stack,
             pool,
+            spare_pool: self.spare_pool.clone(),
             service: Arc::clone(&self.service),
             fence: self.fence.clone(),
             observer: self.observer.clone(),
@@ -143,7 +146,10 @@ impl Network {
     }
 
     fn spawn_action(&self, action: PublisherAction) {
-        let network = self.clone();
+        let mut network = self.clone();
+        if let Some(pool) = self.spare_pool.as_ref().and_then(|spare| spare.borrow().clone()) {
+            network.pool = pool;
+        }
         runtime::spawn(async move {
             // A queue is full only when the publisher has stopped and reads no results.
             match action {

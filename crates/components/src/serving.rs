@@ -1,0 +1,153 @@
+//! Checks each step that a new client of a service needs, and keeps the service's
+//! [`ServingState`] current. [`crate::health`] calls [`check`] each second, and the status calls it
+//! too. No other code decides whether a service can serve.
+//!
+//! | step | fails while |
+//! |---|---|
+//! | process | the process is stopping |
+//! | key | nothing is published because the keys cannot sign |
+//! | directory | there is no timely Tor directory |
+//! | guards | no guard of any of the service's Tor stacks builds circuits |
+//! | points | no instance on this machine, and no remote one, has an introduction point |
+//! | descriptor | the HSDirs list none of the current points |
+//! | backend | every backend of a port refuses, fails its checks, or is drained |
+//! | memory | new clients are refused |
+//!
+//! Another node of a cluster does not count: the question is whether *this* process serves.
+
+use std::collections::BTreeSet;
+use std::sync::PoisonError;
+use std::time::{Instant, SystemTime};
+
+use rustbalance_onion::publish::permit::Reason;
+use rustbalance_onion::status::{Engine, ServiceState};
+use rustbalance_policy::serving::{FaultScope, ServingFault, ServingState};
+use rustbalance_proxy::BackendAvailability;
+use rustbalance_types::overload::Overload;
+use rustbalance_types::role::Role;
+use rustbalance_types::serving::ServingStep;
+
+use crate::command::RunCommand;
+use crate::registry::ServiceShared;
+use crate::stacks::Stacks;
+
+/// The parts of the process on which all services depend.
+#[derive(Clone, Copy)]
+pub struct ServingContext<'a> {
+    /// The Tor stacks.
+    pub stacks: &'a Stacks,
+    /// Whether memory is short.
+    pub overload: &'a Overload,
+    /// The command of the whole process.
+    pub command: RunCommand,
+}
+
+/// Checks every step now, and returns the service's new state.
+pub fn check(service: &ServiceShared, context: ServingContext<'_>) -> ServingState {
+    let ports = service.plane.port_states();
+    let mut faults = Vec::new();
+    if context.command.is_draining() {
+        faults.push(fault(ServingStep::Process, FaultScope::All, "the process is stopping"));
+    }
+    faults.extend(guard_fault(service, context.stacks));
+    faults.extend(publishing_fault(service));
+    faults.extend(ports.iter().filter_map(|(port, state)| port_fault(service, *port, *state)));
+    if context.overload.is_short() {
+        let cause = "memory is short, so new clients are refused: raise memory_max";
+        faults.push(fault(ServingStep::Memory, FaultScope::All, cause));
+    }
+    let ports = ports.into_iter().map(|(port, _)| port).collect();
+    let mut state = service.serving.lock().unwrap_or_else(PoisonError::into_inner);
+    state.note(faults, ports, Instant::now(), SystemTime::now());
+    state.clone()
+}
+
+/// Returns the service's state at the last check.
+#[cfg(feature = "cluster")]
+pub(crate) fn last_state(service: &ServiceShared) -> ServingState {
+    service.serving.lock().unwrap_or_else(PoisonError::into_inner).clone()
+}
+
+fn fault(step: ServingStep, scope: FaultScope, cause: impl Into<String>) -> ServingFault {
+    ServingFault { step, scope, cause: cause.into() }
+}
+
+/// Whether an instance of one of these `engines` has an introduction point.
+fn has_points_of(service: &ServiceShared, engines: &[Engine]) -> bool {
+    let externals = service.service.external_instances();
+    let mut of_engines =
+        externals.iter().filter(|external| engines.contains(&external.config.engine));
+    of_engines.any(|external| !external.points().is_empty())
+}
+
+fn guard_fault(service: &ServiceShared, stacks: &Stacks) -> Option<ServingFault> {
+    let locals = service.service.local_instances();
+    let of_locals = locals.iter().map(|local| stacks.number_for_core(local.entry.core));
+    let mut numbers: BTreeSet<u16> = of_locals.collect();
+    if numbers.is_empty() {
+        // The first stack still fetches and uploads descriptors.
+        numbers.insert(0);
+    }
+    let faulty = |number: &u16| Some((*number, stacks.guard_fault(*number)?));
+    let faults: Vec<(u16, &str)> = numbers.iter().filter_map(faulty).collect();
+    let (number, cause) = *faults.first()?;
+    if faults.len() < numbers.len() {
+        let cause = format!("Tor stack {number} gets no clients: {cause}");
+        return Some(fault(ServingStep::Guards, FaultScope::Partial, cause));
+    }
+    // In single onion mode only uploads use guards. Their refusals stop no client, but their
+    // silence shows that the network is down.
+    let stops_no_client = service.service.settings.single_onion.is_some()
+        && stacks.get(number).is_some_and(|stack| stack.is_refused_circuits());
+    let others_serve = has_points_of(service, &[Engine::Ctor, Engine::Remote]);
+    let scope = if stops_no_client || others_serve { FaultScope::Partial } else { FaultScope::All };
+    Some(fault(ServingStep::Guards, scope, cause))
+}
+
+/// Returns the first fault among directory, points, key and descriptor. Each of them causes the
+/// later ones.
+fn publishing_fault(service: &ServiceShared) -> Option<ServingFault> {
+    let publisher = service.publisher.borrow().clone();
+    let permit = &service.service.publish_right;
+    let stops_all = |step, default: &str| {
+        Some(fault(step, FaultScope::All, publisher.reason.as_deref().unwrap_or(default)))
+    };
+    // `live` has the time periods to publish for. They are unknown without a Tor directory.
+    if publisher.live.is_none() || permit.is_withheld(Reason::Offline) {
+        return stops_all(ServingStep::Directory, "waiting for the Tor directory");
+    }
+    let locals = service.service.local_instances();
+    // A node that Hydra has replaced closes its points for a while, and still takes referrals.
+    let needs_points = locals.is_empty() || locals.iter().any(|local| local.role() != Role::Closed);
+    let has_points = locals.iter().any(|local| !local.points().is_empty())
+        || has_points_of(service, &[Engine::Ctor, Engine::Remote]);
+    let is_found = publisher.is_up
+        && (publisher.state == ServiceState::Ready
+            || service.service.do_hsdirs_list_a_point(Instant::now()));
+    if !is_found && permit.is_withheld(Reason::NoKeys) {
+        stops_all(ServingStep::Key, "the keys cannot sign a descriptor")
+    } else if needs_points && !has_points {
+        Some(fault(ServingStep::Points, FaultScope::All, "no introduction point is up"))
+    } else if !is_found {
+        stops_all(ServingStep::Descriptor, "its descriptor is not on the HSDirs")
+    } else {
+        None
+    }
+}
+
+fn port_fault(
+    service: &ServiceShared,
+    port: u16,
+    state: BackendAvailability,
+) -> Option<ServingFault> {
+    let (scope, cause) = match state {
+        BackendAvailability::Open => return None,
+        BackendAvailability::Unanswered => (FaultScope::Partial, "no backend answers in time"),
+        // A remote instance has its own backends.
+        BackendAvailability::Closed if has_points_of(service, &[Engine::Remote]) => {
+            (FaultScope::Partial, "no backend is up")
+        }
+        BackendAvailability::Closed => (FaultScope::Port(port), "no backend is up"),
+    };
+    Some(fault(ServingStep::Backend, scope, format!("{cause} for port {port}")))
+}

@@ -1,0 +1,102 @@
+//! The part of the status that says whether a new client gets through: to each service, through
+//! each Tor stack, and through the whole process. Readiness is that last answer.
+
+use rustbalance_admin::status::{FullStatus, ServingLevel, ServingStatus, ServingStep};
+use rustbalance_components::registry::ServiceShared;
+use rustbalance_components::serving::{self, ServingContext};
+use rustbalance_components::stacks::Stacks;
+
+use crate::components::Components;
+
+/// Checks a service now, and returns its answer.
+pub(super) fn of_service(components: &Components, service: &ServiceShared) -> ServingStatus {
+    let context = ServingContext {
+        stacks: &components.stacks,
+        overload: &components.memory.overload,
+        command: *components.command.borrow(),
+    };
+    let mut answer = serving::check(service, context).status();
+    // The bootstrap and the cluster know more of these two steps than the service does.
+    let better_cause = match answer.step {
+        Some(ServingStep::Directory) => components.bootstrap.waiting_for(),
+        Some(ServingStep::Key) => components.cluster.key_advice(service),
+        _ => None,
+    };
+    answer.cause = better_cause.or(answer.cause);
+    answer
+}
+
+/// Adds the `answers` of the services to `status`, and those of the stacks and of the process.
+pub(super) fn add_answers(
+    status: &mut FullStatus,
+    components: &Components,
+    answers: Vec<ServingStatus>,
+) {
+    for (extension, answer) in status.extension.services.iter_mut().zip(answers) {
+        extension.serving = Some(answer);
+    }
+    let stacks = &components.stacks;
+    status.extension.stacks = (0..stacks.count()).map(|number| of_stack(stacks, number)).collect();
+    let answer = of_process(status, components);
+    status.extension.ready = Some(answer.serves());
+    status.extension.serving = Some(answer);
+}
+
+/// Returns a message about the first Tor stack that reaches no guard.
+pub(super) fn stack_trouble(stacks: &Stacks) -> Option<String> {
+    (0..stacks.count()).find_map(|number| {
+        let stack = stacks.get(number).filter(|stack| !stack.is_refused_circuits())?;
+        Some(format!("Tor stack {number}: {}", stack.guard_fault()?))
+    })
+}
+
+/// Returns the worst answer among the configured services. Services that were added at run time do
+/// not count.
+fn of_process(status: &FullStatus, components: &Components) -> ServingStatus {
+    if components.command.borrow().is_draining() {
+        return down(ServingStep::Process, "the process is stopping".to_owned());
+    }
+    if let Some(cluster) = &status.cluster {
+        if let Some(name) = cluster.services_without_keys.first() {
+            return down(ServingStep::Key, format!("{name}: its keys have not come"));
+        }
+        if status.services.is_empty() {
+            return down(ServingStep::Key, "this node has no service".to_owned());
+        }
+    }
+    let services = status.services.iter().zip(&status.extension.services);
+    let configured = services.filter(|(_, extension)| !extension.added);
+    let answers = configured
+        .filter_map(|(service, extension)| Some((&service.name, extension.serving.as_ref()?)));
+    // Of equal answers, `max_by_key` returns the last.
+    let Some((name, worst)) = answers.rev().max_by_key(|(_, answer)| answer.level) else {
+        let waiting_for = components.bootstrap.waiting_for();
+        return waiting_for.map_or_else(up, |cause| down(ServingStep::Directory, cause));
+    };
+    let mut answer = worst.clone();
+    answer.ports.clear();
+    answer.cause = answer.cause.map(|cause| format!("{name}: {cause}"));
+    answer
+}
+
+fn of_stack(stacks: &Stacks, number: u16) -> ServingStatus {
+    match stacks.get(number).map(|stack| stack.guard_fault()) {
+        None => down(ServingStep::Directory, "the stack has not started".to_owned()),
+        Some(Some(cause)) => down(ServingStep::Guards, cause.to_owned()),
+        Some(None) => up(),
+    }
+}
+
+fn up() -> ServingStatus {
+    let mut answer = ServingStatus::default();
+    answer.level = ServingLevel::Up;
+    answer
+}
+
+fn down(step: ServingStep, cause: String) -> ServingStatus {
+    let mut answer = ServingStatus::default();
+    answer.level = ServingLevel::Down;
+    answer.step = Some(step);
+    answer.cause = Some(cause);
+    answer
+}

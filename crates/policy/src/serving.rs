@@ -1,0 +1,194 @@
+//! Decides whether a new client gets through to one service. `rustbalance_components::serving`
+//! reports the faults that it sees now, and everything else asks this one value.
+//!
+//! ```text
+//!   faults now --> ServingState::note --+--> has_fault:  where the next client goes
+//!                                       +--> has_lasted: points, the publisher
+//!                                       '--> status:     readiness, metrics, the dashboard
+//! ```
+//!
+//! A fault *has lasted* when it was there at every check for its step's delay. A restart of a
+//! backend or the loss of one link is shorter, and so changes neither readiness nor a descriptor. A
+//! fault ends with the first check that does not find it. A service that is down, as it is at its
+//! start, stays down until a check finds no fault that stops all clients.
+
+use std::time::{Duration, Instant, SystemTime};
+
+use rustbalance_types::clock::rfc3339;
+use rustbalance_types::serving::{PortServingStatus, ServingLevel, ServingStatus, ServingStep};
+
+use crate::limits;
+
+/// The clients that a fault stops.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum FaultScope {
+    /// All new clients.
+    All,
+    /// The clients of this virtual port.
+    Port(u16),
+    /// Some clients or none, because another stack or instance serves. Also the scope of a fault
+    /// that clients can cause.
+    Partial,
+}
+
+/// A step that fails at one moment.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ServingFault {
+    /// The step.
+    pub step: ServingStep,
+    /// The clients that are stopped.
+    pub scope: FaultScope,
+    /// The cause, as a sentence for the operator.
+    pub cause: String,
+}
+
+#[derive(Clone, Debug)]
+struct OpenFault {
+    fault: ServingFault,
+    since: Instant,
+    has_lasted: bool,
+}
+
+/// Whether a new client gets through to one service, and if not, why.
+#[derive(Clone, Debug, Default)]
+pub struct ServingState {
+    /// The faults of the last check, in the order of their steps.
+    faults: Vec<OpenFault>,
+    /// The first port of each of the service's port ranges.
+    ports: Vec<u16>,
+    level: ServingLevel,
+    /// When the level or the first failing step last changed.
+    changed_at: Option<SystemTime>,
+}
+
+/// Returns how long a fault of `step` has to last before it counts.
+fn delay(step: ServingStep) -> Duration {
+    Duration::from_millis(match step {
+        ServingStep::Guards => limits::SERVING_GUARDS_MS,
+        ServingStep::Points | ServingStep::Descriptor => limits::SERVING_POINTS_MS,
+        ServingStep::Backend => limits::SERVING_BACKEND_MS,
+        ServingStep::Memory => limits::SERVING_MEMORY_MS,
+        _ => 0,
+    })
+}
+
+impl ServingState {
+    /// Takes in the `faults` of one check of a service that has these `ports`.
+    pub fn note(
+        &mut self,
+        faults: Vec<ServingFault>,
+        ports: Vec<u16>,
+        now: Instant,
+        wall: SystemTime,
+    ) {
+        let before = (self.level, self.first_step());
+        let open = |fault: ServingFault| {
+            let is_same = |open: &&OpenFault| {
+                (open.fault.step, open.fault.scope) == (fault.step, fault.scope)
+            };
+            let since = self.faults.iter().find(is_same).map_or(now, |open| open.since);
+            let has_lasted = now.saturating_duration_since(since) >= delay(fault.step);
+            OpenFault { fault, since, has_lasted }
+        };
+        self.faults = faults.into_iter().map(open).collect();
+        self.faults.sort_by_key(|open| open.fault.step);
+        self.ports = ports;
+        let was_down = self.level == ServingLevel::Down;
+        self.level = if self.first_stopping(|open| open.has_lasted || was_down).is_some() {
+            ServingLevel::Down
+        } else if self.faults.iter().any(OpenFault::is_shown) {
+            ServingLevel::Degraded
+        } else {
+            ServingLevel::Up
+        };
+        if self.changed_at.is_none() || before != (self.level, self.first_step()) {
+            self.changed_at = Some(wall);
+        }
+    }
+
+    /// Whether all, some or no clients are served.
+    pub fn level(&self) -> ServingLevel {
+        self.level
+    }
+
+    /// Whether `step` fails now for the clients of at least one port.
+    pub fn has_fault(&self, step: ServingStep) -> bool {
+        self.of_step(step).next().is_some()
+    }
+
+    /// Whether `step` fails for the clients of at least one port, and that fault has lasted.
+    pub fn has_lasted(&self, step: ServingStep) -> bool {
+        self.of_step(step).any(|open| open.has_lasted)
+    }
+
+    /// Whether `step` fails for all clients, and that fault has lasted.
+    pub fn stops_all(&self, step: ServingStep) -> bool {
+        self.first_stopping(|open| open.has_lasted && open.fault.step == step).is_some()
+    }
+
+    /// Returns the answer for the status document.
+    pub fn status(&self) -> ServingStatus {
+        let mut status = ServingStatus::default();
+        status.level = self.level;
+        status.step = self.first_step();
+        status.cause = status.step.map(|step| {
+            let of_step = self.faults.iter().filter(|open| open.fault.step == step);
+            Vec::from_iter(of_step.map(|open| open.fault.cause.as_str())).join("; ")
+        });
+        status.since = self.changed_at.map(rfc3339);
+        status.ports = self.ports.iter().map(|port| self.port_status(*port)).collect();
+        status
+    }
+
+    fn port_status(&self, port: u16) -> PortServingStatus {
+        let counts = |open: &&OpenFault| open.has_lasted || self.level == ServingLevel::Down;
+        let first = self.faults.iter().filter(counts).find(|open| open.stops(port));
+        let mut status = PortServingStatus::default();
+        status.port = port;
+        status.step = first.map(|open| open.fault.step);
+        status.cause = first.map(|open| open.fault.cause.clone());
+        status
+    }
+
+    /// Returns the step that explains the level.
+    fn first_step(&self) -> Option<ServingStep> {
+        let first = match self.level {
+            ServingLevel::Down => self.first_stopping(|_| true),
+            _ => self.faults.iter().find(|open| open.is_shown()),
+        };
+        first.map(|open| open.fault.step)
+    }
+
+    /// If the faults that pass `counts` stop all clients together, returns the first of them.
+    fn first_stopping(&self, counts: impl Fn(&OpenFault) -> bool) -> Option<&OpenFault> {
+        let counted = || self.faults.iter().filter(|open| counts(open));
+        let is_closed =
+            |port: &u16| counted().any(|open| open.fault.scope == FaultScope::Port(*port));
+        let are_all_closed = self.ports.iter().all(is_closed);
+        counted().find(|open| match open.fault.scope {
+            FaultScope::All => true,
+            FaultScope::Port(_) => are_all_closed,
+            FaultScope::Partial => false,
+        })
+    }
+
+    fn of_step(&self, step: ServingStep) -> impl Iterator<Item = &OpenFault> {
+        let faults = self.faults.iter().filter(move |open| open.fault.step == step);
+        faults.filter(|open| open.fault.scope != FaultScope::Partial)
+    }
+}
+
+impl OpenFault {
+    /// Whether the fault makes a service degraded. Backends and memory refuse clients from the
+    /// first moment, while a client waits through a short fault of the network.
+    fn is_shown(&self) -> bool {
+        self.has_lasted || self.fault.step >= ServingStep::Backend
+    }
+
+    fn stops(&self, port: u16) -> bool {
+        self.fault.scope == FaultScope::All || self.fault.scope == FaultScope::Port(port)
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,168 @@
+//! A process says when it cannot serve, and what cannot serve gets no client while something else
+//! can: a Tor stack, a node with one dead port, a stopping node.
+
+use std::process::Command;
+use std::time::Instant;
+
+use nix::sys::signal::Signal;
+use rustbalance_lab::client::fresh_user;
+use rustbalance_lab::open_loop::{OpenLoop, fetch_page};
+use rustbalance_lab::{Latency, skipped, wait_until};
+use serde_json::Value;
+use support::manual::recipe;
+use support::nodes::{Keys, Node, agreed, cluster_with, publisher_of};
+use support::service::{Service, Spec, echo, echoes, state_dir, sum_of_instances};
+
+/// Runs a command line of `rustbalance` for a service. Returns its exit code and its output.
+fn run(service: &Service, line: &str) -> (Option<i32>, String) {
+    let mut command = Command::new(support::binary());
+    command.args(line.split_whitespace().skip(1));
+    command.arg("--socket").arg(state_dir(service).join("admin.sock"));
+    let done = command.output().expect("the binary was built");
+    (done.status.code(), String::from_utf8_lossy(&done.stdout).into_owned())
+}
+
+/// Follows the manual's first step until the process says that `step` fails, or else `ready`.
+fn wait_for_step(service: &Service, step: Option<&str>) {
+    let command = recipe("unreachable.md", "1. Ask the process", &[]);
+    let expected = step.map_or("ready\n".to_owned(), |step| format!("main: not ready ({step}: "));
+    let begun = Instant::now();
+    wait_until(&expected, 90, || {
+        let (code, printed) = run(service, &command);
+        (code == Some(step.is_some().into()) && printed.starts_with(&expected)).then_some(())
+    })
+    .unwrap_or_else(|error| panic!("{error}: {:#}\n{}", service.status(), service.log()));
+    println!("{step:?} after {:.1?}", begun.elapsed());
+}
+
+#[test]
+fn the_manuals_steps_name_a_dead_backend_and_a_lost_network_without_any_client() {
+    if !nix::unistd::geteuid().is_root() {
+        return skipped("a network namespace needs root");
+    }
+    let (lab, far) = crate::lab().0.far(Latency::ms(5, 0)).expect("root can make a namespace");
+    let backend = echo();
+    far.reach(backend.parse().expect("it is an address")).expect("the namespace has the port");
+    let service =
+        Service::start(&lab, &Spec { backends: vec![backend.clone()], ..Spec::default() });
+    assert_eq!(run(&service, "rustbalance status --ready"), (Some(0), "ready\n".to_owned()));
+    let verify = recipe("unreachable.md", "2. Ask the HSDirs", &[]);
+    wait_until("all HSDirs have it", 90, || (run(&service, &verify).0 == Some(0)).then_some(()))
+        .unwrap_or_else(|error| panic!("{error}\n{}", service.log()));
+
+    assert_eq!(run(&service, &format!("rustbalance backend drain {backend}")).0, Some(0));
+    wait_for_step(&service, Some("backend"));
+    let main = service.service_status();
+    assert_eq!((&main["state"], &main["serving"]["level"]), (&"degraded".into(), &"down".into()));
+    assert_eq!(run(&service, "rustbalance status").0, Some(0), "the process is alive");
+    assert_eq!(run(&service, &format!("rustbalance backend ready {backend}")).0, Some(0));
+    wait_for_step(&service, None);
+
+    lab.relays().iter().for_each(|relay| far.block(&relay.nickname));
+    wait_for_step(&service, Some("guards"));
+    assert!(service.status()["network"]["trouble"].is_string());
+    far.unblock_all();
+    wait_for_step(&service, None);
+    assert!(support::service::reaches(&crate::lab().1, &service.onion), "{}", service.log());
+}
+
+/// One stack's source address is not one of this machine. At the second start that is the first
+/// stack, through which descriptors are uploaded otherwise.
+#[test]
+fn a_stack_without_a_guard_gets_neither_clients_nor_uploads() {
+    let lab = &crate::lab().0;
+    let backends = vec![lab.pattern_backend().expect("the backend listens")];
+    let mut dir = tempfile::tempdir().expect("a temporary directory can be made");
+    for dead in [1, 0] {
+        let mut sources = ["127.0.1.9"; 2];
+        sources[dead] = "192.0.2.1";
+        let turbo_lines = format!("stacks = 2\nsource_addresses = {sources:?}\n");
+        let spec = Spec { backends: backends.clone(), turbo_lines, ..Spec::default() };
+        let mut service = Service::start_in(lab, &spec, dir);
+        let is_known = |status: &Value| {
+            status["stacks"][dead]["step"] == "guards" && status["serving"]["level"] == "degraded"
+        };
+        let status = wait_until("the stack is down", 60, || service.try_status().filter(is_known))
+            .unwrap_or_else(|error| panic!("{error}: {:#}", service.status()));
+        assert!(status["ready"] == true && status["network"]["trouble"].is_string(), "{status:#}");
+        let client = lab.client(&format!("stack-{dead}")).expect("a client starts");
+        let load = OpenLoop::start(&[client], &service.onion, 4);
+        wait_until("clients come", 60, || (load.offered() >= 24).then_some(())).expect("they do");
+        let lost = load.finish().into_iter().filter_map(|request| request.result.err());
+        assert_eq!(Vec::from_iter(lost.map(|error| format!("{error:#}"))), [""; 0]);
+        assert_eq!(service.service_status()["instances"][dead]["rendezvous_failed_total"], 0);
+        service.signal(Signal::SIGTERM);
+        service.wait(60);
+        dir = service.take_dir();
+    }
+}
+
+fn open_streams(node: &Node) -> u64 {
+    sum_of_instances(&node.service.service_status(), "streams_open")
+}
+
+#[test]
+fn a_node_with_one_dead_port_loses_no_new_client_and_one_request_of_a_returning_visitor() {
+    let lab = &crate::lab().0;
+    let backend = lab.pattern_backend().expect("the backend listens");
+    let second_port = "[[service.port]]\nvirtual = 81\nhello = true".to_owned();
+    let more = Spec { service_lines: second_port, ..Spec::default() };
+    let (nodes, _kept) = cluster_with(lab, &vec![vec![backend.clone()]; 2], Keys::Copied, &more);
+    publisher_of(&nodes, 6);
+    let client = lab.client("dead-port").expect("a client starts");
+    let onion = &nodes[0].service.onion;
+    let visitor = agreed(&nodes, "a visitor has a circuit to the first node", || {
+        let served = || sum_of_instances(&nodes[0].service.service_status(), "streams_total");
+        let before = served();
+        let user = fresh_user();
+        let _stream = client.stream(onion, 80, &user).ok()?;
+        (served() > before).then_some(user)
+    });
+    agreed(&nodes, "the visitor's stream ends", || (open_streams(&nodes[0]) == 0).then_some(()));
+
+    assert_eq!(run(&nodes[0].service, &format!("rustbalance backend drain {backend}")).0, Some(0));
+    let is_logged = || nodes[0].service.log().contains("degraded: no backend is up for port 80");
+    agreed(&nodes, "the node has noticed", || is_logged().then_some(()));
+    let load = OpenLoop::start(std::slice::from_ref(&client), onion, 2);
+    client.stream(onion, 80, &visitor).map(drop).expect_err("its circuit leads to the first node");
+    let circuits = || sum_of_instances(&nodes[0].service.service_status(), "rendezvous_open");
+    agreed(&nodes, "the circuit is closed", || (circuits() == 0).then_some(()));
+    client.stream(onion, 80, &visitor).map(drop).expect("the next request finds the other node");
+    let has_three_points = |descriptor: &Value| descriptor["intro_points"] == 3;
+    agreed(&nodes, "only the other node is published", || {
+        let descriptors = nodes.iter().find(|node| node.publishes())?.uploaded()?;
+        descriptors.iter().all(has_three_points).then_some(())
+    });
+    let lost = load.finish().into_iter().filter_map(|request| request.result.err());
+    assert_eq!(Vec::from_iter(lost.map(|error| format!("{error:#}"))), [""; 0]);
+    let status = nodes[0].service.status();
+    assert!(status["ready"] == true && status["serving"]["step"] == "backend", "{status:#}");
+    fetch_page(&client, onion).expect("the other node serves");
+}
+
+#[test]
+fn a_stopping_node_takes_no_client_whose_stream_its_end_would_cut() {
+    let lab = &crate::lab().0;
+    let top_lines = "drain_s = 300\ndrain_serves_new = true".to_owned();
+    let more = Spec { top_lines, ..Spec::default() };
+    let (mut nodes, _kept) = cluster_with(lab, &vec![vec![echo()]; 2], Keys::Copied, &more);
+    publisher_of(&nodes, 6);
+    let client = lab.client("rolling").expect("a client starts");
+    let onion = nodes[0].service.onion.clone();
+    let open = || client.stream(&onion, 80, &fresh_user());
+    let mut early = agreed(&nodes, "a stream is on the first node", || {
+        open().ok().filter(|_| open_streams(&nodes[0]) > 0)
+    });
+    nodes[0].service.signal(Signal::SIGTERM);
+    let is_draining = || nodes[0].service.service_status()["state"] == "draining";
+    agreed(&nodes, "the node drains", || is_draining().then_some(()));
+    let mut late = Vec::new();
+    agreed(&nodes, "eight more clients come", || {
+        late.extend(open().ok());
+        (late.len() == 8).then_some(())
+    });
+    assert!(echoes(&mut early, 1000));
+    drop(early);
+    assert!(nodes[0].service.wait(60).success());
+    assert!(late.iter_mut().all(|stream| echoes(stream, 1000)), "{}", nodes[0].service.log());
+}

@@ -1,0 +1,61 @@
+//! A node whose packets to the relays vanish, while the other nodes still reach it.
+
+use std::process::Command;
+use std::time::Instant;
+
+use nix::sched::{CloneFlags, unshare};
+use rustbalance_lab::open_loop::OpenLoop;
+use rustbalance_lab::{Lab, LabOptions, Size, skipped};
+use support::nodes::{Keys, agreed, cluster_of, publisher_of};
+use support::rough::{Outcomes, last_for};
+
+fn run(line: &[&str]) {
+    let status = Command::new(line[0]).args(&line[1..]).status();
+    assert!(status.expect("the program is installed").success(), "{line:?}");
+}
+
+#[test]
+fn a_publisher_that_loses_tor_is_not_ready_and_is_replaced_and_new_clients_are_served() {
+    // This thread and its children have a network of their own, which ends with them.
+    if let Err(refused) = unshare(CloneFlags::CLONE_NEWNET) {
+        return skipped(format!("no namespaces: {refused}"));
+    }
+    run(&["ip", "link", "set", "lo", "up"]);
+    let options = LabOptions { size: Size::Full, quiet: true, ..LabOptions::default() };
+    let lab = Lab::start(options).expect("loopback is up");
+    let backend = lab.pattern_backend().expect("the backend listens");
+    let (nodes, _kept) = cluster_of(&lab, &vec![vec![backend]; 3], Keys::Copied);
+    let lost = publisher_of(&nodes, 9);
+    let client = lab.client("after-the-loss").expect("a client starts");
+    let is_ready = |node: usize| nodes[node].service.status()["ready"] == true;
+    assert!((0..3).all(is_ready));
+
+    // Only links to relays have the node's source address.
+    let source = format!("127.0.1.{}", lost + 1);
+    let rules = format!(
+        "table inet lost {{ chain in {{ type filter hook input priority 0; ip saddr {source} drop; \
+         ip daddr {source} drop; }}; }}"
+    );
+    run(&["nft", &rules]);
+    let begun = Instant::now();
+    agreed(&nodes, "the node is not ready", || (!is_ready(lost)).then_some(()));
+    let not_ready_after = begun.elapsed();
+    agreed(&nodes, "another node publishes without its points", || {
+        let publisher = nodes.iter().position(|node| node.publishes()).filter(|at| *at != lost)?;
+        let descriptors = nodes[publisher].uploaded()?;
+        descriptors.iter().all(|listed| listed["intro_points"].as_u64() <= Some(6)).then_some(())
+    });
+    let published_after = begun.elapsed();
+    let load = OpenLoop::start(&[client], &nodes[0].service.onion, 2);
+    last_for(20);
+    let outcomes = Outcomes::of(&load.finish(), ..);
+    println!("not ready after {not_ready_after:.1?}; published after {published_after:.1?}");
+    assert_eq!(outcomes.lost, 0, "{outcomes}");
+    assert!((0..3).all(|node| is_ready(node) == (node != lost)));
+
+    run(&["nft", "delete table inet lost"]);
+    let restored = Instant::now();
+    agreed(&nodes, "the node is ready again", || is_ready(lost).then_some(()));
+    println!("ready again after {:.1?}", restored.elapsed());
+    publisher_of(&nodes, 9);
+}
