@@ -326,6 +326,29 @@ fn an_upgrade_changes_nothing_of_who_was_drawn() {
     assert_eq!((named(&nodes, 2), epoch(drawn[0])), (drawn, before), "{}", logs());
 }
 
+/// Proves that a standby takes the place of a drawn node that dies, within the same epoch.
+#[test]
+fn under_roulette_a_standby_replaces_a_dead_node() {
+    let lab = Lab::shared(Size::Full).expect("a lab can be had");
+    let roulette = "[cluster.roulette]\nlevel = \"calm\"\ndraw = 2\n".to_owned();
+    let more = Spec { turbo_lines: roulette, ..Spec::default() };
+    let (mut nodes, _kept) = cluster_with(&lab, &vec![Vec::new(); 4], Keys::Copied, &more);
+    let drawn = named(&nodes, 2);
+    let roulette = |node: &Node| node.service.service_status()["roulette"].clone();
+    let epoch = roulette(&nodes[0])["epoch"].clone();
+    let dead = nodes.remove(drawn[0]);
+    dead.service.signal(Signal::SIGKILL);
+    agreed(&nodes, "a standby has its place", || {
+        let names = roulette(&nodes[0])["named"].as_array()?.clone();
+        let is_replaced = names.iter().all(|name| *name != nodes::NAMES[drawn[0]]);
+        (names.len() == 2 && is_replaced).then_some(())
+    });
+    assert_eq!(roulette(&nodes[0])["epoch"], epoch);
+    publisher_of(&nodes, 6);
+    let newcomer = lab.client("after-a-replacement").expect("a client starts");
+    (0..5).for_each(|_| fetch(&newcomer, &nodes));
+}
+
 /// Proves that with `reuse_points = false` a node's introduction points answer in the grace and not
 /// after it, that it has others in its next turn, and that it can be upgraded in the grace.
 #[test]

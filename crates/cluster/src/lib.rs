@@ -14,6 +14,7 @@
 //! | What is replicated, and how? | [`state`], [`command`], [`ledger`]; [`raft`] |
 //! | Which member is the publisher, and until when? | [`draw`]; [`rotation`] |
 //! | Whose introduction points are listed? | [`rustbalance_policy::roulette`], called by [`node`] |
+//! | Which members can be chosen for either? | `candidates` |
 //! | How do machines talk? | [`link`], [`protocol`], [`member`] |
 //! | Who may send which message? | `access` |
 //! | What if nodes differ in proof of work, client authorization or anonymity? | [`protections`] |
@@ -25,6 +26,7 @@
 //! `components::cluster` connects this crate to the running services.
 
 mod access;
+mod candidates;
 pub mod clock;
 pub mod command;
 pub mod draw;

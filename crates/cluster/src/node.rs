@@ -17,13 +17,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, SystemTime};
 
+use rustbalance_policy::roulette::failures::FailureTimers;
 use rustbalance_policy::roulette::{Rules, Scheduler};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 
 use self::selection::SeenSelection;
 pub use self::selection::SeenSwap;
-use crate::clock;
 use crate::command::{Command, DocumentName, FencingToken, MemberId, Name32, Rejection};
 use crate::limits::{
     CLUSTER_EVICT_SECONDS_DEFAULT, CLUSTER_ISLAND_SECONDS_DEFAULT, CLUSTER_LEAVE_SECONDS_MAX,
@@ -34,6 +34,7 @@ use crate::member::{Member, MemberError, RETRY_PAUSE, Serves};
 use crate::protocol::{Report, Served, Unable};
 use crate::rotation::{Rotation, Tenure, Times};
 use crate::state::State;
+use crate::{candidates, clock};
 
 const POLL: Duration = Duration::from_millis(CLUSTER_POLL_MS);
 
@@ -108,6 +109,8 @@ pub struct Node {
     seen_selection: Mutex<SeenSelection>,
     /// Decides whose introduction points are published, while this member is the leader.
     scheduler: Mutex<Scheduler>,
+    /// How long each published machine has been unable to serve.
+    failure_timers: Mutex<FailureTimers>,
 }
 
 impl Node {
@@ -124,6 +127,7 @@ impl Node {
             seen_publisher: Mutex::default(),
             seen_selection: Mutex::default(),
             scheduler: Mutex::new(Scheduler::new(waits.naming)),
+            failure_timers: Mutex::default(),
         }
     }
 
@@ -382,6 +386,7 @@ impl Node {
                 rotation = Rotation::new(self.times);
                 silent.clear();
                 self.report_selection_delays(None, false);
+                self.poll_failure_timers(&self.member.current());
                 continue;
             }
             let mut heard = self.member.heard(self.member.pace().ms(CLUSTER_SILENCE_MS));
@@ -395,7 +400,7 @@ impl Node {
                     Err(error) => tracing::debug!("no member was given the right: {error}"),
                 }
             }
-            self.update_selection(&state, &heard).await;
+            self.update_selection(&state).await;
         }
     }
 
@@ -443,32 +448,10 @@ impl Node {
         }
         let now = clock::now();
         let me = self.member.id();
-        let (mut able, mut unable): (BTreeSet<MemberId>, BTreeSet<MemberId>) =
-            heard.keys().partition(|id| heard[id].cannot_publish.is_none());
-        // An unreachable member would not learn that it has become the publisher.
         let is_reachable = |id: &MemberId| *id == me || self.member.can_reach(*id);
-        able.retain(is_reachable);
-        if able.is_empty() {
-            // A slow clock disqualifies a member only if another member can publish.
-            let is_behind = |id: &MemberId| heard[id].cannot_publish == Some(Unable::Behind);
-            able = unable.extract_if(.., |id| is_reachable(id) && is_behind(id)).collect();
-        }
-        if able.is_empty() {
-            // Fall back to the members that can sign for the most services. A member that lacks
-            // some keys can still publish its other services. A member whose disk was full finds
-            // out that it can write again only by trying to publish.
-            let may_try = |id: &MemberId| {
-                use Unable::{Disk, NoCredentials, NoKeys};
-                is_reachable(id)
-                    && heard[id].signs > 0
-                    && matches!(heard[id].cannot_publish, Some(NoCredentials | Disk | NoKeys))
-            };
-            let signed_services = |id: &MemberId| heard[id].signs;
-            let most = unable.iter().filter(|id| may_try(id)).map(signed_services).max();
-            let is_best = |id: &MemberId| may_try(id) && Some(signed_services(id)) == most;
-            able = unable.extract_if(.., |id| is_best(id)).collect();
-        }
+        let (mut able, mut unable) = candidates::publishers(heard, is_reachable);
         unable.extend(self.extract_lacking_protections(&mut able, state));
+        candidates::prefer_serving(&mut able, &self.services_by_member());
         unable.extend(self.member.ended_members());
         rotation.decide(now, state, (&able, &unable), me, &mut rand::rng())
     }

@@ -8,6 +8,10 @@
 //!
 //! A simulated HSDir is the test's oracle: it accepts a descriptor only if the revision counter is
 //! higher than that of the descriptor that it has.
+//!
+//! [`serving`] simulates machines that stay members but cannot serve.
+
+mod serving;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

@@ -102,8 +102,11 @@ pub const ROULETTE_PANIC_SECONDS: u64 = ROULETTE_EPOCH_SECONDS_MIN;
 /// How long a node's old introduction points answer at the level `panic`, if they are not reused.
 pub const ROULETTE_PANIC_GRACE_SECONDS: u64 = 60;
 /// A machine that has left the cluster may return within this time, as in an upgrade. During this
-/// time, Roulette still counts the machine as a member when it chooses the nodes of an epoch.
+/// time, the machine still counts as a member, and keeps its place among the published machines.
 pub const CLUSTER_RETURN_SECONDS: u64 = 30;
+/// A standby replaces a published machine that has been unable to serve for this long. An upgrade
+/// interrupts a machine's reports for less time.
+pub(crate) const CLUSTER_FAILURE_SECONDS: u64 = 5;
 
 // Bounds of a cluster that the configuration and the command line need too.
 

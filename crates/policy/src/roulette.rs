@@ -11,8 +11,13 @@
 //! once before any is published again, and none is published in two epochs in a row. The next
 //! epoch's machines are drawn one epoch ahead, and only members know them. They must have their
 //! points up when 80 % of the current epoch has passed, or the next epoch is postponed.
+//!
+//! A standby also replaces a published machine that cannot serve. [`failures`] decides when, and
+//! `standbys` which standby. Such a replacement may be a machine of the last epoch.
 
+pub mod failures;
 pub mod grace;
+mod standbys;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -56,7 +61,8 @@ pub struct Selection {
     pub epoch: u64,
     /// The published machines; empty means all.
     pub named: Vec<Name32>,
-    /// The machines that were published when the last epoch ended.
+    /// The machines that were published when the last epoch ended, and those that have lost their
+    /// place since then, other than by a swap.
     #[serde(default)]
     pub last: Vec<Name32>,
     /// The machines of the next epoch.
@@ -294,8 +300,8 @@ impl Scheduler {
         }
     }
 
-    /// Returns the selection that the leader should commit at `now`, if a change is due: a swap, or
-    /// the next draw.
+    /// Returns the selection that the leader should commit at `now`, if a change is due: a swap,
+    /// the replacement of a machine that is not [able](Pool::able), or the next draw.
     pub fn decide(
         &mut self,
         now: Duration,
@@ -311,14 +317,35 @@ impl Scheduler {
         if let Some(swapped) = self.swap_flooded(now, selection, &healthy, flooded, points, rng) {
             return Some(swapped);
         }
+        let pool = Pool { members, able, ready, flooded, points };
         let (_, Some(length)) = self.rules.level(selection) else {
-            return self.balance_standbys(selection, members, able, rng);
+            return standbys::balance(self.rules.standby, selection, pool, rng);
         };
         // The cluster is too small to rotate, so publish all machines.
         if members.len() < MEMBERS_MIN.max(2 * self.rules.draw) {
             let all = Selection { named: Vec::new(), next: Vec::new(), ..selection.clone() };
             return (all != *selection).then_some(all);
         }
+        if !selection.next.is_empty()
+            && let Some(replaced) = standbys::replace_failed(selection, pool, rng)
+        {
+            return Some(replaced);
+        }
+        self.rotate(now, selection, pool, (start, length), rng)
+    }
+
+    /// Returns the next epoch's selection if that is due, or fills up the current one. The current
+    /// epoch began at `start`, and lasts at least `length`.
+    fn rotate(
+        &mut self,
+        now: Duration,
+        selection: &Selection,
+        pool: Pool<'_>,
+        (start, length): (Duration, Duration),
+        rng: &mut dyn CryptoRng,
+    ) -> Option<Selection> {
+        let Pool { members, able, ready, flooded, .. } = pool;
+        let healthy: BTreeSet<Name32> = able.difference(flooded).copied().collect();
         // A machine is *late* if its points have been up for less than `lead_time`.
         let lead_time = length * (100 - ROULETTE_READY_PERCENT) / 100;
         let is_late = |id: &Name32| self.unready_at.get(id).is_some_and(|at| now < *at + lead_time);
@@ -423,46 +450,6 @@ impl Scheduler {
             Some(_) => return replaced,
         };
         None
-    }
-
-    /// For the level `Off`: returns a selection that publishes all machines but the configured
-    /// number of standbys, or `None` if nothing changes. Standbys take the place of machines that
-    /// are not `able` to serve.
-    fn balance_standbys(
-        &self,
-        selection: &Selection,
-        members: &BTreeSet<Name32>,
-        able: &BTreeSet<Name32>,
-        rng: &mut dyn CryptoRng,
-    ) -> Option<Selection> {
-        let standby = match members.len() < MEMBERS_MIN {
-            true => 0,
-            false => self.rules.standby.min(members.len() - 1),
-        };
-        let publishing =
-            |named| Selection { named, next: Vec::new(), played: Vec::new(), ..selection.clone() };
-        if standby == 0 {
-            return Some(publishing(Vec::new())).filter(|all| all != selection);
-        }
-        let wanted = members.len() - standby;
-        let (mut chosen, mut unable): (Vec<Name32>, Vec<Name32>) =
-            members.iter().filter(|id| selection.names(**id)).partition(|id| able.contains(id));
-        chosen = shuffled(chosen.into_iter(), rng);
-        let others = able.iter().filter(|id| !selection.names(**id)).copied();
-        let mut others = shuffled(others, rng);
-        while chosen.len() < wanted
-            && let Some(successor) = others.pop()
-        {
-            chosen.push(successor);
-        }
-        // A machine that is unable to serve stays published if no standby can take its place.
-        unable.truncate(wanted.saturating_sub(chosen.len()));
-        chosen.truncate(wanted);
-        chosen.extend(unable);
-        chosen.sort_unstable();
-        let balanced = publishing(chosen);
-        let before = BTreeSet::from_iter(&selection.named);
-        (BTreeSet::from_iter(&balanced.named) != before).then_some(balanced)
     }
 }
 

@@ -5,24 +5,26 @@
 //! * *Roulette* draws other machines at random for each *epoch*. Its *level* sets the length of an
 //!   epoch, or turns Roulette off.
 //! * A *swap* replaces one published machine with a standby, after a flood or on command.
+//! * A standby also replaces a published machine that has died or cannot serve.
 //! * A selection *names* the machines that it publishes. Its field `named` lists them.
 //!
-//! The leader polls the [`Scheduler`], which decides on both, and commits its decisions.
+//! The leader polls the [`Scheduler`], which decides on all these, and commits its decisions.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{MutexGuard, PoisonError};
 use std::time::{Duration, SystemTime};
 
-use rustbalance_policy::roulette::{
-    Kept, Level, MEMBERS_MIN, PointCounts, Pool, Scheduler, Selection,
-};
+use rustbalance_policy::roulette::{Kept, Level, MEMBERS_MIN, Scheduler, Selection};
 
 use super::{Node, POLL};
+use crate::candidates::MachineSets;
 use crate::clock;
 use crate::command::{Command, MemberId, Name32, Rejection};
-use crate::limits::{HYDRA_FRESH_POINTS_SECONDS_MAX, HYDRA_UPLOADS_SECONDS_MAX};
-use crate::member::MemberError;
-use crate::protocol::{Report, Served};
+use crate::limits::{
+    CLUSTER_SILENCE_MS, HYDRA_FRESH_POINTS_SECONDS_MAX, HYDRA_UPLOADS_SECONDS_MAX,
+};
+use crate::member::{MemberError, Serves};
+use crate::protocol::Served;
 use crate::state::State;
 
 /// The changes of the selection that this member has observed.
@@ -66,26 +68,27 @@ fn machines(state: &State) -> BTreeSet<Name32> {
 }
 
 impl Node {
-    /// Returns the number of introduction points of each live machine that has any. Also returns
-    /// the *ready* machines among them: those that have set up the points of all their services.
-    fn points_by_machine(&self, state: &State) -> (PointCounts, BTreeSet<Name32>) {
-        // `sisters` are the other members that have reported recently.
-        let mut services_by_member = self.sisters();
-        services_by_member.insert(self.member.id(), self.serves());
-        let mut points = PointCounts::new();
-        let mut ready = BTreeSet::new();
-        for (id, member) in state.members() {
-            let Some(services) = services_by_member.get(id) else { continue };
-            let taking_clients = services.iter().filter(|served| served.percent > 0);
-            let count = taking_clients.map(|served| served.points.len()).sum();
-            if count > 0 {
-                points.insert(member.machine, count);
-                if !services.iter().any(|served| served.lacks_points) {
-                    ready.insert(member.machine);
-                }
-            }
-        }
-        (points, ready)
+    /// Returns the services of this member, and of the others that have reported recently.
+    pub(super) fn services_by_member(&self) -> BTreeMap<MemberId, Serves> {
+        let mut services = self.sisters();
+        services.insert(self.member.id(), self.serves());
+        services
+    }
+
+    /// Returns the machines, sorted by their recent reports.
+    fn machine_sets(&self, state: &State) -> MachineSets {
+        let mut reports = self.member.heard(self.member.pace().ms(CLUSTER_SILENCE_MS));
+        reports.insert(self.member.id(), self.report.borrow().clone());
+        MachineSets::new(state, &reports, &self.services_by_member())
+    }
+
+    /// As [`Self::machine_sets`], but a published machine counts as able until its time to return
+    /// is over.
+    pub(super) fn poll_failure_timers(&self, state: &State) -> MachineSets {
+        let sets = self.machine_sets(state);
+        let mut timers = self.failure_timers.lock().unwrap_or_else(PoisonError::into_inner);
+        let able = timers.poll(clock::now(), state.naming(), sets.pool());
+        MachineSets { able, ..sets }
     }
 
     fn scheduler(&self) -> MutexGuard<'_, Scheduler> {
@@ -167,19 +170,11 @@ impl Node {
         self.set_report(|report| &mut report.puts_off, is_postponed);
     }
 
-    /// As the leader, commit a new selection if one is due. `reports` has the recent reports.
-    pub(super) async fn update_selection(
-        &self,
-        state: &State,
-        reports: &BTreeMap<MemberId, Report>,
-    ) {
-        let (points, ready) = &self.points_by_machine(state);
-        let able = points.keys().copied().collect();
-        let members = machines(state);
-        let is_flooded = |id: &MemberId| reports.get(id).is_some_and(|report| report.flooded);
-        let flooded = state.members().iter().filter(|(id, _)| is_flooded(id));
-        let flooded = flooded.map(|(_, member)| member.machine).collect();
-        let pool = Pool { members: &members, able: &able, ready, flooded: &flooded, points };
+    /// As the leader, commit a new selection if one is due.
+    pub(super) async fn update_selection(&self, state: &State) {
+        let sets = self.poll_failure_timers(state);
+        let MachineSets { able, ready, .. } = &sets;
+        let pool = sets.pool();
         let (why_kept_before, decided, why_kept, is_postponed) = {
             let mut scheduler = self.scheduler();
             let why_kept_before = scheduler.kept();
@@ -211,7 +206,17 @@ impl Node {
         if self.awaits_uploads() && state.naming().named.iter().all(|node| able.contains(node)) {
             return;
         }
+        let has_failed = |machine: &Name32| {
+            state.naming().named.contains(machine)
+                && !selection.names(*machine)
+                && !able.contains(machine)
+        };
+        let failed = state.members().values().filter(|member| has_failed(&member.machine));
+        let failed: Vec<&str> = failed.map(|member| member.name.as_str()).collect();
         match self.commit_selection(state, selection).await {
+            Ok(_) if !failed.is_empty() => {
+                tracing::info!("the nodes {failed:?} cannot serve, and are no longer published");
+            }
             Ok(_) => tracing::debug!("descriptors name other nodes"),
             Err(error) => tracing::debug!("descriptors name the same nodes as before: {error}"),
         }
@@ -287,12 +292,9 @@ impl Node {
     async fn replace_now(&self, id: MemberId) -> Result<u64, MemberError> {
         let state = self.member.current();
         let machine = state.members().get(&id).ok_or(Rejection::NoMember)?.machine;
-        let (points, _) = self.points_by_machine(&state);
-        let mut able: BTreeSet<Name32> = points.keys().copied().collect();
+        let MachineSets { mut able, flooded, points, .. } = self.machine_sets(&state);
         // A flooded machine is no standby. One that was just replaced may still be flooded.
-        for (_, member) in state.members().iter().filter(|(id, _)| self.report(**id).flooded) {
-            able.remove(&member.machine);
-        }
+        able.retain(|id| !flooded.contains(id));
         let selection = state.naming().without(machine, (&able, &points), &mut rand::rng());
         let selection = selection.ok_or(MemberError::NoStandby)?;
         self.note_epoch_start();

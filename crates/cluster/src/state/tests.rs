@@ -56,7 +56,7 @@ pub(crate) fn assign(expect: Option<FencingToken>, to: MemberId) -> Command {
 }
 
 /// A process of a machine that was a member before.
-fn again(machine: u8, replaces: &[MemberId]) -> Command {
+pub(crate) fn again(machine: u8, replaces: &[MemberId]) -> Command {
     match admit(machine) {
         Command::Admit { machine, name, addresses, weight, .. } => {
             let replaces = replaces.to_vec();

@@ -77,7 +77,13 @@ pub(super) fn apply(
     let state = node.map(|node| node.member().current());
     let selected = |id| state.as_ref().is_none_or(|state| is_selected(state, id));
     match external {
-        Some((id, external)) => service.set_external_named(external, selected(id)),
+        Some((id, external)) => {
+            // This node's log may not have the member yet, or no longer. It may be a standby.
+            let may_be_standby = state.as_ref().is_some_and(|state| {
+                !state.members().contains_key(&id) && !state.naming().named.is_empty()
+            });
+            service.set_external_named(external, selected(id) && !may_be_standby);
+        }
         None => service.set_named_here(node.is_none_or(|node| selected(node.member().id()))),
     }
 }

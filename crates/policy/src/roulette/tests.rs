@@ -1,5 +1,7 @@
 //! Epoch after epoch, with machines that come and go.
 
+mod failures;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
@@ -159,7 +161,8 @@ fn no_epoch_waits_for_a_flooded_machine_or_while_no_published_one_lives() {
     let late = table.selection.next[0];
     table.lacking = BTreeSet::from([late]);
     let able = all.iter().filter(|one| !named.contains(one)).copied().collect();
-    assert!(table.pass(&all, &able) && table.selection.epoch == 3 && !table.selection.names(late));
+    assert!(table.pass(&all, &able) && table.selection.epoch == 2 && !table.selection.names(late));
+    assert_eq!(table.selection.named.iter().filter(|one| able.contains(one)).count(), 2);
 }
 
 #[test]
@@ -194,14 +197,26 @@ fn machines_that_come_and_go_break_no_epoch() {
             let before = table.selection.clone();
             if table.pass(&members, &able) {
                 let Selection { epoch, named, next, .. } = &table.selection;
-                match *epoch == before.epoch {
+                assert!(named.iter().all(|one| !next.contains(one)), "seed {seed}");
+                let is_same_epoch = *epoch == before.epoch;
+                if is_same_epoch && named.len() == before.named.len() {
+                    for (old, new) in before.named.iter().zip(named).filter(|(old, new)| old != new)
+                    {
+                        assert!(!able.contains(old) && able.contains(new), "seed {seed}");
+                        last.push(*old);
+                    }
+                    let is_replaced = able.iter().all(|one| named.contains(one))
+                        || named.iter().all(|one| able.contains(one));
+                    assert!(is_replaced && !next.is_empty(), "seed {seed}");
+                    continue;
+                }
+                match is_same_epoch {
                     true => assert!(named.starts_with(&before.named), "seed {seed}"),
                     false => last.clone_from(&before.named),
                 }
                 let may_be = |one: &Name32| able.contains(one) && !last.contains(one);
-                let stays = |one: &Name32| *epoch == before.epoch && before.named.contains(one);
+                let stays = |one: &Name32| is_same_epoch && before.named.contains(one);
                 assert!(named.iter().all(|one| may_be(one) || stays(one)), "seed {seed}");
-                assert!(named.iter().all(|one| !next.contains(one)), "seed {seed}");
                 let waits = |one: &Name32| may_be(one) && !named.contains(one);
                 let is_left = able.iter().any(|one| waits(one) && !next.contains(one));
                 let most = draw.min(able.len() / 2);
@@ -244,8 +259,12 @@ fn where_there_are_too_few_machines_all_are_published() {
     assert!(table.selection.names(Name32([4; 32])));
     table.turn(&machines(6));
     // One is away: the draws go on, with as many as there can be.
-    assert!(!table.pass(&machines(6), &machines(5)));
+    table.pass(&machines(6), &machines(5));
+    let Selection { epoch, named, .. } = &table.selection;
+    assert!(*epoch == 1 && named.len() == 3 && !named.contains(&Name32([5; 32])));
     table.now += Duration::from_secs(1000);
+    table.pass(&machines(6), &machines(1));
+    assert!(table.selection.epoch == 1 && table.selection.names(Name32([0; 32])));
     assert!(!table.pass(&machines(6), &machines(1)) && table.scheduler.is_put_off());
     assert!(table.pass(&machines(6), &machines(5)) && table.selection.named.len() == 2);
     assert!(!table.scheduler.is_put_off());
@@ -253,7 +272,8 @@ fn where_there_are_too_few_machines_all_are_published() {
     assert!(!table.pass(&machines(5), &machines(5)));
     table.pass(&machines(6), &machines(6));
     assert_eq!((table.selection.epoch, table.turn(&machines(6)).len()), (2, 3));
-    assert!((0..29).all(|_| !table.pass(&machines(5), &machines(5))));
+    // One that has just left counts as able.
+    assert!((0..29).all(|_| !table.pass(&machines(5), &machines(6))));
     assert!(table.pass(&machines(5), &machines(5)) && table.selection.named.is_empty());
 }
 

@@ -1,0 +1,117 @@
+//! Chooses the standbys that replace published machines which cannot serve, with and without
+//! Roulette. The [`Scheduler`](super::Scheduler) calls it.
+//!
+//! A standby is *known* if it was published before ([`Selection::last`]). Known standbys are taken
+//! first. So an attacker who takes machines down learns only as many further machines as are down
+//! at the same time.
+
+use std::collections::BTreeSet;
+
+use rand::CryptoRng;
+use rustbalance_types::name32::Name32;
+
+use super::{MEMBERS_MIN, Pool, Selection, shuffled};
+use crate::limits::CLUSTER_MEMBERS_MAX;
+
+/// For an epoch of Roulette: returns a selection in which standbys replace the published machines
+/// that are not able to serve, or `None` if none is replaced. The epoch goes on.
+pub(super) fn replace_failed(
+    selection: &Selection,
+    pool: Pool<'_>,
+    rng: &mut dyn CryptoRng,
+) -> Option<Selection> {
+    if selection.named.iter().all(|id| pool.able.contains(id)) {
+        return None;
+    }
+    let mut standbys = able_standbys(selection, pool, rng);
+    let mut changed = selection.clone();
+    for (at, failed) in selection.named.iter().enumerate() {
+        if pool.able.contains(failed) {
+            continue;
+        }
+        let Some(successor) = standbys.pop() else { break };
+        let is_served = changed.named.iter().any(|id| pool.able.contains(id));
+        if is_served && pool.flooded.contains(&successor) {
+            break;
+        }
+        changed.named[at] = successor;
+        note_known(&mut changed.last, *failed);
+        if !changed.played.contains(&successor) {
+            changed.played.push(successor);
+        }
+        // The next epoch draws another machine for the successor. An empty list would make that
+        // epoch begin at once.
+        changed.next.retain(|id| *id != successor);
+        if changed.next.is_empty() {
+            changed.next.push(*failed);
+        }
+    }
+    (changed != *selection).then_some(changed)
+}
+
+/// For the level `Off`: returns a selection that publishes all machines but `standby` of them, or
+/// `None` if nothing changes. Standbys take the place of machines that are not able to serve.
+pub(super) fn balance(
+    standby: usize,
+    selection: &Selection,
+    pool: Pool<'_>,
+    rng: &mut dyn CryptoRng,
+) -> Option<Selection> {
+    let Pool { members, able, .. } = pool;
+    let publishing =
+        |named| Selection { named, next: Vec::new(), played: Vec::new(), ..selection.clone() };
+    if standby == 0 || members.len() < MEMBERS_MIN {
+        return Some(publishing(Vec::new())).filter(|all| all != selection);
+    }
+    let mut wanted = members.len().saturating_sub(standby).max(1);
+    if !selection.named.is_empty() {
+        // A known machine that has just joined again adds a place, and has no points yet. Keep the
+        // place for that machine.
+        let is_awaited = |id: &&Name32| {
+            members.contains(*id) && !able.contains(*id) && !selection.named.contains(*id)
+        };
+        let awaited = selection.last.iter().filter(is_awaited).count();
+        wanted -= awaited.min(wanted.saturating_sub(selection.named.len()));
+    }
+    let (mut chosen, mut unable): (Vec<Name32>, Vec<Name32>) =
+        members.iter().filter(|id| selection.names(**id)).partition(|id| able.contains(id));
+    chosen = shuffled(chosen.into_iter(), rng);
+    let mut standbys = able_standbys(selection, pool, rng);
+    while chosen.len() < wanted
+        && let Some(successor) = standbys.pop()
+    {
+        chosen.push(successor);
+    }
+    // A machine that is unable to serve stays published if no standby can take its place.
+    unable.truncate(wanted.saturating_sub(chosen.len()));
+    chosen.truncate(wanted);
+    chosen.extend(unable);
+    chosen.sort_unstable();
+    let mut balanced = publishing(chosen);
+    for id in selection.named.iter().filter(|id| !balanced.named.contains(id)) {
+        note_known(&mut balanced.last, *id);
+    }
+    let before = BTreeSet::from_iter(&selection.named);
+    (BTreeSet::from_iter(&balanced.named) != before).then_some(balanced)
+}
+
+/// Returns the standbys that are able to serve. The best one is last.
+fn able_standbys(selection: &Selection, pool: Pool<'_>, rng: &mut dyn CryptoRng) -> Vec<Name32> {
+    let mut standbys = shuffled(pool.able.iter().filter(|id| !selection.names(**id)).copied(), rng);
+    standbys.sort_by_key(|id| {
+        let is_known = selection.last.contains(id);
+        let is_in_deck = !selection.played.contains(id);
+        let keeps_next = !selection.next.contains(id);
+        (!pool.flooded.contains(id), is_known, pool.ready.contains(id), keeps_next, is_in_deck)
+    });
+    standbys
+}
+
+/// Adds `machine` to the `known` machines. If the list is full, drops its oldest entry.
+fn note_known(known: &mut Vec<Name32>, machine: Name32) {
+    known.retain(|id| *id != machine);
+    known.push(machine);
+    if known.len() > CLUSTER_MEMBERS_MAX {
+        known.remove(0);
+    }
+}
