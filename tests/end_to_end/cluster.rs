@@ -79,7 +79,7 @@ fn refuses_an_upgrade_without_keys(node: &Node) {
 }
 
 /// Proves that a node that has no majority without the other one asks the relays of its points, and
-/// publishes without them.
+/// publishes without them; and that it then publishes a change of its own.
 #[test]
 fn of_two_nodes_the_one_that_is_left_publishes_without_the_other() {
     let (lab, client) = crate::lab();
@@ -93,6 +93,8 @@ fn of_two_nodes_the_one_that_is_left_publishes_without_the_other() {
     wait_until("it publishes alone", 150, || (taken(&nodes[0]) > before).then_some(()))
         .unwrap_or_else(|error| panic!("{error}\n{}", nodes[0].service.log()));
     println!("the one that is left has published alone {:?} after the kill", killed.elapsed());
+    // The command waits for descriptors with the new instance.
+    crate::instances::order(&nodes[0].service, &["set", "2"]);
     let newcomer = lab.client("of-two").expect("a client starts");
     (0..3).for_each(|_| fetch(&newcomer, &nodes));
 }
@@ -179,6 +181,23 @@ fn nodes_are_upgraded_and_end_while_clients_come() {
     publisher_of(&nodes, 6);
     let newcomer = lab.client("after-an-end").expect("a client starts");
     (0..3).for_each(|_| fetch(&newcomer, &nodes));
+}
+
+/// Proves that a published node keeps its place through an upgrade, while clients come.
+#[test]
+fn an_upgrade_of_a_published_node_publishes_no_standby() {
+    let (lab, _) = crate::lab();
+    let more = Spec { turbo_lines: "[cluster.hydra]\nstandby = 1\n".to_owned(), ..Spec::default() };
+    let (nodes, _kept) = cluster_with(lab, &vec![Vec::new(); 3], Keys::Copied, &more);
+    let before = named(&nodes, 2);
+    publisher_of(&nodes, 6);
+    let client = lab.client("beside-a-standby").expect("a client starts");
+    let service = &nodes[before[0]].service;
+    let (upgraded, (fetched, failed)) =
+        under_requests(&client, &service.onion, |_| replace(lab, service));
+    upgraded.unwrap_or_else(|error| panic!("{error}\n{}", service.log()));
+    assert!(fetched > 0 && failed.is_empty(), "{failed:?}\n{}", service.log());
+    assert_eq!(named(&nodes, 2), before);
 }
 
 /// Proves that clients that come through the points of a node without a backend are served by

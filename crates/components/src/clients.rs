@@ -114,6 +114,9 @@ pub fn command(
                     replace them; restart those instances";
         warnings.push(text.to_owned());
     }
+    if !matches!(command, ClientsCommand::List { .. }) {
+        warnings.extend(form.why_change_waits().map(str::to_owned));
+    }
     let clients = form.service.authorized_clients().ok_or_else(|| refused(&ClientsError::Off))?;
     let clients = clients.into_iter().map(|(name, key)| AuthorizedClient { name, key: key.into() });
     Ok(ClientsAnswer { onion: form.onion.clone(), clients: clients.collect(), warnings })

@@ -484,6 +484,8 @@ impl LocalNode {
             let node = self.membership.node().ok();
             let lease = node.as_ref().map(|node| node.tenure());
             self.set_permit(service);
+            let is_cut_off = |node: &Arc<Node>| !node.has_quorum() || node.has_lost_some();
+            service.peer_state.note_cut_off(node.as_ref().is_some_and(is_cut_off));
             // `follow_peers` reads the replicated state too, and tells the service which nodes are
             // selected. Read `state` first, so that the service's view is never older than `state`.
             let state = node.as_ref().map(|node| node.member().current());

@@ -237,6 +237,19 @@ impl ServiceShared {
         self.service.publish_right.is_withheld(Reason::Replaced)
     }
 
+    /// Returns a warning for the operator if this node lacks its cluster's majority, so that a
+    /// change may not reach the HSDirs.
+    pub fn why_change_waits(&self) -> Option<&'static str> {
+        let is_alone = self.service.publish_right.is_withheld(Reason::Alone);
+        let waits =
+            (is_alone || self.peer_state.is_cut_off()) && !self.service.has_own_descriptors();
+        waits.then_some(
+            "the change is not published: other nodes do not answer, and may publish without this \
+             one. It is published when they are back, or within a minute if the HSDirs have this \
+             node's own descriptor or the other nodes' introduction points are gone",
+        )
+    }
+
     /// Wait until the service's command is `at_least` or a later stage of shutdown.
     pub async fn wait_until(&self, at_least: RunCommand) {
         // Cannot fail: `self` holds the sender.

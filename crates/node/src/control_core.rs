@@ -473,6 +473,7 @@ async fn publish_service(
         wait_for_keys(service).await;
         for old in old_forms.iter().filter_map(Weak::upgrade) {
             old.service.publish_right.withhold(Reason::Replaced);
+            service.service.inherit_descriptors(&old.service);
         }
     }
     // Another process or another form may have published since the revision counters were read.

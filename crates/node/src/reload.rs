@@ -148,6 +148,10 @@ impl Running {
         for warning in unused_socket_warnings(self.components.listeners.sockets(), config) {
             notify(Notice::Warning(warning));
         }
+        let served = self.components.registry.configured();
+        if let Some(warning) = served.iter().find_map(|form| form.why_change_waits()) {
+            notify(Notice::Warning(warning.to_owned()));
+        }
         if let Some(start_config) = &self.started_with {
             for key in restart::differences(start_config, config) {
                 let text = format!("{key}: the change takes effect after a restart");

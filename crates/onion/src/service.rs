@@ -10,6 +10,7 @@
 //! | `ServiceClients` | the authorized clients of the address | publishing |
 //! | [`PublishPermit`] | whether this process may upload descriptors | publishing |
 //! | `CheckRequests` | the operator's requests to check the HSDirs | publishing |
+//! | `OwnDescriptors` | which descriptors this node has built | publishing |
 //!
 //! [`Service`] only holds the components, and no component refers back to it. It dereferences to
 //! its [`InstanceTable`]. No lock in the components is held across an await, and none is taken for
@@ -22,6 +23,7 @@
 pub(crate) mod check_requests;
 pub mod clients;
 pub mod eviction;
+mod own_descriptors;
 pub mod permit;
 mod stored_points;
 
@@ -35,6 +37,7 @@ use rustbalance_vault::client_keys::{ClientEntries, ClientKey};
 
 use self::check_requests::CheckRequests;
 use self::clients::{ClientsError, ClientsUpdate, ServiceClients};
+use self::own_descriptors::OwnDescriptors;
 use self::permit::PublishPermit;
 use crate::config::ServiceSettings;
 use crate::defence::Defence;
@@ -64,6 +67,7 @@ pub struct Service {
     pub(crate) dispatcher: Arc<Dispatcher>,
     pub(crate) clients: ServiceClients,
     pub(crate) check_requests: CheckRequests,
+    pub(crate) own_descriptors: OwnDescriptors,
     /// The defences against guard discovery. All services of the process share them.
     pub(crate) defence: Arc<Defence>,
 }
@@ -94,6 +98,7 @@ impl Service {
             subcredentials: Subcredentials::default(),
             clients: ServiceClients::new(&settings, Arc::clone(&dispatcher)),
             check_requests: CheckRequests::default(),
+            own_descriptors: OwnDescriptors::default(),
             settings,
             table,
             dispatcher,
@@ -135,6 +140,20 @@ impl Service {
     /// least that number.
     pub fn want_check(&self) -> u64 {
         self.check_requests.add()
+    }
+
+    /// Whether this node has found its own descriptors at the HSDirs since it lost its cluster's
+    /// majority. It then publishes its changes without that majority.
+    #[doc(hidden)]
+    pub fn has_own_descriptors(&self) -> bool {
+        self.own_descriptors.are_at_hsdirs()
+    }
+
+    /// Counts the descriptors of `older`, the form from before a reload, as this node's own. Call
+    /// it once `older` builds no further descriptor.
+    #[doc(hidden)]
+    pub fn inherit_descriptors(&self, older: &Service) {
+        self.own_descriptors.inherit(&older.own_descriptors);
     }
 
     /// Waits for clients to refer to other nodes, and returns at most `count` encoded requests. One

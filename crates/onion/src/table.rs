@@ -22,6 +22,7 @@ mod entry;
 mod essential_points;
 pub(crate) mod external_instance;
 mod externals;
+mod fallback;
 mod holders;
 mod local;
 mod relays;

@@ -3,11 +3,12 @@
 //! The `ISLAND_*` constants belong to the *partition probe*. A node that has lost contact with most
 //! of the cluster runs this probe to learn whether the other nodes still serve clients. It
 //! downloads their descriptor from HSDirs, and asks the relays that the descriptor lists whether
-//! the introduction points still exist. If the descriptor or the points are gone, the node
-//! publishes a descriptor itself.
+//! the introduction points still exist. If the descriptor or the points are gone, or the descriptor
+//! is its own and outdated, the node publishes a descriptor itself.
 
 use super::{
-    DESCRIPTOR_LIFETIME_MINUTES, INTRO_POINTS_MAX, POINTS_LINGERING_MAX, REPUBLISH_SECONDS_MAX,
+    DESCRIPTOR_LIFETIME_MINUTES, DOCUMENTS_PER_PERIOD_MAX, INTRO_POINTS_MAX, POINTS_LINGERING_MAX,
+    REPUBLISH_SECONDS_MAX,
 };
 
 /// The shortest configurable time after which another node becomes the publisher. Each such change
@@ -47,6 +48,18 @@ pub const ISLAND_PROBES_MAX: usize = 4;
 
 /// The time between two partition probes is random, from this to 1.5 times this.
 pub const ISLAND_POLL_SECONDS: u64 = 600;
+
+/// After a change that the descriptors should have, a partition probe begins at once, but no sooner
+/// than this after the last one.
+pub(crate) const ISLAND_CHANGE_SECONDS: u64 = 15;
+
+/// How many of its latest descriptors a node recognizes as its own. This covers four rounds of two
+/// time periods; a node that loses its majority builds one or two rounds that no HSDir gets.
+pub(crate) const ISLAND_OWN_DESCRIPTORS_MAX: usize = 4 * 2 * DOCUMENTS_PER_PERIOD_MAX;
+
+/// While no selected node can serve, the publisher waits this long before it lists standby nodes.
+/// By then an upgraded node is back, or the leader has selected as many standbys as it needs.
+pub(crate) const STANDBY_FALLBACK_SECONDS: u64 = 10;
 
 /// The number of HSDirs that a partition probe asks for each time period.
 pub const ISLAND_HSDIRS_ASKED: usize = 2;

@@ -123,6 +123,9 @@ pub struct Publisher {
     verifier: Verifier,
     /// Checks whether other nodes still publish, while most of the cluster does not answer.
     partition_probe: PartitionProbe,
+    /// Set while only standby nodes could be published: when the publisher stops waiting for the
+    /// cluster's selection, and lists them.
+    standbys_listed_from: Option<Instant>,
     /// Bounds the downloads from HSDirs that run at the same time.
     download_slots: Arc<Semaphore>,
     uploads: UploadCounts,
@@ -180,6 +183,7 @@ impl Publisher {
             queued: QueuedUploads::default(),
             verifier,
             partition_probe: PartitionProbe::default(),
+            standbys_listed_from: None,
             download_slots: Arc::new(Semaphore::new(limits::QUESTIONS_AT_ONCE_MAX)),
             uploads: UploadCounts::default(),
             status,
@@ -242,6 +246,7 @@ impl Publisher {
             self.pow.poll_at(),
             self.seed_ends_at,
             first_wait_ends.filter(|at| *at > now),
+            self.standbys_listed_from.filter(|at| *at > now),
             self.verifier.next_check().filter(|_| self.can_verify(view)),
             self.partition_probe.next_due().filter(|_| view.netdir.is_some()),
         ];
@@ -275,6 +280,7 @@ impl Publisher {
         }
         self.follow_puzzles(now);
         self.warn_of_clock_skew(view);
+        self.follow_standbys(instant);
         let obstacle = self.find_obstacle(view, instant);
         if obstacle.is_none() {
             self.begin_rounds(view, now, rng);
@@ -356,6 +362,7 @@ impl Publisher {
             return;
         }
         self.first_point_at.get_or_insert(now);
+        self.partition_probe.note_change(now);
         let have_clients_changed = self.service.clients.take_change();
         let have_protections_changed = self.take_protections_change();
         let urgency = match () {
@@ -404,6 +411,9 @@ impl Publisher {
         }
         if !self.service.has_points() {
             return Some(view.with_cause("no introduction point is up"));
+        }
+        if self.standbys_listed_from.is_some_and(|at| now < at) {
+            return Some("no published node can serve: waiting for a replacement".to_owned());
         }
         let has_waited = self.first_point_at.is_some_and(|first| {
             now.saturating_duration_since(first)

@@ -69,7 +69,7 @@ impl Referrals {
         self.is_open.load(Ordering::Relaxed)
     }
 
-    pub(super) fn lacks_backend(&self) -> bool {
+    pub(crate) fn lacks_backend(&self) -> bool {
         self.lacks_backend.load(Ordering::Relaxed)
     }
 

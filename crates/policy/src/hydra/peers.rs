@@ -72,6 +72,8 @@ struct PeerFacts {
     accepted_selection: Option<u64>,
     /// Whether every peer reports which points are in the descriptors that it has uploaded.
     all_report_points: bool,
+    /// Whether nodes that this one does not reach may publish without it.
+    is_cut_off: bool,
     /// The cluster's decision for this node.
     standing: NodeStanding,
     /// When a swap last replaced this node.
@@ -163,6 +165,16 @@ impl PeerState {
     /// Whether every peer reports which points are in the descriptors that it has uploaded.
     pub fn all_report_points(&self) -> bool {
         self.lock().all_report_points
+    }
+
+    /// Records whether nodes that this one does not reach may publish without it.
+    pub fn note_cut_off(&self, is_cut_off: bool) {
+        self.lock().is_cut_off = is_cut_off;
+    }
+
+    /// Whether nodes that this one does not reach may publish without it.
+    pub fn is_cut_off(&self) -> bool {
+        self.lock().is_cut_off
     }
 
     /// When the last round of descriptors was announced.

@@ -107,8 +107,9 @@ impl Publisher {
             && self.service.has_points()
     }
 
-    /// Whether this machine has points, and another machine has published descriptors for every
-    /// time period that needs them.
+    /// Whether this machine has points, and another machine has published descriptors for the time
+    /// period that clients use. The next period does not count: it becomes live at midnight, half a
+    /// day before clients use it, and the other machine may get that consensus an hour later.
     pub(super) fn is_published_by_another(&self) -> bool {
         let Some(fence) = &self.fence else { return false };
         let is_published = |live: &LivePeriod| {
@@ -117,7 +118,16 @@ impl Publisher {
         };
         self.has_other_publisher()
             && self.service.has_points()
-            && !self.periods.live.is_empty()
-            && self.periods.live.iter().all(is_published)
+            && self.periods.current().is_some_and(is_published)
+    }
+
+    /// Begins or ends the wait before standby nodes are listed in place of the selected ones.
+    pub(super) fn follow_standbys(&mut self, now: Instant) {
+        if self.service.falls_back_to_standbys() {
+            let wait = Duration::from_secs(limits::STANDBY_FALLBACK_SECONDS);
+            self.standbys_listed_from.get_or_insert(now + wait);
+        } else {
+            self.standbys_listed_from = None;
+        }
     }
 }

@@ -13,6 +13,7 @@ use rand::CryptoRng;
 use rustbalance_vault::{NoCredentials, ServiceKeys, Window};
 use tor_hscrypto::Subcredential;
 use tor_hscrypto::pk::HsBlindId;
+use tor_hscrypto::time::TimePeriod;
 use tor_netdir::NetDir;
 
 use super::now::Now;
@@ -54,6 +55,8 @@ impl LivePeriod {
 #[derive(Default)]
 pub(super) struct Periods {
     pub(super) live: Vec<LivePeriod>,
+    /// The live period that clients use, according to the last directory.
+    current: Option<TimePeriod>,
     /// Subcredentials of ended periods, and when each can be dropped.
     old_subcredentials: Vec<(Subcredential, Instant)>,
 }
@@ -76,6 +79,7 @@ impl Periods {
         now: Instant,
     ) -> Result<bool, PeriodError> {
         let changed = self.update_periods(netdir, keys, now)?;
+        self.current = Some(netdir.hs_time_period());
         // Only a period with a new HSDir needs a round.
         for live in &mut self.live {
             live.has_new_hsdirs =
@@ -154,6 +158,11 @@ impl Periods {
     pub(super) fn window(&self) -> Option<Window> {
         let periods = self.live.iter().map(|live| live.period.time_period());
         Window::starting(periods.min_by_key(|period| period.interval_num())?, 1)
+    }
+
+    /// Returns the live period that clients use; `None` if no period is known yet.
+    pub(super) fn current(&self) -> Option<&LivePeriod> {
+        self.live.iter().find(|live| Some(live.period.time_period()) == self.current)
     }
 
     /// Returns the blinded keys of the live periods.

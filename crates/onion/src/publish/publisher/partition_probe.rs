@@ -5,9 +5,13 @@
 //! 1. This machine waits for a time that grows with its index (*rank*) among the machines. It then
 //!    downloads each time period's descriptor from two of the HSDirs that clients use.
 //! 2. If a period has no descriptor, or only one that is about to expire, this machine publishes.
+//!    It also does if the descriptors are its *own*, and lack a change. Own descriptors were built
+//!    here, or list only points of the machines that this one reaches.
 //! 3. Otherwise it takes the other machines' introduction points from those descriptors, and asks
 //!    their relays whether the points still exist. If all are gone, this machine publishes. If one
 //!    exists or its relay is silent, it probes again later.
+//!
+//! A change of the points, the clients or the puzzle brings the next probe forward.
 //!
 //! To publish, this machine calls `set_unpublished(true)` on its publish permit. It then gets the
 //! permit for a single *round* (one build and upload of the descriptors), with a revision counter
@@ -46,9 +50,14 @@ pub(super) struct PartitionProbe {
     due: Option<Instant>,
     /// The number of answers that the last probe still waits for.
     pending_answers: usize,
-    /// For each HSDir that has answered: the blinded key that was requested, and whether the HSDir
-    /// has a recent descriptor for it.
-    hsdir_results: Vec<(HsBlindId, bool)>,
+    /// When the last probe began.
+    began_at: Option<Instant>,
+    /// When the content of this machine's descriptors last changed.
+    changed_at: Option<Instant>,
+    /// Whether that change has not caused a probe yet.
+    has_new_change: bool,
+    /// An entry for each HSDir that has answered.
+    hsdir_results: Vec<HsdirFinding>,
     /// Other machines' points in the downloaded descriptors. Their relays are asked next.
     other_points: Vec<IntroPointDesc>,
     /// How many times the relays of `other_points` were asked, and when they may be asked again.
@@ -62,7 +71,40 @@ pub(super) struct PartitionProbe {
     others_gone_at: Option<Instant>,
 }
 
+/// What one HSDir holds.
+struct HsdirFinding {
+    /// The blinded key that was requested.
+    key: HsBlindId,
+    /// The descriptor's revision counter; 0 without a descriptor.
+    revision: u64,
+    /// Whether there is a descriptor, and it is not about to expire.
+    is_recent: bool,
+    /// Whether there is a descriptor, and it is this machine's own.
+    is_own: bool,
+}
+
 impl PartitionProbe {
+    /// Records that the descriptors should change.
+    pub(super) fn note_change(&mut self, now: Instant) {
+        self.changed_at = Some(now);
+        self.has_new_change = true;
+    }
+
+    /// Whether the HSDirs that have answered for some period have no recent descriptor.
+    fn lacks_descriptor(&self) -> bool {
+        let found = &self.hsdir_results;
+        found.iter().any(|one| !found.iter().any(|other| other.key == one.key && other.is_recent))
+    }
+
+    /// Whether the newest descriptor that was found of each period is this machine's own.
+    fn has_found_own(&self) -> bool {
+        let found = &self.hsdir_results;
+        let is_superseded = |one: &HsdirFinding| {
+            found.iter().any(|own| own.is_own && own.key == one.key && own.revision > one.revision)
+        };
+        !found.is_empty() && found.iter().all(|one| one.is_own || is_superseded(one))
+    }
+
     pub(super) fn next_due(&self) -> Option<Instant> {
         if let Some(since) = self.publishes_since {
             return Some(since + Duration::from_secs(limits::ISLAND_ROUND_SECONDS_MAX));
@@ -72,6 +114,10 @@ impl PartitionProbe {
             retry_at.filter(|_| !self.other_points.is_empty() && self.pending_answers == 0);
         self.due.into_iter().chain(retry_at).min()
     }
+}
+
+fn is_among(point: &IntroPointDesc, list: &[IntroPointDesc]) -> bool {
+    list.iter().any(|other| other.ipt_sid_key() == point.ipt_sid_key())
 }
 
 fn random_seconds(rng: &mut dyn CryptoRng, [least, most]: [u64; 2]) -> Duration {
@@ -105,15 +151,18 @@ impl Publisher {
             {
                 permit.set_unpublished(false);
                 self.partition_probe.publishes_since = None;
+                // The uploads may have failed.
+                self.partition_probe.has_new_change = true;
             }
             return Vec::new();
         }
         let netdir = view.netdir.as_ref().filter(|_| permit.is_withheld(Reason::Alone));
         let Some(netdir) = netdir else {
             // This machine is not alone, or has no Tor directory, so the probe ends.
-            let PartitionProbe { number, others_gone_at, .. } = self.partition_probe;
+            let PartitionProbe { number, changed_at, others_gone_at, .. } = self.partition_probe;
             self.partition_probe =
-                PartitionProbe { number, others_gone_at, ..PartitionProbe::default() };
+                PartitionProbe { number, changed_at, others_gone_at, ..PartitionProbe::default() };
+            self.service.own_descriptors.set_at_hsdirs(false);
             return Vec::new();
         };
         // Step 3 of the module documentation: ask the relays of the other machines' points.
@@ -128,6 +177,7 @@ impl Publisher {
             let points = self.partition_probe.other_points.clone();
             return vec![PublisherAction::Probe(ProbeRequest::Points { number, points })];
         }
+        self.hasten_probe();
         // Step 1: wait according to this machine's rank in the cluster, and then ask HSDirs.
         let fence = &self.fence;
         let unanswered = self.partition_probe.unanswered;
@@ -142,6 +192,8 @@ impl Publisher {
         let pause = [limits::ISLAND_POLL_SECONDS, limits::ISLAND_POLL_SECONDS * 3 / 2];
         self.partition_probe.due = Some(now.instant + random_seconds(rng, pause));
         self.partition_probe.number += 1;
+        self.partition_probe.began_at = Some(now.instant);
+        self.partition_probe.has_new_change = false;
         self.partition_probe.hsdir_results.clear();
         self.partition_probe.other_points.clear();
         self.partition_probe.point_requests = (0, None);
@@ -163,6 +215,32 @@ impl Publisher {
         }
         self.partition_probe.pending_answers = actions.len();
         actions
+    }
+
+    /// Brings the next probe forward after a change that the HSDirs lack. Lets a running probe end
+    /// first, so that frequent changes cannot keep every probe from ending.
+    fn hasten_probe(&mut self) {
+        if self.partition_probe.pending_answers > 0
+            || !std::mem::take(&mut self.partition_probe.has_new_change)
+            || !self.has_unpublished_change()
+        {
+            return;
+        }
+        let probe = &mut self.partition_probe;
+        if let Some((due, began_at)) = probe.due.zip(probe.began_at) {
+            probe.due =
+                Some(due.min(began_at + Duration::from_secs(limits::ISLAND_CHANGE_SECONDS)));
+        }
+    }
+
+    /// Whether a time period that can be published lacks a round from after the last change, or
+    /// most HSDirs lack that round.
+    fn has_unpublished_change(&self) -> bool {
+        let Some(changed_at) = self.partition_probe.changed_at else { return false };
+        let has_change =
+            |round: &Round| round.began_at() >= changed_at && round.status().is_accepted();
+        let mut publishable = self.periods.live.iter().filter(|live| live.can_publish());
+        publishable.any(|live| !live.round.as_ref().is_some_and(has_change))
     }
 
     /// Whether every time period that can be published has a round that began at `since` or later,
@@ -201,12 +279,7 @@ impl Publisher {
                     (_, false) => self.partition_probe.unanswered = 0,
                     _ => {}
                 }
-                let results = &self.partition_probe.hsdir_results;
-                let has_recent =
-                    |key: &HsBlindId| results.iter().any(|(other, recent)| other == key && *recent);
-                let lacks_descriptor = results.iter().any(|(key, _)| !has_recent(key));
-                (lacks_descriptor && self.partition_probe.pending_answers == 0)
-                    .then_some("clients find no descriptor")
+                self.judge_hsdirs()
             }
             ProbeResult::Points { are_gone, .. } => {
                 let (attempts, _) = self.partition_probe.point_requests;
@@ -222,49 +295,79 @@ impl Publisher {
                 "the other nodes do not answer, and {reason}: this node publishes"
             );
             self.partition_probe.other_points.clear();
+            self.service.own_descriptors.set_at_hsdirs(true);
             self.service.publish_right.set_unpublished(true);
         }
     }
 
+    /// Step 2 of the module documentation. Returns why this machine has to publish, once all HSDirs
+    /// have answered.
+    fn judge_hsdirs(&self) -> Option<&'static str> {
+        let probe = &self.partition_probe;
+        if probe.pending_answers > 0 || probe.hsdir_results.is_empty() {
+            return None;
+        }
+        if probe.lacks_descriptor() {
+            return Some("clients find no descriptor");
+        }
+        // The other machines may be serving. Keep their points if this machine cannot serve.
+        let would_harm = self.service.referrals.lacks_backend() && !probe.other_points.is_empty();
+        // The old process of an upgrade has left its cluster, and finds its own descriptors too.
+        let permit = &self.service.publish_right;
+        let has_successor =
+            permit.is_withheld(Reason::HandedOver) || permit.is_withheld(Reason::Replaced);
+        let may_replace = probe.has_found_own() && !would_harm && !has_successor;
+        self.service.own_descriptors.set_at_hsdirs(may_replace);
+        let is_outdated = may_replace && self.has_unpublished_change();
+        is_outdated.then_some("the HSDirs have this node's own descriptor, without its last change")
+    }
+
     /// Records `held`, an HSDir's response to the request for the descriptor of `key`.
     fn note_hsdir_response(&mut self, key: HsBlindId, held: &Held, now: Now) {
-        let is_recent = match held {
-            Held::Unreachable(_) => None,
-            Held::Nothing | Held::Unreadable(_) => Some(false),
+        let finding = match held {
+            Held::Unreachable(_) => return,
+            Held::Nothing | Held::Unreadable(_) => {
+                HsdirFinding { key, revision: 0, is_recent: false, is_own: false }
+            }
             Held::Descriptor(descriptor) => {
                 let revision = descriptor.revision.unwrap_or_default();
                 self.revisions.note_seen(key, revision, now.seconds());
-                self.queue_other_points(&descriptor.points, now.instant);
-                Some(!self.is_counter_expiring(key, revision, now))
+                let others = self.points_of_others(&descriptor.points);
+                let lists_ours = others.len() < descriptor.points.len();
+                let is_own = (lists_ours && others.is_empty())
+                    || self.service.own_descriptors.contains(u128::from(descriptor.digest));
+                self.queue_other_points(others, lists_ours, now.instant);
+                let is_recent = !self.is_counter_expiring(key, revision, now);
+                HsdirFinding { key, revision, is_recent, is_own }
             }
         };
-        self.partition_probe.hsdir_results.extend(is_recent.map(|is_recent| (key, is_recent)));
+        self.partition_probe.hsdir_results.push(finding);
     }
 
-    /// Takes a descriptor's `points`, and queues those of other machines for the probe of their
-    /// relays.
-    ///
-    /// Queues nothing if both of these hold:
-    /// * This machine has recently published because the other machines' points were gone.
-    /// * The descriptor lists one of our points.
-    fn queue_other_points(&mut self, points: &[IntroPointDesc], now: Instant) {
-        let is_among = |point: &IntroPointDesc, list: &[IntroPointDesc]| {
-            list.iter().any(|other| other.ipt_sid_key() == point.ipt_sid_key())
-        };
-        // "Ours" includes the points of all nodes that this machine still reaches.
+    /// Returns those of `points` that belong neither to this machine nor to one that it reaches.
+    fn points_of_others(&self, points: &[IntroPointDesc]) -> Vec<IntroPointDesc> {
         let instance_points = self.service.instance_points();
         let is_ours = |point: &IntroPointDesc| {
             instance_points.iter().any(|entry| is_among(point, &entry.points))
         };
+        points.iter().filter(|point| !is_ours(point)).cloned().collect()
+    }
+
+    /// Queues the points of `others` in a descriptor for the probe of their relays.
+    ///
+    /// Queues nothing if both of these hold:
+    /// * This machine has recently published because the other machines' points were gone.
+    /// * The descriptor also lists one of our points (`lists_ours`).
+    fn queue_other_points(&mut self, others: Vec<IntroPointDesc>, lists_ours: bool, now: Instant) {
         let pause = Duration::from_secs(limits::ISLAND_LEFT_OUT_SECONDS);
         let has_just_published =
             self.partition_probe.others_gone_at.is_some_and(|at| now - at < pause);
-        if has_just_published && points.iter().any(is_ours) {
+        if has_just_published && lists_ours {
             return;
         }
-        for point in points {
-            if !is_ours(point) && !is_among(point, &self.partition_probe.other_points) {
-                self.partition_probe.other_points.push(point.clone());
+        for point in others {
+            if !is_among(&point, &self.partition_probe.other_points) {
+                self.partition_probe.other_points.push(point);
             }
         }
     }

@@ -24,6 +24,7 @@ impl Publisher {
                     if is_same_effort { Urgency::Paced } else { Urgency::AccessChange },
                     now.instant,
                 );
+                self.partition_probe.note_change(now.instant);
             }
         }
     }

@@ -6,6 +6,7 @@
 //! map, counters and the list of published descriptors are files. The rng has a seed, which is
 //! printed; with the same seed in `RUSTBALANCE_TEST_SEED` a run is repeated.
 
+mod cluster;
 mod hsdirs;
 mod protections;
 mod world;

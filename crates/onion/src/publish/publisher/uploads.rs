@@ -54,6 +54,7 @@ impl Publisher {
                 // them now.
                 self.service.clients.retire_points_if_revoked(clients_before.as_deref());
                 self.published.record(round.digests(), now.seconds());
+                self.service.own_descriptors.record(round.digests().map(u128::from));
                 self.verifier.note_published(now.instant, rng);
                 self.periods.note_begun(index, round, now.instant, rng);
                 self.unwritten_at = None;
@@ -94,7 +95,7 @@ impl Publisher {
         now: Now,
         rng: &mut dyn CryptoRng,
     ) -> Result<Round, RoundError> {
-        let instance_points = self.service.instance_points();
+        let instance_points = self.service.points_to_publish();
         let params = netdir.params();
         // The protocol features that the descriptor offers, such as congestion control.
         let offer = self.service.offer(params);

@@ -235,6 +235,36 @@ impl World {
         self.apply_all(|| Event::Tick);
     }
 
+    /// All nodes but the publisher vanish, and their relays do not notice.
+    pub(crate) fn outlive_the_others(&mut self) {
+        let mut points = Vec::new();
+        self.processes.retain(|_, one| {
+            let publishes = !one.service.publish_right.is_elsewhere();
+            if !publishes {
+                points.extend(one.service.own_points().points);
+            }
+            publishes
+        });
+        self.to_come.retain(|_, one| !matches!(one, Happening::Turn));
+        self.leave_alone(self.processes.keys().copied().collect(), (points, self.at));
+        self.apply_all(|| Event::Points);
+    }
+
+    /// A further process starts as a node that does not publish. Returns its number.
+    pub(crate) fn start_node(&mut self) -> usize {
+        self.launch();
+        self.launched - 1
+    }
+
+    /// A reload gives the only node a new form, with a new publisher and new points.
+    pub(crate) fn reload_alone(&mut self, old: usize) {
+        let old = self.processes.remove(&old).expect("it runs");
+        let new = self.start_node();
+        self.processes[&new].service.inherit_descriptors(&old.service);
+        self.leave_alone(BTreeSet::from([new]), (Vec::new(), Duration::ZERO));
+        self.apply_all(|| Event::Tick);
+    }
+
     /// These nodes hear no other one. Descriptors that are published before `until` have `points`
     /// of others.
     fn leave_alone(

@@ -1,0 +1,155 @@
+//! What a node publishes without a majority, while its selected nodes fail, and at midnight.
+
+use std::sync::Arc;
+use std::time::{Duration, SystemTime};
+
+use rustbalance_vault::client_keys::{ClientEntry, generate};
+use tor_netdoc::doc::hsdesc::IntroPointDesc;
+
+use super::world::{DAY, MINUTE, QUIET, SECOND, World, seed};
+use crate::descriptor::tests::point;
+use crate::publish::publisher::Event;
+use crate::status::Engine;
+use crate::table::external_instance::ExternalConfig;
+
+/// Returns a cluster of two whose first publisher has published, and has not been replaced yet.
+fn two_nodes() -> World {
+    let mut world = World::new(QUIET, seed());
+    world.found_cluster(2);
+    world.pass(MINUTE * 3);
+    world
+}
+
+impl World {
+    /// The number of the only process.
+    fn survivor(&self) -> usize {
+        assert_eq!(self.processes.len(), 1);
+        *self.processes.keys().next().expect("one runs")
+    }
+
+    /// Checks that the survivor publishes once within a minute, and that all HSDirs get that.
+    fn expect_round(&mut self, what: &str) {
+        let before = self.begun.len();
+        self.pass(MINUTE);
+        assert_eq!(self.begun.len() - before, 2, "{what}: one round for each period");
+        let process = &self.processes[&self.survivor()];
+        assert!(process.publisher.periods.rounds().all(|round| round.is_done()), "{what}");
+        assert!(self.holds_one() && process.service.has_own_descriptors(), "{what}");
+    }
+
+    /// Lets time pass after a change of the first process's points. Returns for each of `points`
+    /// whether its descriptors list it.
+    fn listed_after(&mut self, span: Duration, points: &[IntroPointDesc; 2]) -> [bool; 2] {
+        self.apply_all(|| Event::Points);
+        self.pass(span);
+        let periods = &self.processes[&0].publisher.periods;
+        points.each_ref().map(|point| periods.rounds().any(|round| round.contains(point)))
+    }
+}
+
+#[test]
+fn a_lone_survivor_publishes_a_change_of_clients_points_or_settings_within_a_minute() {
+    let mut world = two_nodes();
+    world.lose_each_other();
+    world.apart.as_mut().expect("they have").are_gone = true;
+    world.pass(MINUTE * 2);
+    let survivor = world.survivor();
+
+    let entry = ClientEntry { at_ms: 1, disconnects: false, key: Some(generate().0) };
+    let service = &world.processes[&survivor].service;
+    let _ = service.merge_clients(&[("alice".to_owned(), entry)].into());
+    world.apply_all(|| Event::Points);
+    world.expect_round("a new client");
+
+    world.set_points(survivor, 1, 3);
+    world.expect_round("new points");
+
+    world.reload_alone(survivor);
+    world.expect_round("a reload");
+
+    let before = (world.begun.len(), world.counts["probe_results"]);
+    world.pass(MINUTE * 5);
+    assert_eq!((world.begun.len(), world.counts["probe_results"]), before, "nothing changes");
+}
+
+#[test]
+fn a_publisher_that_is_left_alone_needs_no_word_of_the_relays() {
+    let mut world = two_nodes();
+    world.outlive_the_others();
+    world.expect_round("the other node's points have left");
+}
+
+#[test]
+fn a_publisher_without_a_backend_leaves_the_points_of_lost_nodes_at_the_hsdirs() {
+    let mut world = two_nodes();
+    world.outlive_the_others();
+    let service = Arc::clone(&world.processes[&world.survivor()].service);
+    service.referrals.prefer(true);
+    let before = world.begun.len();
+    world.pass(MINUTE * 2);
+    assert!(world.begun.len() == before && !service.has_own_descriptors());
+}
+
+#[test]
+fn a_change_does_not_replace_the_descriptor_of_a_node_that_may_live() {
+    let mut world = two_nodes();
+    world.lose_each_other();
+    let before = world.begun.len();
+    world.pass(MINUTE * 2);
+    let survivor = world.survivor();
+    world.set_points(survivor, 1, 3);
+    world.pass(MINUTE * 2);
+    assert_eq!(world.begun.len(), before);
+    assert!(!world.processes[&survivor].service.has_own_descriptors());
+}
+
+#[test]
+fn a_new_process_is_up_after_midnight_before_the_publisher_has_the_new_consensus() {
+    let mut world = two_nodes();
+    let since = world.now().wall.duration_since(SystemTime::UNIX_EPOCH).expect("it is later");
+    let time_of_day = Duration::from_secs(since.as_secs() % DAY.as_secs());
+    world.start.wall += DAY - time_of_day + MINUTE * 5;
+    // The running processes get no event, and so keep their time periods.
+    world.view.netdir = Some(world.directory());
+    let new = world.start_node();
+    let status = |number: usize| world.processes[&number].publisher.status.borrow().clone();
+    let (old, new) = (status(new - 1), status(new));
+    assert!(new.live_keys.iter().any(|key| !old.live_keys.contains(key)), "a period has begun");
+    assert!(new.is_up && new.by_another, "{new:?}");
+}
+
+#[test]
+fn a_standby_is_published_only_after_a_wait_and_only_if_it_can_serve() {
+    let mut world = World::new(QUIET, seed());
+    let service = Arc::clone(&world.processes[&0].service);
+    service.set_named_here(false);
+    let points = [point(200), point(201)];
+    let [selected, standby] = points.each_ref().map(|point| {
+        let label = "node".to_owned();
+        let config = ExternalConfig { engine: Engine::Node, label, address: None, weight: 1 };
+        let node = service.add_external(config);
+        service.set_external_points(&node, vec![point.clone()], None);
+        node
+    });
+    service.set_external_named(&standby, false);
+    assert_eq!(world.listed_after(MINUTE * 2, &points), [true, false]);
+
+    // The selected node is upgraded.
+    service.set_external_points(&selected, Vec::new(), None);
+    assert_eq!(world.listed_after(SECOND * 8, &points), [true, false]);
+    service.set_external_points(&selected, vec![points[0].clone()], None);
+    assert_eq!(world.listed_after(MINUTE * 2, &points), [true, false]);
+
+    // No node has a backend.
+    let before = world.begun.len();
+    service.set_local_percent(0);
+    service.set_external_percent(&selected, 0);
+    service.set_external_percent(&standby, 0);
+    assert_eq!(world.listed_after(MINUTE * 2, &points), [true, false]);
+    assert!(world.begun.len() > before);
+
+    // The standby has one again, and the cluster does not select it.
+    service.set_external_percent(&standby, 100);
+    assert_eq!(world.listed_after(SECOND * 8, &points), [true, false]);
+    assert_eq!(world.listed_after(SECOND * 8, &points), [false, true]);
+}

@@ -1,0 +1,50 @@
+//! Remembers which descriptors this node has built itself, as opposed to other nodes of its
+//! cluster. A node without a majority may replace its own descriptors at the HSDirs: they show that
+//! no other node has published since. The publisher writes this state, and commands read it.
+
+use std::collections::VecDeque;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Mutex, MutexGuard, PoisonError};
+
+use crate::limits::ISLAND_OWN_DESCRIPTORS_MAX;
+
+/// The descriptors that this process has built last for one onion address.
+#[derive(Debug, Default)]
+pub(crate) struct OwnDescriptors {
+    /// Their digests, the oldest first.
+    digests: Mutex<VecDeque<u128>>,
+    /// Whether the last partition probe has found that this node may replace what HSDirs have.
+    are_at_hsdirs: AtomicBool,
+}
+
+impl OwnDescriptors {
+    fn digests(&self) -> MutexGuard<'_, VecDeque<u128>> {
+        self.digests.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Adds new descriptors, and forgets the oldest ones beyond the limit.
+    pub(crate) fn record(&self, new: impl Iterator<Item = u128>) {
+        let mut digests = self.digests();
+        digests.extend(new);
+        let surplus = digests.len().saturating_sub(ISLAND_OWN_DESCRIPTORS_MAX);
+        digests.drain(..surplus);
+    }
+
+    /// Adds the descriptors of the same address from before a reload.
+    pub(super) fn inherit(&self, older: &OwnDescriptors) {
+        let inherited = older.digests().clone();
+        self.record(inherited.into_iter());
+    }
+
+    pub(crate) fn contains(&self, digest: u128) -> bool {
+        self.digests().contains(&digest)
+    }
+
+    pub(crate) fn set_at_hsdirs(&self, are_at_hsdirs: bool) {
+        self.are_at_hsdirs.store(are_at_hsdirs, Ordering::Relaxed);
+    }
+
+    pub(crate) fn are_at_hsdirs(&self) -> bool {
+        self.are_at_hsdirs.load(Ordering::Relaxed)
+    }
+}
