@@ -69,7 +69,7 @@ impl Referrals {
         self.is_open.load(Ordering::Relaxed)
     }
 
-    pub(super) fn prefers_others(&self) -> bool {
+    pub(crate) fn prefers_others(&self) -> bool {
         self.prefers_others.load(Ordering::Relaxed)
     }
 
