@@ -158,6 +158,7 @@ impl ServiceShared {
             Some(older) => Arc::clone(&older.plane),
             None => {
                 let plane = Plane::with_reach(Vec::new(), common.reach(&settings.name));
+                plane.set_check_extensions(extension.checks.clone());
                 plane.set_ports_and_tor_lines(ports, &extension.tor_line_ports);
                 plane.set_circuit_limits(circuit_limits);
                 plane

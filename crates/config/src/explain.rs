@@ -10,7 +10,7 @@ use std::fmt::Write;
 use rustbalance_proxy::config::ProxyProtocol;
 use rustbalance_types::redact::REDACTED;
 
-use crate::full::{FullConfig, FullPort, FullService};
+use crate::full::{FullCheck, FullConfig, FullPort, FullService};
 use crate::keys::{
     RawAdmin, RawCheck, RawClients, RawCluster, RawClusterHydra, RawConfig, RawControl, RawCtor,
     RawDefence, RawHydra, RawListen, RawLog, RawPort, RawPow, RawRemote, RawRoulette, RawService,
@@ -79,8 +79,12 @@ fn write_service(config: &FullConfig, service: &Service, out: &mut String) -> st
         let has_tor_header = port.proxy_protocol == Some(ProxyProtocol::V1)
             && service.extension.tor_line_ports.contains(&port.virtual_first);
         write_table::<RawPort>(&FullPort { port: port.clone(), has_tor_header }, out)?;
-        match &port.check {
-            Some(check) => write_table::<RawCheck>(check, out)?,
+        let extension = service.extension.checks.get(&port.virtual_first).copied();
+        match port.check.clone() {
+            Some(check) => {
+                let check = FullCheck { check, extension: extension.unwrap_or_default() };
+                write_table::<RawCheck>(&check, out)?;
+            }
             None => writeln!(out, "# no [service.port.check]: streams alone tell who is down")?,
         }
     }

@@ -16,7 +16,7 @@ use std::ops::{Deref, DerefMut};
 use std::path::PathBuf;
 
 use rustbalance_onion::config::{DefenceSettings, SingleOnion};
-use rustbalance_proxy::config::{BackendAddress, PortConfig};
+use rustbalance_proxy::config::{BackendAddress, CheckConfig, CheckExtension, PortConfig};
 use rustbalance_torcontrol::HashedPassword;
 
 use crate::limits::ADDED_SERVICES_DEFAULT;
@@ -46,6 +46,8 @@ pub struct ConfigExtension {
     pub drain_serves_new: bool,
     /// The table `[control]`, which configures the control port.
     pub control: ControlKeys,
+    /// The file with a further token for `/metrics`, which several processes can share.
+    pub metrics_token_file: Option<PathBuf>,
     /// The key `added_services_max`. `None` means the default; see
     /// [`ConfigExtension::added_services_max`].
     pub(crate) added_services_max: Option<usize>,
@@ -73,6 +75,9 @@ pub struct ServiceExtension {
     /// its backends C tor's variant of the PROXY protocol line. Its `PortConfig` cannot express
     /// that, and has `ProxyProtocol::V1`.
     pub tor_line_ports: BTreeSet<u16>,
+    /// The keys `tls` and `status` of each health check that sets one, by the first virtual port of
+    /// its range.
+    pub checks: BTreeMap<u16, CheckExtension>,
 }
 
 /// The keys of `[control]`.
@@ -107,6 +112,12 @@ pub(crate) struct FullPort {
     pub port: PortConfig,
     /// Whether `proxy_protocol` is `"tor"`.
     pub has_tor_header: bool,
+}
+
+/// A health check together with its extension keys, for `check --explain`.
+pub(crate) struct FullCheck {
+    pub check: CheckConfig,
+    pub extension: CheckExtension,
 }
 
 impl FullConfig {
@@ -185,6 +196,14 @@ impl Deref for FullService {
 
     fn deref(&self) -> &Service {
         &self.service
+    }
+}
+
+impl Deref for FullCheck {
+    type Target = CheckConfig;
+
+    fn deref(&self) -> &CheckConfig {
+        &self.check
     }
 }
 

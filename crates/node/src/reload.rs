@@ -7,7 +7,7 @@
 //! points. The old form's open streams run to their end. The newest form's list of authorized
 //! clients applies to all forms at once.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use rustbalance_components::change_lock::{ChangeError, ChangeLock};
@@ -19,7 +19,7 @@ use rustbalance_config::{Config, FullConfig, Service, restart};
 use rustbalance_host::sizing::turbo_options;
 use rustbalance_onion::status::Engine;
 use rustbalance_proxy::Plane;
-use rustbalance_proxy::config::{CircuitLimits, PortConfig};
+use rustbalance_proxy::config::{CheckExtension, CircuitLimits, PortConfig};
 use rustbalance_proxy::listener::Occupied;
 use rustbalance_vault::ServiceKeys;
 use rustbalance_vault::unlock::Found;
@@ -280,6 +280,7 @@ struct ProxyUpdate {
     ports: Vec<PortConfig>,
     /// The ports that send C tor's variant of the PROXY header to their backends.
     tor_line_ports: BTreeSet<u16>,
+    checks: BTreeMap<u16, CheckExtension>,
     circuit_limits: CircuitLimits,
 }
 
@@ -303,13 +304,14 @@ fn change_services(
         kept_onions.push(onion);
         // All forms of an address share one proxy (`plane`), so new streams on an older form's
         // circuits go to the new backends.
-        let ServiceExtension { tor_line_ports, intro_instances, .. } =
+        let ServiceExtension { tor_line_ports, checks, intro_instances, .. } =
             registry.common().extension.borrow().service(&name);
         proxy_updates.extend(forms.last().map(|form| ProxyUpdate {
             plane: Arc::clone(&form.plane),
             name: name.clone(),
             ports: options.ports.clone(),
             tor_line_ports,
+            checks,
             circuit_limits: options.circuit_limits.clone(),
         }));
         let is_unchanged = |form: &&Arc<ServiceShared>| {
@@ -334,8 +336,10 @@ fn change_services(
         service.set_keys(keys);
         registry.configure_clients(&service);
     }
-    for ProxyUpdate { plane, name, ports, tor_line_ports, circuit_limits } in proxy_updates {
+    for ProxyUpdate { plane, name, ports, tor_line_ports, checks, circuit_limits } in proxy_updates
+    {
         plane.rename_service(&name);
+        plane.set_check_extensions(checks);
         plane.set_ports_and_tor_lines(ports, &tor_line_ports);
         plane.set_circuit_limits(circuit_limits);
     }

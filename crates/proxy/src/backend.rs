@@ -23,18 +23,15 @@ use std::time::Duration;
 
 use rand::RngExt as _;
 use rustbalance_runtime::{self as runtime, net, time};
+use rustbalance_types::repeats::Repeats;
 use rustbalance_types::stream::{Apart, CircuitId};
 
+use crate::activity::{BackendActivity, ServiceAnswers, now_ms, timestamp};
 use crate::config::BackendAddress;
 use crate::limits;
 use crate::queue::Queue;
 use crate::reach::{Path, Reach, SocketKind};
-use crate::status::{BackendCommand, BackendState, BackendStatus};
-
-/// Milliseconds since the first call; never 0.
-fn now_ms() -> u64 {
-    time::uptime().as_millis() as u64 + 1
-}
+use crate::status::{BackendCommand, BackendState, BackendStatus, BackendStatusExtension};
 
 /// Why connecting to a backend failed.
 #[derive(Debug, thiserror::Error)]
@@ -73,6 +70,14 @@ pub(crate) struct Backend {
     command: AtomicU8,
     /// The last health check's result, "ok" or the error; `None` without a check.
     last_check: Mutex<Option<String>>,
+    /// The [`BackendState`] that [`Backend::note_state`] saw last.
+    noted_state: AtomicU8,
+    /// When that state began, in [`now_ms`].
+    state_since_ms: AtomicU64,
+    /// Times, bytes and the last error, for the status.
+    pub(crate) activity: Arc<BackendActivity>,
+    /// Limits the warnings about failed connections.
+    warnings: Repeats,
 }
 
 /// A connection slot at a backend; dropping it frees the slot.
@@ -106,6 +111,7 @@ impl BackendSlot {
         circuit: CircuitId,
         port: u16,
     ) -> Result<net::Stream, ConnectError> {
+        let begun = time::now();
         let connecting = self.backend.path.connect(kind, circuit, port);
         let connected = match runtime::timeout(timeout, connecting).await {
             Ok(Ok(connection)) => Ok(connection),
@@ -122,10 +128,13 @@ impl BackendSlot {
             Err(_) if self.backend.path.is_unknown() => {}
             Err(_) => self.backend.note_refused(self.trial_until_ms.take().is_some()),
         }
-        if connected.is_ok() {
-            self.trial_until_ms = None;
-        } else {
-            self.backend.failed_total.fetch_add(1, Ordering::Relaxed);
+        match &connected {
+            Ok(_) => {
+                self.trial_until_ms = None;
+                let took = time::now().saturating_duration_since(begun);
+                self.backend.activity.connect_times.note(took);
+            }
+            Err(error) => self.backend.report_failure(error),
         }
         connected
     }
@@ -134,8 +143,13 @@ impl BackendSlot {
 impl Backend {
     /// Creates a backend that counts as up. `reach` gives access to backends that are not sockets:
     /// in-process handlers and other onion services. `isolation` is the stream isolation token for
-    /// circuits to another onion service.
-    pub(crate) fn new(address: BackendAddress, reach: &Reach, isolation: Apart) -> Backend {
+    /// circuits to another onion service. `answers` counts for all backends of the service.
+    pub(crate) fn new(
+        address: BackendAddress,
+        reach: &Reach,
+        isolation: Apart,
+        answers: &Arc<ServiceAnswers>,
+    ) -> Backend {
         let path = Path::new(&address, reach, isolation);
         Backend {
             address,
@@ -148,6 +162,10 @@ impl Backend {
             up_since_ms: AtomicU64::new(0),
             command: AtomicU8::new(BackendCommand::Ready as u8),
             last_check: Mutex::new(None),
+            noted_state: AtomicU8::new(BackendState::Up as u8),
+            state_since_ms: AtomicU64::new(now_ms()),
+            activity: Arc::new(BackendActivity::new(answers)),
+            warnings: Repeats::new(),
         }
     }
 
@@ -174,6 +192,7 @@ impl Backend {
 
     pub(crate) fn set_command(&self, command: BackendCommand) {
         self.command.store(command as u8, Ordering::Relaxed);
+        self.note_state();
     }
 
     /// Whether the backend is believed to accept streams.
@@ -262,7 +281,26 @@ impl Backend {
             self.back_off_until_ms.store(now_ms() + self.back_off_ms(), Ordering::Relaxed);
         } else if self.replace_back_off(0, now_ms() + limits::BACKEND_ASIDE_MS_MIN) {
             self.failed_in_a_row.store(1, Ordering::Relaxed);
+            self.note_state();
         }
+    }
+
+    /// Counts a stream's failed connection, keeps its error for the status, and warns of it at most
+    /// once a minute.
+    fn report_failure(&self, error: &ConnectError) {
+        self.failed_total.fetch_add(1, Ordering::Relaxed);
+        let text = match (&self.address, error) {
+            // arti's text may name the service and relays.
+            (BackendAddress::Onion { .. }, ConnectError::Refused(_)) => {
+                "refused: no stream through Tor; the log has the cause at debug level".to_owned()
+            }
+            _ => error.to_string(),
+        };
+        if let Some(more) = self.warnings.say_at(time::now()) {
+            let backend = self.address.in_log();
+            tracing::warn!(backend, "cannot connect to the backend: {text}{more}");
+        }
+        self.activity.note_error(text);
     }
 
     /// Whether the backend refused the last stream that tried it.
@@ -276,6 +314,7 @@ impl Backend {
         let failed = self.failed_in_a_row.swap(0, Ordering::Relaxed);
         if self.back_off_until_ms.swap(0, Ordering::Relaxed) != 0 || failed != 0 {
             self.up_since_ms.store(now_ms(), Ordering::Relaxed);
+            self.note_state();
         }
     }
 
@@ -283,6 +322,9 @@ impl Backend {
     pub(crate) fn note_check(&self, result: Result<(), impl std::fmt::Display>) {
         if result.is_ok() && !self.is_checked_down() {
             self.note_healthy();
+        }
+        if let Err(error) = &result {
+            self.activity.note_error(format!("health check: {error}"));
         }
         *self.last_check.lock().unwrap_or_else(PoisonError::into_inner) = Some(match result {
             Ok(()) => "ok".to_owned(),
@@ -294,6 +336,7 @@ impl Backend {
     pub(crate) fn forget_checks(&self) {
         *self.last_check.lock().unwrap_or_else(PoisonError::into_inner) = None;
         self.checked_down.store(false, Ordering::Relaxed);
+        self.note_state();
     }
 
     /// Whether health checks have marked the backend down.
@@ -310,19 +353,43 @@ impl Backend {
             self.back_off_until_ms.store(0, Ordering::Relaxed);
             self.up_since_ms.store(now_ms(), Ordering::Relaxed);
         }
+        self.note_state();
+    }
+
+    /// Returns the backend's state, and records the time if the state is a new one.
+    fn note_state(&self) -> BackendState {
+        let failing = self.has_refused() || self.path.is_unknown();
+        let state = match self.command() {
+            BackendCommand::Drain => BackendState::Draining,
+            BackendCommand::Maintenance => BackendState::Maintenance,
+            BackendCommand::Ready if failing || self.is_checked_down() => BackendState::Down,
+            BackendCommand::Ready => BackendState::Up,
+        };
+        if self.noted_state.swap(state as u8, Ordering::Relaxed) != state as u8 {
+            self.state_since_ms.store(now_ms(), Ordering::Relaxed);
+        }
+        state
+    }
+
+    /// Returns the fields of the status that [`Backend::status`] lacks.
+    pub(crate) fn status_extension(&self) -> BackendStatusExtension {
+        let activity = self.activity.status(now_ms());
+        let has_connected = activity.connect_times.as_ref().is_some_and(|times| times.count() > 0);
+        let is_checked = self.last_check.lock().unwrap_or_else(PoisonError::into_inner).is_some();
+        let has_failed = self.failed_total.load(Ordering::Relaxed) > 0;
+        BackendStatusExtension {
+            untried: !(has_connected || is_checked || has_failed),
+            state_since: Some(timestamp(self.state_since_ms.load(Ordering::Relaxed))),
+            ..activity
+        }
     }
 
     pub(crate) fn status(&self, virtual_port: u16) -> BackendStatus {
-        let failing = self.has_refused() || self.path.is_unknown();
         BackendStatus {
             virtual_port,
             address: self.address.to_string(),
-            state: match self.command() {
-                BackendCommand::Drain => BackendState::Draining,
-                BackendCommand::Maintenance => BackendState::Maintenance,
-                BackendCommand::Ready if failing || self.is_checked_down() => BackendState::Down,
-                BackendCommand::Ready => BackendState::Up,
-            },
+            // A host name resolves without a call to the backend, so that change is noted here.
+            state: self.note_state(),
             open: self.open_now(),
             failed_total: self.failed_total.load(Ordering::Relaxed),
             check: self.last_check.lock().unwrap_or_else(PoisonError::into_inner).clone(),
@@ -358,7 +425,12 @@ mod tests {
     /// A backend where nothing listens.
     fn dead() -> Arc<Backend> {
         let address = BackendAddress::Unix(PathBuf::from("/nonexistent/rustbalance.sock"));
-        Arc::new(Backend::new(address, &Reach::default(), Apart::from_all_others()))
+        Arc::new(Backend::new(
+            address,
+            &Reach::default(),
+            Apart::from_all_others(),
+            &Arc::default(),
+        ))
     }
 
     /// Takes a connection slot.
@@ -391,6 +463,21 @@ mod tests {
         }
         assert_eq!(backend.back_off_ms(), BACKEND_ASIDE_MS_MIN);
         assert_eq!(backend.status(80).failed_total, 32);
+    }
+
+    #[tokio::test]
+    async fn the_time_in_a_state_begins_with_each_change_and_with_no_repeated_failure() {
+        let backend = dead();
+        let take_since = || backend.state_since_ms.swap(0, std::sync::atomic::Ordering::Relaxed);
+        take_since();
+        fail(&mut place(&backend, false).expect("a new backend is up")).await;
+        assert_ne!(take_since(), 0);
+        fail(&mut place(&backend, true).expect("a place out of turn")).await;
+        backend.status(80);
+        assert_eq!(take_since(), 0);
+        assert!(backend.warnings.say().is_none(), "the first failure was logged");
+        backend.note_healthy();
+        assert_ne!(take_since(), 0);
     }
 
     #[tokio::test]

@@ -171,6 +171,15 @@ pub struct CheckConfig {
     pub fall: u32,
 }
 
+/// The settings of a health check for which [`CheckConfig`] has no field.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct CheckExtension {
+    /// Whether the check speaks TLS. The backend's certificate is not verified.
+    pub tls: bool,
+    /// The only status with which an HTTP check passes; `None`: any from 200 to 399.
+    pub status: Option<u16>,
+}
+
 /// The destination of the streams to a virtual port.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum PortTarget {

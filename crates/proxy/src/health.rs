@@ -5,21 +5,22 @@
 //! accepts a connection again. Otherwise its recovery would go unnoticed while no clients arrive.
 
 pub(crate) mod answer;
+mod connection;
 
 use std::io;
 use std::sync::atomic::Ordering;
-use std::sync::{Arc, Weak};
+use std::sync::{Arc, PoisonError, Weak};
 use std::time::Duration;
 
 use futures::future::{Either, join_all, select};
 use rand::RngExt as _;
 use rustbalance_runtime::{self as runtime, net};
-use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 
 use self::answer::{AnswerError, ResponseReader};
+use self::connection::CheckConnection;
 use crate::backend::{Backend, is_exhaustion};
-use crate::config::{BackendAddress, CheckConfig, CheckRequest, ProxyProtocol};
-use crate::limits::{BACKEND_RETRY_MS, CHECK_PIECE_BYTES, ONION_CHECK_SECONDS_DEFAULT};
+use crate::config::{BackendAddress, CheckConfig, CheckExtension, CheckRequest, ProxyProtocol};
+use crate::limits::{BACKEND_RETRY_MS, ONION_CHECK_SECONDS_DEFAULT};
 use crate::status::BackendCommand;
 use crate::{Plane, proxy_protocol};
 
@@ -39,13 +40,16 @@ pub(crate) enum CheckError {
     /// Reading or writing failed after the connection was opened.
     #[error("broke off: {0}")]
     BrokeOff(#[source] io::Error),
+    /// The TLS handshake failed.
+    #[error("no TLS handshake: {0}")]
+    Tls(#[source] io::Error),
     /// The backend closed the connection before it sent a status.
     #[error("the backend closed without an answer")]
     Closed,
     /// The backend's answer has no HTTP status.
     #[error(transparent)]
     Answer(#[from] AnswerError),
-    /// The backend answered with this status, which is outside 200 to 399.
+    /// The backend answered with this status, which the check does not expect.
     #[error("status {0}")]
     Status(u16),
 }
@@ -92,6 +96,7 @@ pub async fn watch(proxy: Weak<Plane>) {
 struct WatchedBackend {
     backend: Arc<Backend>,
     check: CheckConfig,
+    extension: CheckExtension,
     /// Whether checks are configured. If not, the backend is probed only after it refuses a stream.
     has_configured_check: bool,
     proxy_protocol: Option<ProxyProtocol>,
@@ -100,12 +105,15 @@ struct WatchedBackend {
 /// Returns every backend of the proxy, with its check.
 fn watched_backends(proxy: &Plane) -> Vec<WatchedBackend> {
     let mut all = Vec::new();
+    let extensions = proxy.check_extensions.read().unwrap_or_else(PoisonError::into_inner).clone();
     for port in proxy.ports().iter() {
         let timeout = port.config.connect_timeout;
+        let extension = port.config.check.as_ref().and(extensions.get(&port.config.virtual_first));
         let backends = port.backends.iter().map(|entry| &entry.backend);
         all.extend(backends.map(|backend| WatchedBackend {
             backend: Arc::clone(backend),
             check: port.config.check.clone().unwrap_or_else(|| recovery_check(backend, timeout)),
+            extension: extension.copied().unwrap_or_default(),
             has_configured_check: port.config.check.is_some(),
             proxy_protocol: port.config.proxy_protocol,
         }));
@@ -200,27 +208,38 @@ impl WatchedBackend {
 
     /// Send the request over a new connection, and read the answer.
     async fn exchange(&self, connection: net::Stream) -> Result<(), CheckError> {
-        let (mut read, mut write) = connection.into_split();
+        let mut connection = CheckConnection::new(connection);
         let header = self.proxy_protocol.map(proxy_protocol::health_check_header);
         let mut request = header.unwrap_or_default();
+        if self.extension.tls {
+            // The PROXY header precedes the handshake.
+            connection.send(&request).await.map_err(CheckError::BrokeOff)?;
+            request.clear();
+            let host = match &self.check.request {
+                CheckRequest::Http { host, .. } => host.as_str(),
+                CheckRequest::Tcp => "",
+            };
+            connection.start_tls(host).await.map_err(CheckError::Tls)?;
+        }
         let CheckRequest::Http { path, host } = &self.check.request else {
             // A TCP check sends only the PROXY header, if any. A backend that expects the header
             // would otherwise log a broken connection.
-            return write.write_all(&request).await.map_err(CheckError::BrokeOff);
+            return connection.send(&request).await.map_err(CheckError::BrokeOff);
         };
         let text = format!(
             "GET {path} HTTP/1.1\r\nHost: {host}\r\nUser-Agent: rustbalance-check\r\n\
              Accept: */*\r\nConnection: close\r\n\r\n"
         );
         request.extend_from_slice(text.as_bytes());
-        write.write_all(&request).await.map_err(CheckError::BrokeOff)?;
-        let (mut response, mut buffer) = (ResponseReader::default(), [0; CHECK_PIECE_BYTES]);
+        connection.send(&request).await.map_err(CheckError::BrokeOff)?;
+        let expected = self.extension.status.map_or(200..=399, |status| status..=status);
+        let mut response = ResponseReader::default();
         loop {
-            let length = read.read(&mut buffer).await.map_err(CheckError::BrokeOff)?;
-            match response.feed(&buffer[..length])? {
-                Some(200..=399) => return Ok(()),
+            let piece = connection.receive().await.map_err(CheckError::BrokeOff)?;
+            match response.feed(&piece)? {
+                Some(status) if expected.contains(&status) => return Ok(()),
                 Some(status) => return Err(CheckError::Status(status)),
-                None if length == 0 => return Err(CheckError::Closed),
+                None if piece.is_empty() => return Err(CheckError::Closed),
                 None => {}
             }
         }

@@ -40,6 +40,7 @@
 //! Two reasons are avoided: clients report EXITPOLICY as "not allowed by ruleset", and abandon the
 //! circuit after INTERNAL.
 
+mod activity;
 mod backend;
 pub mod buffers;
 mod circuit;
@@ -66,7 +67,7 @@ mod select;
 pub mod status;
 mod stream;
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, PoisonError, RwLock};
 use std::time::Duration;
@@ -76,8 +77,11 @@ use rustbalance_types::counters::{InstanceCounters, OpenGuard};
 use rustbalance_types::stream::{Apart, CircuitId, ClientStream, EndReason, IncomingStream};
 use tokio::sync::watch;
 
+use self::activity::{ServiceAnswers, StreamWatch};
 use self::backend::{Backend, BackendSlot, ConnectError};
-use self::config::{BackendAddress, CircuitLimits, PortConfig, PortTarget, Verdict};
+use self::config::{
+    BackendAddress, CheckExtension, CircuitLimits, PortConfig, PortTarget, Verdict,
+};
 use self::gate::{GateRefusal, Gates, StreamPermit};
 use self::idle::IdleTimeouts;
 pub use self::listener::handoff;
@@ -86,7 +90,9 @@ use self::port::{Choice, Port};
 use self::queue::QueueEntry;
 use self::reach::{Reach, SocketKind};
 use self::select::BackendSet;
-use self::status::{BackendCommand, BackendStatus, CircuitsStatus};
+use self::status::{
+    AnswersStatus, BackendCommand, BackendStatus, BackendStatusExtension, CircuitsStatus,
+};
 pub use self::stream::StreamOutcome;
 use crate::buffers::Buffer;
 
@@ -104,8 +110,12 @@ pub struct Plane {
     gates: Arc<Gates>,
     /// Notifies the health-check task when the backends change or the proxy is dropped.
     backends_changed: watch::Sender<()>,
+    /// Further settings of health checks, by the first port of a range.
+    check_extensions: RwLock<BTreeMap<u16, CheckExtension>>,
     /// Whether a health-check task runs.
     has_health_task: AtomicBool,
+    /// Counts the streams that got an answer, and those that got none.
+    answers: Arc<ServiceAnswers>,
 }
 
 impl Plane {
@@ -126,7 +136,9 @@ impl Plane {
             isolation,
             gates,
             backends_changed,
+            check_extensions: RwLock::default(),
             has_health_task,
+            answers: Arc::default(),
         };
         proxy.set_ports(ports);
         Arc::new(proxy)
@@ -156,7 +168,12 @@ impl Plane {
                 let mut old_backends = old_ports.iter().flat_map(|old| &old.backends);
                 match old_backends.find(|old| old.backend.address() == address) {
                     Some(old) => Arc::clone(&old.backend),
-                    None => Arc::new(Backend::new(address.clone(), &self.reach, self.isolation)),
+                    None => Arc::new(Backend::new(
+                        address.clone(),
+                        &self.reach,
+                        self.isolation,
+                        &self.answers,
+                    )),
                 }
             };
             let has_tor_line = tor_line_ports.contains(&config.virtual_first);
@@ -165,6 +182,13 @@ impl Plane {
         let ports: Arc<[Port]> = ports.into_iter().map(port).collect();
         *current = ports;
         self.backends_changed.send_replace(());
+    }
+
+    /// Set the further settings of health checks, by the first port of a range. They take effect
+    /// with the next call that sets the ports, and outlast later ones.
+    #[doc(hidden)]
+    pub fn set_check_extensions(&self, checks: BTreeMap<u16, CheckExtension>) {
+        *self.check_extensions.write().unwrap_or_else(PoisonError::into_inner) = checks;
     }
 
     /// Set the service name that handlers see, from the next stream on.
@@ -256,7 +280,11 @@ impl Plane {
             Some(Port { config: PortConfig { target: PortTarget::Hello, .. }, .. }) => {
                 let Ok(client) = incoming.accept().await else { return StreamOutcome::ClientGone };
                 let _open = counters.open_stream();
-                hello::serve(client, counters, instance).await
+                let outcome = hello::serve(client, counters, instance).await;
+                if outcome == StreamOutcome::Done {
+                    self.answers.note_answered();
+                }
+                outcome
             }
             Some(port) => {
                 let circuit = incoming.circuit_id();
@@ -311,8 +339,9 @@ impl Plane {
                             let Ok(client) = incoming.accept().await else {
                                 return StreamOutcome::ClientGone;
                             };
+                            let watch = StreamWatch::new(&slot.backend.activity);
                             let guards = StreamHold { _slot: slot, _open: counters.open_stream() };
-                            let meter = Meter { counters: Arc::clone(counters), permit };
+                            let meter = Meter { counters: Arc::clone(counters), permit, watch };
                             let setup = (preface, meter, timeouts);
                             return J::join(client, connection, setup, guards).await;
                         }
@@ -350,6 +379,20 @@ impl Plane {
     /// Returns the status of every backend.
     pub fn status(&self) -> Vec<BackendStatus> {
         self.ports().iter().flat_map(Port::status).collect()
+    }
+
+    /// Returns the further status fields of every backend, in the order of [`Plane::status`].
+    #[doc(hidden)]
+    pub fn status_extensions(&self) -> Vec<BackendStatusExtension> {
+        let ports = self.ports();
+        let backends = ports.iter().flat_map(|port| &port.backends);
+        backends.map(|entry| entry.backend.status_extension()).collect()
+    }
+
+    /// Returns how many streams got an answer, and when the last one did.
+    #[doc(hidden)]
+    pub fn answers(&self) -> AnswersStatus {
+        self.answers.status()
     }
 }
 

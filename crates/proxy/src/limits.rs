@@ -54,6 +54,16 @@ pub const BACKEND_QUEUE_FULL_WAIT_MS: u64 = 10;
 const _: () = assert!(BACKEND_ASIDE_MS_MIN <= BACKEND_ALL_OUT_MS_MAX);
 const _: () = assert!(BACKEND_ALL_OUT_MS_MAX <= BACKEND_ASIDE_MS_MAX);
 
+// Measuring backends.
+
+/// A backend is shown as *silent* once a client's request is this old and the backend has answered
+/// no stream since. A web server answers much sooner, and a Tor client waits much longer.
+pub(crate) const BACKEND_SILENT_MS: u64 = 5_000;
+
+/// A stream adds its bytes to its backend's totals after this many in one direction, and at its
+/// end.
+pub(crate) const BACKEND_BYTES_UNREPORTED_MAX: u64 = 1 << 20;
+
 // Health checks and host names.
 
 /// The interval between probes of a backend that has no health checks and has refused a stream. If

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use rustbalance_types::counters::InstanceCounters;
 
+use crate::activity::StreamWatch;
 use crate::gate::{GateRefusal, StreamPermit};
 
 /// The byte counters of one stream.
@@ -13,17 +14,21 @@ pub(crate) struct Meter {
     pub(crate) counters: Arc<InstanceCounters>,
     /// Counts the bytes against the rate limit of the stream's circuit.
     pub(crate) permit: StreamPermit,
+    /// Counts the bytes for the stream's backend, and times its first byte.
+    pub(crate) watch: StreamWatch,
 }
 
 impl Meter {
     /// Count bytes from the client; fails if the circuit exceeds a limit.
-    pub(crate) fn add_in(&self, bytes: usize) -> Result<(), GateRefusal> {
+    pub(crate) fn add_in(&mut self, bytes: usize) -> Result<(), GateRefusal> {
+        self.watch.add_in(bytes);
         self.counters.add_bytes_in(bytes);
         self.permit.count_bytes(bytes)
     }
 
     /// Count bytes to the client; fails if the circuit exceeds a limit.
-    pub(crate) fn add_out(&self, bytes: usize) -> Result<(), GateRefusal> {
+    pub(crate) fn add_out(&mut self, bytes: usize) -> Result<(), GateRefusal> {
+        self.watch.add_out(bytes);
         self.counters.add_bytes_out(bytes);
         self.permit.count_bytes(bytes)
     }

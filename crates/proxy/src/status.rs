@@ -1,6 +1,7 @@
 //! The types in which the proxy reports on its backends, circuits and listeners, and those with
 //! which an operator steers backends and circuits.
 
+use rustbalance_types::histogram::{Durations, Percentiles};
 use serde::{Deserialize, Serialize};
 
 /// Whether a backend gets streams.
@@ -96,6 +97,53 @@ pub struct BackendStatus {
     /// another circuit's stream.
     #[serde(default)]
     pub queue_refused_total: u64,
+}
+
+/// The backend fields that were added after the release of [`BackendStatus`]. Times are RFC 3339,
+/// in UTC. None of these fields has an effect on which backend gets a stream.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+#[non_exhaustive]
+pub struct BackendStatusExtension {
+    /// Whether neither a stream nor a health check has tried the backend yet.
+    pub untried: bool,
+    /// When [`BackendStatus::state`] last changed, or the backend was configured.
+    pub state_since: Option<String>,
+    /// Set while the backend accepts connections and does not answer: when the first request
+    /// without an answer came.
+    pub silent_since: Option<String>,
+    /// Why a connection or a health check last failed.
+    pub last_error: Option<String>,
+    /// When that was.
+    pub last_error_at: Option<String>,
+    /// Payload from clients, in bytes.
+    pub bytes_in_total: Option<u64>,
+    /// Payload to clients, in bytes.
+    pub bytes_out_total: Option<u64>,
+    /// Streams that ended after the client had sent bytes, and before it had got one.
+    pub unanswered_total: Option<u64>,
+    /// A histogram of how long streams took to connect.
+    pub connect_times: Option<Durations>,
+    /// A histogram of the time from a client's first byte to the backend's first byte. If the
+    /// backend sends first, the time begins with the connection.
+    pub first_byte_times: Option<Durations>,
+    /// The percentiles of `connect_times` in the last five minutes; `None` without a stream.
+    pub recent_connect: Option<Percentiles>,
+    /// The same of `first_byte_times`.
+    pub recent_first_byte: Option<Percentiles>,
+}
+
+/// How the accepted streams of a service have fared, at all its backends.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+#[non_exhaustive]
+pub struct AnswersStatus {
+    /// Streams whose client has got a byte.
+    pub answered_total: u64,
+    /// Streams that ended after the client had sent bytes, and before it had got one.
+    pub unanswered_total: u64,
+    /// When a stream last got its first byte (RFC 3339, UTC).
+    pub last_at: Option<String>,
 }
 
 /// One listener: a socket on which other programs, such as C tor, bring clients.

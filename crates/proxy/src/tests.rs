@@ -1,5 +1,6 @@
 //! The proxy against real sockets; the client's side is a pipe in memory.
 
+mod activity;
 mod backends;
 mod checks;
 mod circuits;
@@ -14,3 +15,4 @@ mod relay;
 mod serve;
 mod shortage;
 mod support;
+mod tls_checks;

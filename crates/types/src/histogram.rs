@@ -4,6 +4,7 @@
 //! ([`Durations`]). Recording costs two relaxed atomic additions. That is cheap enough once per
 //! client, but not once per cell.
 
+use std::fmt;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
@@ -36,6 +37,16 @@ pub struct Durations {
     pub sum_ms: u64,
 }
 
+/// The median and the 99th percentile of some durations. Each is the upper bound of the bucket in
+/// which it lies, and `None` if it is above all bounds.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Percentiles {
+    /// Half of the durations are at most this many milliseconds.
+    pub median_ms: Option<u64>,
+    /// 99 % of the durations are at most this many milliseconds.
+    pub p99_ms: Option<u64>,
+}
+
 impl Histogram {
     /// Count one duration.
     pub fn note(&self, duration: Duration) {
@@ -64,11 +75,62 @@ impl Durations {
     }
 }
 
+impl Percentiles {
+    /// Returns the percentiles of a histogram with these [`Durations::counts`], or `None` if it is
+    /// empty.
+    pub fn of(counts: &[u64]) -> Option<Percentiles> {
+        let total: u64 = counts.iter().sum();
+        let bound_ms = |percent: u64| {
+            let rank = total.saturating_mul(percent).div_ceil(100);
+            let mut seen = 0_u64;
+            let bucket = counts.iter().position(|count| {
+                seen += count;
+                seen >= rank
+            });
+            BOUNDS_MS.get(bucket?).copied()
+        };
+        (total > 0).then(|| Percentiles { median_ms: bound_ms(50), p99_ms: bound_ms(99) })
+    }
+
+    /// Formats one of the two values: `<20 ms`, `<2 s` or `>30 s`.
+    pub fn bound_text(bound_ms: Option<u64>) -> String {
+        match bound_ms {
+            Some(ms @ ..1000) => format!("<{ms} ms"),
+            Some(ms) => format!("<{} s", ms / 1000),
+            None => format!(">{} s", BOUNDS_MS[BOUNDS_MS.len() - 1] / 1000),
+        }
+    }
+}
+
+/// Writes the median, then the 99th percentile: `<5 ms, 99% <50 ms`.
+impl fmt::Display for Percentiles {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let median = Percentiles::bound_text(self.median_ms);
+        write!(formatter, "{median}, 99% {}", Percentiles::bound_text(self.p99_ms))
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use std::time::Duration;
 
-    use super::{BOUNDS_MS, Histogram};
+    use super::{BOUNDS_MS, Histogram, Percentiles};
+
+    #[test]
+    fn percentiles_are_the_bounds_of_their_buckets() {
+        let text = |durations: &[(u64, usize)]| {
+            let histogram = Histogram::default();
+            for (ms, count) in durations {
+                (0..*count).for_each(|_| histogram.note(Duration::from_millis(*ms)));
+            }
+            Percentiles::of(&histogram.read().counts).map(|found| found.to_string())
+        };
+        assert_eq!(text(&[]), None);
+        assert_eq!(text(&[(3, 1)]).as_deref(), Some("<5 ms, 99% <5 ms"));
+        assert_eq!(text(&[(3, 99), (1500, 1)]).as_deref(), Some("<5 ms, 99% <5 ms"));
+        assert_eq!(text(&[(3, 50), (1500, 50)]).as_deref(), Some("<5 ms, 99% <2 s"));
+        assert_eq!(text(&[(3, 49), (40_000, 51)]).as_deref(), Some(">30 s, 99% >30 s"));
+    }
 
     #[test]
     fn a_duration_is_counted_in_the_first_range_that_it_fits_into() {

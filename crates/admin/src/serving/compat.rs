@@ -43,7 +43,7 @@ pub async fn serve_http(
     source: Arc<dyn StatusSource>,
     drain_begun: impl Future<Output = ()>,
 ) -> Result<(), HttpError> {
-    http::serve(Vec::new(), address_and_socket, state_dir, source, drain_begun).await
+    http::serve(Vec::new(), None, address_and_socket, state_dir, source, drain_begun).await
 }
 
 /// As [`client::status`], but returns only the fields of [`ProcessStatus`].

@@ -48,7 +48,7 @@ use tokio::net::{TcpListener, UnixListener};
 use self::connections::{HttpListener, OpenConnections};
 use self::frame::ListenerKind;
 use self::site::Site;
-use self::token::TokenError;
+use self::token::{Token, TokenError};
 use super::StatusSource;
 use crate::limits;
 
@@ -93,6 +93,7 @@ pub fn check(address: SocketAddr) -> Result<(), HttpError> {
 /// Answer requests until the future is dropped, which closes every connection.
 ///
 /// - `hosts` are additional names that the `Host` header may have.
+/// - `shared_metrics_token` opens `/metrics`, as the token in the state directory does.
 /// - `address` is the TCP address to listen at.
 /// - `socket` is the file name of the unix socket to which the dashboard's onion service forwards.
 ///   A TCP port would not do: another user could bind the port while it is briefly free.
@@ -104,6 +105,7 @@ pub fn check(address: SocketAddr) -> Result<(), HttpError> {
 /// [`HttpError`], if the server cannot start.
 pub async fn serve(
     hosts: Vec<String>,
+    shared_metrics_token: Option<Arc<Token>>,
     (address, socket): (SocketAddr, &str),
     state_dir: &Path,
     source: Arc<dyn StatusSource>,
@@ -113,7 +115,8 @@ pub async fn serve(
     let listener = TcpListener::bind(address).await.map_err(failed)?;
     // The system chooses the port where a test asks for port 0.
     let address = listener.local_addr().map_err(failed)?;
-    let site = Arc::new(Site { hosts, ..Site::new(address, state_dir, source)? });
+    let site = Site::new(address, state_dir, source)?;
+    let site = Arc::new(Site { hosts, shared_metrics_token, ..site });
     let network = HttpListener::Network(listener);
     let onion = listen_for_onion(&state_dir.join(socket))?;
     tracing::info!(

@@ -32,6 +32,8 @@ pub(super) fn check_admin(raw: &RawAdmin, state_dir: &Path, checker: &mut Checke
             checker.problems.push(entry.problem(error.reason(), fix));
         }
     }
+    let metrics_token_file = raw.metrics_token_file.as_ref().map(|entry| checker.path(entry));
+    checker.extension.metrics_token_file = metrics_token_file;
     let socket = raw.socket().value();
     let onionbalance_socket = raw.onionbalance_socket.as_ref();
     if let Some(entry) = onionbalance_socket.filter(|entry| entry.value == socket) {

@@ -7,8 +7,8 @@ use std::net::IpAddr;
 use std::time::Duration;
 
 use rustbalance_proxy::config::{
-    BackendAddress, BackendConfig, Balance, CheckConfig, CheckRequest, PortConfig, PortTarget,
-    Verdict,
+    BackendAddress, BackendConfig, Balance, CheckConfig, CheckExtension, CheckRequest, PortConfig,
+    PortTarget, Verdict,
 };
 
 use super::address;
@@ -279,15 +279,18 @@ fn check_health(raw: &RawCheck, has_onion_backend: bool, checker: &mut Checker<'
     };
     let kinds = [("tcp", false), ("http", true)];
     let is_http = raw.kind.as_ref().and_then(|entry| check_choice(entry, &kinds, checker));
-    // Without `kind`, a `path` or a `host` implies an HTTP check.
-    let is_http = is_http.unwrap_or(raw.path.is_some() || raw.host.is_some());
+    let status = raw.status.as_ref().map(|entry| entry.with(()));
+    let http_keys = [&raw.path, &raw.host].into_iter().flatten().map(|entry| entry.with(()));
+    let http_keys: Vec<At<()>> = http_keys.chain(status).collect();
+    // Without `kind`, a key of HTTP checks implies such a check.
+    let is_http = is_http.unwrap_or(!http_keys.is_empty());
     let request = match is_http {
         true => CheckRequest::Http {
             path: check_request_text(raw.path(), |text| text.starts_with('/'), checker),
             host: check_request_text(raw.host(), |text| !text.is_empty(), checker),
         },
         false => {
-            for entry in [&raw.path, &raw.host].into_iter().flatten() {
+            for entry in &http_keys {
                 let reason = "a TCP check sends no request";
                 let fix = "write kind = \"http\", or remove the key";
                 checker.problems.push(entry.problem(reason, fix));
@@ -307,6 +310,12 @@ fn check_health(raw: &RawCheck, has_onion_backend: bool, checker: &mut Checker<'
         rise: checker.within(raw.rise(), count_range.clone()),
         fall: checker.within(raw.fall(), count_range),
     }
+}
+
+/// Checks the keys of `[service.port.check]` for which [`CheckConfig`] has no field.
+pub(super) fn check_health_extension(raw: &RawCheck, checker: &mut Checker<'_>) -> CheckExtension {
+    let status = raw.status.as_ref().map(|entry| checker.number(Some(entry), 200..=599, 200));
+    CheckExtension { tls: raw.tls().value(), status }
 }
 
 /// Checks a text that is copied unescaped into a health check's HTTP request. The text must be

@@ -3,12 +3,13 @@
 //!
 //! An `At<T>` is one *entry* of the file: a value with its key and line number.
 
+use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 use std::path::PathBuf;
 use std::time::Duration;
 
 use rustbalance_onion::config::{IntroDos, ServiceSettings};
-use rustbalance_proxy::config::{CircuitLimits, PortConfig, Rate};
+use rustbalance_proxy::config::{CheckExtension, CircuitLimits, PortConfig, Rate};
 
 use super::checker::Checker;
 use super::port::{self, check_choice};
@@ -127,12 +128,25 @@ fn check_ports_and_extension(
         .filter(|(raw, _)| raw.proxy_protocol().at.value == PROXY_PROTOCOL_TOR)
         .map(|(_, port)| port.virtual_first)
         .collect();
+    let mut checks = BTreeMap::new();
+    for (index, raw) in raw.ports.iter().enumerate() {
+        // An invalid port leaves no checked ports, and these keys are still checked.
+        let check = raw.check.as_ref().map(|check| port::check_health_extension(check, checker));
+        let check = check.filter(|check| *check != CheckExtension::default());
+        let first_port = ports.as_ref().and_then(|ports| Some(ports.get(index)?.virtual_first));
+        checks.extend(first_port.zip(check));
+    }
     let is_queue_rate_auto = super::pow::is_rate_auto(raw);
     let intro_instances = raw.intro_instances.as_ref();
     let intro_instances =
         intro_instances.map(|entry| checker.number(Some(entry), 1..=INSTANCES_MAX, 1));
-    let extension =
-        ServiceExtension { hostname_file, is_queue_rate_auto, intro_instances, tor_line_ports };
+    let extension = ServiceExtension {
+        hostname_file,
+        is_queue_rate_auto,
+        intro_instances,
+        tor_line_ports,
+        checks,
+    };
     checker.extension.set_service(name, extension);
     ports
 }

@@ -13,12 +13,11 @@
 //! comment of the preceding key.
 
 use rustbalance_proxy::config::{
-    BackendAddress, BackendConfig, CheckConfig, CheckRequest, PortConfig, PortTarget,
-    ProxyProtocol, Verdict,
+    BackendAddress, BackendConfig, CheckRequest, PortConfig, PortTarget, ProxyProtocol, Verdict,
 };
 
 use crate::declaration::table;
-use crate::full::FullPort;
+use crate::full::{FullCheck, FullPort};
 use crate::kinds::{KeyType, Number, PortOrRange, RawTable, Switch, Text, Texts};
 use crate::limits::{
     BACKEND_CONNECT_SECONDS_DEFAULT, BACKEND_QUEUE_DEFAULT, BACKEND_QUEUE_SECONDS_DEFAULT,
@@ -167,13 +166,13 @@ table! {
 table! {
     /// Health checks. Without them a backend is down when it refuses a stream, which then goes to
     /// another.
-    RawCheck "[service.port.check]", Commented, of CheckConfig {
-        /// `"tcp"`: a connection is accepted. `"http"`: `GET` is answered with a status from 200 to
-        /// 399.
+    RawCheck "[service.port.check]", Commented, of FullCheck {
+        /// `"tcp"`: a connection is accepted. `"http"`: `GET` is answered with a good status.
         ///
         /// The status line of the final response decides (`100` and `103` are passed over); headers
         /// are ignored.
-        kind: Text = text("http").in_words("`\"http\"` with `path` or `host`, else `\"tcp\"`"),
+        kind: Text = text("http")
+            .in_words("`\"http\"` with `path`, `host` or `status`, else `\"tcp\"`"),
             Reload, |check| match check.request {
                 CheckRequest::Tcp => "tcp",
                 CheckRequest::Http { .. } => "http",
@@ -190,6 +189,17 @@ table! {
             CheckRequest::Tcp => Shown::Nothing,
             CheckRequest::Http { host, .. } => Shown::from(host.as_str()),
         };
+
+        /// The only good status, 200 to 599.
+        status: Number = unset("any from 200 to 399", "401"), Reload, |check| match check.request {
+            CheckRequest::Tcp => Shown::Nothing,
+            CheckRequest::Http { .. } => Shown::from(check.extension.status),
+        };
+
+        /// `true`: the check speaks TLS, and accepts any certificate.
+        ///
+        /// An HTTP check sends `host` as the server's name. A TCP check ends after the handshake.
+        tls: Switch = switch(false), Reload, |check| check.extension.tls;
 
         /// Seconds from one check to the next, give or take a tenth, 1 to 3600.
         interval_s: Number = number(CHECK_INTERVAL_SECONDS_DEFAULT)

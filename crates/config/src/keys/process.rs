@@ -283,6 +283,14 @@ table! {
         hosts: Texts = toml_literal("[]"), Restart,
             |config| Shown::Value(format!("{:?}", config.admin.hosts));
 
+        /// A file with a second token that opens only /metrics. With the same token on all nodes,
+        /// one Prometheus job scrapes them all.
+        ///
+        /// The file is only read. Its group may read it, and other users may not. See
+        /// [a cluster](docs/monitoring.md#a-cluster).
+        metrics_token_file: Text = unset("none", "\"/etc/rustbalance/metrics.token\""), Restart,
+            |config| config.extension.metrics_token_file.as_deref();
+
         /// `true`: the dashboard is an onion service as well, for Tor Browser, which reaches no
         /// loopback address. Its name is `dashboard`, and it has a key and an address of its own.
         onion: Switch = switch(false), Reload, |config| config.admin.onion;

@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use rustbalance_proxy::config::{
-    BackendAddress, BackendConfig, Balance, CheckConfig, CheckRequest, ListenConfig, OverLimit,
-    PortConfig, PortTarget, ProxyProtocol, Rate, Verdict,
+    BackendAddress, BackendConfig, Balance, CheckConfig, CheckExtension, CheckRequest,
+    ListenConfig, OverLimit, PortConfig, PortTarget, ProxyProtocol, Rate, Verdict,
 };
 
 use super::{MINIMAL, good, problem};
@@ -102,6 +102,16 @@ fn circuits_have_limits_and_verdicts_have_backends() {
 }
 
 #[test]
+fn a_check_with_tls_and_a_status_belongs_to_its_port_and_is_explained() {
+    let full = good(&format!("{MINIMAL}[service.port.check]\ntls = true\nstatus = 401\n"));
+    let check = full.services[0].ports[0].check.as_ref().expect("a check");
+    assert!(matches!(check.request, CheckRequest::Http { .. }));
+    let checks = full.extension.service(&full.services[0].settings.name).checks;
+    assert_eq!(checks, [(80, CheckExtension { tls: true, status: Some(401) })].into());
+    assert_eq!(good(&explain(&full)).extension, full.extension);
+}
+
+#[test]
 fn checks_are_tcp_unless_they_ask_for_something() {
     let tcp = port("[service.port.check]").check.expect("a check");
     let (second, rise, fall) = (Duration::from_secs(1), 2, 3);
@@ -122,6 +132,8 @@ fn checks_are_tcp_unless_they_ask_for_something() {
         ("kind = \"tcp\"\npath = \"/\"", 7, "path"),
         ("interval_s = 0", 6, "interval_s"),
         ("rise = 101", 6, "rise"),
+        ("status = 99", 6, "status"),
+        ("kind = \"tcp\"\nstatus = 200", 7, "status"),
     ] {
         let text = format!("{MINIMAL}[service.port.check]\n{wrong}\n");
         problem(&text, line, &format!("service[0].port[0].check.{key}"));

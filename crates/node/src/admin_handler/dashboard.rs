@@ -4,6 +4,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use rustbalance_admin::http::token::{Token, TokenError};
 use rustbalance_admin::{StatusSource, http};
 use rustbalance_components::command::RunCommand;
 use rustbalance_config::{Config, DASHBOARD_SOCKET};
@@ -27,6 +28,7 @@ impl AdminHandler {
         if owns_state_dir.wait_for(|owns| *owns).await.is_err() {
             return std::future::pending().await;
         }
+        let shared_token = self.shared_metrics_token();
         let serve_with_retries = async {
             let mut last_logged = (String::new(), false);
             loop {
@@ -37,7 +39,9 @@ impl AdminHandler {
                 };
                 let listen = (address, DASHBOARD_SOCKET);
                 let state_dir = self.state_dir.path();
-                let ended = http::serve(hosts.clone(), listen, state_dir, source, draining).await;
+                let token = shared_token.clone();
+                let ended =
+                    http::serve(hosts.clone(), token, listen, state_dir, source, draining).await;
                 let error = ended.err().map(|error| error.to_string()).unwrap_or_default();
                 // While the old process runs, an error is expected and is logged at debug level.
                 // If it persists after that process has ended, it is logged again as an error.
@@ -60,6 +64,24 @@ impl AdminHandler {
             _ = command.wait_for(|command| *command >= RunCommand::HandedOver && hands_over()) => {}
         }
         std::future::pending().await
+    }
+
+    /// Reads the token of `[admin] metrics_token_file`. A bad file is logged as an error, and does
+    /// not keep the server from starting.
+    fn shared_metrics_token(&self) -> Option<Arc<Token>> {
+        let path = self.components.extension.borrow().metrics_token_file.clone()?;
+        // The texts of `TokenError` have advice for the files in the state directory.
+        let problem = match Token::load_shared(&path) {
+            Ok(token) => return Some(Arc::new(token)),
+            Err(TokenError::Missing { .. }) => "it does not exist".to_owned(),
+            Err(TokenError::Open { .. }) => "it is open to others; set its mode to 0440".to_owned(),
+            Err(TokenError::Malformed { .. }) => {
+                "it holds no token; `rustbalance admin token --metrics` prints one".to_owned()
+            }
+            Err(TokenError::Io { source, .. }) => source.to_string(),
+        };
+        tracing::error!("cannot use metrics_token_file {}: {problem}", path.display());
+        None
     }
 }
 

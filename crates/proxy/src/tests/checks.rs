@@ -16,7 +16,7 @@ use crate::status::{BackendCommand, BackendState, BackendStatus};
 use crate::{Plane, health};
 
 /// A quick check.
-fn check(request: CheckRequest) -> CheckConfig {
+pub(super) fn check(request: CheckRequest) -> CheckConfig {
     let (interval, timeout) = (Duration::from_millis(20), Duration::from_millis(500));
     CheckConfig { request, interval, timeout, rise: 2, fall: 2 }
 }
@@ -35,7 +35,7 @@ fn checked(
 }
 
 /// The status of the backend once `is` is true of it.
-async fn once(proxy: &Plane, is: impl Fn(&BackendStatus) -> bool) -> BackendStatus {
+pub(super) async fn once(proxy: &Plane, is: impl Fn(&BackendStatus) -> bool) -> BackendStatus {
     soon(async {
         loop {
             let status = proxy.status().remove(0);

@@ -11,6 +11,7 @@ use super::support::{
     AnswerThenReset, Batching, PIPE_BYTES, begin, begin_open, expect_noise, listen, port_80, reset,
     send_noise, serve, soon,
 };
+use crate::activity::StreamWatch;
 use crate::config::BackendAddress;
 use crate::gate::StreamPermit;
 use crate::idle::IdleTimeouts;
@@ -23,7 +24,8 @@ impl BackendRead for AnswerThenReset {}
 
 /// A meter without limits.
 fn meter(counters: &Arc<InstanceCounters>) -> Meter {
-    Meter { counters: Arc::clone(counters), permit: StreamPermit::unlimited() }
+    let watch = StreamWatch::new(&Arc::default());
+    Meter { counters: Arc::clone(counters), permit: StreamPermit::unlimited(), watch }
 }
 
 /// So many milliseconds once one side has ended.

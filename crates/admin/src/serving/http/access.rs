@@ -157,9 +157,13 @@ impl Site {
         }
     }
 
-    /// Whether a request carries the admin token or the metrics token.
+    /// Whether a request carries the admin token or a metrics token.
     pub(super) fn has_token(&self, headers: &HeaderMap) -> bool {
-        let is_valid = |token: Token| token.is(&self.metrics_token) | token.is(&self.admin_token);
+        let is_valid = |token: Token| {
+            let is_shared =
+                self.shared_metrics_token.as_deref().is_some_and(|shared| token.is(shared));
+            is_shared | token.is(&self.metrics_token) | token.is(&self.admin_token)
+        };
         bearer_token(headers).and_then(Token::parse).is_some_and(is_valid)
     }
 

@@ -24,6 +24,8 @@ pub(super) struct Site {
     pub(super) admin_token: Token,
     /// Grants access to the metrics only.
     pub(super) metrics_token: Token,
+    /// A second such token, which the nodes of a cluster can share.
+    pub(super) shared_metrics_token: Option<Arc<Token>>,
     /// The sessions of the browsers that are logged in.
     pub(super) logins: Logins,
     /// The rate limit for requests with a wrong token.
@@ -46,6 +48,7 @@ impl Site {
             hosts: Vec::new(),
             admin_token: Token::random(),
             metrics_token: Token::random(),
+            shared_metrics_token: None,
             logins: Logins::default(),
             guesses: Guesses::default(),
             live: LiveView::default(),

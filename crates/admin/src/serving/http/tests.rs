@@ -16,10 +16,14 @@ use tokio::net::TcpListener;
 
 use super::connections::HttpListener;
 use super::site::Site;
+use super::token::Token;
 use super::{listen_for_onion, serve_on};
 use crate::serving::tests::sample;
 use crate::status::{EventStatus, ProcessStatus, TurboStatus, VerifiedStatus};
 use crate::{BackendRequest, CircuitId, StatusSource, TurboCommand, TurboRefused, VerdictRequest};
+
+/// The token of `metrics_token_file`.
+const SHARED_TOKEN: &str = "shared-by-all-nodes-AAAAAAAAAAAAAAAAAAAAAAA";
 
 /// A service that remembers its commands.
 #[derive(Default)]
@@ -209,6 +213,7 @@ fn while_served<T: Send + 'static>(asking: impl FnOnce(&Served) -> T + Send + 's
         let site = Site::new(address, directory.path(), Arc::clone(&source) as _);
         let site = Arc::new(Site {
             hosts: vec!["proxy.example".to_owned()],
+            shared_metrics_token: Token::parse(SHARED_TOKEN).map(Arc::new),
             ..site.expect("the directory is ours")
         });
         let served = Served {

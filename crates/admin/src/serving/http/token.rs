@@ -100,6 +100,18 @@ impl Token {
 
     /// Read a token from its file.
     pub fn load(path: &Path) -> Result<Token, TokenError> {
+        Token::load_unless(path, 0o077)
+    }
+
+    /// Read the token of `[admin] metrics_token_file`. The file's group may read it, because
+    /// systemd's credentials and Kubernetes' secrets have such a mode.
+    #[doc(hidden)]
+    pub fn load_shared(path: &Path) -> Result<Token, TokenError> {
+        Token::load_unless(path, 0o027)
+    }
+
+    /// Read a token from its file, unless the file has one of the permission bits `refused_bits`.
+    fn load_unless(path: &Path, refused_bits: u32) -> Result<Token, TokenError> {
         let failed = |source| TokenError::Io { action: "read", path: path.to_owned(), source };
         let file = match rustbalance_types::bounded_file::open(path) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => {
@@ -108,7 +120,7 @@ impl Token {
             opened => opened.map_err(failed)?,
         };
         let mode = file.metadata().map_err(failed)?.permissions().mode() & 0o777;
-        if mode & 0o077 != 0 {
+        if mode & refused_bits != 0 {
             return Err(TokenError::Open { path: path.to_owned(), mode });
         }
         let mut text = Zeroizing::new(String::new());
@@ -185,6 +197,9 @@ mod tests {
         };
         mode(0o640);
         assert!(matches!(Token::load_or_make(&path), Err(TokenError::Open { mode: 0o640, .. })));
+        assert!(Token::load_shared(&path).is_ok());
+        mode(0o644);
+        assert!(matches!(Token::load_shared(&path), Err(TokenError::Open { .. })));
         mode(0o600);
         for text in ["", "secret", &"A".repeat(42), &"A".repeat(100)] {
             std::fs::write(&path, text).expect("it is ours");

@@ -14,12 +14,14 @@ fn only_the_right_token_opens_the_api_and_the_metrics_have_one_of_their_own() {
             served.ask(&format!("GET {path}"), &lines, "").status
         };
         let metrics = format!("Authorization: Bearer {}", served.metrics_token);
+        let shared = format!("Authorization: Bearer {}", super::SHARED_TOKEN);
         let wrong = format!("Authorization: Bearer {}", "A".repeat(43));
         for (line, api, measured) in [
             ("", 401, 401),
             (wrong.as_str(), 401, 401),
             ("Authorization: Basic YTpi", 401, 401),
             (&metrics, 401, 200),
+            (&shared, 401, 200),
             (&served.bearer(), 200, 200),
         ] {
             assert_eq!(status("/api/v1/status", line), api, "{line}");

@@ -1,0 +1,264 @@
+//! Measures how backends answer: their times, their bytes, and streams that get no answer.
+//!
+//! ```text
+//!   Connected --client sends--> Asked --backend sends--> Answered
+//!       |                         '--the stream ends--> counted as unanswered
+//!       '--backend sends first--> Answered
+//! ```
+//!
+//! Each stream has a [`StreamWatch`], which writes to its backend's [`BackendActivity`] at these
+//! events only. It takes no lock, and reads only the core's cached clock. The status reads the
+//! figures. No decision does, because a client can cause silence.
+
+use std::sync::atomic::AtomicU64;
+use std::sync::atomic::Ordering::Relaxed;
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::{Duration, Instant, SystemTime};
+
+use rustbalance_runtime::time;
+use rustbalance_types::clock::rfc3339;
+use rustbalance_types::histogram::Histogram;
+
+use crate::limits::{BACKEND_BYTES_UNREPORTED_MAX, BACKEND_SILENT_MS};
+use crate::status::{AnswersStatus, BackendStatusExtension};
+
+/// Counts the answers of all backends of one service, and of the built-in page. The counts outlast
+/// a backend that a reload removes.
+#[derive(Debug, Default)]
+pub(crate) struct ServiceAnswers {
+    answered_total: AtomicU64,
+    unanswered_total: AtomicU64,
+    /// When a stream last got its first byte, in [`now_ms`]; 0 before the first.
+    answered_at_ms: AtomicU64,
+}
+
+/// The figures of one backend. Streams on all cores and health checks write them.
+#[derive(Debug, Default)]
+pub(crate) struct BackendActivity {
+    service: Arc<ServiceAnswers>,
+    pub(crate) connect_times: Histogram,
+    first_byte_times: Histogram,
+    bytes_in_total: AtomicU64,
+    bytes_out_total: AtomicU64,
+    unanswered_total: AtomicU64,
+    /// When the first stream since the backend's last answer has asked, in [`now_ms`]; 0 if none.
+    asked_at_ms: AtomicU64,
+    /// Streams that have asked since the backend's last answer.
+    asked_in_a_row: AtomicU64,
+    /// Why a connection or a check last failed, and when, in [`now_ms`].
+    last_error: Mutex<Option<(String, u64)>>,
+}
+
+/// How far a stream has come towards its first answer.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum AnswerPhase {
+    /// Neither side has sent a byte.
+    Connected,
+    /// The client has sent bytes, and the backend has not.
+    Asked,
+    /// The client has got bytes.
+    Answered,
+}
+
+/// Follows one stream from its connection to its end, when it is dropped.
+pub(crate) struct StreamWatch {
+    backend: Arc<BackendActivity>,
+    phase: AnswerPhase,
+    /// When the wait for the first byte began: at the client's first byte, or at the connection.
+    waits_since: Instant,
+    /// Bytes from the client that the backend's total does not have yet.
+    bytes_in: u64,
+    /// The same for bytes to the client.
+    bytes_out: u64,
+}
+
+/// Milliseconds since the first call; never 0.
+pub(crate) fn now_ms() -> u64 {
+    time::uptime().as_millis() as u64 + 1
+}
+
+/// Formats a past value of [`now_ms`] as a wall-clock time (RFC 3339, UTC).
+pub(crate) fn timestamp(at_ms: u64) -> String {
+    rfc3339(SystemTime::now() - Duration::from_millis(now_ms().saturating_sub(at_ms)))
+}
+
+impl ServiceAnswers {
+    /// Records that a stream has got its first byte.
+    pub(crate) fn note_answered(&self) {
+        self.answered_total.fetch_add(1, Relaxed);
+        self.answered_at_ms.store(now_ms(), Relaxed);
+    }
+
+    pub(crate) fn status(&self) -> AnswersStatus {
+        let answered_at_ms = self.answered_at_ms.load(Relaxed);
+        AnswersStatus {
+            answered_total: self.answered_total.load(Relaxed),
+            unanswered_total: self.unanswered_total.load(Relaxed),
+            last_at: (answered_at_ms != 0).then(|| timestamp(answered_at_ms)),
+        }
+    }
+}
+
+impl BackendActivity {
+    pub(crate) fn new(service: &Arc<ServiceAnswers>) -> BackendActivity {
+        BackendActivity { service: Arc::clone(service), ..BackendActivity::default() }
+    }
+
+    /// Records why a connection or a health check has failed.
+    pub(crate) fn note_error(&self, error: String) {
+        *self.last_error.lock().unwrap_or_else(PoisonError::into_inner) = Some((error, now_ms()));
+    }
+
+    /// Returns the figures at the time `now_ms`. The fields that depend on the backend's state have
+    /// their defaults.
+    pub(crate) fn status(&self, now_ms: u64) -> BackendStatusExtension {
+        let asked_at_ms = self.asked_at_ms.load(Relaxed);
+        let is_silent = asked_at_ms != 0 && now_ms.saturating_sub(asked_at_ms) >= BACKEND_SILENT_MS;
+        let last_error = self.last_error.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        let (last_error, last_error_at_ms) = last_error.unzip();
+        BackendStatusExtension {
+            silent_since: is_silent.then(|| timestamp(asked_at_ms)),
+            last_error,
+            last_error_at: last_error_at_ms.map(timestamp),
+            bytes_in_total: Some(self.bytes_in_total.load(Relaxed)),
+            bytes_out_total: Some(self.bytes_out_total.load(Relaxed)),
+            unanswered_total: Some(self.unanswered_total.load(Relaxed)),
+            connect_times: Some(self.connect_times.read()),
+            first_byte_times: Some(self.first_byte_times.read()),
+            ..BackendStatusExtension::default()
+        }
+    }
+}
+
+impl StreamWatch {
+    /// Begins to follow a stream that has just connected to `backend`.
+    pub(crate) fn new(backend: &Arc<BackendActivity>) -> StreamWatch {
+        StreamWatch {
+            backend: Arc::clone(backend),
+            phase: AnswerPhase::Connected,
+            waits_since: time::now(),
+            bytes_in: 0,
+            bytes_out: 0,
+        }
+    }
+
+    /// Counts bytes from the client.
+    #[inline]
+    pub(crate) fn add_in(&mut self, bytes: usize) {
+        if self.phase == AnswerPhase::Connected {
+            self.note_asked();
+        }
+        add_bytes(&mut self.bytes_in, bytes, &self.backend.bytes_in_total);
+    }
+
+    /// Counts bytes to the client.
+    #[inline]
+    pub(crate) fn add_out(&mut self, bytes: usize) {
+        if self.phase != AnswerPhase::Answered {
+            self.note_answered();
+        }
+        add_bytes(&mut self.bytes_out, bytes, &self.backend.bytes_out_total);
+    }
+
+    fn note_asked(&mut self) {
+        self.phase = AnswerPhase::Asked;
+        self.waits_since = time::now();
+        self.backend.asked_in_a_row.fetch_add(1, Relaxed);
+        // An earlier stream that still has no answer keeps its time.
+        let _ = self.backend.asked_at_ms.compare_exchange(0, now_ms(), Relaxed, Relaxed);
+    }
+
+    fn note_answered(&mut self) {
+        self.phase = AnswerPhase::Answered;
+        self.backend.first_byte_times.note(self.waited());
+        self.backend.asked_in_a_row.store(0, Relaxed);
+        self.backend.asked_at_ms.store(0, Relaxed);
+        self.backend.service.note_answered();
+    }
+
+    fn waited(&self) -> Duration {
+        time::now().saturating_duration_since(self.waits_since)
+    }
+}
+
+impl Drop for StreamWatch {
+    fn drop(&mut self) {
+        let backend = &self.backend;
+        backend.bytes_in_total.fetch_add(self.bytes_in, Relaxed);
+        backend.bytes_out_total.fetch_add(self.bytes_out, Relaxed);
+        if self.phase != AnswerPhase::Asked {
+            return;
+        }
+        backend.unanswered_total.fetch_add(1, Relaxed);
+        backend.service.unanswered_total.fetch_add(1, Relaxed);
+        // A single client that leaves early does not show that the backend is silent.
+        let has_left_early = self.waited() < Duration::from_millis(BACKEND_SILENT_MS);
+        if has_left_early && backend.asked_in_a_row.load(Relaxed) == 1 {
+            backend.asked_at_ms.store(0, Relaxed);
+        }
+    }
+}
+
+/// Adds `bytes` to a stream's own count, and moves that count to the shared `total` when it is
+/// large. So the cores seldom write to the same cache line.
+#[inline]
+fn add_bytes(unreported: &mut u64, bytes: usize, total: &AtomicU64) {
+    *unreported += bytes as u64;
+    if *unreported >= BACKEND_BYTES_UNREPORTED_MAX {
+        total.fetch_add(std::mem::take(unreported), Relaxed);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use super::{BackendActivity, StreamWatch, now_ms};
+    use crate::limits::{BACKEND_BYTES_UNREPORTED_MAX, BACKEND_SILENT_MS};
+
+    /// Whether the backend counts as silent if nothing more happens.
+    fn falls_silent(backend: &BackendActivity) -> bool {
+        backend.status(now_ms() + BACKEND_SILENT_MS).silent_since.is_some()
+    }
+
+    /// A stream whose client has sent a request.
+    fn asking(backend: &Arc<BackendActivity>) -> StreamWatch {
+        let mut stream = StreamWatch::new(backend);
+        stream.add_in(10);
+        stream
+    }
+
+    #[test]
+    fn a_backend_is_silent_from_an_unanswered_request_until_any_answer() {
+        let backend = Arc::new(BackendActivity::default());
+        let _idle = StreamWatch::new(&backend);
+        assert!(!falls_silent(&backend), "a browser connects ahead of its requests");
+        let before_ms = now_ms();
+        let _waiting = asking(&backend);
+        assert_eq!(backend.status(before_ms).silent_since, None);
+        assert!(falls_silent(&backend));
+        asking(&backend).add_out(1);
+        assert!(!falls_silent(&backend));
+    }
+
+    #[test]
+    fn one_client_that_leaves_early_is_no_silence_and_two_are() {
+        let backend = Arc::new(BackendActivity::default());
+        drop(asking(&backend));
+        assert!(!falls_silent(&backend));
+        drop(asking(&backend));
+        assert!(falls_silent(&backend));
+        assert_eq!(backend.service.status().unanswered_total, 2);
+    }
+
+    #[test]
+    fn the_bytes_of_a_long_stream_are_counted_before_it_ends() {
+        let backend = Arc::new(BackendActivity::default());
+        let mut stream = StreamWatch::new(&backend);
+        stream.add_out(BACKEND_BYTES_UNREPORTED_MAX as usize);
+        stream.add_out(7);
+        assert_eq!(backend.status(0).bytes_out_total, Some(BACKEND_BYTES_UNREPORTED_MAX));
+        drop(stream);
+        assert_eq!(backend.status(0).bytes_out_total, Some(BACKEND_BYTES_UNREPORTED_MAX + 7));
+    }
+}

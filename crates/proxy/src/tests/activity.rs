@@ -1,0 +1,80 @@
+//! The figures that streams leave in the status of their backends.
+
+use std::os::unix::fs::PermissionsExt as _;
+use std::sync::Arc;
+
+use rustbalance_types::counters::InstanceCounters;
+use rustbalance_types::histogram::Durations;
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+
+use super::serve::refused;
+use super::support::{begin, listen, port_80, serve, soon};
+use crate::Plane;
+use crate::config::{BackendAddress, PortConfig, PortTarget};
+use crate::status::BackendState;
+
+/// Sends a request of four bytes to a new backend, which sends `answer` and closes.
+async fn proxy_after(answer: &[u8]) -> Arc<Plane> {
+    let (listener, address) = listen().await;
+    let proxy = Plane::new(vec![port_80(vec![address])]);
+    assert!(proxy.status_extensions()[0].untried);
+    let (begun, mut client, _) = begin(80);
+    client.write_all(b"ping").await.expect("the pipe has room");
+    let served = serve(&proxy, begun, &Arc::new(InstanceCounters::default()));
+    let (mut backend, _) = soon(listener.accept()).await.expect("the proxy connects");
+    soon(backend.read_exact(&mut [0; 4])).await.expect("the request arrives");
+    backend.write_all(answer).await.expect("the proxy reads");
+    drop(backend);
+    soon(served).await.expect("no panic");
+    proxy
+}
+
+#[tokio::test]
+async fn an_answered_stream_leaves_its_times_and_bytes() {
+    let proxy = proxy_after(b"pong!").await;
+    let backend = proxy.status_extensions().remove(0);
+    assert!(!backend.untried && backend.last_error.is_none(), "{backend:?}");
+    assert_eq!((backend.bytes_in_total, backend.bytes_out_total), (Some(4), Some(5)));
+    assert_eq!(backend.connect_times.as_ref().map(Durations::count), Some(1));
+    assert_eq!(backend.first_byte_times.as_ref().map(Durations::count), Some(1));
+    let answers = proxy.answers();
+    assert_eq!((answers.answered_total, answers.unanswered_total), (1, 0));
+    assert!(answers.last_at.is_some());
+}
+
+#[tokio::test]
+async fn a_backend_that_accepts_and_sends_nothing_serves_no_client_and_stays_up() {
+    let proxy = proxy_after(b"").await;
+    assert_eq!(proxy.status_extensions()[0].unanswered_total, Some(1));
+    let answers = proxy.answers();
+    assert_eq!((answers.answered_total, answers.unanswered_total, answers.last_at), (0, 1, None));
+    assert_eq!(proxy.status()[0].state, BackendState::Up);
+}
+
+#[tokio::test]
+async fn the_built_in_page_counts_as_an_answer() {
+    let proxy = Plane::new(vec![PortConfig::new(80, PortTarget::Hello)]);
+    let (begun, mut client, _) = begin(80);
+    client.write_all(b"GET / HTTP/1.0\r\n\r\n").await.expect("the pipe has room");
+    soon(serve(&proxy, begun, &Arc::new(InstanceCounters::default()))).await.expect("no panic");
+    assert_eq!(proxy.answers().answered_total, 1);
+}
+
+#[tokio::test]
+async fn the_status_has_the_error_of_a_socket_that_cannot_be_reached() {
+    let directory = tempfile::tempdir().expect("a temporary directory");
+    let path = directory.path().join("app.sock");
+    let proxy = Plane::new(vec![port_80(vec![BackendAddress::Unix(path.clone())])]);
+    let set_mode = |mode| {
+        let permissions = std::fs::Permissions::from_mode(mode);
+        std::fs::set_permissions(directory.path(), permissions).expect("it is ours");
+    };
+    set_mode(0o000);
+    // Root may enter the directory, and finds no socket there.
+    let expected = std::os::unix::net::UnixStream::connect(&path).expect_err("no socket");
+    refused(&proxy, 80).await;
+    set_mode(0o700);
+    let backend = proxy.status_extensions().remove(0);
+    assert_eq!(backend.last_error, Some(format!("refused: {expected}")));
+    assert!(!backend.untried && backend.last_error_at.is_some(), "{backend:?}");
+}
