@@ -261,6 +261,8 @@ async function layouts(browser, loggedIn) {
         await picture(`dashboard-${width}-${colorScheme}`);
         const wide = await page.evaluate(() => document.documentElement.scrollWidth);
         check(wide <= width, `the page is ${wide} px wide and scrolls sideways`);
+        const { y, height } = await page.locator("#questions").boundingBox();
+        check(y + height <= 640, `the three questions end at ${y + height} px, below a phone's screen`);
         await page.evaluate(() => {
           for (const details of document.querySelectorAll("details")) details.open = true;
         });

@@ -13,6 +13,8 @@ mod cluster;
 mod full;
 mod hydra;
 mod merged;
+pub mod questions;
+pub mod recent;
 
 use std::collections::BTreeMap;
 
@@ -20,14 +22,19 @@ pub use rustbalance_onion::status::{
     Engine, HeldState, HeldStatus, KeysKind, KeysState, Position, PowStatus, Protection,
     ServiceState, Share, UploadCounts, UploadState, UploadStatus, VariantStatus, Verification,
 };
-pub use rustbalance_proxy::status::{BackendState, BackendStatus, CircuitsStatus, ListenStatus};
+pub use rustbalance_proxy::status::{
+    AnswersStatus, BackendState, BackendStatus, BackendStatusExtension, CircuitsStatus,
+    ListenStatus,
+};
 pub use rustbalance_tor::status::{LinkStatus, NetworkStatus};
 use rustbalance_types::histogram::Durations;
 pub use rustbalance_types::serving::{PortServingStatus, ServingLevel, ServingStatus, ServingStep};
 use serde::{Deserialize, Serialize};
 
 pub use self::cluster::{ClusterDescriptor, ClusterStatus, NodeRole, NodeState, NodeStatus};
-pub use self::full::{FullStatus, ServiceStatusExtension, StatusExtension};
+pub use self::full::{
+    FullStatus, LinkStatusExtension, RecentStatus, ServiceStatusExtension, StatusExtension,
+};
 pub use self::hydra::{
     HydraMode, HydraState, HydraStatus, InstanceRole, NodesHydraStatus, RouletteLevel,
     RouletteState, RouletteStatus,

@@ -3,8 +3,10 @@
 
 use std::process::ExitCode;
 
-use rustbalance_admin::status::ServiceStatus;
+use rustbalance_admin::status::FullStatus;
+use rustbalance_admin::status::questions::services_of;
 use rustbalance_admin::{BackendCommand, BackendRequest, client};
+use serde_json::Value;
 
 use crate::args::{BackendArgs, BackendCommandArgs, BackendSubcommand};
 use crate::status::{backends, json, show, table};
@@ -14,8 +16,8 @@ pub fn run(args: &BackendArgs) -> ExitCode {
     match &args.command {
         BackendSubcommand::List { json: as_json, target } => {
             show(target, client::status, |status| match as_json {
-                true => json(&status.services.iter().map(backends_json).collect::<Vec<_>>()),
-                false => Ok(format_backends(&status.services)),
+                true => json(&backends_json(status)?),
+                false => Ok(format_backends(status)),
             })
         }
         BackendSubcommand::Drain(args) => send_command(args, BackendCommand::Drain),
@@ -24,14 +26,22 @@ pub fn run(args: &BackendArgs) -> ExitCode {
     }
 }
 
-fn backends_json(service: &ServiceStatus) -> serde_json::Value {
-    serde_json::json!({ "service": service.name, "backends": service.backends })
+/// Returns each service's name and its backends, with the fields of the status document.
+fn backends_json(status: &FullStatus) -> serde_json::Result<Vec<Value>> {
+    let document = serde_json::to_value(status)?;
+    let services = document["services"].as_array().into_iter().flatten();
+    let entry = |service: &Value| {
+        let name = &service["name"];
+        serde_json::json!({ "service": name, "backends": service["backends"] })
+    };
+    Ok(services.map(entry).collect())
 }
 
-fn format_backends(services: &[ServiceStatus]) -> String {
-    let format_service =
-        |service: &ServiceStatus| format!("{}\n{}", service.name, table(&backends(service)));
-    services.iter().map(format_service).collect::<Vec<_>>().join("\n")
+fn format_backends(status: &FullStatus) -> String {
+    let tables = services_of(&status.process, &status.extension).map(|(service, extension)| {
+        format!("{}\n{}", service.name, table(&backends(service, extension)))
+    });
+    tables.collect::<Vec<_>>().join("\n")
 }
 
 /// Sends `command` to the running process, and prints the backend's new state.

@@ -4,9 +4,15 @@
 use std::io::Write as _;
 use std::path::Path;
 use std::process::ExitCode;
+use std::time::SystemTime;
 
 use rustbalance_admin::client::{self, AskError};
-use rustbalance_admin::status::{ClusterStatus, FullStatus, ProcessStatus, ServiceStatus};
+use rustbalance_admin::status::questions::{self, ShownBackendState, backends_of, engine_word};
+use rustbalance_admin::status::{
+    BackendStatusExtension, ClusterStatus, FullStatus, ProcessStatus, ServiceStatus,
+    ServiceStatusExtension,
+};
+use rustbalance_types::histogram::Percentiles;
 
 use crate::args::{EXIT_FAILED, StatusArgs, Target};
 use crate::limits;
@@ -94,6 +100,9 @@ fn format_status(status: &FullStatus) -> String {
     if status.services.is_empty() && text.is_empty() {
         text.push_str("no service; `rustbalance service add` adds one\n");
     }
+    // The replies are those of the whole process. They follow the first service's state, because
+    // scripts read the summary from the first line.
+    let mut replies = format_replies(status);
     for (service, extension) in status.services.iter().zip(&status.extension.services) {
         text.push_str(&service.summary);
         text.push('\n');
@@ -102,6 +111,7 @@ fn format_status(status: &FullStatus) -> String {
             Some(reason) => text.push_str(&format!("{}: {state} ({reason})\n\n", service.name)),
             None => text.push_str(&format!("{}: {state}\n\n", service.name)),
         }
+        text.push_str(&std::mem::take(&mut replies));
         let is_in_reason =
             |text: &&String| service.reason.as_ref().is_some_and(|reason| reason.contains(*text));
         if let Some(reason) = service.vault.reason.as_ref().filter(|text| !is_in_reason(text)) {
@@ -110,14 +120,14 @@ fn format_status(status: &FullStatus) -> String {
         if let Some(error) = &extension.hostname_file_error {
             text.push_str(&format!("hostname_file: {error}\n\n"));
         }
-        text.push_str(&table(&instance_rows(service)));
+        text.push_str(&table(&instance_rows(status, service)));
         text.push('\n');
         text.push_str(&match &service.published_by {
             Some(node) => remote_descriptor_table(status, service, node),
             None => descriptor_table(service),
         });
         text.push('\n');
-        text.push_str(&table(&backends(service)));
+        text.push_str(&table(&backends(service, extension)));
         text.push('\n');
     }
     text.push_str(&table(&link_rows(status)));
@@ -137,6 +147,22 @@ fn format_status(status: &FullStatus) -> String {
     text
 }
 
+/// Formats a line for each of the three questions, and an empty line; nothing for a process of an
+/// earlier release.
+fn format_replies(status: &FullStatus) -> String {
+    let replies = questions::replies(&status.process, &status.extension, SystemTime::now());
+    if replies.is_empty() {
+        return String::new();
+    }
+    let heading = match &status.cluster {
+        Some(cluster) => format!("Figures of this node, {}:\n", cluster.node),
+        None if status.services.len() > 1 => "Figures of all services:\n".to_owned(),
+        None => String::new(),
+    };
+    let lines = replies.iter().map(|reply| format!("{:<15}  {}\n", reply.question, reply.line()));
+    format!("{heading}{}\n", lines.collect::<String>())
+}
+
 /// Formats the clock skew, with advice if it is large.
 fn clock_skew(skew_ms: Option<i64>) -> String {
     let Some(skew) = skew_ms else { return "not known".to_owned() };
@@ -153,6 +179,16 @@ pub(crate) type Rows = Vec<Vec<String>>;
 /// Formats a number, or `-` if it is unknown.
 pub(crate) fn number(value: Option<u64>) -> String {
     value.map_or_else(|| "-".to_owned(), |value| value.to_string())
+}
+
+/// Formats a median and a 99th percentile, or `-` if they are unknown.
+pub(crate) fn times(value: Option<Percentiles>) -> String {
+    value.map_or_else(|| "-".to_owned(), |value| value.to_string())
+}
+
+/// Returns a text without control characters, or `-` if it is unknown.
+pub(crate) fn text_or_dash(text: Option<&str>) -> String {
+    text.unwrap_or("-").replace(char::is_control, "?")
 }
 
 /// Formats a byte count with a decimal unit, or `-` if it is unknown.
@@ -175,7 +211,7 @@ pub(crate) fn row<const N: usize>(cells: [&str; N]) -> Vec<String> {
     cells.into_iter().map(str::to_owned).collect()
 }
 
-fn instance_rows(service: &ServiceStatus) -> Rows {
+fn instance_rows(status: &ProcessStatus, service: &ServiceStatus) -> Rows {
     let header = [
         "instance",
         "engine",
@@ -194,7 +230,7 @@ fn instance_rows(service: &ServiceStatus) -> Rows {
     rows.extend(service.instances.iter().map(|instance| {
         vec![
             instance.id.to_string(),
-            format!("{:?}", instance.engine).to_lowercase(),
+            engine_word(status, instance.engine).to_owned(),
             number(instance.core.map(u64::from)),
             format!("{:?}", instance.state).to_lowercase(),
             instance.intro_points.to_string(),
@@ -237,30 +273,65 @@ fn remote_descriptor_table(status: &ProcessStatus, service: &ServiceStatus, node
 }
 
 /// Returns a header and a row for each backend of `service`.
-pub(crate) fn backends(service: &ServiceStatus) -> Rows {
-    let mut rows = vec![row(["port", "backend", "state", "open", "failed", "check"])];
-    rows.extend(service.backends.iter().map(|backend| {
+pub(crate) fn backends(service: &ServiceStatus, extension: &ServiceStatusExtension) -> Rows {
+    let header = [
+        "port",
+        "backend",
+        "state",
+        "open",
+        "failed",
+        "check",
+        "for",
+        "connect",
+        "first byte",
+        "in",
+        "out",
+        "last error",
+    ];
+    let now = SystemTime::now();
+    let mut rows = vec![row(header)];
+    rows.extend(backends_of(service, extension).map(|(backend, figures)| {
+        let state = ShownBackendState::of((backend, figures));
         vec![
             backend.virtual_port.to_string(),
             backend.address.clone(),
-            format!("{:?}", backend.state).to_lowercase(),
+            state.as_str().to_owned(),
             backend.open.to_string(),
             backend.failed_total.to_string(),
-            backend.check.clone().unwrap_or_else(|| "-".to_owned()),
+            text_or_dash(backend.check.as_deref()),
+            text_or_dash(state.age(figures, now).as_deref()),
+            times(figures.recent_connect),
+            times(figures.recent_first_byte),
+            bytes(figures.bytes_in_total),
+            bytes(figures.bytes_out_total),
+            last_error(figures, now),
         ]
     }));
     rows
 }
 
-fn link_rows(status: &ProcessStatus) -> Rows {
-    let mut rows = vec![row(["link to guard", "stack", "core", "in", "out"])];
-    rows.extend(status.links.iter().map(|link| {
+/// Formats a backend's last error with its age, or `-` if it has had none.
+pub(crate) fn last_error(backend: &BackendStatusExtension, now: SystemTime) -> String {
+    let error = text_or_dash(backend.last_error.as_deref());
+    match backend.last_error_at.as_deref().and_then(|at| questions::age(at, now)) {
+        Some(age) => format!("{error}, {age} ago"),
+        None => error,
+    }
+}
+
+fn link_rows(status: &FullStatus) -> Rows {
+    let mut rows =
+        vec![row(["link to relay", "purpose", "stack", "core", "in", "out", "in/s", "out/s"])];
+    rows.extend(status.links.iter().zip(&status.extension.links).map(|(link, extension)| {
         vec![
             link.guard.to_string(),
+            text_or_dash(extension.purpose.as_deref()),
             link.stack.to_string(),
             link.core.map_or_else(|| "control".to_owned(), |core| core.to_string()),
             bytes(Some(link.bytes_in_total)),
             bytes(Some(link.bytes_out_total)),
+            bytes(extension.bytes_in_per_second),
+            bytes(extension.bytes_out_per_second),
         ]
     }));
     rows
@@ -296,6 +367,7 @@ pub(crate) fn table(rows: &Rows) -> String {
 #[cfg(test)]
 mod tests {
     use rustbalance_admin::status::{FullStatus, ProcessStatus};
+    use serde_json::json;
 
     use super::{bytes, format_readiness, format_status, table};
 
@@ -337,7 +409,9 @@ mod tests {
         assert!(text.contains("2.5 MB"), "{text}");
         let remote = cells("1         remote");
         assert!(remote[5..].iter().all(|cell| *cell == "-"), "{remote:?}");
-        assert_eq!(cells("80    127.0.0.1:8080"), ["80", "127.0.0.1:8080", "up", "3", "0", "-"]);
+        let backend = cells("80    127.0.0.1:8080");
+        assert_eq!(backend[..6], ["80", "127.0.0.1:8080", "up", "3", "0", "-"]);
+        assert_eq!(backend[6..], ["-"; 6]);
         assert!(text.ends_with("clock skew not known\n"), "{text}");
     }
 
@@ -353,6 +427,24 @@ mod tests {
         assert_eq!((status.is_ready(), &*text), (false, "main: not ready (no guard answers)\n"));
         status.services[0].descriptors.clear();
         assert!(!status.is_ready(), "nothing is published");
+    }
+
+    #[test]
+    fn the_three_questions_follow_the_state_and_links_and_engines_have_their_true_names() {
+        let mut status: serde_json::Value = serde_json::from_str(DOCUMENT).expect("JSON");
+        status["circuits"] = json!("native");
+        status["serving"] = json!({ "level": "down", "step": "backend", "cause": "none\nis up" });
+        status["recent"] = json!({ "seconds": 300, "failed": 15 });
+        status["links"][0]["purpose"] = json!("directory");
+        status["services"][0]["backends"][0]["last_error"] = json!("refused: Permission denied");
+        let status: FullStatus = serde_json::from_value(status).expect("the contract");
+        let text = format_status(&status);
+        let reachable = "Reachable?       no; failing step: backend (none?is up); \
+                         last served: not yet; failed in 5 min: 15 of 15 (100%)";
+        assert_eq!(text.lines().nth(3), Some(reachable), "{text}");
+        for part in ["\nHow fast? ", "guard links: 0", " native ", " directory ", "Permission"] {
+            assert!(text.contains(part), "{part:?} is not in\n{text}");
+        }
     }
 
     #[test]

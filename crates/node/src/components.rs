@@ -13,6 +13,7 @@
 //! | [`DataCores`] | the threads of the data cores | `start`; control core |
 //! | [`ConfigExtension`] | the settings for which `Options` has no field | `start`, `reload` |
 //! | [`HostnameFiles`] | which `hostname_file` cannot be written | control core |
+//! | [`RecentCounts`] | samples of the counters from the last five minutes | control core |
 //! | [`ControlPort`] | upload events; whether the port is handed over | publishers; admin handler |
 //! | [`Hydra`] | which instances are flooded or standby | `reload`; admin handler; control core |
 //! | [`Turbo`] | how many instances should run | `reload`; admin handler |
@@ -53,6 +54,7 @@ use crate::bootstrap::Bootstrap;
 use crate::control_port::ControlPort;
 use crate::data_cores::DataCores;
 use crate::hostname_files::HostnameFiles;
+use crate::recent::RecentCounts;
 
 #[derive(Clone)]
 pub(crate) struct Components {
@@ -74,6 +76,7 @@ pub(crate) struct Components {
     pub(crate) onion_clients: Arc<OnionClients>,
     pub(crate) extension: watch::Sender<ConfigExtension>,
     pub(crate) hostname_files: Arc<HostnameFiles>,
+    pub(crate) recent: Arc<RecentCounts>,
     pub(crate) control_port: Arc<ControlPort>,
     /// The path of the configuration file, if there is one; set by `launch`.
     pub(crate) config_file: Arc<OnceLock<String>>,

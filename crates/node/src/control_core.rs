@@ -185,6 +185,9 @@ impl ControlCore {
         self.watch_backends();
         self.watch_deadlines();
         self.watch_config_extension();
+        let components = self.components.clone();
+        let recent = Arc::clone(&components.recent);
+        runtime::spawn(recent.watch(move || crate::status::full_status(&components)));
         let process = ControlledProcess {
             components: self.components.clone(),
             admin_handler: Arc::clone(&self.admin_handler),

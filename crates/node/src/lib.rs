@@ -40,6 +40,7 @@ pub mod limits;
 mod link_ports;
 pub mod options;
 pub mod preflight;
+mod recent;
 mod reload;
 mod running;
 mod start;

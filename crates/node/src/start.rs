@@ -154,6 +154,7 @@ fn make_components(
         extension,
         config_file: Arc::default(),
         hostname_files: Arc::default(),
+        recent: Arc::default(),
         control_port: Arc::default(),
         command,
     })

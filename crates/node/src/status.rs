@@ -5,6 +5,8 @@
 //! remote onion service, or another node of the cluster. The *publisher* builds and uploads a
 //! service's descriptors. In names, *named* means selected for the descriptors.
 
+mod activity;
+
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
@@ -46,6 +48,7 @@ use crate::components::Components;
 pub(crate) fn full_status(components: &Components) -> FullStatus {
     let served = components.registry.served();
     let mut status = FullStatus::from(process_status(components, &served));
+    activity::add_activity(&mut status, components, &served);
     status.extension.config_file = components.config_file.get().cloned();
     for (service, shared) in status.extension.services.iter_mut().zip(&served) {
         service.added = shared.is_added;

@@ -11,6 +11,7 @@
 //!
 //! `docs/reference/metrics.md` has a table of all metrics, which a test keeps up to date.
 
+mod answers;
 mod backends;
 mod cluster;
 mod cores;
@@ -46,6 +47,7 @@ fn families() -> impl Iterator<Item = &'static Family> {
         pow::FAMILIES,
         instances::FAMILIES,
         backends::FAMILIES,
+        answers::FAMILIES,
         cluster::FAMILIES,
     ]
     .into_iter()

@@ -8,13 +8,14 @@
 
 use std::ops::Deref;
 
+use rustbalance_types::histogram::Percentiles;
 use serde::de::Error as _;
 use serde::ser::Error as _;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use serde_json::Value;
 
 use super::merged::Merged;
-use super::{ProcessStatus, ServingStatus};
+use super::{AnswersStatus, BackendStatusExtension, ProcessStatus, ServiceStatus, ServingStatus};
 
 /// A snapshot of the whole process, from `Running::full_status`. Its JSON form is what `rustbalance
 /// status --json` prints. Dereferences to [`ProcessStatus`].
@@ -42,11 +43,16 @@ pub struct StatusExtension {
     pub serving: Option<ServingStatus>,
     /// Whether each Tor stack can build circuits, in the order of the stacks' numbers.
     pub stacks: Vec<ServingStatus>,
+    /// How clients have fared in the last five minutes. `None` if the status comes from an earlier
+    /// release.
+    pub recent: Option<RecentStatus>,
+    /// One entry for each of [`ProcessStatus::links`], in the same order.
+    pub links: Vec<LinkStatusExtension>,
     /// One entry for each of [`ProcessStatus::services`], in the same order.
     pub services: Vec<ServiceStatusExtension>,
 }
 
-/// The service fields that were added after the release of [`ServiceStatus`](super::ServiceStatus).
+/// The service fields that were added after the release of [`ServiceStatus`].
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 #[non_exhaustive]
@@ -62,6 +68,49 @@ pub struct ServiceStatusExtension {
     /// Whether a new client gets through to this service here, and if not, why. `None` if the
     /// status comes from an earlier release.
     pub serving: Option<ServingStatus>,
+    /// How many streams got an answer, and when the last one did. `None` if the status comes from
+    /// an earlier release.
+    pub answers: Option<AnswersStatus>,
+    /// One entry for each of [`ServiceStatus::backends`], in the same order.
+    pub backends: Vec<BackendStatusExtension>,
+}
+
+/// The link fields that were added after the release of [`LinkStatus`](super::LinkStatus).
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+#[non_exhaustive]
+pub struct LinkStatusExtension {
+    /// Links are numbered as they open.
+    pub number: Option<u64>,
+    /// `guard` once the relay was asked for a circuit of several hops, `directory` if it was asked
+    /// only for the directory, and `None` before either.
+    pub purpose: Option<String>,
+    /// Bytes received a second, in about the last half minute.
+    pub bytes_in_per_second: Option<u64>,
+    /// Bytes sent a second, in the same time.
+    pub bytes_out_per_second: Option<u64>,
+}
+
+/// How the clients of all services have fared in this process, in the last five minutes. The
+/// dashboard's own onion service does not count.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+#[non_exhaustive]
+pub struct RecentStatus {
+    /// The length of that time; shorter after a start.
+    pub seconds: u64,
+    /// When a stream last got its first byte (RFC 3339, UTC), also if that is longer ago.
+    pub last_served_at: Option<String>,
+    /// Streams that got their first byte.
+    pub served: u64,
+    /// Introductions that led to no rendezvous, and streams that were refused or got no answer.
+    pub failed: u64,
+    /// The time from an introduction to its open rendezvous; `None` without one.
+    pub rendezvous: Option<Percentiles>,
+    /// The lag of the data core that lags most.
+    pub lag: Option<Percentiles>,
+    /// Circuits that guards have refused.
+    pub creates_refused: u64,
 }
 
 impl FullStatus {
@@ -75,8 +124,13 @@ impl FullStatus {
 
 impl From<ProcessStatus> for FullStatus {
     fn from(process: ProcessStatus) -> FullStatus {
-        let services = vec![ServiceStatusExtension::default(); process.services.len()];
-        FullStatus { process, extension: StatusExtension { services, ..Default::default() } }
+        let service = |service: &ServiceStatus| ServiceStatusExtension {
+            backends: vec![BackendStatusExtension::default(); service.backends.len()],
+            ..Default::default()
+        };
+        let services = process.services.iter().map(service).collect();
+        let links = vec![LinkStatusExtension::default(); process.links.len()];
+        FullStatus { process, extension: StatusExtension { services, links, ..Default::default() } }
     }
 }
 

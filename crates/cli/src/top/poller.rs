@@ -8,7 +8,7 @@ use std::sync::mpsc::{Receiver, RecvTimeoutError, SyncSender, sync_channel};
 use std::time::{Duration, Instant};
 
 use rustbalance_admin::client::{self, AskError};
-use rustbalance_admin::status::EventStatus;
+use rustbalance_admin::status::{EventStatus, FullStatus};
 use rustbalance_admin::{BackendCommand, BackendRequest};
 
 use super::sample::StatusSample;
@@ -33,10 +33,10 @@ impl StatusPoller {
     /// # Errors
     /// [`AskError`].
     pub(super) fn poll(&mut self) -> Result<StatusSample, AskError> {
-        let status = client::status(&self.socket)?.process;
+        let FullStatus { process: status, extension, .. } = client::status(&self.socket)?;
         // An earlier version of the service has no event log.
         let events = self.fetch_log_events().unwrap_or_default();
-        Ok(StatusSample { at: Instant::now(), status, events })
+        Ok(StatusSample { at: Instant::now(), status, extension, events })
     }
 
     /// Fetches the newest log events. The list is empty if the service has begun to number its

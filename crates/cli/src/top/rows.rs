@@ -1,14 +1,17 @@
 //! Defines the three tables of `rustbalance top`, and builds their rows from the polled status. The
-//! tables list the services' instances, their backends, and the links (TLS connections) to guards.
+//! tables list the services' instances, their backends, and the links (TLS connections) to relays.
 
-use rustbalance_admin::status::{
-    BackendState, BackendStatus, Engine, InstanceRole, InstanceState, InstanceStatus, ServiceStatus,
+use std::time::SystemTime;
+
+use rustbalance_admin::status::questions::{
+    FullBackend, ShownBackendState, backends_of, engine_word, is_down, services_of,
 };
+use rustbalance_admin::status::{InstanceRole, InstanceState, InstanceStatus, ServiceStatus};
 use rustbalance_admin::{BackendCommand, BackendRequest};
 
 use super::cells::{Cell, Column, Row, Tone, long_text_column, number_column, text_column};
 use super::sample::StatusSamples;
-use crate::status::bytes;
+use crate::status::{bytes, last_error, text_or_dash, times};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum TopTable {
@@ -47,10 +50,17 @@ const BACKENDS: &[Column] = &[
     number_column("queued", 6, 7),
     number_column("failed", 6, 4),
     long_text_column("check", 5, 6),
+    number_column("for", 6, 11),
+    text_column("connect", 7, 10),
+    text_column("first byte", 10, 9),
+    number_column("in", 8, 13),
+    number_column("out", 8, 12),
+    long_text_column("last error", 10, 8),
 ];
 
 const LINKS: &[Column] = &[
-    text_column("link to guard", 13, 0),
+    text_column("link to relay", 13, 0),
+    text_column("purpose", 7, 3),
     number_column("stack", 5, 6),
     text_column("core", 7, 4),
     number_column("circuits", 8, 3),
@@ -69,41 +79,51 @@ impl TopTable {
     }
 
     /// Whether a column adds no information and is therefore hidden. That holds for "service" if
-    /// all rows have the same service, for "reason" if no row has one, and for "engine" if all are
-    /// arti.
+    /// all rows have the same service, for "engine" if all instances are in this process, and for
+    /// some other columns if no row has a value.
     pub(super) fn is_redundant(self, column: usize, rows: &[Row]) -> bool {
         let mut cells = rows.iter().filter_map(|row| row.cells.get(column));
         let title = self.columns()[column].title;
         match (self, title) {
+            (_, "purpose" | "for" | "connect" | "first byte" | "in" | "out" | "last error") => {
+                cells.all(|cell| cell.text == "-")
+            }
             (TopTable::Links, _) => false,
             (_, "service") => {
                 let first = cells.next();
                 cells.all(|cell| Some(&cell.text) == first.map(|first| &first.text))
             }
             (_, "reason") => cells.all(|cell| cell.text.is_empty()),
-            (_, "engine") => cells.all(|cell| cell.text == "arti"),
+            (_, "engine") => cells.all(|cell| cell.text == "native" || cell.text == "arti"),
             _ => false,
         }
     }
 
     pub(super) fn rows(self, samples: &StatusSamples) -> Vec<Row> {
         let status = &samples.latest.status;
-        let services = status.services.iter();
-        match self {
-            TopTable::Instances => services
-                .flat_map(|service| {
-                    service.instances.iter().map(move |instance| (service, instance))
-                })
-                .map(|(service, instance)| instance_row(samples, service, instance))
-                .collect(),
-            TopTable::Backends => services
-                .flat_map(|service| service.backends.iter().map(move |backend| (service, backend)))
-                .map(|(service, backend)| backend_row(service, backend))
-                .collect(),
-            TopTable::Links => {
-                (0..status.links.len()).map(|index| link_row(samples, index)).collect()
-            }
+        if self == TopTable::Links {
+            return (0..status.links.len()).map(|index| link_row(samples, index)).collect();
         }
+        let now = SystemTime::now();
+        let mut rows = Vec::new();
+        for (service, extension) in services_of(status, &samples.latest.extension) {
+            let mut service_rows: Vec<Row> = if self == TopTable::Instances {
+                let instances = service.instances.iter();
+                instances.map(|instance| instance_row(samples, service, instance)).collect()
+            } else {
+                let backends = backends_of(service, extension);
+                backends.map(|backend| backend_row(service, backend, now)).collect()
+            };
+            // A part that works must not suggest that clients are served.
+            if is_down(extension.serving.as_ref()) {
+                let cells = service_rows.iter_mut().flat_map(|row| &mut row.cells);
+                cells
+                    .filter(|cell| cell.tone == Tone::Good)
+                    .for_each(|cell| cell.tone = Tone::Plain);
+            }
+            rows.extend(service_rows);
+        }
+        rows
     }
 }
 
@@ -149,12 +169,7 @@ fn instance_row(
         (InstanceState::Draining, _) => ("draining", Tone::Busy),
         (InstanceState::Failed, _) => ("failed", Tone::Bad),
     };
-    let engine = match instance.engine {
-        Engine::Arti => "arti",
-        Engine::Ctor => "ctor",
-        Engine::Remote => "remote",
-        Engine::Node => "node",
-    };
+    let engine = engine_word(&samples.latest.status, instance.engine);
     let cells = vec![
         // Sort by id, not by text, so that 10 follows 9. The id is negated because the largest
         // value sorts first.
@@ -175,24 +190,33 @@ fn instance_row(
     Row { key: format!("{}/{}", service.name, instance.id), cells, backend: None }
 }
 
-fn backend_row(service: &ServiceStatus, backend: &BackendStatus) -> Row {
-    let (state, tone) = match backend.state {
-        BackendState::Up => ("up", Tone::Good),
-        BackendState::Down => ("down", Tone::Bad),
-        BackendState::Draining => ("draining", Tone::Busy),
-        BackendState::Maintenance => ("maintenance", Tone::Busy),
+fn backend_row(service: &ServiceStatus, full: FullBackend<'_>, now: SystemTime) -> Row {
+    let (backend, figures) = full;
+    let state = ShownBackendState::of(full);
+    let tone = match state {
+        ShownBackendState::Up => Tone::Good,
+        ShownBackendState::Untried => Tone::Plain,
+        ShownBackendState::Silent | ShownBackendState::Down => Tone::Bad,
+        ShownBackendState::Draining | ShownBackendState::Maintenance => Tone::Busy,
     };
+    let total = |bytes: Option<u64>| Cell::number(bytes.map(|bytes| bytes as f64), format_bytes);
     let check = backend.check.as_deref().unwrap_or("-");
     let cells = vec![
         Cell::text(&backend.address, Tone::Plain),
         Cell::text(&service.name, Tone::Plain),
         Cell::count(Some(backend.virtual_port.into())),
-        Cell::text(state, tone),
+        Cell::text(state.as_str(), tone),
         Cell::count(Some(backend.open)),
         Cell::count(Some(backend.queued.into())).with_tone_if(Tone::Busy, backend.queued > 0),
         Cell::count(Some(backend.failed_total)),
         Cell::text(check, Tone::Plain)
             .with_tone_if(Tone::Bad, backend.check.is_some() && check != "ok"),
+        Cell::text(&text_or_dash(state.age(figures, now).as_deref()), Tone::Plain),
+        Cell::text(&times(figures.recent_connect), Tone::Plain),
+        Cell::text(&times(figures.recent_first_byte), Tone::Plain),
+        total(figures.bytes_in_total),
+        total(figures.bytes_out_total),
+        Cell::text(&last_error(figures, now), Tone::Plain),
     ];
     let request = BackendRequest {
         address: backend.address.clone(),
@@ -207,8 +231,11 @@ fn backend_row(service: &ServiceStatus, backend: &BackendStatus) -> Row {
 fn link_row(samples: &StatusSamples, index: usize) -> Row {
     let link = &samples.latest.status.links[index];
     let refused = link.creates_refused_total;
+    let purpose =
+        samples.latest.extension.links.get(index).and_then(|link| link.purpose.as_deref());
     let cells = vec![
         Cell::count(Some(link.guard)),
+        Cell::text(&text_or_dash(purpose), Tone::Plain),
         Cell::count(Some(link.stack.into())),
         Cell::text(&link.core.map_or("control".to_owned(), |core| core.to_string()), Tone::Plain),
         Cell::count(link.circuits),

@@ -3,12 +3,16 @@
 
 use std::time::Instant;
 
-use rustbalance_admin::status::{EventStatus, InstanceStatus, LinkStatus, ProcessStatus};
+use rustbalance_admin::status::{
+    EventStatus, InstanceStatus, LinkStatus, ProcessStatus, StatusExtension,
+};
 
 #[derive(Clone, Debug)]
 pub(super) struct StatusSample {
     pub(super) at: Instant,
     pub(super) status: ProcessStatus,
+    /// The further fields of the status.
+    pub(super) extension: StatusExtension,
     /// The newest log events, the oldest first.
     pub(super) events: Vec<EventStatus>,
 }

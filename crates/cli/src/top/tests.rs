@@ -7,9 +7,10 @@ use ratatui_core::style::Color;
 use ratatui_core::terminal::Terminal;
 use ratatui_crossterm::crossterm::event::{KeyCode, KeyEvent, KeyModifiers};
 use rustbalance_admin::BackendCommand;
-use rustbalance_admin::status::{EventStatus, InstanceRole, ProcessStatus};
+use rustbalance_admin::status::{EventStatus, InstanceRole, ProcessStatus, StatusExtension};
 use serde_json::json;
 
+use super::cells::Tone;
 use super::palette::Palette;
 use super::sample::StatusSample;
 use super::view::{InputMode, LoopAction, TopEvent, View};
@@ -68,6 +69,7 @@ fn sample(begun: Instant, status: ProcessStatus, seconds: u64) -> TopEvent {
     TopEvent::Polled(Ok(Box::new(StatusSample {
         at: begun + Duration::from_secs(seconds),
         status,
+        extension: StatusExtension::default(),
         events,
     })))
 }
@@ -127,7 +129,7 @@ backend                     port  state         open  queued  failed  check
 127.0.0.1:8080                80  up               3       0       0  ok
 unix:/run/app/second.sock     80  down             0       0      17  HTTP 503 …
 
-link to guard  stack  core     circuits      in/s     out/s  refused
+link to relay  stack  core     circuits      in/s     out/s  refused
 1                  0  0              40    2.0 kB    4.0 MB        0
 2                  0  control         -       0 B       0 B        3
 
@@ -202,6 +204,31 @@ fn a_node_of_a_cluster_shows_who_publishes_and_who_is_silent() {
     );
     assert_eq!(lines[4], "node node-c does not answer");
     assert!(lines.iter().any(|line| line.contains("standby")), "{lines:?}");
+}
+
+#[test]
+fn the_three_questions_are_answered_and_nothing_is_green_while_the_service_is_down() {
+    let (mut view, now) = view("main", 2);
+    let serving = json!({ "level": "down", "step": "guards", "cause": "none answers" });
+    let backend = json!({ "recent_first_byte": { "median_ms": 5, "p99_ms": 50 } });
+    let extension = json!({ "serving": serving, "recent": { "seconds": 300, "failed": 15 },
+        "links": [{ "purpose": "guard" }, { "purpose": "directory" }],
+        "services": [{ "serving": serving, "backends": [backend] }] });
+    let samples = view.samples.as_mut().expect("it has polled");
+    samples.latest.extension = serde_json::from_value(extension).expect("the contract");
+    let text = frame(&mut view, now, PLAIN, (200, 50)).join("\n");
+    assert!(text.starts_with("down  Aggregating"), "{text}");
+    for part in ["15 of 15 (100%)", "first byte: <5 ms, 99% <50 ms", "guard links: 1", "directory"]
+    {
+        assert!(text.contains(part), "{part:?} is not in\n{text}");
+    }
+    for size in [(80, 24), (80, 16), (60, 10)] {
+        let lines = frame(&mut view, now, PLAIN, size);
+        assert!(lines[1].starts_with("Reachable?       no; failing step: guards"), "{lines:?}");
+    }
+    frame(&mut view, now, PLAIN, (1, 30));
+    let rows = [view.rows(0), view.rows(1)].concat();
+    assert!(rows.iter().flat_map(|row| &row.cells).all(|cell| cell.tone != Tone::Good));
 }
 
 #[test]

@@ -1,6 +1,6 @@
 //! Renders the dashboard's pages, as HTML that works without JavaScript.
 //!
-//! The HTTP server calls [`dashboard`], [`live`], [`login`] and [`confirm`] and sends the result;
+//! The HTTP server calls `full_dashboard`, `full_live`, [`login`] and [`confirm`];
 //! [`History`] collects the charts' data. `maud` escapes all external text (names, addresses,
 //! errors, events). A page holds no `style` attribute, no inline script and no address of another
 //! host, since the Content-Security-Policy allows none.
@@ -10,12 +10,14 @@
 //! also fills in CSRF tokens, and keeps the slider and the number field of the Turbo form equal.
 //! That form sets the number of instances.
 
+mod backends;
 mod charts;
 mod cluster;
 mod csrf;
 mod descriptor;
 mod history;
 mod process;
+mod questions;
 mod service;
 mod turbo;
 mod view;
@@ -28,6 +30,9 @@ use maud::{DOCTYPE, Markup, html};
 use self::csrf::csrf_field;
 pub use self::history::History;
 pub use self::view::PageView;
+use self::words::without_green_if;
+use crate::status::StatusExtension;
+use crate::status::questions::is_down;
 
 /// The style sheet, served at `/style.css`.
 pub const STYLE: &str = include_str!("pages/style.css");
@@ -64,18 +69,29 @@ pub struct Confirmation<'a> {
 /// Renders the dashboard. The page never reloads itself, since that would discard the operator's
 /// input. `csrf` is the CSRF token for its forms.
 pub fn dashboard(view: &PageView<'_>, csrf: &str, notice: Option<&ActionNotice>) -> Markup {
-    dashboard_page(view, csrf, notice, false)
+    full_dashboard(view, &StatusExtension::default(), csrf, notice)
+}
+
+/// As [`dashboard`], with the parts that need the further fields of the status.
+pub(super) fn full_dashboard(
+    view: &PageView<'_>,
+    extension: &StatusExtension,
+    csrf: &str,
+    notice: Option<&ActionNotice>,
+) -> Markup {
+    dashboard_page(view, extension, csrf, notice, false)
 }
 
 /// Renders the dashboard for `/watch`. In a browser without JavaScript this page reloads itself,
 /// and hides its input fields.
-pub(super) fn watch(view: &PageView<'_>, csrf: &str) -> Markup {
-    dashboard_page(view, csrf, None, true)
+pub(super) fn watch(view: &PageView<'_>, extension: &StatusExtension, csrf: &str) -> Markup {
+    dashboard_page(view, extension, csrf, None, true)
 }
 
 /// Renders either variant of the dashboard; `reloads` selects the variant of [`watch`].
 fn dashboard_page(
     view: &PageView<'_>,
+    extension: &StatusExtension,
     csrf: &str,
     notice: Option<&ActionNotice>,
     reloads: bool,
@@ -113,14 +129,19 @@ fn dashboard_page(
             }
             None => {}
         }
-        main #live .reloads[reloads] { (content(view, csrf, SystemTime::now())) }
+        main #live .reloads[reloads] { (content(view, extension, csrf, SystemTime::now())) }
     };
     page("Dashboard", &head, &body)
 }
 
 /// Returns the content of the dashboard's `<main id="live">`, without CSRF tokens.
 pub fn live(view: &PageView<'_>) -> String {
-    content(view, "", SystemTime::now()).into_string()
+    full_live(view, &StatusExtension::default())
+}
+
+/// As [`live`], with the parts that need the further fields of the status.
+pub(super) fn full_live(view: &PageView<'_>, extension: &StatusExtension) -> String {
+    content(view, extension, "", SystemTime::now()).into_string()
 }
 
 /// Renders the login page, which asks for the admin token. `problem` says why the last attempt
@@ -194,19 +215,26 @@ fn brand() -> Markup {
 }
 
 /// Renders all sections of the dashboard: the content of `<main id="live">`.
-fn content(view: &PageView<'_>, csrf: &str, now: SystemTime) -> Markup {
+fn content(
+    view: &PageView<'_>,
+    extension: &StatusExtension,
+    csrf: &str,
+    now: SystemTime,
+) -> Markup {
+    let is_down = is_down(extension.serving.as_ref());
     html! {
-        (process::health(view.status))
+        (process::health(view.status, is_down))
+        (questions::section(view.status, extension, now))
         (process::alarms(view.status, now))
         (turbo::section(view.status, csrf))
         (charts::section(view.history.process_series()))
-        (service::sections(view, csrf, now))
+        (service::sections(view, extension, csrf, now))
         div .columns {
             div { (process::events(view.events)) }
             div {
-                (cluster::nodes(view.status, csrf, now))
+                (without_green_if(is_down, cluster::nodes(view.status, csrf, now)))
                 (process::attack_signs(view))
-                (process::links(view.status))
+                (process::links(view.status, &extension.links))
                 (process::details(view.status))
             }
         }

@@ -20,6 +20,7 @@ use super::refusal::Refusal;
 use super::site::Site;
 use super::token::Token;
 use super::{actions, api, live};
+use crate::status::StatusExtension;
 use crate::{limits, metrics};
 
 /// The error text of a 405 answer.
@@ -74,14 +75,16 @@ pub(super) async fn catch_panic(request: Request, next: Next) -> Response {
 /// `GET /`
 async fn dashboard(browser: Browser, State(site): State<Arc<Site>>) -> Html<String> {
     let notice = site.logins.take_notice(&browser.key, Instant::now());
-    site.with_view(|view| {
-        Html(pages::dashboard(view, &browser.csrf, notice.as_ref()).into_string())
+    site.with_view(|view, extension| {
+        Html(pages::full_dashboard(view, extension, &browser.csrf, notice.as_ref()).into_string())
     })
 }
 
 /// `GET /watch`: the dashboard in a variant that reloads itself, for browsers without JavaScript.
 async fn watch(browser: Browser, State(site): State<Arc<Site>>) -> Html<String> {
-    site.with_view(|view| Html(pages::watch(view, &browser.csrf).into_string()))
+    site.with_view(|view, extension| {
+        Html(pages::watch(view, extension, &browser.csrf).into_string())
+    })
 }
 
 /// `GET /login`
@@ -145,17 +148,21 @@ async fn scrape_metrics(
 
 impl Site {
     /// Call `render` with a fresh snapshot of the dashboard's data.
-    pub(super) fn with_view<T>(&self, render: impl FnOnce(&PageView<'_>) -> T) -> T {
-        let status = self.source.status();
+    pub(super) fn with_view<T>(
+        &self,
+        render: impl FnOnce(&PageView<'_>, &StatusExtension) -> T,
+    ) -> T {
+        let status = self.source.full_status();
         let published = self.source.descriptors();
         let events = self.source.events(0);
         let history = self.history.lock().unwrap_or_else(PoisonError::into_inner);
-        render(&PageView {
-            status: &status,
+        let view = PageView {
+            status: &status.process,
             published: &published,
             history: &history,
             events: &events,
-        })
+        };
+        render(&view, &status.extension)
     }
 
     /// Whether Tor clients find the descriptor of every service. Any client can request `/readyz`

@@ -9,7 +9,7 @@ use super::family::MetricUnit::{Bytes, Unitless};
 use super::family::{Family, MetricValue, Samples, counter, gauge};
 use crate::status::{ProcessStatus, ServiceStatus};
 
-const BACKEND_LABELS: &[&str] = &["service", "port", "backend"];
+pub(super) const BACKEND_LABELS: &[&str] = &["service", "port", "backend"];
 const PORT_LABELS: &[&str] = &["service", "port"];
 const LISTENER_LABELS: &[&str] = &["service", "listener"];
 
@@ -141,7 +141,7 @@ pub(super) static FAMILIES: &[Family] = &[
 /// Call `visit` for each backend of each service, with the backend's label value. That value is the
 /// configured address. No label may contain an onion address, so backends that are onion services
 /// get the values `onion-1`, `onion-2` and so on, in the order of the configuration.
-fn visit_backends(
+pub(super) fn visit_backends(
     status: &ProcessStatus,
     mut visit: impl FnMut(&ServiceStatus, &BackendStatus, &str),
 ) {

@@ -11,13 +11,17 @@ use serde_json::{Value, json};
 use super::{families, render};
 use crate::StatusSource;
 use crate::serving::tests::sample;
-use crate::status::ProcessStatus;
+use crate::status::{FullStatus, ProcessStatus};
 
 /// Says always the same.
-struct Says(ProcessStatus);
+struct Says(FullStatus);
 
 impl StatusSource for Says {
     fn status(&self) -> ProcessStatus {
+        self.0.process.clone()
+    }
+
+    fn full_status(&self) -> FullStatus {
         self.0.clone()
     }
 }
@@ -104,17 +108,45 @@ fn full() -> Value {
     service["vault"]["until"] = json!("2026-02-01T12:00:00Z");
     let later = service["descriptors"][0].clone();
     service["descriptors"].as_array_mut().expect("a list").push(later);
+    add_answers(&mut document);
     number(&mut document, &mut 1001);
     document
 }
 
+/// Adds the fields that say how clients fare.
+fn add_answers(document: &mut Value) {
+    let durations = json!({ "bounds_ms": [10, 500], "counts": [1, 1, 1], "sum_ms": 1 });
+    document["recent"] = json!({ "served": 1, "failed": 1 });
+    let link = &mut document["links"][0];
+    link["purpose"] = json!("guard");
+    (link["bytes_in_per_second"], link["bytes_out_per_second"]) = (json!(1), json!(1));
+    let service = &mut document["services"][0];
+    service["answers"] =
+        json!({ "answered_total": 1, "unanswered_total": 1, "last_at": "2026-01-01T00:50:00Z" });
+    let backend = &mut service["backends"][0];
+    for field in ["bytes_in_total", "bytes_out_total", "unanswered_total"] {
+        backend[field] = json!(1);
+    }
+    backend["state_since"] = json!("2026-01-01T00:55:00Z");
+    backend["connect_times"] = durations.clone();
+    backend["first_byte_times"] = durations;
+}
+
+#[test]
+fn the_share_of_failed_clients_is_a_ratio() {
+    let mut document = full();
+    document["recent"] = json!({ "served": 3, "failed": 1 });
+    let scraped = scrape(status(document), false);
+    assert_eq!(series(&scraped)["rustbalance_clients_failed_ratio"], 0.25);
+}
+
 /// The status that a document says.
-fn status(document: Value) -> ProcessStatus {
+fn status(document: Value) -> FullStatus {
     serde_json::from_value(document).expect("a status document")
 }
 
 /// A scrape in the text format 0.0.4, or as OpenMetrics.
-fn scrape(status: ProcessStatus, open_metrics: bool) -> String {
+fn scrape(status: FullStatus, open_metrics: bool) -> String {
     render(&Says(status), open_metrics).1
 }
 
@@ -155,6 +187,8 @@ fn a_scrape_says_the_numbers_of_the_status_document() {
     let left_out = [
         "/pid",
         "/tasks",
+        "/recent/served",
+        "/recent/failed",
         "/turbo_status/cores",
         "/turbo_status/instances_max",
         "/memory/circuits_closed_total",
@@ -278,7 +312,8 @@ fn what_is_not_known_is_left_out_and_a_state_is_exactly_one() {
 
 #[test]
 fn the_content_type_and_the_end_say_which_format_it_is() {
-    let (plain, open) = (render(&Says(sample()), false), render(&Says(sample()), true));
+    let source = Says(sample().into());
+    let (plain, open) = (render(&source, false), render(&source, true));
     assert_eq!(plain.0, "text/plain; version=0.0.4; charset=utf-8");
     assert_eq!(open.0, "application/openmetrics-text; version=1.0.0; charset=utf-8");
     assert!(open.1.ends_with("\n# EOF\n") && !plain.1.contains("# EOF"));

@@ -1,13 +1,16 @@
 //! Builds the summary at the top of the screen of `rustbalance top`: the state of each service, the
-//! total traffic, details of the process and its cluster, and current problems.
+//! replies to the three questions, the total traffic, details of the process and its cluster, and
+//! current problems.
 
-use std::time::Instant;
+use std::time::{Instant, SystemTime};
 
 use ratatui_core::layout::Rect;
 use ratatui_core::style::Style;
 use ratatui_core::text::{Line, Span};
+use rustbalance_admin::status::questions::{self, ReplyGrade, is_down, services_of};
 use rustbalance_admin::status::{
     ClusterStatus, KeysState, NodeRole, NodeState, ProcessStatus, ServiceState, ServiceStatus,
+    ServiceStatusExtension,
 };
 
 use crate::limits;
@@ -15,15 +18,19 @@ use crate::status::bytes;
 use crate::top::cells::Tone;
 use crate::top::palette::Palette;
 use crate::top::rows::{format_bytes, format_rate};
-use crate::top::sample::StatusSamples;
-use crate::top::text::{join_fitting, truncate, truncate_middle, width};
+use crate::top::sample::{StatusSample, StatusSamples};
+use crate::top::text::{join_fitting, truncate, truncate_middle, width, wrap};
 
 /// The services' lines take at most the screen's height divided by this number.
 pub(super) const SERVICES_HEIGHT_DIVISOR: usize = 6;
 /// The most lines that the summary has in addition to the services' lines.
-pub(super) const OTHER_LINES_MAX: usize = 9;
+pub(super) const OTHER_LINES_MAX: usize = 15;
 /// A screen with fewer lines than this shows only the most important parts of the summary.
 const LARGE_SCREEN_LINES: u16 = 15;
+/// From this many lines on, a reply to one of the three questions may take two lines.
+const TALL_SCREEN_LINES: u16 = 24;
+/// The columns that a question takes before its reply.
+const QUESTION_COLUMNS: usize = 17;
 
 /// Returns the summary's lines. `poll_error` is the error of the last poll, if that has failed.
 pub(super) fn lines(
@@ -45,7 +52,8 @@ pub(super) fn lines(
             lines.push(truncated_line(poll_error, columns, palette.tone(Tone::Bad), palette));
         }
     }
-    lines.extend(service_lines(status, palette, area));
+    lines.extend(service_lines(&samples.latest, palette, area));
+    lines.extend(reply_lines(&samples.latest, palette, area));
     lines.push(truncated_line(
         &join_fitting(&traffic_items(samples), columns),
         columns,
@@ -81,26 +89,56 @@ fn truncated_line(text: &str, columns: usize, style: Style, palette: Palette) ->
     Line::styled(truncate(text, columns, palette.ellipsis()), style)
 }
 
+/// Returns the replies to the three questions. A small screen gets only the first.
+fn reply_lines(sample: &StatusSample, palette: Palette, area: Rect) -> Vec<Line<'static>> {
+    let columns = usize::from(area.width).saturating_sub(QUESTION_COLUMNS);
+    let replies_max = if area.height >= LARGE_SCREEN_LINES { 3 } else { 1 };
+    let replies = questions::replies(&sample.status, &sample.extension, SystemTime::now());
+    let mut lines = Vec::new();
+    for reply in replies.iter().take(replies_max) {
+        let style = palette.tone(match reply.grade {
+            ReplyGrade::Good => Tone::Good,
+            ReplyGrade::Plain => Tone::Plain,
+            ReplyGrade::Warn => Tone::Busy,
+            ReplyGrade::Bad => Tone::Bad,
+        });
+        let mut parts = vec![reply.line()];
+        if area.height >= TALL_SCREEN_LINES {
+            parts = wrap(&reply.line(), columns);
+            let rest = parts.split_off(1).join(" ");
+            parts.extend((!rest.is_empty()).then_some(rest));
+        }
+        for (question, part) in [reply.question, ""].into_iter().zip(parts) {
+            let question = format!("{question:<QUESTION_COLUMNS$}");
+            let text = truncate(&part, columns, palette.ellipsis());
+            let spans = vec![Span::styled(question, palette.emphasis()), Span::styled(text, style)];
+            lines.push(Line::from(spans));
+        }
+    }
+    lines
+}
+
 /// Returns a line for each service, with its state and its `summary` text. A service that reports a
 /// reason for its state gets a second line with that reason.
 ///
 /// If these lines do not all fit, each service gets only one line, and services that are not ready
 /// come first. If there are several services, a reason then takes the place of the `summary` text.
-fn service_lines(status: &ProcessStatus, palette: Palette, area: Rect) -> Vec<Line<'static>> {
+fn service_lines(sample: &StatusSample, palette: Palette, area: Rect) -> Vec<Line<'static>> {
     let columns = usize::from(area.width);
     let lines_max = (usize::from(area.height) / SERVICES_HEIGHT_DIVISOR).max(1);
-    let mut services: Vec<&ServiceStatus> = status.services.iter().collect();
-    let reason_count = services.iter().filter(|service| service.reason.is_some()).count();
+    let mut services: Vec<_> = services_of(&sample.status, &sample.extension).collect();
+    let reason_count = services.iter().filter(|(service, _)| service.reason.is_some()).count();
     let is_short_of_lines = services.len() + reason_count > lines_max;
     if is_short_of_lines {
-        services.sort_by_key(|service| service.state == ServiceState::Ready);
+        services.sort_by_key(|(service, _)| service.state == ServiceState::Ready);
     }
     let is_only_service = services.len() == 1;
-    let name_width = services.iter().map(|service| width(&service.name)).max().unwrap_or_default();
+    let name_width =
+        services.iter().map(|(service, _)| width(&service.name)).max().unwrap_or_default();
     let name_width = name_width.min(20).min(columns / 4);
     let mut lines = Vec::new();
-    for service in services.iter().take(lines_max) {
-        let (state, tone) = state_label(service);
+    for &(service, extension) in services.iter().take(lines_max) {
+        let (state, tone) = state_label(service, extension);
         let name = truncate(&service.name, name_width, palette.ellipsis());
         let (state, name) = match is_only_service {
             true => (format!("{state}  "), String::new()),
@@ -136,8 +174,14 @@ fn service_lines(status: &ProcessStatus, palette: Palette, area: Rect) -> Vec<Li
     lines
 }
 
-fn state_label(service: &ServiceStatus) -> (&'static str, Tone) {
+fn state_label(
+    service: &ServiceStatus,
+    extension: &ServiceStatusExtension,
+) -> (&'static str, Tone) {
     match service.state {
+        ServiceState::Ready | ServiceState::Degraded if is_down(extension.serving.as_ref()) => {
+            ("down", Tone::Bad)
+        }
         ServiceState::Starting => ("starting", Tone::Busy),
         ServiceState::Publishing => ("publishing", Tone::Busy),
         ServiceState::Ready => ("ready", Tone::Good),
@@ -262,8 +306,8 @@ fn problems(status: &ProcessStatus) -> Vec<String> {
     let members = status.cluster.iter().flat_map(|cluster| &cluster.members);
     let silent = members.filter(|member| member.state == NodeState::Suspect);
     problems.extend(silent.map(|member| format!("node {} does not answer", member.node)));
-    // Reserve six lines: two for a failed poll, one each for the traffic, the process and the
-    // cluster, and a blank line.
-    problems.truncate(OTHER_LINES_MAX - 6);
+    // Reserve twelve lines: two for a failed poll, six for the replies, one each for the traffic,
+    // the process and the cluster, and a blank line.
+    problems.truncate(OTHER_LINES_MAX - 12);
     problems
 }

@@ -9,7 +9,9 @@ use std::collections::{BTreeMap, VecDeque};
 use std::time::{Duration, SystemTime};
 
 use crate::limits;
-use crate::status::{CoreStatus, InstanceStatus, ProcessStatus, ServiceStatus};
+use crate::status::questions::services_of;
+use crate::status::recent::{instance_failures, service_failures};
+use crate::status::{CoreStatus, InstanceStatus, ProcessStatus, ServiceStatus, StatusExtension};
 
 /// The quantities that the history counts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -18,7 +20,7 @@ pub(super) enum SeriesKind {
     Introductions,
     /// Rendezvous circuits that were built.
     Rendezvous,
-    /// Requests of clients that were not served.
+    /// Introductions that led to no rendezvous, and streams that were refused or got no answer.
     Failures,
     /// Payload bytes from clients.
     BytesIn,
@@ -187,10 +189,21 @@ impl History {
     /// Record a sample: `status`, taken at the time `at`. Call this several times a minute, so that
     /// counts fall into the right minute.
     pub fn note(&mut self, at: SystemTime, status: &ProcessStatus) {
+        self.note_full(at, status, &StatusExtension::default());
+    }
+
+    /// As [`History::note`], with the failures that only `extension` counts.
+    pub(crate) fn note_full(
+        &mut self,
+        at: SystemTime,
+        status: &ProcessStatus,
+        extension: &StatusExtension,
+    ) {
         let (new_minutes, elapsed) = self.advance_to(at);
         // `defence_total` counts the findings of each check for guard discovery attacks.
         let findings = |check: &str| status.defence_total.get(check).copied().unwrap_or(0);
         let current = SeriesCounts::default()
+            .with(SeriesKind::Failures, status.memory.refused_total)
             .with(SeriesKind::ClosedForMemory, status.memory.circuits_closed_total)
             .with(SeriesKind::OverusedRendezvous, findings("rendezvous_point"))
             .with(SeriesKind::GuardSignals, findings("dropped_cell") + findings("hsdir_bytes"))
@@ -198,12 +211,13 @@ impl History {
         // The first sample is compared with itself, so it adds nothing.
         let mut increase = current.since(&self.counters.replace(current).unwrap_or(current));
         let mut previous = std::mem::take(&mut self.services);
-        for service in &status.services {
+        for (service, extension) in services_of(status, extension) {
             if self.services.contains_key(&service.name) {
                 continue;
             }
             let mut history = previous.remove(&service.name).unwrap_or_default();
-            let service_increase = history.record(service, &status.cores, elapsed);
+            let failures: u64 = service_failures(status, service, extension).iter().sum();
+            let service_increase = history.record(service, failures, &status.cores, elapsed);
             history.series.add(&service_increase, new_minutes);
             increase.add(&service_increase);
             self.services.insert(service.name.clone(), history);
@@ -242,10 +256,12 @@ impl History {
 
 impl ServiceHistory {
     /// Record a sample of the service, taken `elapsed` after the previous sample. Returns the
-    /// increase of the counters of the service and its instances.
+    /// increase of the counters of the service and its instances. `failures` counts those that
+    /// belong to no instance.
     fn record(
         &mut self,
         service: &ServiceStatus,
+        failures: u64,
         cores: &[CoreStatus],
         elapsed: Duration,
     ) -> SeriesCounts {
@@ -256,8 +272,9 @@ impl ServiceHistory {
             circuits.refused_banned_total,
             circuits.ended_bytes_total,
         ];
-        let current =
-            SeriesCounts::default().with(SeriesKind::RefusedStreams, refused.iter().sum());
+        let current = SeriesCounts::default()
+            .with(SeriesKind::RefusedStreams, refused.iter().sum())
+            .with(SeriesKind::Failures, failures);
         let mut increase = current.since(&self.counters.replace(current).unwrap_or(current));
         let mut previous = std::mem::take(&mut self.instances);
         for instance in &service.instances {
@@ -310,16 +327,10 @@ impl InstanceSample {
 /// Returns the values of an instance's counters, by kind.
 fn instance_counters(instance: &InstanceStatus) -> SeriesCounts {
     let sum = |parts: &[Option<u64>]| parts.iter().flatten().sum();
-    let failures = [
-        instance.rendezvous_failed_total,
-        instance.queue_full_total,
-        instance.introductions_no_directory_total,
-        instance.introductions_panicked_total,
-    ];
     SeriesCounts::default()
         .with(SeriesKind::Introductions, sum(&[instance.introductions_total]))
         .with(SeriesKind::Rendezvous, sum(&[instance.rendezvous_total]))
-        .with(SeriesKind::Failures, sum(&failures))
+        .with(SeriesKind::Failures, instance_failures(instance))
         .with(SeriesKind::BytesIn, sum(&[instance.bytes_in_total]))
         .with(SeriesKind::BytesOut, sum(&[instance.bytes_out_total]))
         .with(SeriesKind::FailedDecryptions, sum(&[instance.introductions_invalid_total]))

@@ -1,5 +1,5 @@
 //! Renders the dashboard's sections on the whole process: its health, alarms, signs of an attack,
-//! links (TLS connections) to guards, details such as version and memory, and log events.
+//! links (TLS connections) to relays, details such as version and memory, and log events.
 
 use std::time::SystemTime;
 
@@ -9,10 +9,11 @@ use rustbalance_tor::status::LinkStatus;
 use super::history::{Series, SeriesKind};
 use super::view::PageView;
 use super::words::{
-    Tone, UNKNOWN, bytes, count, count_or_unknown, plural, state_label, time_until, truncate,
+    Tone, UNKNOWN, byte_rate, bytes, count, count_or_unknown, plural, state_label, time_until,
+    truncate,
 };
 use crate::limits;
-use crate::status::{ClusterStatus, EventStatus, ProcessStatus, ServiceState};
+use crate::status::{ClusterStatus, EventStatus, LinkStatusExtension, ProcessStatus, ServiceState};
 
 /// Introductions count as a flood above this multiple of their usual number.
 const FLOOD_FACTOR: u64 = 4;
@@ -27,12 +28,14 @@ const NORMAL_MAX: u64 = 100;
 
 /// Renders the process's health in one line. The line shows a problem of the cluster if there is
 /// one, and otherwise the state of the service that is worst off, with the reason.
-pub(super) fn health(status: &ProcessStatus) -> Markup {
+/// `is_down` says that no new client is served; the reply below this line then has the reason.
+pub(super) fn health(status: &ProcessStatus, is_down: bool) -> Markup {
     let cluster_problem = status.cluster.iter().flat_map(ClusterStatus::problems).next();
     let unready = status.services.iter().filter(|service| service.state != ServiceState::Ready);
     // The first degraded service, or else the first service that is not ready.
     let worst = unready.min_by_key(|service| service.state != ServiceState::Degraded);
     let (tone, word) = match worst.map(|service| service.state) {
+        Some(ServiceState::Degraded) if is_down => (Tone::Bad, "down"),
         _ if cluster_problem.is_some() => (Tone::Bad, "degraded"),
         Some(ServiceState::Degraded) => (Tone::Bad, "degraded"),
         Some(ServiceState::Draining) => (Tone::Inactive, "draining"),
@@ -41,10 +44,12 @@ pub(super) fn health(status: &ProcessStatus) -> Markup {
             (Tone::Inactive, "no service")
         }
         None if status.services.is_empty() => (Tone::Pending, "starting"),
+        None if is_down => (Tone::Bad, "down"),
         None => (Tone::Good, "ready"),
     };
-    let why =
-        worst.and_then(|service| Some(format!("{}: {}", service.name, service.reason.as_ref()?)));
+    let why = worst
+        .filter(|_| !is_down)
+        .and_then(|service| Some(format!("{}: {}", service.name, service.reason.as_ref()?)));
     html! {
         p #health .health {
             @if let Some(cluster) = &status.cluster { b { (truncate(&cluster.node)) } " " }
@@ -150,15 +155,16 @@ fn introductions_sign(series: &Series) -> Sign {
     Sign { title: "Introductions a minute", number, high }
 }
 
-/// Renders the table of links to guards, and a warning in single onion mode.
-pub(super) fn links(status: &ProcessStatus) -> Markup {
+/// Renders the table of links to relays, and a warning in single onion mode.
+pub(super) fn links(status: &ProcessStatus, extensions: &[LinkStatusExtension]) -> Markup {
+    let empty = LinkStatusExtension::default();
     html! {
         @if status.single_onion {
             h2 { "Single onion mode" }
             p { (state_label(Tone::Warn, "The location of this machine is public.")) }
             p { "Direct links to relays: " (count(status.direct_links)) }
         }
-        h2 { "Links to guards" }
+        h2 { "Links to relays" }
         @if status.links.is_empty() {
             p .quiet { "None is open." }
         } @else {
@@ -166,21 +172,28 @@ pub(super) fn links(status: &ProcessStatus) -> Markup {
                 table {
                     thead {
                         tr {
-                            th scope="col" { "Guard" }
+                            th scope="col" { "Relay" }
                             th scope="col" .n { "Circuits" }
                             th scope="col" .n { "Received" }
                             th scope="col" .n { "Sent" }
                             th scope="col" .n { "Refusals" }
                         }
                     }
-                    tbody { @for link in &status.links { (link_row(link)) } }
+                    tbody {
+                        @for (index, link) in status.links.iter().enumerate() {
+                            (link_row(link, extensions.get(index).unwrap_or(&empty)))
+                        }
+                    }
                 }
             }
         }
     }
 }
 
-fn link_row(link: &LinkStatus) -> Markup {
+fn link_row(link: &LinkStatus, extension: &LinkStatusExtension) -> Markup {
+    let traffic = |total: u64, rate: Option<u64>| {
+        html! { (bytes(total)) @if rate.is_some() { span .why { (byte_rate(rate)) } } }
+    };
     // A refusal is a CREATE cell that the guard has refused.
     let has_refusals = link.creates_refused_total.unwrap_or_default() > 0;
     html! {
@@ -188,14 +201,15 @@ fn link_row(link: &LinkStatus) -> Markup {
             th scope="row" {
                 (link.guard) " "
                 span .quiet {
+                    @if let Some(purpose) = &extension.purpose { (truncate(purpose)) ", " }
                     @match link.core { Some(core) => { "core " (core) }, None => "control core" }
                     // A stack is one set of arti's link, guard and circuit managers.
                     @if link.stack > 0 { ", stack " (link.stack) }
                 }
             }
             td .n { (count_or_unknown(link.circuits)) }
-            td .n { (bytes(link.bytes_in_total)) }
-            td .n { (bytes(link.bytes_out_total)) }
+            td .n { (traffic(link.bytes_in_total, extension.bytes_in_per_second)) }
+            td .n { (traffic(link.bytes_out_total, extension.bytes_out_per_second)) }
             td .n.bad[has_refusals] { (count_or_unknown(link.creates_refused_total)) }
         }
     }

@@ -7,52 +7,68 @@
 use std::time::SystemTime;
 
 use maud::{Markup, html};
-use rustbalance_proxy::status::{BackendState, BackendStatus};
 
 use super::csrf::csrf_field;
 use super::view::PageView;
 use super::words::{
     Tone, UNKNOWN, ago, byte_rate, count, count_or_unknown, plural, state_label, time_until,
-    truncate,
+    truncate, without_green_if,
 };
-use super::{charts, descriptor, turbo};
+use super::{backends, charts, descriptor, turbo};
 use crate::limits;
+use crate::status::questions::{engine_word, is_down, services_of};
 use crate::status::{
-    Engine, HydraMode, HydraState, HydraStatus, InstanceRole, InstanceState, InstanceStatus,
-    KeysKind, KeysState, PowStatus, Protection, ServiceState, ServiceStatus, VaultStatus,
+    AnswersStatus, Engine, HydraMode, HydraState, HydraStatus, InstanceRole, InstanceState,
+    InstanceStatus, KeysKind, KeysState, PowStatus, Protection, ServiceState, ServiceStatus,
+    ServiceStatusExtension, StatusExtension, VaultStatus,
 };
-
-/// With up to this many instances the backend table is below the instance table; with more, it
-/// moves to the other column.
-const INSTANCE_ROWS_MAX: usize = 12;
 
 /// Renders all services. If there are many, only the services that are not ready are expanded.
-pub(super) fn sections(view: &PageView<'_>, csrf: &str, now: SystemTime) -> Markup {
+pub(super) fn sections(
+    view: &PageView<'_>,
+    extension: &StatusExtension,
+    csrf: &str,
+    now: SystemTime,
+) -> Markup {
+    html! {
+        @for (index, (service, extension)) in services_of(view.status, extension).enumerate() {
+            @let markup = section(view, index, service, extension, csrf, now);
+            (without_green_if(is_down(extension.serving.as_ref()), markup))
+        }
+    }
+}
+
+/// Renders the service that is at `index` in the status.
+fn section(
+    view: &PageView<'_>,
+    index: usize,
+    service: &ServiceStatus,
+    extension: &ServiceStatusExtension,
+    csrf: &str,
+    now: SystemTime,
+) -> Markup {
     let services = &view.status.services;
     let expand_all = services.len() <= limits::PAGES_SERVICES_OPEN_MAX;
+    let has_silent_backend = extension.backends.iter().any(|entry| entry.silent_since.is_some());
+    let is_open = expand_all || service.state != ServiceState::Ready || has_silent_backend;
     html! {
-        @for (index, service) in services.iter().enumerate() {
-            section .service.several[services.len() > 1] data-key=(service.name)
-                aria-labelledby={ "service-" (index) } {
-                details open[expand_all || service.state != ServiceState::Ready] {
-                    summary { (heading(view, service, index)) }
-                    @if let Some(reason) = &service.reason { p .reason { (truncate(reason)) } }
-                    @if let Some(series) = view.history.service_series(&service.name)
-                        && services.len() > 1 {
-                        div .charts { (charts::charts_and_table(series)) }
-                    }
-                    div .columns {
-                        @let many_instances = service.instances.len() > INSTANCE_ROWS_MAX;
-                        div {
-                            (instances(view, service, csrf, now))
-                            @if !many_instances { (backends(service, csrf)) }
-                        }
-                        div {
-                            (descriptor::section(view, service, now))
-                            @if let Some(status) = &service.pow { (pow(status, now)) }
-                            (keys(&service.vault, now))
-                            @if many_instances { (backends(service, csrf)) }
-                        }
+        section .service.several[services.len() > 1] data-key=(service.name)
+            aria-labelledby={ "service-" (index) } {
+            details open[is_open] {
+                summary { (heading(view, service, extension, index)) }
+                @if let Some(reason) = &service.reason { p .reason { (truncate(reason)) } }
+                @if let Some(series) = view.history.service_series(&service.name)
+                    && services.len() > 1 {
+                    @if let Some(answers) = &extension.answers { (last_served(answers, now)) }
+                    div .charts { (charts::charts_and_table(series)) }
+                }
+                div .wide { (backends::section(service, extension, csrf, now)) }
+                div .columns {
+                    div { (instances(view, service, csrf, now)) }
+                    div {
+                        (descriptor::section(view, service, now))
+                        @if let Some(status) = &service.pow { (pow(status, now)) }
+                        (keys(&service.vault, now))
                     }
                 }
             }
@@ -60,8 +76,19 @@ pub(super) fn sections(view: &PageView<'_>, csrf: &str, now: SystemTime) -> Mark
     }
 }
 
+/// Renders when one of several services has last served a client.
+fn last_served(answers: &AnswersStatus, now: SystemTime) -> Markup {
+    let when = answers.last_at.as_deref().map_or("not yet".to_owned(), |at| ago(at, now));
+    html! { p .reason.quiet { "Last served: " (when) } }
+}
+
 /// Renders a service's heading, which stays visible while the service's section is collapsed.
-fn heading(view: &PageView<'_>, service: &ServiceStatus, index: usize) -> Markup {
+fn heading(
+    view: &PageView<'_>,
+    service: &ServiceStatus,
+    extension: &ServiceStatusExtension,
+    index: usize,
+) -> Markup {
     let serving =
         service.instances.iter().filter(|instance| instance.state == InstanceState::Serving);
     let streams = service.instances.iter().filter_map(|instance| instance.streams_open).sum();
@@ -71,6 +98,9 @@ fn heading(view: &PageView<'_>, service: &ServiceStatus, index: usize) -> Markup
         .map(|instance| view.history.instance_rates(&service.name, instance.id));
     let bytes_out = rates.filter_map(|rate| rate.bytes_out).sum();
     let (tone, word) = match service.state {
+        ServiceState::Ready | ServiceState::Degraded if is_down(extension.serving.as_ref()) => {
+            (Tone::Bad, "down")
+        }
         ServiceState::Starting => (Tone::Pending, "starting"),
         ServiceState::Publishing => (Tone::Pending, "publishing"),
         ServiceState::Ready => (Tone::Good, "ready"),
@@ -246,10 +276,8 @@ fn instance_row(
 ) -> Markup {
     let rates = view.history.instance_rates(&service.name, instance.id);
     let engine = match instance.engine {
-        Engine::Arti => "arti",
         Engine::Ctor => "C tor",
-        Engine::Remote => "remote",
-        Engine::Node => "node",
+        other => engine_word(view.status, other),
     };
     let word = match instance.state {
         InstanceState::Starting => "starting",
@@ -286,78 +314,6 @@ fn instance_row(
                     None => (UNKNOWN),
                 }
             }
-        }
-    }
-}
-
-/// Renders the backend table: a row for each backend, with its command buttons.
-fn backends(service: &ServiceStatus, csrf: &str) -> Markup {
-    html! {
-        h3 { "Backends" }
-        @if service.backends.is_empty() {
-            p .quiet { "None: the built-in page is served." }
-        } @else {
-            div .scroll {
-                table .backends {
-                    thead {
-                        tr {
-                            th scope="col" { "Backend" }
-                            th scope="col" { "State" }
-                            th scope="col" { "Actions" }
-                            th scope="col" .n { "Open" }
-                            th scope="col" .n { "Queued" }
-                            th scope="col" .n { "Failed" }
-                        }
-                    }
-                    tbody {
-                        @for backend in &service.backends { (backend_row(service, backend, csrf)) }
-                    }
-                }
-            }
-        }
-    }
-}
-
-fn backend_row(service: &ServiceStatus, backend: &BackendStatus, csrf: &str) -> Markup {
-    let (tone, word) = match backend.state {
-        BackendState::Up => (Tone::Good, "up"),
-        BackendState::Down => (Tone::Bad, "down"),
-        BackendState::Draining => (Tone::Inactive, "draining"),
-        BackendState::Maintenance => (Tone::Inactive, "maintenance"),
-    };
-    let commands: &[(&str, &str)] = match backend.state {
-        BackendState::Up | BackendState::Down => {
-            &[("drain", "Drain"), ("maintenance", "Maintenance")]
-        }
-        BackendState::Draining => &[("ready", "Ready"), ("maintenance", "Maintenance")],
-        BackendState::Maintenance => &[("ready", "Ready")],
-    };
-    let failure = backend.check.as_ref().filter(|check| *check != "ok");
-    html! {
-        tr data-key={ (backend.virtual_port) " " (backend.address) } {
-            th .address scope="row" {
-                span .quiet { (backend.virtual_port) " → " }
-                span .address { (truncate(&backend.address)) }
-            }
-            td {
-                (state_label(tone, word))
-                @if let Some(failure) = failure { span .why { (truncate(failure)) } }
-            }
-            td {
-                form .commands method="post" action="/actions/backend" {
-                    (csrf_field(csrf))
-                    input type="hidden" name="service" value=(service.name);
-                    input type="hidden" name="port" value=(backend.virtual_port);
-                    input type="hidden" name="address" value=(backend.address);
-                    @for (command, word) in commands {
-                        button .plain name="order" value=(command)
-                            aria-label={ (word) " " (truncate(&backend.address)) } { (word) }
-                    }
-                }
-            }
-            td .n { (count(backend.open)) }
-            td .n { (count(backend.queued.into())) }
-            td .n { (count(backend.failed_total)) }
         }
     }
 }

@@ -1,16 +1,19 @@
 //! Tests of the pages: what comes from outside is text, and every page works under the
 //! Content-Security-Policy.
 
+mod failures;
+
 use std::time::{Duration, SystemTime};
 
 use serde_json::{Value, json};
 
 use super::view::PageView;
 use super::{
-    ActionNotice, Confirmation, History, SCRIPT, STYLE, confirm, dashboard, live, login, watch,
+    ActionNotice, Confirmation, History, SCRIPT, STYLE, confirm, dashboard, full_dashboard, live,
+    login, watch,
 };
 use crate::limits;
-use crate::status::{EventStatus, ProcessStatus, PublishedStatus};
+use crate::status::{EventStatus, ProcessStatus, PublishedStatus, StatusExtension};
 
 /// Ends every context of HTML that it could stand in.
 const HOSTILE: &str = "\"'><script>alert(1)</script><!-- &amp; </title></textarea>";
@@ -76,7 +79,13 @@ fn dashboard_of(text: &str, services: usize) -> String {
     let history = History::new();
     let view =
         PageView { status: &status, published: &published, history: &history, events: &[event] };
-    dashboard(&view, text, Some(&ActionNotice::Refused(text.to_owned()))).into_string()
+    let backend = json!({ "last_error": text, "recent_connect": { "median_ms": 1, "p99_ms": 2 } });
+    let extension = json!({ "recent": {}, "links": [{ "purpose": text }],
+        "serving": { "level": "down", "step": "guards", "cause": text },
+        "services": [{ "serving": { "level": "down" }, "backends": [backend] }] });
+    let extension: StatusExtension = serde_json::from_value(extension).expect("it has the form");
+    let notice = ActionNotice::Refused(text.to_owned());
+    full_dashboard(&view, &extension, text, Some(&notice)).into_string()
 }
 
 /// Every page, with every text from outside being this.
@@ -166,7 +175,7 @@ fn only_the_page_that_hides_its_fields_reloads_itself() {
     let page = dashboard(&view, "t0ken", None).into_string();
     assert!(!page.contains("http-equiv") && !page.contains("class=\"reloads"), "{page}");
     assert!(page.contains("<a href=\"/watch\">every 30 s</a>"), "{page}");
-    let page = watch(&view, "t0ken").into_string();
+    let page = watch(&view, &StatusExtension::default(), "t0ken").into_string();
     assert!(page.contains("<noscript><meta http-equiv=\"refresh\" content=\"30\">"), "{page}");
     assert!(page.contains("class=\"reloads\""), "{page}");
     assert!(STYLE.contains("html:not(.script) .reloads .controls { display: none; }"));

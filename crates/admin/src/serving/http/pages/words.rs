@@ -3,7 +3,7 @@
 
 use std::time::{Duration, SystemTime};
 
-use maud::{Markup, html};
+use maud::{Markup, PreEscaped, html};
 use rustbalance_types::clock;
 
 use crate::limits;
@@ -136,6 +136,16 @@ impl Tone {
 /// Renders `word`, the name of a state, with the colour and the mark of `tone`.
 pub(super) fn state_label(tone: Tone, word: &str) -> Markup {
     html! { span class={ "state " (tone.class()) } { (word) } }
+}
+
+/// Takes the green mark from every good state in `markup` if `is_down`: a part that works must not
+/// suggest that clients are served. External text cannot match, since its quotes are escaped.
+pub(super) fn without_green_if(is_down: bool, markup: Markup) -> Markup {
+    if !is_down {
+        return markup;
+    }
+    let class = |tone: Tone| format!("class=\"state {}\"", tone.class());
+    PreEscaped(markup.into_string().replace(&class(Tone::Good), &class(Tone::Plain)))
 }
 
 #[cfg(test)]

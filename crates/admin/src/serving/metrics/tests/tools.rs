@@ -4,7 +4,7 @@ use std::io::Write as _;
 use std::process::{Command, Output, Stdio};
 
 use super::{AWKWARD, full, scrape, status};
-use crate::status::ProcessStatus;
+use crate::status::FullStatus;
 
 /// Run a program with this input. `None`, and counted as skipped, where it is missing.
 pub(super) fn run(program: &str, arguments: &[&str], input: &str) -> Option<Output> {
@@ -30,7 +30,7 @@ pub(super) fn said(output: &Output) -> String {
 }
 
 /// A status with everything in it, and with a name that has to be escaped.
-fn awkward() -> ProcessStatus {
+fn awkward() -> FullStatus {
     let mut document = full();
     document["services"][0]["backends"][0]["address"] = serde_json::json!(AWKWARD);
     status(document)

@@ -5,7 +5,7 @@ use std::time::{Duration, SystemTime};
 use serde_json::json;
 
 use super::{History, InstanceRates, MINUTES_MAX, SeriesCounts, SeriesKind};
-use crate::status::{CoreStatus, ProcessStatus};
+use crate::status::{CoreStatus, ProcessStatus, StatusExtension};
 
 /// Services by name with their instances: number, introductions, bytes to clients, CPU time.
 type Services<'a> = &'a [(&'a str, &'a [(u16, u64, u64, u64)])];
@@ -113,4 +113,17 @@ fn the_pace_of_an_instance_is_that_since_the_last_note() {
     // Two notes at the same moment: no division by nothing.
     history.note(at(10), &status(&[("main", &[(0, 0, 52_000, 3_000)])]));
     assert_eq!(history.instance_rates("main", 0).bytes_out, None);
+}
+
+#[test]
+fn refused_and_unanswered_streams_are_failures() {
+    let mut history = History::new();
+    for (seconds, refused, unanswered) in [(0, 0, 0), (10, 15, 20)] {
+        let mut status = status(&[("main", &[(0, 0, 0, 0)])]);
+        status.services[0].instances[0].streams_refused_total = Some(refused);
+        let extension = json!({ "services": [{ "answers": { "unanswered_total": unanswered } }] });
+        let extension: StatusExtension = serde_json::from_value(extension).expect("the form");
+        history.note_full(at(seconds), &status, &extension);
+    }
+    assert_eq!(history.process_series().sum(SeriesKind::Failures), 35);
 }

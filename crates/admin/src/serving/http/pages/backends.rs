@@ -1,0 +1,126 @@
+//! Renders the dashboard's table of a service's backends: their states, commands, times and bytes.
+
+use std::time::SystemTime;
+
+use maud::{Markup, html};
+use rustbalance_types::histogram::Percentiles;
+
+use super::csrf::csrf_field;
+use super::words::{Tone, UNKNOWN, ago, bytes, count, count_or_unknown, state_label, truncate};
+use crate::status::questions::{FullBackend, ShownBackendState, backends_of};
+use crate::status::{BackendState, BackendStatus, ServiceStatus, ServiceStatusExtension};
+
+/// Renders the table: a row for each backend, with its command buttons.
+pub(super) fn section(
+    service: &ServiceStatus,
+    extension: &ServiceStatusExtension,
+    csrf: &str,
+    now: SystemTime,
+) -> Markup {
+    html! {
+        h3 { "Backends" }
+        @if service.backends.is_empty() {
+            p .quiet { "None: the built-in page is served." }
+        } @else {
+            div .scroll {
+                table .backends {
+                    thead {
+                        tr {
+                            th scope="col" { "Backend" }
+                            th scope="col" { "State" }
+                            th scope="col" { "Actions" }
+                            th scope="col" .n { "Connect" }
+                            th scope="col" .n { "First byte" }
+                            th scope="col" .n { "Open" }
+                            th scope="col" .n { "Queued" }
+                            th scope="col" .n { "Failed" }
+                            th scope="col" .n { "Unanswered" }
+                            th scope="col" .n { "To clients" }
+                            th scope="col" .n { "From clients" }
+                        }
+                    }
+                    tbody {
+                        @for backend in backends_of(service, extension) {
+                            (row(service, backend, csrf, now))
+                        }
+                    }
+                }
+            }
+        }
+    }
+}
+
+fn row(service: &ServiceStatus, full: FullBackend<'_>, csrf: &str, now: SystemTime) -> Markup {
+    let (backend, extension) = full;
+    let times = |times: Option<Percentiles>| times.map_or(UNKNOWN.to_owned(), |at| at.to_string());
+    let size = |total: Option<u64>| total.map_or(UNKNOWN.to_owned(), bytes);
+    html! {
+        tr data-key={ (backend.virtual_port) " " (backend.address) } {
+            th .address scope="row" {
+                span .quiet { (backend.virtual_port) " → " }
+                span .address { (truncate(&backend.address)) }
+            }
+            td { (state(full, now)) }
+            td { (commands(service, backend, csrf)) }
+            td .n { (times(extension.recent_connect)) }
+            td .n { (times(extension.recent_first_byte)) }
+            td .n { (count(backend.open)) }
+            td .n { (count(backend.queued.into())) }
+            td .n { (count(backend.failed_total)) }
+            td .n { (count_or_unknown(extension.unanswered_total)) }
+            td .n { (size(extension.bytes_out_total)) }
+            td .n { (size(extension.bytes_in_total)) }
+        }
+    }
+}
+
+/// Renders a backend's state, the time in that state, and its last error.
+fn state(full: FullBackend<'_>, now: SystemTime) -> Markup {
+    let (backend, extension) = full;
+    let shown = ShownBackendState::of(full);
+    let tone = match shown {
+        ShownBackendState::Up => Tone::Good,
+        ShownBackendState::Untried => Tone::Pending,
+        ShownBackendState::Silent => Tone::Warn,
+        ShownBackendState::Down => Tone::Bad,
+        ShownBackendState::Draining | ShownBackendState::Maintenance => Tone::Inactive,
+    };
+    let is_silent = shown == ShownBackendState::Silent;
+    // `last_error` includes a failed check, but an earlier release has only `check`.
+    let failed_check = backend.check.as_deref().filter(|check| *check != "ok");
+    let error = extension.last_error.as_deref().or(failed_check);
+    html! {
+        (state_label(tone, shown.as_str()))
+        @if let Some(age) = shown.age(extension, now) { " " span .age { "for " (age) } }
+        @if is_silent { span .why { "accepts connections and does not answer" } }
+        @if let Some(error) = error {
+            span .why {
+                @if let Some(at) = &extension.last_error_at { (ago(at, now)) ": " }
+                (truncate(error))
+            }
+        }
+    }
+}
+
+/// Renders the buttons that take a backend out of service, or put it back.
+fn commands(service: &ServiceStatus, backend: &BackendStatus, csrf: &str) -> Markup {
+    let commands: &[(&str, &str)] = match backend.state {
+        BackendState::Up | BackendState::Down => {
+            &[("drain", "Drain"), ("maintenance", "Maintenance")]
+        }
+        BackendState::Draining => &[("ready", "Ready"), ("maintenance", "Maintenance")],
+        BackendState::Maintenance => &[("ready", "Ready")],
+    };
+    html! {
+        form .commands method="post" action="/actions/backend" {
+            (csrf_field(csrf))
+            input type="hidden" name="service" value=(service.name);
+            input type="hidden" name="port" value=(backend.virtual_port);
+            input type="hidden" name="address" value=(backend.address);
+            @for (command, word) in commands {
+                button .plain name="order" value=(command)
+                    aria-label={ (word) " " (truncate(&backend.address)) } { (word) }
+            }
+        }
+    }
+}

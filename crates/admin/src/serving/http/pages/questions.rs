@@ -1,0 +1,52 @@
+//! Renders the top of the dashboard: the replies to the three questions of [`questions`].
+
+use std::time::SystemTime;
+
+use maud::{Markup, html};
+
+use super::words::{Tone, state_label, truncate};
+use crate::status::questions::{self, QuestionReply, ReplyGrade};
+use crate::status::{ProcessStatus, StatusExtension};
+
+/// Renders the three replies side by side; nothing if `extension` lacks their figures.
+pub(super) fn section(
+    status: &ProcessStatus,
+    extension: &StatusExtension,
+    now: SystemTime,
+) -> Markup {
+    let replies = questions::replies(status, extension, now);
+    html! {
+        @if !replies.is_empty() {
+            div #questions .questions {
+                @for reply in &replies { (column(reply)) }
+            }
+            p .legend.quiet {
+                "Times are the median and the 99th percentile."
+                @if let Some(cluster) = &status.cluster {
+                    " All figures are those of this node, " (truncate(&cluster.node))
+                    ", except under Cluster and in the status line."
+                }
+            }
+        }
+    }
+}
+
+fn column(reply: &QuestionReply) -> Markup {
+    let tone = match reply.grade {
+        ReplyGrade::Good => Tone::Good,
+        ReplyGrade::Plain => Tone::Plain,
+        ReplyGrade::Warn => Tone::Warn,
+        ReplyGrade::Bad => Tone::Bad,
+    };
+    html! {
+        div {
+            h2 { (reply.question) }
+            p .headline { (state_label(tone, &reply.headline)) }
+            dl {
+                @for (label, value) in &reply.facts {
+                    div { dt { (truncate(label)) } dd { (truncate(value)) } }
+                }
+            }
+        }
+    }
+}

@@ -1,0 +1,150 @@
+//! The dashboard in each failure. If `RUSTBALANCE_PAGES` names a directory, each page is written
+//! there, with the style sheet, to be opened in a browser.
+
+use std::path::PathBuf;
+use std::time::{Duration, SystemTime};
+
+use rustbalance_types::clock::rfc3339;
+use serde_json::{Value, json};
+
+use crate::serving::http::pages::{History, ICON, PageView, STYLE, full_dashboard};
+use crate::status::{FullStatus, PublishedStatus};
+
+/// The class of a state with a green mark.
+const GREEN: &str = "class=\"state good\"";
+
+fn ago(seconds: u64) -> String {
+    rfc3339(SystemTime::now() - Duration::from_secs(seconds))
+}
+
+fn times(median_ms: u64, p99_ms: u64) -> Value {
+    json!({ "median_ms": median_ms, "p99_ms": p99_ms })
+}
+
+/// The status of a process that serves its clients.
+fn healthy() -> Value {
+    let onion = "pg6mmjiyjmcrsslvykfwnntlaru7p5svn6y2ymmju6nubxndf4pscryd.onion";
+    let instance = |id: u16| {
+        json!({ "id": id, "engine": "arti", "core": id, "state": "serving", "intro_points": 3,
+            "rendezvous_open": 31, "streams_open": 12, "introductions_waiting": 0 })
+    };
+    let backend = json!({ "virtual": 80, "address": "unix:/run/app/web.sock", "state": "up",
+        "open": 24, "failed_total": 0, "state_since": ago(9000), "unanswered_total": 0,
+        "bytes_in_total": 4_000_000, "bytes_out_total": 900_000_000,
+        "recent_connect": times(1, 2), "recent_first_byte": times(20, 200) });
+    let link = |guard: u64, purpose: &str, rate: u64| {
+        json!({ "stack": 0, "core": 0, "guard": guard, "circuits": 30, "purpose": purpose,
+            "bytes_in_total": rate * 50, "bytes_out_total": rate * 900,
+            "bytes_in_per_second": rate / 20, "bytes_out_per_second": rate })
+    };
+    let service = json!({ "name": "main", "onion": onion, "state": "ready", "reason": null,
+        "summary": format!("Aggregating 2/2 Instances. Master Onion: {onion}"),
+        "instances": [instance(0), instance(1)], "descriptors": [], "backends": [backend],
+        "serving": { "level": "up" } });
+    let turbo = json!({ "enabled": true, "instances": 2, "instances_max": 256, "cores": 2,
+        "chosen_by": "configuration", "serving": 2, "leaving": 0, "settled": true });
+    let recent = json!({ "seconds": 300, "last_served_at": ago(1), "served": 594, "failed": 6,
+        "rendezvous": times(500, 2000), "lag": times(1, 5) });
+    json!({ "version": "0.2.0", "turbo": true, "io": "uring", "circuits": "native",
+        "turbo_status": turbo, "serving": { "level": "up" }, "recent": recent,
+        "links": [link(1, "guard", 2_000_000), link(2, "directory", 9_000_000)],
+        "services": [service] })
+}
+
+/// The status of a process in which `step` fails, so that no client is served.
+fn down(step: &str, cause: &str) -> Value {
+    let mut status = healthy();
+    status["serving"] = json!({ "level": "down", "step": step, "cause": cause });
+    status["services"][0]["serving"] = status["serving"].clone();
+    status["services"][0]["state"] = json!("degraded");
+    status["services"][0]["reason"] = json!(cause);
+    status
+}
+
+/// Renders the dashboard, and writes it to `NAME.html` if that is asked for.
+fn page(name: &str, status: Value) -> String {
+    let status: FullStatus = serde_json::from_value(status).expect("it has the document's form");
+    let published = json!([{ "service": "main", "onion": "", "descriptors": [
+        { "period": 20_805, "revision": 2, "variants": 1, "intro_points": 6, "size_bytes": 14_000,
+          "hsdirs_ok": 8, "hsdirs_total": 8, "published_at": ago(1800) }] }]);
+    let published: Vec<PublishedStatus> = serde_json::from_value(published).expect("the form");
+    let history = History::new();
+    let view =
+        PageView { status: &status.process, published: &published, history: &history, events: &[] };
+    let page = full_dashboard(&view, &status.extension, "", None).into_string();
+    if let Some(directory) = std::env::var_os("RUSTBALANCE_PAGES").map(PathBuf::from) {
+        let file = format!("{name}.html");
+        let local = page.replace("\"/style.css\"", "\"style.css\"");
+        for (name, text) in
+            [(file.as_str(), local.as_str()), ("style.css", STYLE), ("icon.svg", ICON)]
+        {
+            std::fs::write(directory.join(name), text).expect("it is writable");
+        }
+    }
+    page
+}
+
+fn assert_has(page: &str, texts: &[&str]) {
+    for text in texts {
+        assert!(page.contains(text), "{text:?} is not in {page}");
+    }
+}
+
+#[test]
+fn the_three_questions_are_answered_above_the_turbo_switch() {
+    let page = page("healthy", healthy());
+    let (top, rest) = page.split_once("id=\"turbo\"").expect("the page has the switch");
+    assert_has(top, &["state good\">yes<", "6 of 600 (1%)", "rendezvous &lt;500 ms, 99% &lt;2 s"]);
+    assert_has(top, &["&lt;20 ms, 99% &lt;200 ms", "1, the busiest 2.0 MB/s out", "1/1 up"]);
+    assert_has(rest, &["state good\">8/8 have it", "native, core 0", "directory, ", "for 2 h"]);
+}
+
+#[test]
+fn nothing_is_green_while_no_client_is_served() {
+    let page = page("no-network", down("guards", "no Tor relay can be reached: nothing answers"));
+    assert_has(&page, &["guards (no Tor relay can be reached", "state bad\">down<", "8/8 have it"]);
+    assert!(!page.contains(GREEN), "{page}");
+}
+
+#[test]
+fn a_backend_that_refuses_shows_its_error_and_the_refused_clients() {
+    let mut status = down("backend", "no backend is up for port 80");
+    (status["recent"]["served"], status["recent"]["failed"]) = (json!(0), json!(15));
+    let backend = &mut status["services"][0]["backends"][0];
+    (backend["state"], backend["state_since"]) = (json!("down"), json!(ago(610)));
+    backend["last_error"] = json!("refused: Permission denied (os error 13)");
+    backend["last_error_at"] = json!(ago(2));
+    let page = page("backend-refuses", status);
+    assert_has(&page, &["15 of 15 (100%)", "Permission denied", "for 10 min", "a backend is down"]);
+    assert!(!page.contains(GREEN), "{page}");
+}
+
+#[test]
+fn a_silent_backend_and_an_untried_one_are_not_green() {
+    let mut status = healthy();
+    status["services"][0]["backends"][0]["silent_since"] = json!(ago(40));
+    status["services"][0]["backends"][0]["recent_first_byte"] = Value::Null;
+    let silent = page("backend-silent", status);
+    assert_has(&silent, &["state warn\">silent<", "state warn\">a backend does not answer<"]);
+    let mut status = healthy();
+    status["recent"] = json!({ "seconds": 40 });
+    status["services"][0]["backends"][0] = json!({ "virtual": 80, "address": "127.0.0.1:8080",
+        "state": "up", "open": 0, "failed_total": 0, "untried": true });
+    let untried = page("backend-untried", status);
+    assert_has(&untried, &["state soon\">untried<", "ready, no client yet", "0/1 up"]);
+    for page in [silent, untried] {
+        assert!(!page.contains("state good\">up<") && !page.contains("state good\">yes<"));
+    }
+}
+
+#[test]
+fn a_node_under_load_names_its_limit_and_says_whose_figures_these_are() {
+    let mut status = healthy();
+    status["recent"]["lag"] = times(50, 500);
+    status["recent"]["failed"] = json!(594);
+    status["services"][0]["instances"][0]["introductions_waiting"] = json!(800);
+    status["cluster"] = json!({ "node": "node-a", "role": "leader", "quorum": true,
+        "publisher": "node-a", "islands_total": 0, "takeovers_total": 0, "members": [] });
+    let page = page("node-under-load", status);
+    assert_has(&page, &["clients fail", "a core lags", "800 waiting", "of this node, node-a"]);
+}

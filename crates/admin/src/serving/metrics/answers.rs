@@ -1,0 +1,154 @@
+//! Metrics of how clients fare: whether their streams get an answer, how fast the backends are, and
+//! how busy the links to guards are.
+
+use rustbalance_types::clock::unix_seconds;
+
+use super::backends::{BACKEND_LABELS, visit_backends};
+use super::family::MetricUnit::{Bytes, Seconds, Unitless};
+use super::family::{Family, MetricValue, Samples, counter, gauge, histogram};
+use crate::status::questions::{backends_of, guard_links, services_of};
+use crate::status::{AnswersStatus, BackendStatusExtension, FullStatus};
+
+pub(super) static FAMILIES: &[Family] = &[
+    gauge(
+        "clients_failed_ratio",
+        Unitless,
+        &[],
+        "The share of clients that failed in the last five minutes, refused streams included.",
+        |status, out| {
+            let Some(recent) = &status.extension.recent else { return };
+            let total = recent.served.saturating_add(recent.failed);
+            out.add_if_known(&[], (total > 0).then(|| recent.failed as f64 / total as f64));
+        },
+    ),
+    gauge(
+        "last_served_time",
+        Seconds,
+        &["service"],
+        "When a stream last got its first byte, in seconds since 1970.",
+        |status, out| {
+            add_answers(status, out, |answers| unix_seconds(answers.last_at.as_deref()?));
+        },
+    ),
+    counter(
+        "streams_answered",
+        Unitless,
+        &["service"],
+        "Streams whose client has got a byte.",
+        |status, out| add_answers(status, out, |answers| Some(answers.answered_total)),
+    ),
+    counter(
+        "streams_unanswered",
+        Unitless,
+        &["service"],
+        "Streams that ended after the client had sent bytes, and before it had got one.",
+        |status, out| add_answers(status, out, |answers| Some(answers.unanswered_total)),
+    ),
+    gauge(
+        "guard_links",
+        Unitless,
+        &[],
+        "Open links to guards, without those that only fetch the directory.",
+        |status, out| out.add(&[], guard_links(&status.extension.links).count() as u64),
+    ),
+    gauge(
+        "guard_link_busiest_bytes_per_second",
+        Unitless,
+        &["direction"],
+        "The highest rate of any one link to a guard, in the last half minute.",
+        |status, out| {
+            let links = || guard_links(&status.extension.links);
+            let received = links().filter_map(|link| link.bytes_in_per_second).max();
+            out.add_if_known(&[&"received"], received);
+            out.add_if_known(
+                &[&"sent"],
+                links().filter_map(|link| link.bytes_out_per_second).max(),
+            );
+        },
+    ),
+    histogram(
+        "backend_connect_duration",
+        Seconds,
+        BACKEND_LABELS,
+        "How long streams took to connect to a backend.",
+        |status, out| add_backends(status, out, |backend| backend.connect_times.clone()),
+    ),
+    histogram(
+        "backend_first_byte_duration",
+        Seconds,
+        BACKEND_LABELS,
+        "Time from a client's first byte to the first byte of its backend.",
+        |status, out| add_backends(status, out, |backend| backend.first_byte_times.clone()),
+    ),
+    gauge(
+        "backend_silent",
+        Unitless,
+        BACKEND_LABELS,
+        "Whether a backend accepts connections and does not answer.",
+        |status, out| add_backends(status, out, |backend| Some(backend.silent_since.is_some())),
+    ),
+    gauge(
+        "backend_untried",
+        Unitless,
+        BACKEND_LABELS,
+        "Whether neither a stream nor a health check has tried a backend yet.",
+        |status, out| add_backends(status, out, |backend| Some(backend.untried)),
+    ),
+    gauge(
+        "backend_state_change_time",
+        Seconds,
+        BACKEND_LABELS,
+        "When a backend's state last changed, in seconds since 1970.",
+        |status, out| {
+            add_backends(status, out, |backend| unix_seconds(backend.state_since.as_deref()?));
+        },
+    ),
+    counter(
+        "backend_unanswered_streams",
+        Unitless,
+        BACKEND_LABELS,
+        "Streams that ended without an answer of this backend.",
+        |status, out| add_backends(status, out, |backend| backend.unanswered_total),
+    ),
+    counter(
+        "backend_request",
+        Bytes,
+        BACKEND_LABELS,
+        "Payload from clients to a backend.",
+        |status, out| add_backends(status, out, |backend| backend.bytes_in_total),
+    ),
+    counter(
+        "backend_response",
+        Bytes,
+        BACKEND_LABELS,
+        "Payload from a backend to clients.",
+        |status, out| add_backends(status, out, |backend| backend.bytes_out_total),
+    ),
+];
+
+/// Add a sample for each service for which `value` returns `Some`.
+fn add_answers(
+    status: &FullStatus,
+    out: &mut Samples,
+    value: impl Fn(&AnswersStatus) -> Option<u64>,
+) {
+    for (service, extension) in services_of(&status.process, &status.extension) {
+        out.add_if_known(&[&service.name], extension.answers.as_ref().and_then(&value));
+    }
+}
+
+/// Add a sample for each backend for which `value` returns `Some`.
+fn add_backends<V: Into<MetricValue>>(
+    status: &FullStatus,
+    out: &mut Samples,
+    value: impl Fn(&BackendStatusExtension) -> Option<V>,
+) {
+    // In the order of `visit_backends`.
+    let mut extensions = services_of(&status.process, &status.extension)
+        .flat_map(|(service, extension)| backends_of(service, extension))
+        .map(|(_, extension)| extension);
+    visit_backends(&status.process, |service, backend, name| {
+        let sample = extensions.next().and_then(&value);
+        out.add_if_known(&[&service.name, &backend.virtual_port, &name], sample);
+    });
+}

@@ -1,0 +1,35 @@
+//! Defines which counters of the status are failures of clients. The dashboard's chart and
+//! [`RecentStatus::failed`](super::RecentStatus::failed) add up the same ones.
+//!
+//! Besides these two functions' counters, `memory.refused_total` counts for the whole process.
+
+use super::{Engine, InstanceStatus, ProcessStatus, ServiceStatus, ServiceStatusExtension};
+
+/// Returns the introductions that an instance could not serve, and the streams that it refused.
+pub fn instance_failures(instance: &InstanceStatus) -> u64 {
+    let failures = [
+        instance.rendezvous_failed_total,
+        instance.queue_full_total,
+        instance.introductions_no_directory_total,
+        instance.introductions_panicked_total,
+        // A managed daemon has the count of its listener, which `service_failures` includes.
+        instance.streams_refused_total.filter(|_| instance.engine == Engine::Arti),
+    ];
+    failures.iter().flatten().sum()
+}
+
+/// Returns the failures that belong to no instance: streams without an answer, streams that a
+/// listener refused, and introductions that were dropped from the queue of proof of work. A reload
+/// can reset each of the three counts separately.
+pub fn service_failures(
+    status: &ProcessStatus,
+    service: &ServiceStatus,
+    extension: &ServiceStatusExtension,
+) -> [u64; 3] {
+    let listeners = status.listens.iter().filter(|listener| listener.service == service.name);
+    [
+        extension.answers.as_ref().map_or(0, |answers| answers.unanswered_total),
+        listeners.map(|listener| listener.streams_refused_total).sum::<u64>(),
+        service.pow.as_ref().map_or(0, |pow| pow.trimmed_total + pow.expired_total),
+    ]
+}

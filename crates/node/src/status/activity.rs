@@ -1,0 +1,37 @@
+//! Fills the status fields that say how clients fare: the figures of backends, what each link is
+//! for, and the figures of the last five minutes.
+
+use std::sync::Arc;
+use std::time::Instant;
+
+use rustbalance_admin::status::FullStatus;
+use rustbalance_components::registry::ServiceShared;
+
+use crate::components::Components;
+
+/// Adds these fields to `status`, whose services are those of `served`.
+pub(super) fn add_activity(
+    status: &mut FullStatus,
+    components: &Components,
+    served: &[Arc<ServiceShared>],
+) {
+    for (service, shared) in status.extension.services.iter_mut().zip(served) {
+        service.answers = Some(shared.plane.answers());
+        service.backends = shared.plane.status_extensions();
+    }
+    let mut records = components.cores.group.links();
+    records.retain(|record| !record.is_direct());
+    // If a link has opened or closed since `status` was taken, the fields stay unknown this time.
+    if records.len() == status.extension.links.len() {
+        for (link, record) in status.extension.links.iter_mut().zip(&records) {
+            let first_hop = record.first_hop();
+            link.number = Some(record.number);
+            if first_hop.is_guard {
+                link.purpose = Some("guard".to_owned());
+            } else if first_hop.is_dir_cache {
+                link.purpose = Some("directory".to_owned());
+            }
+        }
+    }
+    components.recent.add_figures(status, Instant::now());
+}
