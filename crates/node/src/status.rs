@@ -5,6 +5,7 @@
 //! remote onion service, or another node of the cluster. The *publisher* builds and uploads a
 //! service's descriptors. In names, *named* means selected for the descriptors.
 
+mod activity;
 mod serving;
 
 use std::collections::BTreeSet;
@@ -49,6 +50,7 @@ pub(crate) fn full_status(components: &Components) -> FullStatus {
     let answers =
         Vec::from_iter(served.iter().map(|shared| serving::of_service(components, shared)));
     let mut status = FullStatus::from(process_status(components, &served, &answers));
+    activity::add_activity(&mut status, components, &served);
     status.extension.config_file = components.config_file.get().cloned();
     for (service, shared) in status.extension.services.iter_mut().zip(&served) {
         service.added = shared.is_added;
