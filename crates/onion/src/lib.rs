@@ -19,10 +19,11 @@
 //! | Which instances does a service have, and whose points are published? | [`table`] |
 //! | What do the cores of a service share? | [`service`] |
 //! | How are instances added and removed, and how does one run? | [`instances`], [`instance`] |
+//! | How does `rustbalance probe` visit a service? | [`probe`] |
 //!
-//! The modules are layered. In this list, each imports only modules that come after it: `publish`,
-//! `external`, `service`, `intro`, `rendezvous`, `table`, `rendezvous_request`, `intro_point`,
-//! `descriptor`, `puzzle`.
+//! The modules are layered. In this list, each imports only modules that come after it: `probe`,
+//! `publish`, `external`, `service`, `intro`, `rendezvous`, `table`, `rendezvous_request`,
+//! `intro_point`, `descriptor`, `puzzle`.
 //!
 //! An *instance* is a set of introduction points and circuits that carries part of a service. An
 //! in-process instance has no onion address of its own: it generates only the keys of its points,
@@ -43,6 +44,7 @@ pub mod intro;
 pub mod intro_point;
 pub mod limits;
 mod open_circuits;
+pub mod probe;
 pub mod publish;
 mod puzzle;
 pub mod rendezvous;

@@ -1,5 +1,6 @@
 //! The limits and defaults of this crate. Const assertions check the relations between them.
 
+mod client_probe;
 mod cluster;
 mod eviction;
 mod pow;
@@ -7,6 +8,7 @@ mod remote;
 mod service;
 mod verification;
 
+pub use self::client_probe::*;
 pub use self::cluster::*;
 pub use self::eviction::*;
 pub use self::pow::*;

@@ -49,7 +49,7 @@ pub struct ForeignKeys {
     /// The key under which HSDirs store the descriptor.
     pub blinded: HsBlindId,
     /// The subcredential that decrypts the descriptor.
-    subcredential: Subcredential,
+    pub(crate) subcredential: Subcredential,
 }
 
 /// The contents of another service's descriptor.

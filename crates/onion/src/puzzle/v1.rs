@@ -1,11 +1,18 @@
-//! Verifies clients' proofs of work. The scheme is `v1` of hspow-spec (Equi-X with an effort),
-//! implemented with arti's crates. No other file of the library needs the feature `pow`.
+//! Verifies clients' proofs of work, and solves a puzzle for a probe. The scheme is `v1` of
+//! hspow-spec (Equi-X with an effort), implemented with arti's crates. No other file of the library
+//! needs the feature `pow`.
+
+use std::time::SystemTime;
 
 use tor_cell::relaycell::hs::intro_payload::IntroduceHandshakePayload;
 use tor_cell::relaycell::hs::pow::ProofOfWork;
 use tor_cell::relaycell::hs::pow::v1::ProofOfWorkV1;
+use tor_checkable::TimeBound as _;
 use tor_hscrypto::pk::HsBlindId;
-use tor_hscrypto::pow::v1::{Instance, RuntimeOption, Solution, Verifier};
+use tor_hscrypto::pow::v1::{Instance, RuntimeOption, Solution, SolverInput, Verifier};
+use tor_netdoc::doc::hsdesc::HsDesc;
+use tor_netdoc::doc::hsdesc::pow::PowParams;
+use tor_netdoc::doc::hsdesc::pow::v1::PowParamsV1;
 
 /// A client's solution, not yet verified.
 pub(crate) struct ClaimedProof(ProofOfWorkV1);
@@ -53,5 +60,83 @@ impl SeedVerifier {
         let head = proof.seed_head();
         Solution::try_from_bytes(nonce, proof.effort(), head, proof.solution())
             .is_ok_and(|solution| self.0.check(&solution).is_ok())
+    }
+}
+
+/// Returns the effort that a descriptor suggests; `None` if it has no puzzle whose seed is valid.
+pub(crate) fn suggested_effort(descriptor: &HsDesc, now: SystemTime) -> Option<u32> {
+    let params = params_of(descriptor)?;
+    params.seed().check_valid_at(&now).ok()?;
+    Some(params.suggested_effort().into())
+}
+
+/// Solves the puzzle of a descriptor with this blinded key. Blocks, and returns `None` once
+/// `is_wanted` returns `false`.
+pub(crate) fn solve(
+    descriptor: &HsDesc,
+    blinded: HsBlindId,
+    effort: u32,
+    may_compile: bool,
+    is_wanted: impl Fn() -> bool,
+) -> Option<ProofOfWork> {
+    let seed = params_of(descriptor)?.seed().clone().dangerously_assume_timely();
+    let mut input = SolverInput::new(Instance::new(blinded, seed), effort.into());
+    if !may_compile {
+        input.runtime(RuntimeOption::InterpretOnly);
+    }
+    let mut solver = input.solve(&mut rand::rng());
+    while is_wanted() {
+        if let Some(solution) = solver.run_step().ok()? {
+            return Some(ProofOfWork::V1(ProofOfWorkV1::new(
+                solution.nonce().clone(),
+                solution.effort(),
+                solution.seed_head(),
+                solution.proof_to_bytes(),
+            )));
+        }
+    }
+    None
+}
+
+fn params_of(descriptor: &HsDesc) -> Option<&PowParamsV1> {
+    descriptor.pow_params().iter().find_map(|params| match params {
+        PowParams::V1(params) => Some(params),
+        _ => None,
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::{Duration, SystemTime};
+
+    use tor_cell::relaycell::hs::pow::ProofOfWork;
+    use tor_checkable::TimeBound as _;
+    use tor_netdir::params::NetParameters;
+
+    use super::{ClaimedProof, SeedVerifier, solve, suggested_effort};
+    use crate::descriptor::tests::{keys, point};
+    use crate::descriptor::{Offer, build};
+    use crate::puzzle::Puzzle;
+
+    #[test]
+    fn the_solution_of_a_probe_is_accepted_and_an_unwanted_one_is_given_up() {
+        let now = SystemTime::now();
+        let seconds = now.duration_since(SystemTime::UNIX_EPOCH).expect("after 1970").as_secs();
+        let mut keys = keys();
+        keys.puzzle = Some(Puzzle { seed: [5; 32], expires_seconds: seconds + 600, effort: 2 });
+        let offer = Offer { congestion_control: None };
+        let params = NetParameters::default();
+        let built = build(&keys, &[(0, point(1))], 7, &offer, &params, now, &mut rand::rng());
+        let keys = keys.read_keys();
+        let descriptor = keys.decrypt(built.expect("it can be built").text());
+        let descriptor = descriptor.expect("it is ours").dangerously_assume_timely();
+        assert_eq!(suggested_effort(&descriptor, now), Some(2));
+        assert_eq!(suggested_effort(&descriptor, now + Duration::from_secs(3600)), None);
+        let Some(ProofOfWork::V1(proof)) = solve(&descriptor, keys.blinded, 2, false, || true)
+        else {
+            panic!("the puzzle has a solution");
+        };
+        assert!(SeedVerifier::new(keys.blinded, [5; 32]).accepts(&ClaimedProof(proof)));
+        assert!(solve(&descriptor, keys.blinded, u32::MAX, false, || false).is_none());
     }
 }

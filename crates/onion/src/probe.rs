@@ -1,0 +1,219 @@
+//! Visits an onion service as a client does, and reports each step: the work of
+//! `rustbalance probe`. `rustbalance_node` calls [`run`], on the control core of a running process
+//! or with a Tor stack of the command's own. No component starts a probe by itself.
+//!
+//! ```text
+//!   directory --> all HSDirs --> puzzle --> rendezvous point --> introduction --> rendezvous
+//!                                  ^                                                |    |
+//!                                  '---------- a step fails: the next point --------'    v
+//!                                     the untried points <-- first byte <-- stream <-----'
+//! ```
+//!
+//! arti's onion client reports only its last errors, and nothing of a success. So this module makes
+//! the steps itself, with circuits from the same pool and with arti's handshakes.
+
+mod hsdirs;
+mod rendezvous;
+mod report;
+mod stream;
+mod target;
+
+use std::time::{Duration, Instant, SystemTime};
+
+use futures::{FutureExt as _, StreamExt as _};
+use rand::seq::SliceRandom as _;
+use rustbalance_runtime as runtime;
+use rustbalance_tor::stack::CircuitPool;
+use rustbalance_types::secret::SecretBytes;
+use tor_netdir::{MdReceiver as _, Timeliness};
+
+use self::rendezvous::{NumberedPoint, ProbedService};
+pub use self::report::{ProbeReport, ProbeStep, ProbeStepKind};
+use self::report::{ProbeStepError, StepFailure, StepLog};
+pub use self::target::{ProbeAddress, ProbePath, ProbeTarget, ProbeTargetError};
+use crate::limits;
+use crate::puzzle::v1;
+
+/// The arguments of a probe besides its target.
+#[derive(Debug)]
+pub struct ProbeOptions {
+    /// The secret key of an authorized client.
+    pub client_key: Option<SecretBytes<32>>,
+    /// Whether a puzzle may be compiled to machine code, which solves it faster.
+    pub may_compile: bool,
+    /// When the probe began. The time until [`run`] is reported as the step `directory`.
+    pub began: Instant,
+}
+
+/// Waits for a while until the directory of a Tor stack that has just started is current and
+/// complete. arti calls a directory usable earlier, but a ring without some of its relays leads to
+/// the wrong HSDirs.
+pub async fn wait_for_directory(pool: &CircuitPool, target: &ProbeTarget) {
+    let is_complete = || {
+        pool.directory().netdir(Timeliness::Timely).is_ok_and(|netdir| {
+            let relays_min = netdir.n_missing() * limits::CLIENT_PROBE_RELAYS_PER_MISSING_MIN;
+            SystemTime::now() < netdir.lifetime().valid_until()
+                && netdir.relays().count() >= relays_min
+        })
+    };
+    let wait_max = Duration::from_secs(limits::CLIENT_PROBE_DIRECTORY_SECONDS_MAX);
+    let deadline = Instant::now() + wait_max.min(target.time_limit() / 4);
+    loop {
+        // The first pause also lets arti choose the vanguards for a new directory.
+        runtime::sleep(Duration::from_millis(limits::CLIENT_PROBE_DIRECTORY_POLL_MS)).await;
+        if is_complete() || Instant::now() >= deadline {
+            return;
+        }
+    }
+}
+
+/// Visits `target` with circuits from `pool`. Ends within the target's time limit.
+pub async fn run(pool: &CircuitPool, target: &ProbeTarget, options: ProbeOptions) -> ProbeReport {
+    let ProbeOptions { client_key, may_compile, began } = options;
+    let log = StepLog::new(began, target.time_limit());
+    let fetched = hsdirs::fetch(pool, &log, target.address.onion, client_key).boxed_local().await;
+    let (descriptor, keys) = match fetched {
+        Ok(fetched) => fetched,
+        Err(failure) => return log.report(target, began.elapsed(), Err(failure)),
+    };
+    let service = ProbedService { pool, descriptor: &descriptor, keys: &keys, may_compile };
+    let mut points: Vec<NumberedPoint<'_>> =
+        (1..=usize::from(limits::INTRO_POINTS_MAX)).zip(descriptor.intro_points()).collect();
+    points.shuffle(&mut rand::rng());
+    let effort = v1::suggested_effort(&descriptor, SystemTime::now());
+    let attempt =
+        |index: usize, effort: u32| service.join(&log, points[index], effort).boxed_local();
+    let (joined, attempts) = try_points(&log, points.len(), effort, attempt).await;
+    let outcome = match joined {
+        Ok(tunnel) => stream::request(&log, &tunnel, target).boxed_local().await,
+        Err(failure) => Err(failure),
+    };
+    let time_to_outcome = began.elapsed();
+    // A service that asks for an effort is overloaded, and each point would cost a solution.
+    if effort.unwrap_or(0) == 0 {
+        let untried = futures::stream::iter(points.iter().copied().skip(attempts));
+        let check = |point| check_point(&service, &log, point).boxed_local();
+        untried.for_each_concurrent(limits::CLIENT_PROBE_POINTS_AT_ONCE_MAX, check).await;
+    }
+    log.report(target, time_to_outcome, outcome)
+}
+
+/// Returns the report of a probe that has got no Tor directory, for this `cause`.
+pub fn without_directory(target: &ProbeTarget, began: Instant, cause: String) -> ProbeReport {
+    let log = StepLog::new(began, target.time_limit());
+    let failed = Err(ProbeStepError::Failed(cause));
+    let outcome = log.note(ProbeStepKind::Directory, None, began, failed);
+    log.report(target, began.elapsed(), outcome)
+}
+
+/// Calls `attempt` with the index of one point after the other and with an effort, until a call
+/// succeeds. `points` is at least 1, and `effort` is `None` without a puzzle. Returns the success,
+/// or the first failure of those that came furthest, and the number of calls.
+async fn try_points<T, F: Future<Output = Result<T, StepFailure>>>(
+    log: &StepLog,
+    points: usize,
+    effort: Option<u32>,
+    attempt: impl Fn(usize, u32) -> F,
+) -> (Result<T, StepFailure>, usize) {
+    let mut effort = effort.map(|effort| effort.min(limits::CLIENT_PROBE_EFFORT_MAX));
+    let mut furthest: Option<StepFailure> = None;
+    let mut attempts = 0;
+    loop {
+        let result = attempt(attempts % points, effort.unwrap_or(0)).await;
+        attempts += 1;
+        let failure = match result {
+            Ok(joined) => return (Ok(joined), attempts),
+            Err(failure) => failure,
+        };
+        // The service has got the introduction, and may have served higher bids.
+        if failure.step == ProbeStepKind::Rendezvous {
+            let least = limits::CLIENT_PROBE_RETRY_EFFORT_MIN;
+            effort = effort.map(|last| (2 * last).clamp(least, limits::CLIENT_PROBE_EFFORT_MAX));
+        }
+        let failure = match furthest.take() {
+            Some(earlier) if earlier.step >= failure.step => earlier,
+            _ => failure,
+        };
+        if attempts >= points.max(limits::CLIENT_PROBE_ATTEMPTS) || log.is_over() {
+            return (Err(failure), attempts);
+        }
+        furthest = Some(failure);
+    }
+}
+
+/// Makes a rendezvous through a point, without a stream, and notes all its steps as one.
+async fn check_point(service: &ProbedService<'_>, log: &StepLog, point: NumberedPoint<'_>) {
+    if log.is_over() {
+        return;
+    }
+    let began = Instant::now();
+    let unreported = log.with_same_deadline();
+    let result = match service.join(&unreported, point, 0).boxed_local().await {
+        Ok(_tunnel) => Ok(((), "leads to a rendezvous".to_owned())),
+        Err(failure) if failure.step == ProbeStepKind::IntroductionPoint => Err(failure.error),
+        Err(failure) => Err(ProbeStepError::Failed(format!("{}: {}", failure.step, failure.error))),
+    };
+    // The result of the probe does not depend on this point.
+    let _ = log.note(ProbeStepKind::IntroductionPoint, Some(point.0), began, result);
+}
+
+#[cfg(test)]
+mod tests {
+    use std::cell::RefCell;
+    use std::time::{Duration, Instant};
+
+    use super::ProbeStepKind::{IntroductionPoint, Rendezvous, RendezvousPoint};
+    use super::{ProbeStepError, ProbeStepKind, StepFailure, StepLog, try_points};
+
+    /// Lets the attempts fail at these steps, and the next one succeed. Returns the step that is
+    /// blamed, and the point and the effort of each attempt.
+    fn attempts(
+        seconds: u64,
+        points: usize,
+        effort: Option<u32>,
+        failures: &[ProbeStepKind],
+    ) -> (Option<ProbeStepKind>, Vec<(usize, u32)>) {
+        let log = StepLog::new(Instant::now(), Duration::from_secs(seconds));
+        let calls = RefCell::new(Vec::new());
+        let attempt = |point: usize, effort: u32| {
+            let step = failures.get(calls.borrow().len()).copied();
+            calls.borrow_mut().push((point, effort));
+            let failure = step.map(|step| StepFailure { step, error: ProbeStepError::NoAnswer });
+            std::future::ready(failure.map_or(Ok(()), Err))
+        };
+        let (result, count) =
+            futures::executor::block_on(try_points(&log, points, effort, attempt));
+        assert_eq!(count, calls.borrow().len());
+        (result.err().map(|failure| failure.step), calls.take())
+    }
+
+    #[test]
+    fn attempts_are_bounded_by_the_points_and_by_the_time() {
+        let refusals = [IntroductionPoint; 100];
+        let (blamed, calls) = attempts(600, 3, None, &refusals);
+        assert_eq!(blamed, Some(IntroductionPoint));
+        assert_eq!(calls, [(0, 0), (1, 0), (2, 0), (0, 0), (1, 0), (2, 0)]);
+        assert_eq!(attempts(600, 20, None, &refusals).1.len(), 20);
+        assert_eq!(attempts(0, 20, None, &refusals).1.len(), 1);
+        assert_eq!(attempts(600, 20, None, &refusals[..1]), (None, vec![(0, 0), (1, 0)]));
+    }
+
+    #[test]
+    fn the_step_that_came_furthest_is_blamed() {
+        let mut failures = [RendezvousPoint; 6];
+        failures[1] = Rendezvous;
+        failures[2] = IntroductionPoint;
+        assert_eq!(attempts(600, 3, None, &failures).0, Some(Rendezvous));
+    }
+
+    #[test]
+    fn the_effort_rises_only_with_a_puzzle_and_after_an_unanswered_introduction() {
+        let efforts = |effort: Option<u32>| -> Vec<u32> {
+            let (_, calls) = attempts(600, 3, effort, &[Rendezvous, IntroductionPoint, Rendezvous]);
+            calls.into_iter().map(|(_, effort)| effort).collect()
+        };
+        assert_eq!(efforts(None), [0, 0, 0, 0]);
+        assert_eq!(efforts(Some(0)), [0, 8, 8, 16]);
+        assert_eq!(efforts(Some(u32::MAX)), [10_000; 4]);
+    }
+}

@@ -1,0 +1,164 @@
+//! The first steps of a probe: asks all HSDirs that clients ask, at once, and decrypts each answer.
+
+use std::sync::Arc;
+use std::time::{Duration, SystemTime};
+
+use futures::FutureExt as _;
+use rustbalance_runtime as runtime;
+use rustbalance_tor::circuits::DirCircuit;
+use rustbalance_tor::stack::CircuitPool;
+use rustbalance_tor::turns::Purpose;
+use rustbalance_types::secret::SecretBytes;
+use rustbalance_vault::OnionAddress;
+use tokio::sync::watch;
+use tor_checkable::TimeBound as _;
+use tor_dirclient::request::HsDescDownloadRequest;
+use tor_linkspec::OwnedCircTarget;
+use tor_netdir::Timeliness;
+use tor_netdoc::doc::hsdesc::{HsDesc, HsDescError};
+
+use super::report::{ProbeStepError, ProbeStepKind, StepFailure, StepLog, StepResult, failed};
+use crate::descriptor::hash_ring::asked_hsdirs;
+use crate::descriptor::period::ReadKeys;
+use crate::external::foreign::ForeignKeys;
+use crate::limits;
+
+/// Returns the newest descriptor that an HSDir has, with the keys of its time period. The
+/// descriptor has at least one introduction point.
+pub(super) async fn fetch(
+    pool: &CircuitPool,
+    log: &StepLog,
+    onion: OnionAddress,
+    client_key: Option<SecretBytes<32>>,
+) -> Result<(HsDesc, ReadKeys), StepFailure> {
+    let located = locate(pool, onion, client_key);
+    let (keys, hsdirs) = log.note(ProbeStepKind::Directory, None, log.began, located)?;
+    let is_found = watch::Sender::new(false);
+    let mut requests = Vec::new();
+    for (index, hsdir) in hsdirs.into_iter().enumerate() {
+        let request = ask_unless_late(pool, hsdir, &keys, &is_found).boxed_local();
+        requests.push(log.run(ProbeStepKind::Hsdir, Some(index + 1), request));
+    }
+    let answers = futures::future::join_all(requests).await;
+    let best = answers.into_iter().max_by_key(rank).expect("`locate` returns an HSDir");
+    Ok((best?, keys))
+}
+
+/// Returns the service's keys for the current time period, and its HSDirs.
+fn locate(
+    pool: &CircuitPool,
+    onion: OnionAddress,
+    client_key: Option<SecretBytes<32>>,
+) -> StepResult<(ReadKeys, Vec<OwnedCircTarget>)> {
+    let netdir = pool.directory().netdir(Timeliness::Timely).map_err(failed)?;
+    let period = netdir.hs_time_period();
+    let ForeignKeys { blinded, subcredential, .. } =
+        ForeignKeys::derive(onion, period).map_err(failed)?;
+    let hsdirs = asked_hsdirs(&netdir, blinded).filter(|hsdirs| !hsdirs.is_empty());
+    let hsdirs = hsdirs.ok_or(ProbeStepError::NoHsdir)?;
+    let keys = ReadKeys { blinded, subcredential, reader: client_key.map(Arc::new) };
+    Ok(((keys, hsdirs), format!("time period {}", period.interval_num())))
+}
+
+/// Asks one HSDir. Gives up soon after another request has set `is_found`, so that a silent HSDir
+/// does not use up the probe's time.
+async fn ask_unless_late(
+    pool: &CircuitPool,
+    hsdir: OwnedCircTarget,
+    keys: &ReadKeys,
+    is_found: &watch::Sender<bool>,
+) -> StepResult<HsDesc> {
+    let mut found = is_found.subscribe();
+    let late = async move {
+        // Cannot fail: the caller holds the sender.
+        let _ = found.wait_for(|is_found| *is_found).await;
+        runtime::sleep(Duration::from_secs(limits::CLIENT_PROBE_LATE_HSDIR_SECONDS_MAX)).await;
+    };
+    let result = tokio::select! {
+        result = ask(pool, hsdir, keys).boxed_local() => result,
+        () = late => Err(ProbeStepError::LateHsdir),
+    };
+    if result.is_ok() {
+        is_found.send_replace(true);
+    }
+    result
+}
+
+async fn ask(pool: &CircuitPool, hsdir: OwnedCircTarget, keys: &ReadKeys) -> StepResult<HsDesc> {
+    pool.turn(Purpose::Look).await.map_err(failed)?;
+    let request = HsDescDownloadRequest::new(keys.blinded);
+    let response = pool.ask_hsdir(hsdir, DirCircuit::Client, &request).await.map_err(failed)?;
+    if response.status_code() == 404 {
+        return Err(ProbeStepError::NoDescriptor);
+    }
+    let text = response.into_output_string().map_err(failed)?;
+    read(&text, keys, SystemTime::now())
+}
+
+/// Verifies and decrypts a descriptor.
+fn read(text: &str, keys: &ReadKeys, now: SystemTime) -> StepResult<HsDesc> {
+    let decrypted = keys.decrypt(text).map_err(|error| match error {
+        HsDescError::MissingDecryptionKey => ProbeStepError::NeedsKey,
+        HsDescError::WrongDecryptionKey => ProbeStepError::WrongKey,
+        other => ProbeStepError::Unusable(rustbalance_tor::config::report(&other)),
+    })?;
+    let untimely = |_| ProbeStepError::Unusable("it has expired, or a clock is wrong".to_owned());
+    let descriptor = decrypted.if_valid_at(&now).map_err(untimely)?;
+    let points = descriptor.intro_points().len();
+    if points == 0 {
+        return Err(ProbeStepError::Unusable("it has no introduction point".to_owned()));
+    }
+    let revision: u64 = descriptor.revision().into();
+    Ok((descriptor, format!("revision {revision}, {points} introduction points")))
+}
+
+/// Ranks the answers of the HSDirs: the newest descriptor is highest. Without a descriptor, the
+/// highest is the error that says most about the service.
+fn rank(answer: &Result<HsDesc, StepFailure>) -> (u8, u64) {
+    use ProbeStepError::{NeedsKey, NoDescriptor, Unusable, WrongKey};
+    match answer {
+        Ok(descriptor) => (4, descriptor.revision().into()),
+        Err(StepFailure { error: NeedsKey | WrongKey, .. }) => (3, 0),
+        Err(StepFailure { error: Unusable(_), .. }) => (2, 0),
+        Err(StepFailure { error: NoDescriptor, .. }) => (1, 0),
+        Err(_) => (0, 0),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+    use std::time::{Duration, SystemTime};
+
+    use rustbalance_types::secret::SecretBytes;
+    use rustbalance_vault::client_keys::ClientKey;
+    use tor_netdir::params::NetParameters;
+
+    use super::{ProbeStepError, read};
+    use crate::descriptor::period::{ReadKeys, client_keypair};
+    use crate::descriptor::tests::{keys, point};
+    use crate::descriptor::{DescriptorTerms, Offer, build};
+
+    #[test]
+    fn a_missing_key_a_wrong_key_and_an_old_descriptor_have_their_own_causes() {
+        let keys = keys();
+        let now = SystemTime::now();
+        let clients = [ClientKey(*client_keypair([1; 32]).public().as_bytes())];
+        let offer = Offer { congestion_control: None };
+        let terms = DescriptorTerms { clients: Some(&clients[..]), ..(&offer).into() };
+        let params = NetParameters::default();
+        let built = build(&keys, &[(0, point(1))], 7, terms, &params, now, &mut rand::rng());
+        let built = built.expect("it can be built");
+        let read_with = |secret: Option<[u8; 32]>, at: SystemTime| {
+            let reader = secret.map(|secret| Arc::new(SecretBytes::copied_from(&secret)));
+            let read_keys = ReadKeys { reader, ..keys.read_keys() };
+            read(built.text(), &read_keys, at).map(|(_, detail)| detail)
+        };
+        let detail = read_with(Some([1; 32]), now).expect("the client is authorized");
+        assert_eq!(detail, "revision 7, 1 introduction points");
+        assert!(matches!(read_with(None, now), Err(ProbeStepError::NeedsKey)));
+        assert!(matches!(read_with(Some([2; 32]), now), Err(ProbeStepError::WrongKey)));
+        let later = now + Duration::from_secs(60 * 3600);
+        assert!(matches!(read_with(Some([1; 32]), later), Err(ProbeStepError::Unusable(_))));
+    }
+}

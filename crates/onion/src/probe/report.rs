@@ -1,0 +1,262 @@
+//! Times the steps of a probe, and collects them into the report that `rustbalance probe` prints.
+//! `docs/probe.md` describes the report's fields.
+
+use std::cell::RefCell;
+use std::fmt;
+use std::time::{Duration, Instant};
+
+use futures::future::LocalBoxFuture;
+use rustbalance_runtime as runtime;
+use rustbalance_types::redact::scrub;
+use serde::{Deserialize, Serialize};
+use tor_cell::relaycell::hs::IntroduceAckStatus;
+use tor_cell::relaycell::msg::EndReason;
+
+use super::target::ProbeTarget;
+use crate::limits;
+
+/// The result of a probe.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct ProbeReport {
+    /// The onion address with the port.
+    pub address: String,
+    /// Whether the probe was served.
+    pub served: bool,
+    /// The time until the probe was served or gave up.
+    pub time_ms: u64,
+    /// The step beyond which the probe did not get.
+    pub failed_step: Option<ProbeStepKind>,
+    /// Why that step has failed.
+    pub cause: Option<String>,
+    /// The status of the answer, if the answer began as HTTP does.
+    pub http_status: Option<u16>,
+    /// All steps, in the order in which they ended.
+    pub steps: Vec<ProbeStep>,
+}
+
+/// One step of a probe.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct ProbeStep {
+    /// The kind of step.
+    pub step: ProbeStepKind,
+    /// The number of the HSDir, or of the introduction point in the descriptor, from 1.
+    pub number: Option<usize>,
+    /// Whether the step has succeeded.
+    pub ok: bool,
+    /// The time that the step took.
+    pub time_ms: u64,
+    /// The step's result or the cause of its failure, in printable ASCII.
+    pub detail: String,
+}
+
+/// The kinds of steps, in the order in which a client makes them.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum ProbeStepKind {
+    /// Getting the Tor directory.
+    Directory,
+    /// Fetching and decrypting the descriptor of one HSDir.
+    Hsdir,
+    /// Solving the descriptor's puzzle.
+    Puzzle,
+    /// Building a circuit to a rendezvous point, and leaving a cookie there.
+    RendezvousPoint,
+    /// Sending an introduction through one point.
+    IntroductionPoint,
+    /// Waiting for the service at the rendezvous point.
+    Rendezvous,
+    /// Opening a stream to the port.
+    Stream,
+    /// Sending the request, and waiting for the first byte of the answer.
+    FirstByte,
+}
+
+/// Why a step has failed.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum ProbeStepError {
+    #[error("no answer within {seconds} s", seconds = limits::CLIENT_PROBE_STEP_SECONDS_MAX)]
+    NoAnswer,
+    #[error("the probe's time limit has passed")]
+    OutOfTime,
+    #[error(
+        "no answer {seconds} s after another HSDir's",
+        seconds = limits::CLIENT_PROBE_LATE_HSDIR_SECONDS_MAX
+    )]
+    LateHsdir,
+    #[error("the consensus names no HSDir for this time period")]
+    NoHsdir,
+    #[error("the HSDir has no descriptor")]
+    NoDescriptor,
+    #[error("the service is private; give --client-key")]
+    NeedsKey,
+    #[error("the service does not authorize this client key")]
+    WrongKey,
+    #[error("the descriptor is unusable: {0}")]
+    Unusable(String),
+    #[error("the solver has failed")]
+    Unsolved,
+    #[error("the relay does not know the point, or limits its rate")]
+    UnknownPoint,
+    #[error("the relay refuses the introduction: {0}")]
+    IntroductionRefused(IntroduceAckStatus),
+    #[error("the circuit has closed")]
+    CircuitClosed,
+    #[error("the service refuses the stream ({0})")]
+    StreamRefused(EndReason),
+    #[error("the stream has ended without a byte")]
+    StreamEnded,
+    /// An error of a lower layer, with its causes.
+    #[error("{0}")]
+    Failed(String),
+}
+
+/// A step that has failed.
+#[derive(Debug)]
+pub(super) struct StepFailure {
+    pub(super) step: ProbeStepKind,
+    pub(super) error: ProbeStepError,
+}
+
+/// The result of a step's work; a success comes with the step's detail.
+pub(super) type StepResult<T> = Result<(T, String), ProbeStepError>;
+
+/// The steps of one probe so far. Concurrent steps of one task share it.
+pub(super) struct StepLog {
+    pub(super) began: Instant,
+    deadline: Instant,
+    steps: RefCell<Vec<ProbeStep>>,
+}
+
+impl fmt::Display for ProbeStepKind {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        formatter.write_str(match self {
+            ProbeStepKind::Directory => "directory",
+            ProbeStepKind::Hsdir => "HSDir",
+            ProbeStepKind::Puzzle => "puzzle",
+            ProbeStepKind::RendezvousPoint => "rendezvous point",
+            ProbeStepKind::IntroductionPoint => "introduction point",
+            ProbeStepKind::Rendezvous => "rendezvous",
+            ProbeStepKind::Stream => "stream",
+            ProbeStepKind::FirstByte => "first byte",
+        })
+    }
+}
+
+impl StepLog {
+    pub(super) fn new(began: Instant, time_limit: Duration) -> StepLog {
+        StepLog { began, deadline: began + time_limit, steps: RefCell::default() }
+    }
+
+    /// Returns an empty log whose steps end when those of this log have to.
+    pub(super) fn with_same_deadline(&self) -> StepLog {
+        StepLog { began: self.began, deadline: self.deadline, steps: RefCell::default() }
+    }
+
+    /// Whether the probe's time limit has passed.
+    pub(super) fn is_over(&self) -> bool {
+        Instant::now() >= self.deadline
+    }
+
+    /// Runs a step within its time limit, and notes it. A puzzle may take all remaining time.
+    pub(super) async fn run<T>(
+        &self,
+        step: ProbeStepKind,
+        number: Option<usize>,
+        work: LocalBoxFuture<'_, StepResult<T>>,
+    ) -> Result<T, StepFailure> {
+        let began = Instant::now();
+        let left = self.deadline.saturating_duration_since(began);
+        let step_max = Duration::from_secs(limits::CLIENT_PROBE_STEP_SECONDS_MAX);
+        let (time_limit, late) = if step == ProbeStepKind::Puzzle || left < step_max {
+            (left, ProbeStepError::OutOfTime)
+        } else {
+            (step_max, ProbeStepError::NoAnswer)
+        };
+        let result = runtime::timeout(time_limit, work).await.unwrap_or(Err(late));
+        self.note(step, number, began, result)
+    }
+
+    /// Notes a step that has lasted from `began` until now.
+    pub(super) fn note<T>(
+        &self,
+        step: ProbeStepKind,
+        number: Option<usize>,
+        began: Instant,
+        result: StepResult<T>,
+    ) -> Result<T, StepFailure> {
+        let detail = match &result {
+            Ok((_, detail)) => printable(detail),
+            Err(error) => printable(&error.to_string()),
+        };
+        let time_ms = milliseconds(began.elapsed());
+        let noted = ProbeStep { step, number, ok: result.is_ok(), time_ms, detail };
+        self.steps.borrow_mut().push(noted);
+        result.map(|(value, _)| value).map_err(|error| StepFailure { step, error })
+    }
+
+    /// Moves the steps into a report. A successful `outcome` has the HTTP status, if there is one.
+    pub(super) fn report(
+        &self,
+        target: &ProbeTarget,
+        time: Duration,
+        outcome: Result<Option<u16>, StepFailure>,
+    ) -> ProbeReport {
+        let failure = outcome.as_ref().err();
+        ProbeReport {
+            address: target.address.to_string(),
+            served: failure.is_none(),
+            time_ms: milliseconds(time),
+            failed_step: failure.map(|failure| failure.step),
+            cause: failure.map(|failure| printable(&failure.error.to_string())),
+            http_status: outcome.as_ref().ok().copied().flatten(),
+            steps: self.steps.take(),
+        }
+    }
+}
+
+/// Turns an error of a lower layer into the error of a step.
+pub(super) fn failed(error: impl std::error::Error) -> ProbeStepError {
+    ProbeStepError::Failed(rustbalance_tor::config::report(&error))
+}
+
+/// Makes a text fit for a terminal and for a monitor's mail: short, without control characters, and
+/// without the identity of a guard or another relay.
+fn printable(text: &str) -> String {
+    let is_plain = |character: char| character == ' ' || character.is_ascii_graphic();
+    let scrubbed = scrub(text);
+    let characters = scrubbed.chars().take(limits::CLIENT_PROBE_DETAIL_CHARS_MAX);
+    characters.map(|character| if is_plain(character) { character } else { '?' }).collect()
+}
+
+fn milliseconds(time: Duration) -> u64 {
+    u64::try_from(time.as_millis()).unwrap_or(u64::MAX)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::{Duration, Instant};
+
+    use futures::FutureExt as _;
+    use rustbalance_runtime::Driver;
+
+    use super::{ProbeStepError, ProbeStepKind, StepLog, StepResult, printable};
+
+    #[test]
+    fn a_step_that_never_ends_fails_at_the_time_limit_of_the_probe() {
+        let log = StepLog::new(Instant::now(), Duration::from_millis(10));
+        let never = std::future::pending::<StepResult<()>>().boxed_local();
+        let driver = Driver::new().expect("a driver can be made");
+        let result = driver.block_on(log.run(ProbeStepKind::Rendezvous, Some(2), never));
+        let failure = result.expect_err("the step never ends");
+        assert!(matches!(failure.error, ProbeStepError::OutOfTime), "{failure:?}");
+        let steps = log.steps.take();
+        assert_eq!(steps.len(), 1);
+        assert_eq!((steps[0].number, steps[0].ok), (Some(2), false));
+    }
+
+    #[test]
+    fn the_text_of_a_relay_is_short_and_cannot_steer_a_terminal() {
+        assert_eq!(printable("a\u{1b}[2J\r\nb c\u{202e}"), "a?[2J??b c?");
+        assert_eq!(printable(&"a ".repeat(1000)).len(), 300);
+    }
+}
