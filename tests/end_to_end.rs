@@ -66,6 +66,8 @@ mod points;
 #[cfg(feature = "pow")]
 #[path = "end_to_end/pow.rs"]
 mod pow;
+#[path = "end_to_end/probe.rs"]
+mod probe;
 #[cfg(feature = "pow")]
 #[path = "end_to_end/protections.rs"]
 mod protections;

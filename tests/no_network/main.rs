@@ -8,6 +8,7 @@ mod cpus;
 mod csr;
 mod directory;
 mod hostname;
+mod probe;
 mod process;
 mod released;
 mod reverse_proxy;

@@ -36,6 +36,16 @@ const _: () = assert!(REVOCATION_SECONDS_MAX < HTTP_REQUEST_SECONDS_MAX);
 /// Most concurrent connections to the admin socket.
 pub const ADMIN_CONNECTIONS_MAX: usize = 16;
 
+/// Most probes that a process makes at a time; a further request is refused. Each probe holds a
+/// connection to the admin socket.
+pub const ADMIN_PROBES_MAX: usize = 4;
+
+const _: () = assert!(ADMIN_PROBES_MAX < ADMIN_CONNECTIONS_MAX);
+// A probe's request fits into a line, even if JSON escapes each byte of its path.
+const _: () = assert!(
+    2 * rustbalance_onion::limits::CLIENT_PROBE_PATH_BYTES_MAX + 256 < ADMIN_REQUEST_BYTES_MAX
+);
+
 /// Interval between attempts to bind the OnionBalance-compatible status socket. The check that a
 /// socket's file still exists has the same interval. A cluster node also waits this long before it
 /// tries again to take part in its cluster after an error.

@@ -7,8 +7,8 @@
 //!
 //! - The requests that a new process sends to the old one in an upgrade ([`upgrade`],
 //!   [`revocations`]).
-//! - Requests that carry a secret (`{"command":"unlock"}`, [`services`]). An HTTP server would
-//!   leave copies of the secret in its buffers.
+//! - Requests that carry a secret (`{"command":"unlock"}`, [`services`], [`probe`]). An HTTP
+//!   server would leave copies of the secret in its buffers.
 //! - `{"command":"status"}`, and the deprecated requests in the module `deprecated_lines`.
 //!
 //! A request's length and duration and the number of connections are bounded. The server runs on
@@ -20,6 +20,7 @@ mod deprecated_lines;
 pub mod http;
 pub mod metrics;
 pub mod onionbalance;
+pub mod probe;
 mod requests;
 pub mod revocations;
 mod server;
@@ -30,7 +31,9 @@ use std::sync::Arc;
 
 use futures::FutureExt as _;
 use futures::future::{BoxFuture, ready};
+use rustbalance_onion::probe::{ProbeReport, ProbeTarget};
 use rustbalance_onion::service::clients::ClientsUpdate;
+use rustbalance_types::secret::SecretBytes;
 
 pub use self::requests::{BackendRequest, VaultAnswer, VaultCommand, VaultRefused, VerdictRequest};
 pub use self::server::{AdminError, PathState, check, serve};
@@ -204,6 +207,18 @@ pub trait StatusSource: Send + Sync + 'static {
     fn verify(&self, service: Option<String>) -> BoxFuture<'static, Vec<VerifiedStatus>> {
         let _ = service;
         ready(Vec::new()).boxed()
+    }
+
+    /// Visit an onion service as a client, over this process's links. `client_key` is the secret
+    /// key of an authorized client. By default the request is refused.
+    #[doc(hidden)]
+    fn probe_service(
+        &self,
+        target: ProbeTarget,
+        client_key: Option<SecretBytes<32>>,
+    ) -> BoxFuture<'static, Result<ProbeReport, probe::ProbeRefused>> {
+        let _ = (target, client_key);
+        ready(Err(probe::ProbeRefused("this process makes no probes".to_owned()))).boxed()
     }
 }
 

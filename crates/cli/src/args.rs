@@ -23,6 +23,7 @@ mod import;
 mod key;
 mod log;
 mod man;
+mod probe;
 mod run;
 mod service;
 mod speed;
@@ -57,6 +58,7 @@ pub(crate) use self::key::{KeyArgs, KeySubcommand};
 pub use self::key::{OpeningArgs, PublishedBy};
 pub use self::log::LogArgs;
 pub use self::man::ManArgs;
+pub(crate) use self::probe::ProbeArgs;
 pub use self::run::RunArgs;
 pub(crate) use self::service::{AddServiceArgs, ServiceArgs, ServiceSubcommand};
 pub(crate) use self::speed::SpeedArgs;
@@ -165,6 +167,9 @@ pub(crate) enum CliCommand {
     /// Replace the running process with the installed program, without a gap
     #[command(long_about = upgrade::LONG)]
     Upgrade(UpgradeArgs),
+    /// Visit an onion service as a client, and show each step
+    #[command(long_about = probe::LONG)]
+    Probe(ProbeArgs),
 }
 
 /// Parses the command line. The first of the `arguments` is the program's name.

@@ -45,6 +45,7 @@ pub mod man;
 mod onionbalance;
 mod passed;
 mod passphrase;
+mod probe;
 mod process;
 mod procfs;
 pub mod run;
@@ -110,5 +111,6 @@ pub fn main() -> ExitCode {
         CliCommand::Service(args) => service::run(args),
         CliCommand::Speed(args) => speed::run(&args),
         CliCommand::Upgrade(args) => upgrade::run(&args),
+        CliCommand::Probe(args) => probe::run(&args),
     }
 }

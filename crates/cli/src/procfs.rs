@@ -23,6 +23,13 @@ impl ProcessId {
         Ok(ProcessId(getsockopt(&UnixStream::connect(socket)?, PeerCredentials)?.pid()))
     }
 
+    /// Returns all processes that this user can see.
+    pub(crate) fn all() -> impl Iterator<Item = ProcessId> {
+        let entries = fs::read_dir("/proc").into_iter().flatten().flatten();
+        let pids = entries.filter_map(|entry| entry.file_name().to_str()?.parse().ok());
+        pids.map(ProcessId)
+    }
+
     /// Returns the parent of this process.
     pub(crate) fn own_parent() -> ProcessId {
         ProcessId(nix::unistd::getppid().as_raw())
@@ -52,10 +59,7 @@ impl ProcessId {
 
     /// Returns the child processes, whichever thread has started them.
     pub(crate) fn children(self) -> impl Iterator<Item = ProcessId> {
-        let entries = fs::read_dir("/proc").into_iter().flatten().flatten();
-        let pids = entries.filter_map(|entry| entry.file_name().to_str()?.parse().ok());
-        pids.map(ProcessId)
-            .filter(move |child| child.status_field("PPid") == Some(self.to_string()))
+        ProcessId::all().filter(move |child| child.status_field("PPid") == Some(self.to_string()))
     }
 
     /// Returns the process's arguments, if it is a `rustbalance run`. Paths stay relative if the

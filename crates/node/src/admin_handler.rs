@@ -11,6 +11,7 @@
 
 mod dashboard;
 mod links;
+mod probes;
 mod ration;
 mod revocations;
 mod services;
@@ -24,6 +25,7 @@ use std::time::Duration;
 
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
+use rustbalance_admin::probe::ProbeRefused;
 use rustbalance_admin::revocations::OldProcess;
 use rustbalance_admin::services::ServiceCommands;
 use rustbalance_admin::status::{
@@ -43,11 +45,13 @@ use rustbalance_components::keys::vault::{Vault, VaultError, on_own_thread};
 use rustbalance_components::registry::{ServiceRegistry, ServiceShared};
 use rustbalance_components::{circuits, clients};
 use rustbalance_config::Config;
+use rustbalance_onion::probe::{ProbeReport, ProbeTarget};
 use rustbalance_onion::service::clients::ClientsUpdate;
 use rustbalance_onion::status::DescriptorStatus as Published;
 use rustbalance_types::clock::rfc3339;
 use rustbalance_types::log_book::{Entry, LevelRefused, LogBook};
 use rustbalance_types::redact::REDACTED;
+use rustbalance_types::secret::SecretBytes;
 use rustbalance_types::socket_file;
 use rustbalance_types::state_dir::{StateDir, StateDirError};
 use rustbalance_vault::sealed::Passphrase;
@@ -55,6 +59,7 @@ use tokio::sync::watch;
 
 pub(crate) use self::dashboard::dashboard_problem;
 use self::links::UpgradeLinks;
+use self::probes::ProbeQueue;
 pub(crate) use self::services::inherited_services;
 use crate::components::Components;
 use crate::limits;
@@ -79,6 +84,8 @@ pub(crate) struct AdminHandler {
     old_process: OnceLock<Arc<OldProcess>>,
     /// The state of handing the links to relays over in an upgrade.
     links: UpgradeLinks,
+    /// The probes that the admin socket has asked for.
+    probes: ProbeQueue,
     /// Whether the new process of the current upgrade has fetched the services that were added at
     /// run time.
     has_sent_services: AtomicBool,
@@ -105,6 +112,7 @@ impl AdminHandler {
             dashboard: options.dashboard.map(|address| (address, options.dashboard_hosts.clone())),
             old_process: OnceLock::new(),
             links: UpgradeLinks::new(options),
+            probes: ProbeQueue::default(),
             has_sent_services: AtomicBool::new(false),
             upgrade_failed: watch::Sender::new(()),
         })
@@ -139,7 +147,12 @@ impl AdminHandler {
         }
         let source = Arc::clone(self) as _;
         let upgrade_failed = self.upgrade_failed.subscribe();
-        match rustbalance_admin::serve(path, path_state(is_upgrade), source, upgrade_failed).await {
+        let serve = rustbalance_admin::serve(path, path_state(is_upgrade), source, upgrade_failed);
+        let served = tokio::select! {
+            served = serve => served,
+            () = self.probes.run(&self.components) => Ok(()),
+        };
+        match served {
             Ok(()) => std::future::pending().await,
             Err(error) => error.to_string(),
         }
@@ -200,6 +213,14 @@ impl StatusSource for AdminHandler {
         services.retain(|shared| service.as_ref().is_none_or(|name| shared.name() == name));
         let checks = services.into_iter().map(|shared| async move { verify(&shared).await });
         futures::future::join_all(checks).boxed()
+    }
+
+    fn probe_service(
+        &self,
+        target: ProbeTarget,
+        client_key: Option<SecretBytes<32>>,
+    ) -> BoxFuture<'static, Result<ProbeReport, ProbeRefused>> {
+        self.probes.request(target, client_key)
     }
 
     /// Change the number of instances (sets of introduction points and circuits).

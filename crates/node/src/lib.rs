@@ -13,6 +13,7 @@
 //! | `added` | adds and removes services at run time |
 //! | `status` | builds the status document |
 //! | `admin_handler::upgrade` | hands over from an old process to a new one |
+//! | `standalone_probe` | visits an onion service with a Tor stack of its own |
 //!
 //! [`Launch`] starts the services of a configuration, and returns a [`Running`]. The binary and an
 //! embedding program use the same handle. Nothing here installs a signal handler, a logger or an
@@ -42,6 +43,7 @@ pub mod options;
 pub mod preflight;
 mod reload;
 mod running;
+pub mod standalone_probe;
 mod start;
 pub mod state_files;
 mod status;

@@ -6,6 +6,9 @@ pub(crate) use rustbalance_onion::limits::*;
 pub(crate) use rustbalance_tor::limits::*;
 pub(crate) use rustbalance_types::limits::*;
 
+/// How often a probe tries the lock of its directory while another probe holds it.
+pub(crate) const PROBE_LOCK_POLL_MS: u64 = 200;
+
 // Draining: the orderly end of a process
 
 /// After the last stream has closed, the links to relays must be quiet for this long before the

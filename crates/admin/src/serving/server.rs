@@ -10,9 +10,11 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
+use rustbalance_onion::probe::ProbeTarget;
 use rustbalance_runtime as runtime;
 use rustbalance_runtime::net::next_connection;
 use rustbalance_types::repeats::Repeats;
+use rustbalance_types::secret::SecretBytes;
 use rustbalance_types::socket_file::{self, SocketFile};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, BufReader};
 use tokio::net::unix::{OwnedReadHalf, OwnedWriteHalf};
@@ -75,6 +77,14 @@ enum RequestLine {
     Links,
     /// Accept the commands that the new process forwards; see [`revocations`].
     Revocations,
+    /// Visit an onion service as a client; see [`super::probe`].
+    Probe {
+        /// The service and the request.
+        target: ProbeTarget,
+        /// Whether the 32 bytes of a client's secret key follow the line.
+        #[serde(default)]
+        client_key: bool,
+    },
 }
 
 /// Interval of the check that a socket's file still exists.
@@ -326,6 +336,16 @@ async fn answer_line(stream: UnixStream, source: &dyn StatusSource) -> io::Resul
         },
         Ok(RequestLine::Revocations) => {
             return revocations::serve(BufReader::new(read), write, source).await;
+        }
+        Ok(RequestLine::Probe { target, client_key }) => {
+            let mut key = client_key.then(SecretBytes::<32>::zeroed);
+            if let Some(key) = &mut key {
+                with_timeout(read.read_exact(key.expose_mut())).await?;
+            }
+            match source.probe_service(target, key).await {
+                Ok(report) => serde_json::to_vec(&report)?,
+                Err(refused) => error_json(&refused.to_string())?,
+            }
         }
         Err(error) => error_json(&error.to_string())?,
     };

@@ -114,6 +114,8 @@ fn a_wrong_command_line_is_64_and_says_what_to_write() {
         ("completions csh", "bash"),
         ("backend drain", "<ADDRESS>"),
         ("status --config a --socket b", "cannot be used with"),
+        ("probe", "ADDRESS.onion[:PORT]"),
+        ("probe example.org", "write ADDRESS.onion or ADDRESS.onion:PORT"),
     ] {
         let (code, text) = read(line).expect_err(line);
         assert_eq!(code, EXIT_USAGE, "{line}");

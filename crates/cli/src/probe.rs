@@ -1,0 +1,133 @@
+//! `rustbalance probe`: has an onion service visited, and prints the steps. The module `route`
+//! decides whether a running process makes the visit, or this command with its own Tor stack.
+
+mod route;
+
+use std::io::Write as _;
+use std::path::Path;
+use std::process::ExitCode;
+
+use rustbalance_admin::client::AskError;
+use rustbalance_node::{LaunchError, standalone_probe};
+use rustbalance_onion::probe::{ProbeReport, ProbeStep, ProbeTarget};
+use rustbalance_types::secret::SecretBytes;
+use rustbalance_vault::client_keys::read_private;
+
+use self::route::ProbeRoute;
+use crate::args::{EXIT_CONFIG, EXIT_FAILED, EXIT_USAGE, ProbeArgs};
+use crate::process;
+use crate::status::{Rows, json, row, table};
+
+/// The advice for a probe that has no process to ask, on a machine that has a service.
+const STANDALONE_ADVICE: &str =
+    "--standalone probes without the process, but shows this machine to further guards";
+
+/// Runs `rustbalance probe`.
+pub(crate) fn run(args: &ProbeArgs) -> ExitCode {
+    let report = match visit(args) {
+        Ok(report) => report,
+        Err(code) => return code,
+    };
+    let text = if args.json {
+        json(&report).unwrap_or_else(|error| error.to_string())
+    } else {
+        format_report(&report)
+    };
+    // A closed standard output, as with `| head`, is not an error.
+    let _ = write!(std::io::stdout(), "{text}");
+    if report.served { ExitCode::SUCCESS } else { ExitCode::from(EXIT_FAILED) }
+}
+
+/// Makes the probe. If none can be made, prints the reason and returns the exit code.
+fn visit(args: &ProbeArgs) -> Result<ProbeReport, ExitCode> {
+    let path = (!args.connect_only).then(|| args.path.clone());
+    let target = ProbeTarget { address: args.address, path, seconds: args.timeout };
+    let client_key = args.client_key.as_deref().map(read_client_key).transpose()?;
+    match route::choose(args).map_err(|error| error.report())? {
+        ProbeRoute::Process(socket) => {
+            let asked = rustbalance_admin::probe::ask(&socket, &target, client_key.as_ref());
+            asked.map_err(|error| match &error {
+                AskError::NotListening { .. } => {
+                    fail(EXIT_FAILED, &format!("{error}; {STANDALONE_ADVICE}"))
+                }
+                _ => fail(EXIT_FAILED, &error.to_string()),
+            })
+        }
+        ProbeRoute::Standalone { arti, state_dir } => {
+            process::prepare();
+            let made = standalone_probe::run(&arti, &state_dir, &target, client_key);
+            made.map_err(|error| match &error {
+                LaunchError::Config(_) => fail(EXIT_CONFIG, &error.to_string()),
+                LaunchError::Failed(text) => fail(EXIT_FAILED, text),
+            })
+        }
+        ProbeRoute::Undecided => {
+            let text = "a service runs on this machine, or has run here: give the --config or \
+                        --socket of its process";
+            Err(fail(EXIT_USAGE, &format!("{text}; {STANDALONE_ADVICE}")))
+        }
+    }
+}
+
+fn read_client_key(file: &Path) -> Result<SecretBytes<32>, ExitCode> {
+    match read_private(file) {
+        Ok(key) => Ok(SecretBytes::<32>::copied_from(&key)),
+        Err(error) => Err(fail(EXIT_CONFIG, &format!("--client-key: {error}"))),
+    }
+}
+
+/// Prints why no probe was made, and returns `code`.
+fn fail(code: u8, text: &str) -> ExitCode {
+    eprintln!("rustbalance: {text}");
+    ExitCode::from(code)
+}
+
+/// Formats a table of the steps, and a last line with the result.
+fn format_report(report: &ProbeReport) -> String {
+    let mut rows: Rows = vec![row(["step", "time", "result", "detail"])];
+    rows.extend(report.steps.iter().map(step_row));
+    let ProbeReport { address, time_ms, .. } = report;
+    let result = match (&report.failed_step, &report.cause) {
+        (Some(step), Some(cause)) => format!("not served after {time_ms} ms; {step}: {cause}"),
+        _ => format!("served in {time_ms} ms"),
+    };
+    format!("{}\n{address}: {result}\n", table(&rows))
+}
+
+fn step_row(step: &ProbeStep) -> Vec<String> {
+    let name = match step.number {
+        Some(number) => format!("{} {number}", step.step),
+        None => step.step.to_string(),
+    };
+    let result = if step.ok { "ok" } else { "FAILED" };
+    vec![name, format!("{} ms", step.time_ms), result.to_owned(), step.detail.clone()]
+}
+
+#[cfg(test)]
+mod tests {
+    use rustbalance_onion::probe::ProbeReport;
+
+    use super::format_report;
+
+    /// A report with the fields that `docs/probe.md` lists.
+    const REPORT: &str = r#"{ "address": "x.onion:81", "served": false, "time_ms": 950,
+      "failed_step": "stream", "cause": "refused", "http_status": null, "steps": [
+        { "step": "hsdir", "number": 2, "ok": true, "time_ms": 310, "detail": "revision 7" },
+        { "step": "stream", "number": null, "ok": false, "time_ms": 40, "detail": "refused" } ] }"#;
+
+    #[test]
+    fn each_step_has_a_line_and_the_last_line_has_the_result() {
+        let mut report: ProbeReport = serde_json::from_str(REPORT).expect("the contract");
+        let expected = [
+            "step     time    result  detail",
+            "HSDir 2  310 ms  ok      revision 7",
+            "stream   40 ms   FAILED  refused",
+            "",
+            "x.onion:81: not served after 950 ms; stream: refused",
+        ];
+        assert_eq!(format_report(&report).lines().collect::<Vec<_>>(), expected);
+        report.failed_step = None;
+        report.cause = None;
+        assert!(format_report(&report).ends_with("\nx.onion:81: served in 950 ms\n"));
+    }
+}

@@ -1,0 +1,124 @@
+//! Decides whose links a probe uses. Links of the probe's own would show a service's machine to
+//! further guards, so a process that does not answer is never replaced by them.
+//!
+//! | the command line names | the probe uses |
+//! |---|---|
+//! | `--standalone` | its own links |
+//! | `--socket`, or a configuration that a service runs or has run | that process, or nothing |
+//! | another file that has its own `state_dir` or no service | its own links |
+//! | anything else | its own links, unless this machine has a service |
+
+use std::path::{Path, PathBuf};
+
+use rustbalance_config::place::{SYSTEM_STATE_DIR, default_state_dir};
+use rustbalance_config::{Config, FullConfig};
+use rustbalance_types::{bounded_file, socket_file};
+
+use crate::args::{ProbeArgs, Target};
+use crate::procfs::ProcessId;
+use crate::target::{TargetError, locate};
+use crate::{configuration, limits};
+
+/// Makes a valid configuration of a file that has only the probe's settings. It is never started.
+const PLACEHOLDER_SERVICE: &str = "\n[[service]]\n[[service.port]]\nvirtual = 80\nhello = true\n";
+
+/// Whose links a probe uses.
+pub(super) enum ProbeRoute {
+    /// Those of the process with this admin socket.
+    Process(PathBuf),
+    /// Its own, with these `[arti]` tables, and with its guards below `state_dir`.
+    Standalone { arti: toml::Table, state_dir: PathBuf },
+    /// The machine has a service, and the command line does not say what to use.
+    Undecided,
+}
+
+/// Returns the route that the command line and the services of this machine allow.
+pub(super) fn choose(args: &ProbeArgs) -> Result<ProbeRoute, TargetError> {
+    if let Some(socket) = &args.process.socket {
+        return Ok(ProbeRoute::Process(socket.clone()));
+    }
+    let standalone = |config: Config| ProbeRoute::Standalone {
+        arti: config.arti,
+        state_dir: args.state_dir.clone().unwrap_or(config.state_dir),
+    };
+    let probe_file = load_probe_file(&args.process)?;
+    let has_no_service = probe_file.is_some();
+    let named = match probe_file {
+        Some(config) => Some(config),
+        None => load_service_files(&args.process)?,
+    };
+    let Some(config) = named else {
+        if !args.standalone && machine_has_service() {
+            return Ok(ProbeRoute::Undecided);
+        }
+        return Ok(standalone(Config::from_backends(&[], true)));
+    };
+    if args.standalone {
+        return Ok(standalone(config));
+    }
+    let config =
+        locate(config).map_err(|error| error.with_advice("name the process with --socket"))?;
+    // The default state directory depends on the user, so the service may have another one.
+    let is_dedicated = has_no_service || config.state_dir != default_state_dir();
+    if belongs_to_service(&config) || !is_dedicated && machine_has_service() {
+        return Ok(ProbeRoute::Process(config.admin_socket()));
+    }
+    Ok(standalone(config))
+}
+
+/// Loads `--config` if it has no key but `state_dir` and `[arti]`.
+fn load_probe_file(target: &Target) -> Result<Option<Config>, TargetError> {
+    let (Some(file), None) = (&target.config, &target.onionbalance) else { return Ok(None) };
+    // The loader of a service's configuration reports a file that cannot be read or parsed.
+    let text = bounded_file::read_regular_text(file, limits::CONFIG_FILE_BYTES_MAX as u64);
+    let Ok(text) = text else { return Ok(None) };
+    let is_probe_file = text
+        .parse::<toml::Table>()
+        .is_ok_and(|table| table.keys().all(|key| key == "state_dir" || key == "arti"));
+    if !is_probe_file {
+        return Ok(None);
+    }
+    let loaded = FullConfig::from_text(&format!("{text}{PLACEHOLDER_SERVICE}"), file);
+    Ok(Some(loaded.map_err(TargetError::of_configuration)?.config))
+}
+
+/// Loads `--config` and `--onionbalance` as `run` does; `None` if neither is given.
+fn load_service_files(target: &Target) -> Result<Option<Config>, TargetError> {
+    let loaded =
+        configuration::from_files(target.config.as_deref(), target.onionbalance.as_deref());
+    let loaded = loaded.transpose().map_err(TargetError::of_configuration)?;
+    Ok(loaded.map(|full| full.config))
+}
+
+/// Whether a service runs with `config`, or has run with it. The list of processes only ever keeps
+/// a probe from opening links, so it does not matter that any user can add to it.
+fn belongs_to_service(config: &Config) -> bool {
+    let is_same_file = |running: &Path| {
+        let Some(file) = &config.file else { return false };
+        if running.is_absolute() {
+            running.canonicalize().is_ok_and(|path| file.canonicalize().ok() == Some(path))
+        } else {
+            running.file_name() == file.file_name()
+        }
+    };
+    // A process that was given `--state-dir` uses neither the file's directory nor its socket.
+    let runs_file = |process: ProcessId| {
+        let Some(args) = process.run_args() else { return false };
+        args.config.iter().chain(args.onionbalance.iter().flatten()).any(|file| is_same_file(file))
+    };
+    may_have_served(&config.state_dir)
+        || !matches!(socket_file::is_socket(&config.admin_socket()), Ok(None))
+        || ProcessId::all().any(runs_file)
+}
+
+/// Whether any `rustbalance run` is running, or has used a default state directory.
+fn machine_has_service() -> bool {
+    may_have_served(&default_state_dir())
+        || may_have_served(Path::new(SYSTEM_STATE_DIR))
+        || ProcessId::all().any(|process| process.run_args().is_some())
+}
+
+/// Whether a service has taken this state directory, or it is closed to this user.
+fn may_have_served(state_dir: &Path) -> bool {
+    state_dir.join("format").try_exists().unwrap_or(true)
+}

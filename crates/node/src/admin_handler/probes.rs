@@ -1,0 +1,105 @@
+//! Makes the probes that the admin socket asks for, on the control core. A probe uses the first Tor
+//! stack, and so the process's own links, guards and vanguards.
+//!
+//! ```text
+//!   a connection's task --- ProbeJob ---> ProbeQueue::run, beside the admin socket's listener
+//!                       <-- its report --
+//! ```
+//!
+//! A probe's future is not `Send`, so it cannot run in the task of its connection.
+
+use std::panic::AssertUnwindSafe;
+use std::sync::OnceLock;
+use std::time::Instant;
+
+use futures::future::{BoxFuture, LocalBoxFuture};
+use futures::stream::FuturesUnordered;
+use futures::{FutureExt as _, StreamExt as _};
+use rustbalance_admin::probe::ProbeRefused;
+use rustbalance_onion::probe::{self, ProbeOptions, ProbeReport, ProbeTarget};
+use rustbalance_types::secret::SecretBytes;
+use tokio::sync::{mpsc, oneshot};
+
+use crate::components::Components;
+use crate::limits;
+
+/// A request for a probe.
+struct ProbeJob {
+    target: ProbeTarget,
+    client_key: Option<SecretBytes<32>>,
+    reply: oneshot::Sender<Result<ProbeReport, ProbeRefused>>,
+}
+
+/// The requests for probes. [`ProbeQueue::run`] sets the sender, and the connections use it.
+#[derive(Default)]
+pub(super) struct ProbeQueue(OnceLock<mpsc::Sender<ProbeJob>>);
+
+impl ProbeQueue {
+    /// Queues a probe; the future returns its report.
+    pub(super) fn request(
+        &self,
+        target: ProbeTarget,
+        client_key: Option<SecretBytes<32>>,
+    ) -> BoxFuture<'static, Result<ProbeReport, ProbeRefused>> {
+        let (reply, answer) = oneshot::channel();
+        let job = ProbeJob { target, client_key, reply };
+        if let Some(jobs) = self.0.get() {
+            // A job that is dropped closes `reply`, and so is refused below.
+            let _ = jobs.try_send(job);
+        }
+        let refused = || Err(ProbeRefused("this process makes no probe now".to_owned()));
+        async move { answer.await.unwrap_or_else(|_| refused()) }.boxed()
+    }
+
+    /// Makes the requested probes, for as long as the future is polled. Call it once.
+    pub(super) async fn run(&self, components: &Components) {
+        // Each connection has at most one job.
+        let (sender, mut jobs) = mpsc::channel::<ProbeJob>(limits::ADMIN_CONNECTIONS_MAX);
+        self.0.get_or_init(|| sender);
+        let mut running: FuturesUnordered<LocalBoxFuture<'_, ()>> = FuturesUnordered::new();
+        loop {
+            let job = tokio::select! {
+                Some(job) = jobs.recv() => job,
+                Some(()) = running.next() => continue,
+                else => return,
+            };
+            if running.len() < limits::ADMIN_PROBES_MAX {
+                running.push(answer(components, job).boxed_local());
+            } else {
+                let text = format!("{} probes are running; try again later", running.len());
+                // The connection may have ended.
+                let _ = job.reply.send(Err(ProbeRefused(text)));
+            }
+        }
+    }
+}
+
+/// Makes one probe, and sends its report.
+async fn answer(components: &Components, job: ProbeJob) {
+    let ProbeJob { target, client_key, reply } = job;
+    // A probe parses what a foreign service sends. A panic in that must not end the control core.
+    let probing = AssertUnwindSafe(visit(components, &target, client_key).boxed_local());
+    let report = probing.catch_unwind().await;
+    // The connection may have ended.
+    let _ = reply.send(report.map_err(|_| ProbeRefused("the probe has panicked".to_owned())));
+}
+
+async fn visit(
+    components: &Components,
+    target: &ProbeTarget,
+    client_key: Option<SecretBytes<32>>,
+) -> ProbeReport {
+    let began = Instant::now();
+    let Some(stack) = components.stacks.get(0) else {
+        let cause = components.bootstrap.waiting_for();
+        let cause = cause.unwrap_or_else(|| "the process has no Tor directory".to_owned());
+        return probe::without_directory(target, began, cause);
+    };
+    let pool = match stack.circuit_pool() {
+        Ok(pool) => pool,
+        Err(error) => return probe::without_directory(target, began, error.to_string()),
+    };
+    // This process holds keys, so it runs no machine code that a foreign service has determined.
+    let options = ProbeOptions { client_key, may_compile: false, began };
+    probe::run(&pool, target, options).boxed_local().await
+}

@@ -1,0 +1,107 @@
+//! Makes a probe without a running process, for `rustbalance probe`: starts a Tor stack on the
+//! calling thread, visits the service, and ends the stack.
+//!
+//! The stack's guards, vanguards and directory stay in `probe/` below the state directory, so the
+//! next run uses the same guards. The Tor state of a service is never read or written.
+
+use std::path::Path;
+use std::time::{Duration, Instant};
+
+use futures::FutureExt as _;
+use rustbalance_onion::probe::{self, ProbeOptions, ProbeReport, ProbeTarget};
+use rustbalance_runtime::{self as runtime, CoreGroup, CoreId, Driver};
+use rustbalance_tor::{ArtiSettings, GuardPlan, StackError, TorStack};
+use rustbalance_types::secret::SecretBytes;
+use rustbalance_types::state_dir::{StateDir, StateDirError};
+
+use crate::launch::LaunchError;
+use crate::limits;
+
+/// The probe's own directory, below the state directory.
+const DIRECTORY: &str = "probe";
+
+/// Visits `target` with the settings of the table `[arti]`. Blocks. The caller has installed a TLS
+/// provider.
+///
+/// # Errors
+/// [`LaunchError`], if the probe could not begin.
+pub fn run(
+    arti: &toml::Table,
+    state_dir: &Path,
+    target: &ProbeTarget,
+    client_key: Option<SecretBytes<32>>,
+) -> Result<ProbeReport, LaunchError> {
+    let directory = state_dir.join(DIRECTORY);
+    let mut tables = arti.clone();
+    // Tor's clients use the lite mode; the default here is that of a service.
+    tables.entry("vanguards").or_insert_with(|| toml::toml! { mode = "lite" }.into());
+    let settings = ArtiSettings::check(&tables, &directory)
+        .map_err(|errors| LaunchError::Config(errors.iter().map(ToString::to_string).collect()))?;
+    settings
+        .check_state_dir(&directory)
+        .map_err(|error| LaunchError::Config(vec![error.to_string()]))?;
+    let _locked = lock(&directory, target.time_limit())?;
+    let driver = Driver::new()
+        .map_err(|error| LaunchError::Failed(format!("cannot start the probe: {error}")))?;
+    let report = driver.block_on(visit(&settings, target, client_key).boxed_local());
+    runtime::blocking::wait_for_disk();
+    report.map_err(|error| LaunchError::Failed(error.to_string()))
+}
+
+/// Takes the probe's directory. Waits up to `wait_max` while another probe has it: a monitor may
+/// start the probes of several services at once.
+fn lock(directory: &Path, wait_max: Duration) -> Result<StateDir, LaunchError> {
+    let deadline = Instant::now() + wait_max;
+    loop {
+        match StateDir::take(directory) {
+            Ok(locked) => return Ok(locked),
+            Err(StateDirError::InUse { .. }) if Instant::now() < deadline => {
+                std::thread::sleep(Duration::from_millis(limits::PROBE_LOCK_POLL_MS));
+            }
+            Err(StateDirError::InUse { path }) => {
+                return Err(LaunchError::Failed(format!(
+                    "another probe still uses {}; give each probe its own state directory",
+                    path.display()
+                )));
+            }
+            Err(error) => return Err(LaunchError::Config(vec![error.to_string()])),
+        }
+    }
+}
+
+async fn visit(
+    settings: &ArtiSettings,
+    target: &ProbeTarget,
+    client_key: Option<SecretBytes<32>>,
+) -> Result<ProbeReport, StackError> {
+    let began = Instant::now();
+    // Links belong to a data core, so this one thread is that too.
+    CoreGroup::new().enter(CoreId::data(0));
+    let stack = TorStack::new(settings, GuardPlan::new(1, 0), None)?;
+    let bootstrapped = bootstrap(&stack, target.time_limit()).boxed_local().await;
+    // Store the guards now, so that a probe that is interrupted keeps them.
+    stack.store_state();
+    if let Err(cause) = bootstrapped {
+        return Ok(probe::without_directory(target, began, cause));
+    }
+    let pool = stack.circuit_pool()?;
+    probe::wait_for_directory(&pool, target).await;
+    let options = ProbeOptions { client_key, may_compile: true, began };
+    let report = probe::run(&pool, target, options).boxed_local().await;
+    stack.store_state();
+    Ok(report)
+}
+
+/// Gets a usable directory within `time_limit`. The error says what is in the way.
+async fn bootstrap(stack: &TorStack, time_limit: Duration) -> Result<(), String> {
+    let mut obstacle = "no relay has answered".to_owned();
+    let result = tokio::select! {
+        result = stack.bootstrap() => Some(result),
+        () = stack.watch_bootstrap(|step| obstacle = step.trouble.unwrap_or(step.text)) => None,
+        () = runtime::sleep(time_limit) => None,
+    };
+    match result {
+        Some(result) => result.map_err(|error| error.to_string()),
+        None => Err(format!("no Tor directory within {} s: {obstacle}", time_limit.as_secs())),
+    }
+}
