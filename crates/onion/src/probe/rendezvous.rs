@@ -1,6 +1,6 @@
 //! One attempt of a probe to meet the service, through one introduction point: the client's side of
-//! rend-spec-v3, sections 3 and 4. Its circuits have the lowest priority under the rate limit, below
-//! those of this process's clients.
+//! rend-spec-v3, sections 3 and 4. Its circuits have the lowest priority under the rate limit,
+//! below those of this process's clients.
 
 use std::sync::Arc;
 
