@@ -80,6 +80,26 @@ tests:
               summary: 'main has no published descriptor: clients cannot come'
               runbook: docs/monitoring.md#rustbalanceservicenotready
 
+  - name: a service without guards, beside one with a dead port and one that starts
+    interval: 1m
+    input_series:
+      - {series: 'rustbalance_service_serving{service="main",level="down"}', values: '0x2 1x10'}
+      - {series: 'rustbalance_service_failing_step{service="main",step="guards"}', values: '0x2 1x10'}
+      - {series: 'rustbalance_service_serving{service="half",level="down"}', values: '0x12'}
+      - {series: 'rustbalance_service_failing_step{service="half",step="backend"}', values: '1x12'}
+      - {series: 'rustbalance_service_serving{service="new",level="down"}', values: '1x12'}
+      - {series: 'rustbalance_service_failing_step{service="new",step="directory"}', values: '1x12'}
+      - {series: 'rustbalance_service_state{service="new",state="starting"}', values: '1x12'}
+    alert_rule_test:
+      - {alertname: RustBalanceNoClientServed, eval_time: 4m}
+      - alertname: RustBalanceNoClientServed
+        eval_time: 6m
+        exp_alerts:
+          - exp_labels: {severity: critical, service: main, step: guards}
+            exp_annotations:
+              summary: 'No new client of main gets through: the step guards fails'
+              runbook: docs/monitoring.md#rustbalancenoclientserved
+
   - name: a degraded service
     interval: 1m
     input_series:

@@ -14,6 +14,18 @@ groups:
           summary: "RustBalance on {{ $labels.instance }} does not answer"
           runbook: docs/monitoring.md#rustbalancedown
 
+      # A start has its own alert, which waits longer.
+      - alert: RustBalanceNoClientServed
+        expr: |
+          rustbalance_service_failing_step{step!="process"} == 1
+            and ignoring (step, level) rustbalance_service_serving{level="down"} == 1
+            unless ignoring (step, state) rustbalance_service_state{state=~"starting|publishing"} == 1
+        for: 2m
+        labels: {severity: critical}
+        annotations:
+          summary: "No new client of {{ $labels.service }} gets through: the step {{ $labels.step }} fails"
+          runbook: docs/monitoring.md#rustbalancenoclientserved
+
       - alert: RustBalanceServiceNotReady
         expr: |
           sum without (state) (rustbalance_service_state{state=~"starting|publishing"}) == 1

@@ -63,7 +63,10 @@ fn the_manuals_steps_name_a_dead_backend_and_a_lost_network_without_any_client()
     assert!(service.status()["network"]["trouble"].is_string());
     far.unblock_all();
     wait_for_step(&service, None);
-    assert!(support::service::reaches(&crate::lab().1, &service.onion), "{}", service.log());
+    let probe =
+        recipe("unreachable.md", "3. Visit the service", &[("ADDRESS.onion", &service.onion)]);
+    let (code, printed) = run(&service, &probe);
+    assert_eq!(code, Some(0), "{printed}\n{}", service.log());
 }
 
 /// One stack's source address is not one of this machine. At the second start that is the first

@@ -7,9 +7,37 @@ use super::backends::{BACKEND_LABELS, visit_backends};
 use super::family::MetricUnit::{Bytes, Seconds, Unitless};
 use super::family::{Family, MetricValue, Samples, counter, gauge, histogram};
 use crate::status::questions::{backends_of, guard_links, services_of};
-use crate::status::{AnswersStatus, BackendStatusExtension, FullStatus};
+use crate::status::{
+    AnswersStatus, BackendStatusExtension, FullStatus, ServingLevel, ServingStatus, ServingStep,
+};
 
 pub(super) static FAMILIES: &[Family] = &[
+    gauge(
+        "service_serving",
+        Unitless,
+        &["service", "level"],
+        "Whether all, some or no new clients get through: 1 for the current level.",
+        |status, out| {
+            for (name, serving) in serving_of(status) {
+                for level in ServingLevel::ALL {
+                    out.add(&[&name, level], *level == serving.level);
+                }
+            }
+        },
+    ),
+    gauge(
+        "service_failing_step",
+        Unitless,
+        &["service", "step"],
+        "The first step that fails for a new client: 1 for that step, and 0 for all others.",
+        |status, out| {
+            for (name, serving) in serving_of(status) {
+                for step in ServingStep::ALL {
+                    out.add(&[&name, step], Some(*step) == serving.step);
+                }
+            }
+        },
+    ),
     gauge(
         "clients_failed_ratio",
         Unitless,
@@ -151,4 +179,10 @@ fn add_backends<V: Into<MetricValue>>(
         let sample = extensions.next().and_then(&value);
         out.add_if_known(&[&service.name, &backend.virtual_port, &name], sample);
     });
+}
+
+/// Returns each service's name, and whether a new client gets through to that service.
+fn serving_of(status: &FullStatus) -> impl Iterator<Item = (&str, &ServingStatus)> {
+    let services = status.services.iter().zip(&status.extension.services);
+    services.filter_map(|(service, extension)| Some((&*service.name, extension.serving.as_ref()?)))
 }

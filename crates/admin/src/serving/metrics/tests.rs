@@ -123,6 +123,7 @@ fn add_answers(document: &mut Value) {
     let service = &mut document["services"][0];
     service["answers"] =
         json!({ "answered_total": 1, "unanswered_total": 1, "last_at": "2026-01-01T00:50:00Z" });
+    service["serving"] = json!({ "level": "down", "step": "guards" });
     let backend = &mut service["backends"][0];
     for field in ["bytes_in_total", "bytes_out_total", "unanswered_total"] {
         backend[field] = json!(1);
@@ -130,6 +131,20 @@ fn add_answers(document: &mut Value) {
     backend["state_since"] = json!("2026-01-01T00:55:00Z");
     backend["connect_times"] = durations.clone();
     backend["first_byte_times"] = durations;
+}
+
+#[test]
+fn one_level_and_one_failing_step_are_set() {
+    let scraped = scrape(status(full()), false);
+    let is_set = |line: &&str| line.ends_with(" 1") && !line.starts_with('#');
+    let of = |name: &str| {
+        Vec::from_iter(scraped.lines().filter(is_set).filter(|line| line.contains(name)))
+    };
+    assert_eq!(of("_serving{"), [r#"rustbalance_service_serving{service="main",level="down"} 1"#]);
+    assert_eq!(
+        of("_step{"),
+        [r#"rustbalance_service_failing_step{service="main",step="guards"} 1"#]
+    );
 }
 
 #[test]
