@@ -361,6 +361,23 @@ tests:
               summary: The log of a has lost lines
               runbook: docs/monitoring.md#rustbalanceloglineslost
 
+  - name: credentials while no node has the master key open
+    interval: 1m
+    input_series:
+      - {series: 'rustbalance_cluster_needs_unlock{instance="a",service="main"}', values: '0x3 1x40'}
+      - {series: 'rustbalance_cluster_needs_unlock{instance="b",service="main"}', values: '0x40'}
+      - {series: 'rustbalance_credentials_end_timestamp_seconds{instance="a",service="main"}', values: '2592000x40'}
+      - {series: 'rustbalance_credentials_end_timestamp_seconds{instance="b",service="main"}', values: '2592000x40'}
+    alert_rule_test:
+      - {alertname: RustBalanceNeedsUnlock, eval_time: 15m}
+      - alertname: RustBalanceNeedsUnlock
+        eval_time: 25m
+        exp_alerts:
+          - exp_labels: {severity: warning, instance: a, service: main}
+            exp_annotations:
+              summary: "No node has the master key of main open: run `rustbalance vault unlock` before the credentials end at 1970-01-31 00:00:00 +0000 UTC"
+              runbook: docs/monitoring.md#rustbalanceneedsunlock
+
   - name: a node that loses the others, locked keys, and credentials that end
     interval: 1m
     input_series:

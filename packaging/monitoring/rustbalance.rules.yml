@@ -76,6 +76,15 @@ groups:
           summary: "The credentials of {{ $labels.service }} end within a week"
           runbook: docs/monitoring.md#rustbalancecredentialsend
 
+      - alert: RustBalanceNeedsUnlock
+        expr: |
+          rustbalance_credentials_end_timestamp_seconds and rustbalance_cluster_needs_unlock == 1
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "No node has the master key of {{ $labels.service }} open: run `rustbalance vault unlock` before the credentials end at {{ humanizeTimestamp $value }}"
+          runbook: docs/monitoring.md#rustbalanceneedsunlock
+
       - alert: RustBalanceQuorumLost
         expr: |
           rustbalance_cluster_quorum == 0

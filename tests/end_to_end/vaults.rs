@@ -2,13 +2,15 @@
 
 use std::net::TcpListener;
 use std::os::unix::fs::{DirBuilderExt as _, FileExt as _};
+use std::os::unix::net::UnixDatagram;
 use std::path::Path;
 use std::process::Command;
+use std::time::Duration;
 
 use nix::sys::signal::Signal;
 use rustbalance_lab::Lab;
 use serde_json::Value;
-use support::nodes::{Node, aggregated, agreed};
+use support::nodes::{Node, aggregated, agreed, publisher_of};
 
 use crate::clients::PRIVATE;
 use crate::sealed::{PASSPHRASE, vault, with_passphrase};
@@ -210,6 +212,65 @@ fn one_unlock_serves_through_all_restarts_and_the_key_is_on_no_disk() {
             assert_eq!((files_with(node, half), memory_has(node, half) == Some(true)), (0, false));
         }
     }
+}
+
+/// Restart a node as `systemctl restart` does, which returns at `READY=1`.
+fn restart_as_systemd(lab: &Lab, node: &mut Node) {
+    node.service.signal(Signal::SIGTERM);
+    node.service.wait(60);
+    let place = tempfile::tempdir().expect("a temporary directory");
+    let path = place.path().join("notify");
+    let socket = UnixDatagram::bind(&path).expect("the path is short");
+    socket.set_read_timeout(Some(Duration::from_secs(120))).expect("it is a socket");
+    let environment = [("NOTIFY_SOCKET", path.to_str().expect("it is UTF-8"))];
+    let dir = node.service.take_dir();
+    node.service = Service::launch(lab, &node.spec, dir, &environment);
+    let mut message = [0; 4096];
+    loop {
+        let length = socket.recv(&mut message);
+        let length = length.unwrap_or_else(|error| panic!("{error}\n{}", node.service.log()));
+        if String::from_utf8_lossy(&message[..length]).lines().any(|line| line == "READY=1") {
+            return;
+        }
+    }
+}
+
+#[test]
+fn a_rolling_restart_leaves_the_cluster_open_also_without_the_master_key() {
+    let (lab, _) = crate::lab();
+    let (mut nodes, _kept, _) = cluster(lab, ["master", "credentials"], "");
+    nodes.iter_mut().for_each(|node| node.service.wait_until_ready());
+    let onion = nodes[0].service.onion.clone();
+    let has = |node: &Node, kind: &str| {
+        let keys = keys(node);
+        keys["state"] == "open" && keys["kind"] == kind
+    };
+    for (node, kind) in nodes.iter_mut().zip(["master", "master", "credentials"]) {
+        restart_as_systemd(lab, node);
+        assert!(has(node, kind), "{}", node.service.log());
+    }
+
+    nodes[..2].iter_mut().for_each(kill);
+    nodes[..2].iter_mut().for_each(|node| start(lab, node));
+    wait_for(&nodes, ["open"; 3]);
+    restart_as_systemd(lab, &mut nodes[2]);
+    assert!(nodes.iter().all(|node| has(node, "credentials")), "{}", nodes[2].service.log());
+    let needs_unlock = |node: &Node| node.service.service_status()["needs_unlock"] == true;
+    agreed(&nodes, "all ask for an unlock", || nodes.iter().all(needs_unlock).then_some(()));
+    for node in &nodes {
+        let until = keys(node)["until"].as_str().expect("credentials end").to_owned();
+        let says = |text: &String| text.contains(&until) && text.contains("vault unlock");
+        agreed(&nodes, "the status has the end", || Some(run(node, &["status"]).1).filter(says));
+        assert_eq!(files_with(node, b"rustbalance credentials\n"), 0);
+    }
+    nodes.iter_mut().for_each(|node| node.service.wait_until_ready());
+    publisher_of(&nodes, 9);
+    let client = lab.client("on-credentials").expect("it starts");
+    agreed(&nodes, "a page", || client.fetch_fresh(&onion, 80, "/").ok());
+
+    unlock(&nodes[0]);
+    let is_renewable = || has(&nodes[1], "master") && !nodes.iter().any(needs_unlock);
+    agreed(&nodes, "the master key is open again", || is_renewable().then_some(()));
 }
 
 /// A copy of the second node's state directory runs at another address, beside that node. It adds a

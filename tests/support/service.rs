@@ -136,7 +136,7 @@ impl Service {
     }
 
     /// Start the process, with more in its environment.
-    fn launch(
+    pub fn launch(
         lab: &Lab,
         spec: &Spec,
         dir: tempfile::TempDir,

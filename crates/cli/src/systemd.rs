@@ -2,7 +2,8 @@
 //!
 //! * `STATUS=` has the current step or problem, as text.
 //! * `READY=1` is sent once each service is published, or waits only for the cluster or for
-//!   `vault unlock`.
+//!   `vault unlock`. A node first waits for the keys that other nodes can send, because `READY=1`
+//!   lets a rolling restart go on to those nodes.
 //! * `MAINPID=` is sent by the new process of an upgrade (the successor), together with `READY=1`.
 //!   The old process then stops reporting. If `MAINPID=` were sent earlier and the successor
 //!   failed, systemd would stop the old process too.
@@ -65,6 +66,9 @@ impl Notifier {
         if status != self.status {
             send(&[NotifyState::Status(&status)]);
             self.status = status;
+        }
+        if self.is_starting() && running.expects_keys() {
+            return;
         }
         let is_ready = has_started(progress) || self.is_starting() && waits_for_unlock(running);
         if is_ready && !self.ready_sent {

@@ -59,7 +59,8 @@ pub(crate) fn access(request: &Request, caller: Caller) -> Access {
         // The receiver connects to the sender's stored address, and gets the report again there.
         Request::Vault(VaultCall::Report(_)) => [Refused, Answered, Answered],
         // The handler checks further. The keys must come with a new permission for the receiver to
-        // have them, and the service's master key must have signed that permission.
+        // have them, and the service's master key must have signed that permission. Credentials
+        // may come without one, if the master key has certified them.
         Request::Vault(VaultCall::Keys(_)) => [Refused, Granted, Granted],
         // These ask whether the receiver still runs, and for its token.
         Request::Lives | Request::Token => [Refused, Refused, Answered],

@@ -126,6 +126,10 @@ pub(crate) const VAULT_POLL_MS: u64 = 1000;
 pub(crate) const VAULT_REPORT_SECONDS: u64 = 5;
 /// How long a call between two vaults may take.
 pub(crate) const VAULT_CALL_SECONDS_MAX: u64 = 10;
+/// How long a start with locked keys waits for the first report of every other node.
+pub(crate) const VAULT_START_REPORTS_SECONDS_MAX: u64 = 15;
+/// How long a start with locked keys waits for a node that has the keys and does not refuse them.
+pub(crate) const VAULT_START_KEYS_SECONDS_MAX: u64 = 60;
 /// A process that was suspended for longer than this assumes that it may have missed the eviction
 /// of a machine.
 pub(crate) const VAULT_PAUSE_SECONDS_MAX: u64 = 30;
@@ -154,6 +158,11 @@ const _: () = assert!(
 const _: () = assert!(CLUSTER_DOCUMENTS_KNOWN_MAX * 42 + 1024 < CLUSTER_COMMAND_BYTES_MAX);
 const _: () = assert!(CLUSTER_SERVES_BYTES_MAX < CLUSTER_FRAME_BYTES_MAX as usize);
 const _: () = assert!(CLUSTER_MACHINES_MAX >= CLUSTER_MEMBERS_MAX);
+// A start outlasts one call that times out, and the pause before lost keys are sent again.
+const _: () = assert!(VAULT_START_REPORTS_SECONDS_MAX > VAULT_CALL_SECONDS_MAX);
+const _: () = assert!(
+    VAULT_START_KEYS_SECONDS_MAX > VAULT_START_REPORTS_SECONDS_MAX + VAULT_PAUSE_SECONDS_MAX
+);
 const _: () = assert!(CLUSTER_SILENCE_MS >= 3 * CLUSTER_REPORT_MS);
 const _: () = assert!(CLUSTER_LEASE_MS >= 3 * CLUSTER_POLL_MS);
 const _: () = assert!(CLUSTER_ELECTION_MS_MIN > CLUSTER_HEARTBEAT_MS);

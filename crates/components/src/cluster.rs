@@ -57,6 +57,7 @@ use crate::listeners::Listeners;
 use crate::registry::{ServiceRegistry, ServiceShared, is_cluster_wide};
 
 mod commands;
+mod expected_keys;
 mod fence;
 mod local_node;
 mod offer;

@@ -110,6 +110,16 @@ impl Cluster {
         None
     }
 
+    /// Returns `false`: no keys come from other nodes.
+    pub fn expects_keys(&self) -> bool {
+        false
+    }
+
+    /// Returns `false`: no other node renews credentials.
+    pub fn needs_unlock(&self, _: &ServiceShared) -> bool {
+        false
+    }
+
     /// Returns `None`: there are no other nodes with which to compare the service's protections.
     pub fn protection_difference(&self, _: &ServiceShared) -> Option<String> {
         None

@@ -169,6 +169,13 @@ impl Running {
         self.components.cluster.command(command)
     }
 
+    /// Whether another node of the cluster may be about to open keys that are locked since the
+    /// start. Is `false` after a minute at the latest.
+    #[doc(hidden)]
+    pub fn expects_keys(&self) -> bool {
+        self.components.cluster.expects_keys()
+    }
+
     /// Returns a file descriptor that passes the decrypted keys to the new process of an upgrade
     /// (`Unlocker::with_inherited`); `None` if no sealed key is open. Any process that has the
     /// descriptor can read the keys.

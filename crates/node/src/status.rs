@@ -36,8 +36,8 @@ use rustbalance_types::clock::rfc3339;
 use rustbalance_types::lost_lines;
 use rustbalance_types::role::Role;
 use rustbalance_types::stage::Stage;
-use rustbalance_vault::ServiceKeys;
 use rustbalance_vault::service::days_left;
+use rustbalance_vault::{KeysKind, ServiceKeys};
 
 use crate::bootstrap::Bootstrap;
 use crate::components::Components;
@@ -49,6 +49,7 @@ pub(crate) fn full_status(components: &Components) -> FullStatus {
     status.extension.config_file = components.config_file.get().cloned();
     for (service, shared) in status.extension.services.iter_mut().zip(&served) {
         service.added = shared.is_added;
+        service.needs_unlock = components.cluster.needs_unlock(shared);
         service.hostname_file_error = components.hostname_files.error(shared.name());
         service.pow_queue_rate = shared.service.pow.as_ref().map(|pow| pow.queue_rate());
     }
@@ -303,11 +304,14 @@ fn service_status(
 /// Returns the status of a service's keys. `reported` is the publisher's view of them. `advice` is
 /// the cluster's message about missing keys, which replaces the publisher's reason.
 fn vault_status(keys: &ServiceKeys, reported: &KeysStatus, advice: Option<String>) -> VaultStatus {
+    // With borrowed credentials, this node is in the same state as the node that has sent them.
+    let has_borrowed = keys.has_borrowed_credentials(SystemTime::now());
     VaultStatus {
-        kind: keys.kind(),
+        kind: if has_borrowed { KeysKind::Credentials } else { keys.kind() },
         // Check the keys themselves, since the publisher reports nothing until there is a Tor
         // directory.
         state: match keys {
+            ServiceKeys::Locked(_) if has_borrowed => KeysState::Open,
             ServiceKeys::Locked(_) => KeysState::Locked,
             _ => reported.state,
         },

@@ -265,7 +265,8 @@ impl Credentials {
     ///
     /// # Errors
     /// [`NoCredentials`], if the file is damaged.
-    pub(crate) fn excerpt(&self, window: Window) -> Result<Option<Credentials>, NoCredentials> {
+    #[doc(hidden)]
+    pub fn excerpt(&self, window: Window) -> Result<Option<Credentials>, NoCredentials> {
         let common = self.window.intersection(window);
         let collect =
             |window| Credentials::collect(self.address, window, |public| self.period(public));
@@ -415,6 +416,16 @@ impl Credentials {
     /// file.
     pub fn guard(&self) -> Option<FileProtection> {
         self.file_protection
+    }
+
+    /// Whether the master key of the address has certified the signing key of every period. The
+    /// counter keys cannot be checked. Verifies about 50 signatures for each day.
+    #[doc(hidden)]
+    pub fn is_authentic(&self) -> bool {
+        self.window.periods().all(|period| {
+            let Ok(public) = PublicPeriod::of(self.address, period) else { return false };
+            self.period(public).is_ok_and(|credentials| credentials.is_authentic())
+        })
     }
 
     /// Whether both have the same contents and the same `warn_before`.

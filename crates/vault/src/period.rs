@@ -159,6 +159,13 @@ impl PeriodCredentials {
         }
     }
 
+    /// Whether the period's blinded key has signed every certificate of the signing key.
+    pub(crate) fn is_authentic(&self) -> bool {
+        let lifetime = Duration::from_secs(DESCRIPTOR_CERT_LIFETIME_SECONDS);
+        expiry_hours(self.public.time_period)
+            .all(|hour| self.certificate(time_of(hour) - lifetime).is_ok())
+    }
+
     /// The secret key with which the service reads its own descriptors under client authorization.
     /// It is the same on every node, and also seeds their `auth-client` lines and order of points.
     pub fn reader_key(&self) -> [u8; 32] {

@@ -42,8 +42,8 @@ pub struct Locked {
     /// Whether the publisher must also drop the credentials of the periods that it is publishing
     /// now (`vault lock --all`).
     pub all: bool,
-    /// Credentials that were stored outside the sealed file (`[vault] stored_periods`). The service
-    /// publishes with them while the keys are locked.
+    /// Credentials that were stored outside the sealed file (`[vault] stored_periods`), or that
+    /// another node has sent. The service publishes with them while the keys are locked.
     pub stored: Option<Arc<Credentials>>,
 }
 
@@ -109,6 +109,14 @@ impl ServiceKeys {
     /// credentials for the *live* periods, which are the periods that it is publishing now.
     pub fn leaves_live(&self) -> bool {
         matches!(self, ServiceKeys::Locked(Locked { all: false, .. }))
+    }
+
+    /// Whether the keys are locked, but the service has *borrowed* credentials that last beyond
+    /// `now`. Such credentials come from another node of the cluster, and are in no file.
+    #[doc(hidden)]
+    pub fn has_borrowed_credentials(&self, now: SystemTime) -> bool {
+        let ServiceKeys::Locked(Locked { stored: Some(stored), .. }) = self else { return false };
+        stored.guard().is_none() && stored.window().until() > now
     }
 
     /// Returns how the keys' file is protected on disk; `None` if they are locked or were not read

@@ -53,6 +53,9 @@ pub struct StatusExtension {
 pub struct ServiceStatusExtension {
     /// Whether the service was added at run time.
     pub added: bool,
+    /// Whether the service runs on credentials while no node of its cluster has the sealed master
+    /// key open. `vault unlock` is then due before `vault.until`.
+    pub needs_unlock: bool,
     /// The setting `hostname_file` names a file that should contain the onion address. If the file
     /// does not contain the address, this is the reason.
     pub hostname_file_error: Option<String>,

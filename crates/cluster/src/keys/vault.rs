@@ -18,15 +18,21 @@
 //! 3. If the open node's [`record`] of grants and evictions allows it, that node sends the keys on
 //!    the same connection, encrypted to the public key in the request.
 //!
+//! A node without the master key hands on its credentials in the same way.
+//!
 //! A report is trusted only if it answers a call to the admitted address. So a copy of the
 //! machine's disk can call other nodes from elsewhere, but gets no keys. This module does not use
 //! the Raft log: it works without a majority, and a member cannot get keys by writing to the log.
 
+mod advice;
 mod commands;
+mod credentials;
 mod exchange;
 pub mod record;
 #[cfg(test)]
 pub(crate) mod testing;
+#[cfg(test)]
+mod tests;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::net::SocketAddr;
@@ -67,6 +73,8 @@ pub struct LocalService {
     /// Whether the service needs keys from another node: its keys are locked, or its credentials
     /// expire soon.
     pub needs_keys: bool,
+    /// Whether the service needs keys, and has no credentials or ones that expire soon.
+    pub takes_credentials: bool,
     /// The authorized clients; `None` for a public service.
     pub clients: Option<ClientEntries>,
 }
@@ -90,7 +98,8 @@ pub trait LocalKeys: Send + Sync {
     fn is_strict(&self) -> bool;
 
     /// Returns a service's keys for another node. `grant` is not a signed statement here: it only
-    /// chooses between the master key and credentials.
+    /// chooses between the master key and credentials. Locked keys give the credentials that they
+    /// have beside the sealed file.
     fn keys_for(&self, service: &str, grant: Grant) -> Result<Handed, NotGiven>;
 
     /// Returns the contents of the sealed file that holds a service's master key.
@@ -157,6 +166,11 @@ struct VaultState {
     polled_ms: Option<u64>,
     /// Whether the last lock or wipe could not remove a file.
     has_files_left: bool,
+    /// Whether an informed node without the master key has sent this node credentials. This node
+    /// then counts as informed when it hands credentials on, but never for the master key.
+    is_informed_for_credentials: bool,
+    /// When this process began to call the other nodes, by [`clock::now`].
+    started_at: Duration,
 }
 
 /// This node's information about another machine.
@@ -191,6 +205,7 @@ impl VaultState {
     /// again. Called when this node may have missed an eviction.
     fn forget_reports(&mut self) {
         self.record.is_informed = false;
+        self.is_informed_for_credentials = false;
         self.peers.values_mut().for_each(|peer| peer.report = None);
     }
 
@@ -233,7 +248,8 @@ impl ClusterVault {
         let record = VaultRecord::load(&host.state_dir)?;
         let stored = Mutex::new(record.clone());
         let record = VaultRecord { is_informed: false, ..record };
-        let state = Mutex::new(VaultState { record, ..VaultState::default() });
+        let started_at = clock::now();
+        let state = Mutex::new(VaultState { record, started_at, ..VaultState::default() });
         let poll_again = Notify::new();
         let report_arrived = watch::Sender::default();
         Ok(ClusterVault { host, keys, state, stored, poll_again, report_arrived })
@@ -253,6 +269,7 @@ impl ClusterVault {
     /// process was informed, this process is too, without waiting for every machine's report.
     pub async fn run(self: &Arc<Self>, takes_over: bool) {
         self.reload_record(takes_over);
+        self.state().started_at = clock::now();
         let mut tasks = JoinSet::new();
         let mut calls = BTreeMap::<Name32, AbortHandle>::new();
         let mut last_report = None;
@@ -378,51 +395,21 @@ impl ClusterVault {
             .filter(wants_keys)
             .map(|service| (service.onion.clone(), service.keys.kind()))
             .collect();
+        let takes_credentials: BTreeSet<String> = services
+            .iter()
+            .filter(|service| service.takes_credentials && wanted.contains_key(&service.onion))
+            .map(|service| service.onion.clone())
+            .collect();
         state.request = (!wanted.is_empty()).then(|| {
             let key = state.request.take().map(|(_, key)| key);
             let key = key.unwrap_or_else(|| Arc::new(ReceiverKey::generate()));
-            (VaultKeyRequest { to: Name32(*key.public()), wanted }, key)
+            (VaultKeyRequest { to: Name32(*key.public()), wanted, takes_credentials }, key)
         });
         let advice = self.refusal_advice(state);
         if let Some(advice) = advice.as_ref().filter(|_| advice != state.logged_advice) {
             tracing::warn!("this node gets no keys: {advice}");
         }
         state.logged_advice = advice;
-    }
-
-    /// Returns advice for the operator, if an open node refuses this node's request for keys.
-    fn refusal_advice(&self, state: &VaultState) -> Option<String> {
-        let (request, _) = state.request.as_ref()?;
-        let reachable = state.peers.values().filter(|peer| !peer.is_unreachable);
-        let refusals = reachable.filter_map(|peer| peer.report.as_ref()?.refusal);
-        let refusal = refusals.max_by_key(|refusal| refusal.is_lifted_by_approval())?;
-        Some(match refusal.is_lifted_by_approval() {
-            true => {
-                let code = request.code(self.me(), self.host.address);
-                format!("{refusal}; run `rustbalance cluster approve {code}` on an open node")
-            }
-            false => format!("{refusal}; join with a ticket of `cluster ticket --grant`"),
-        })
-    }
-
-    /// Returns why this node lacks the keys of an onion address, and what the operator can do.
-    pub fn advice(&self, onion: &str) -> Option<String> {
-        const UNLOCK: &str = "run `rustbalance vault unlock` on a node that has the sealed key";
-        let is_locked_service = |service: &LocalService| {
-            service.onion == onion && matches!(*service.keys, ServiceKeys::Locked(_))
-        };
-        let (is_locked, state) =
-            (self.keys.local_services().iter().any(is_locked_service), self.state());
-        let is_requested =
-            state.request.as_ref().is_some_and(|(request, _)| request.wanted.contains_key(onion));
-        match self.refusal_advice(&state) {
-            _ if is_locked && state.record.is_locked_by_command(onion) => {
-                Some(format!("a command has locked the keys; {UNLOCK}"))
-            }
-            _ if !is_requested => None,
-            Some(advice) => Some(format!("this node gets no keys: {advice}")),
-            None => Some(format!("this node waits for keys from an open node; {UNLOCK}")),
-        }
     }
 
     /// Whether the last report of another machine shows locked keys; `None` without a report.

@@ -37,7 +37,7 @@ pub(crate) struct VaultReport {
     /// Whether the node has `[vault] rejoin = "approve"`. With that setting, the operator must
     /// approve a request for keys with `cluster approve`.
     pub(crate) is_strict: bool,
-    /// Whether the node has a service whose keys are locked.
+    /// Whether the node has a service whose keys are locked, and that has borrowed no credentials.
     pub(crate) is_locked: bool,
     /// Whether the node stores the keys of a service unencrypted, so that they cannot be locked.
     pub(crate) has_plain_keys: bool,
@@ -61,6 +61,33 @@ pub(crate) struct VaultReport {
     pub(crate) request: Option<VaultKeyRequest>,
     /// Why the sender of this report refuses the receiver's key request.
     pub(crate) refusal: Option<KeysRefusal>,
+    /// The keys that the node can hand on, by onion address. `None` from an earlier release.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) held: Option<BTreeMap<String, HeldKeys>>,
+}
+
+impl VaultReport {
+    /// Returns the keys of an onion address that the node can hand on. A node of an earlier release
+    /// hands keys on only while its master key is open.
+    pub(crate) fn held_keys(&self, onion: &str) -> HeldKeys {
+        let is_of_master = |grant: &MasterSigned<NodeGrant>| {
+            grant.onion == onion && grant.says.kind == KeysKind::Master
+        };
+        match &self.held {
+            Some(held) => held.get(onion).copied().unwrap_or(HeldKeys::Nothing),
+            None if !self.is_locked && self.grants.iter().any(is_of_master) => HeldKeys::Master,
+            None => HeldKeys::Nothing,
+        }
+    }
+}
+
+/// The keys of one onion address that a node can hand on. A greater value is worth more.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub(crate) enum HeldKeys {
+    Nothing,
+    /// Credentials that end at this time.
+    Credentials(u64),
+    Master,
 }
 
 /// The operator's commands that apply to the whole cluster. Each field has the time at which that
@@ -84,6 +111,10 @@ pub(crate) struct VaultKeyRequest {
     pub(crate) to: Name32,
     /// The kind of keys that the node wants, by onion address.
     pub(crate) wanted: BTreeMap<String, KeysKind>,
+    /// The onion addresses for which the node also takes [`SealedCredentials`], if they end later
+    /// than its own. Empty from an earlier release.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub(crate) takes_credentials: BTreeSet<String>,
 }
 
 impl VaultKeyRequest {
@@ -143,6 +174,9 @@ impl KeysRefusal {
 #[derive(Serialize, Deserialize)]
 pub(crate) struct HandOver {
     pub(crate) keys: Vec<SealedKeys>,
+    /// The keys of the onion addresses whose master key is not open on the sender.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(crate) credentials: Vec<SealedCredentials>,
     /// Whether the sender knows of all evictions.
     pub is_informed: bool,
     /// The newest grants that the sender knows.
@@ -159,6 +193,19 @@ pub(crate) struct SealedKeys {
     /// Whether the keys come from a sealed file, and so must not be stored unsealed.
     pub(crate) is_from_sealed: bool,
     /// The encrypted keys, in Base64.
+    pub(crate) sealed: String,
+}
+
+/// The credentials of one onion address, encrypted to the public key in a request. They come
+/// without a new grant, because their sender cannot sign one.
+#[derive(Serialize, Deserialize)]
+pub(crate) struct SealedCredentials {
+    pub(crate) onion: String,
+    /// Whether the credentials come from a sealed key, and so must not be stored unsealed.
+    pub(crate) is_from_sealed: bool,
+    /// Whether the sender may hand credentials on without having heard all nodes itself.
+    pub(crate) is_informed: bool,
+    /// The encrypted credentials, in Base64.
     pub(crate) sealed: String,
 }
 

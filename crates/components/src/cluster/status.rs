@@ -6,6 +6,7 @@
 //! majority of its cluster.
 
 use std::sync::Arc;
+use std::time::SystemTime;
 
 use rustbalance_admin::status::{
     ClusterDescriptor, ClusterStatus, KeysState, NodeRole, NodeState, NodeStatus,
@@ -139,8 +140,10 @@ impl LocalNode {
         serves.insert(member.id(), node.serves());
         let clocks = member.clocks();
         let local_services = self.keys.local_services();
-        let is_locked_here =
-            local_services.iter().any(|local| matches!(*local.keys, ServiceKeys::Locked(_)));
+        let is_locked_here = local_services.iter().any(|local| {
+            matches!(*local.keys, ServiceKeys::Locked(_))
+                && !local.keys.has_borrowed_credentials(SystemTime::now())
+        });
         let shortfalls = self.missing_protections(node);
         let status_of = |(id, record): (&MemberId, &MemberRecord)| {
             let served = serves.get(id);

@@ -9,7 +9,8 @@
 //!
 //! Received keys are stored like keys that were copied by hand: a start, a reload and an upgrade
 //! read them from their files. If the sender's key file is sealed (encrypted), the receiver stores
-//! the master key sealed too, and keeps credentials in memory only.
+//! the master key sealed too, and keeps credentials in memory only. A service whose own sealed
+//! master key is locked *borrows* credentials: it stays locked, and keeps them in memory beside it.
 //!
 //! A *form* is a service with one configuration. During a reload a service has two forms.
 
@@ -32,7 +33,9 @@ use rustbalance_cluster::ticket::Grant;
 use rustbalance_onion::ServiceSettings;
 use rustbalance_onion::rendezvous::referral::Taken;
 use rustbalance_vault::client_keys::ClientEntries;
-use rustbalance_vault::{Credentials, KeysKind, MasterKey, ServiceKeys, Window};
+use rustbalance_vault::{
+    Credentials, KeysKind, Locked, MasterKey, NoCredentials, ServiceKeys, Window,
+};
 use zeroize::Zeroizing;
 
 pub(crate) use self::error::NotTaken;
@@ -91,6 +94,38 @@ fn wait_for_periods(service: &ServiceShared) -> Option<Window> {
     }
 }
 
+/// Returns a service's credentials for another node. `excerpt` makes credentials for those periods
+/// of a window that this node's keys cover.
+fn credentials_for_node(
+    service: &ServiceShared,
+    excerpt: impl FnOnce(Window) -> Result<Option<Credentials>, NoCredentials>,
+) -> Result<Handed, NotGiven> {
+    let name = service.name();
+    let refused = |why: &str| NotGiven(format!("service {name:?}: {why}"));
+    let live = wait_for_periods(service);
+    let window = live.and_then(|live| live.lasting(CLUSTER_CREDENTIALS_PERIODS));
+    let window = window
+        .ok_or_else(|| refused("the other node has no Tor directory yet: try again in a minute"))?;
+    let excerpt = excerpt(window).map_err(|error| refused(&error.to_string()))?;
+    let excerpt =
+        excerpt.ok_or_else(|| refused("the credentials of the other node end too soon"))?;
+    let contents = Zeroizing::new(excerpt.as_bytes().to_vec());
+    Ok(Handed { service: name.to_owned(), kind: KeysKind::Credentials, contents })
+}
+
+/// Whether credentials end so soon that a node asks for later ones.
+fn ends_soon(credentials: &Credentials) -> bool {
+    let window = credentials.window();
+    window.until() < SystemTime::now() + window.period_length() * CLUSTER_RENEWAL_PERIODS
+}
+
+/// Returns a locked master key with borrowed credentials, and a text that says how they are kept.
+fn with_borrowed(locked: &Locked, credentials: Credentials) -> (Arc<ServiceKeys>, String) {
+    let locked = Locked { stored: Some(Arc::new(credentials)), ..locked.clone() };
+    let how = "the credentials are in memory only, and the master key stays locked";
+    (Arc::new(ServiceKeys::Locked(locked)), how.to_owned())
+}
+
 /// Returns those settings of a service that must be the same on all nodes.
 fn common_settings(settings: &ServiceSettings, onion: Option<&str>) -> Configured {
     let pairs = [
@@ -122,16 +157,20 @@ impl LocalKeys for Keys {
                     can_store && self.vault.existing_source(form.name()).is_some()
                 }
                 ServiceKeys::Credentials(credentials) => {
-                    let window = credentials.window();
-                    let soon = SystemTime::now() + window.period_length() * CLUSTER_RENEWAL_PERIODS;
-                    window.until() < soon && self.receiving_service(form.name()).is_some()
+                    ends_soon(credentials) && self.receiving_service(form.name()).is_some()
                 }
+            };
+            let takes_credentials = match &*keys {
+                ServiceKeys::Locked(locked) => {
+                    needs_keys && locked.stored.as_deref().is_none_or(ends_soon)
+                }
+                _ => needs_keys,
             };
             let name = form.name().to_owned();
             let onion = form.onion.clone();
             let is_sealed = self.vault.is_sealed(form);
             let clients = form.service.client_entries();
-            LocalService { name, onion, keys, is_sealed, needs_keys, clients }
+            LocalService { name, onion, keys, is_sealed, needs_keys, takes_credentials, clients }
         };
         self.registry.served().iter().filter(|form| is_cluster_wide(form)).map(local).collect()
     }
@@ -142,6 +181,14 @@ impl LocalKeys for Keys {
     }
 
     fn keys_for(&self, service: &str, grant: Grant) -> Result<Handed, NotGiven> {
+        if grant == Grant::Credentials
+            && let Some(form) = self.served().into_iter().find(|form| form.name() == service)
+        {
+            let keys = Arc::clone(&form.keys.borrow());
+            if let ServiceKeys::Locked(Locked { stored: Some(stored), .. }) = &*keys {
+                return credentials_for_node(&form, |window| stored.excerpt(window));
+            }
+        }
         self.give(service, grant)
     }
 
@@ -211,34 +258,23 @@ impl Keeper for Keys {
             found.ok_or_else(|| NotGiven(format!("the other node has no service {service:?}")))?;
         let keys = Arc::clone(&found.keys.borrow());
         let refused = |why: &str| NotGiven(format!("service {service:?}: {why}"));
-        let (kind, contents) = match (grant, &*keys) {
-            (_, ServiceKeys::Locked(_)) => {
-                return Err(refused(
-                    "its keys are locked on the other node: open them there (`rustbalance vault \
-                     unlock`), and join again with the same ticket",
-                ));
-            }
-            (Grant::None, _) => return Err(refused("the ticket grants no keys")),
+        match (grant, &*keys) {
+            (_, ServiceKeys::Locked(_)) => Err(refused(
+                "its keys are locked on the other node: open them there (`rustbalance vault \
+                 unlock`), and join again with the same ticket",
+            )),
+            (Grant::None, _) => Err(refused("the ticket grants no keys")),
             (Grant::Master, ServiceKeys::Master(master)) => {
-                (KeysKind::Master, master.to_tor_file_bytes())
+                let contents = master.to_tor_file_bytes();
+                Ok(Handed { service: service.to_owned(), kind: KeysKind::Master, contents })
             }
             (Grant::Master, ServiceKeys::Credentials(_)) => {
-                return Err(refused("the other node has credentials, and no master key"));
+                Err(refused("the other node has credentials, and no master key"))
             }
             (Grant::Credentials, keys) => {
-                let live = wait_for_periods(found);
-                let window = live.and_then(|live| live.lasting(CLUSTER_CREDENTIALS_PERIODS));
-                let window = window.ok_or_else(|| {
-                    refused("the other node has no Tor directory yet: try again in a minute")
-                })?;
-                // An excerpt is credentials for those periods of `window` that `keys` cover.
-                let excerpt = keys.excerpt(window).map_err(|error| refused(&error.to_string()))?;
-                let excerpt = excerpt
-                    .ok_or_else(|| refused("the credentials of the other node end too soon"))?;
-                (KeysKind::Credentials, Zeroizing::new(excerpt.as_bytes().to_vec()))
+                credentials_for_node(found, |window| keys.excerpt(window))
             }
-        };
-        Ok(Handed { service: service.to_owned(), kind, contents })
+        }
     }
 }
 
@@ -381,7 +417,8 @@ impl Keys {
             None if existing.is_some() => return Err(NotTaken::OtherAddress),
             _ => {}
         }
-        match existing.map(|existing| Arc::clone(&existing.keys.borrow())).as_deref() {
+        let before = existing.map(|existing| Arc::clone(&existing.keys.borrow()));
+        match before.as_deref() {
             // The service already has the master key, which may have just arrived.
             Some(ServiceKeys::Master(_)) => return Ok(None),
             Some(before @ ServiceKeys::Credentials(_))
@@ -392,10 +429,16 @@ impl Keys {
             _ => {}
         }
         let receiver = self.receiving_service(name);
-        let Some((keys, how)) = store(&self.vault, receiver.as_ref(), handed, terms, &received)?
-        else {
-            return Ok(None);
+        let installed = match (before.as_deref(), received) {
+            (Some(ServiceKeys::Locked(locked)), ServiceKeys::Credentials(credentials))
+                if locked.kind == KeysKind::Master
+                    && self.vault.existing_source(name).is_some() =>
+            {
+                Some(with_borrowed(locked, credentials))
+            }
+            (_, received) => store(&self.vault, receiver.as_ref(), handed, terms, &received)?,
         };
+        let Some((keys, how)) = installed else { return Ok(None) };
         tracing::info!(service = name, "keys have come from another node: {how}");
         // While a service is reconfigured, the registry has its old and its new form.
         let forms = self.registry.all().into_iter().filter(|form| form.onion == onion);

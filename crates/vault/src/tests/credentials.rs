@@ -239,3 +239,24 @@ fn a_window_is_bounded() {
     assert!(Window::new(SystemTime::UNIX_EPOCH, 1, 1440, 720).is_none());
     assert!(Window::new(SystemTime::UNIX_EPOCH + DAY * 365 * 500_000, 1, 1440, 0).is_none());
 }
+
+/// Proves that a file with a correct digest is not enough: another address, another signing key and
+/// a changed signature are all found.
+#[test]
+fn only_the_master_key_makes_authentic_credentials() {
+    use digest::Digest as _;
+    let genuine = file(&MasterKey::generate());
+    let is_authentic = |at: usize, replacement: &[u8]| {
+        let mut bytes = genuine.clone();
+        let end = bytes.len() - 32;
+        bytes[at..at + replacement.len()].copy_from_slice(replacement);
+        let digest = tor_llcrypto::d::Sha3_256::digest(&bytes[..end]);
+        bytes[end..].copy_from_slice(&digest);
+        Credentials::from_bytes(bytes).expect("the digest fits").is_authentic()
+    };
+    assert!(is_authentic(0, &[]));
+    let other = MasterKey::generate().onion_address();
+    assert!(!is_authentic(28, other.public_key()), "the address");
+    assert!(!is_authentic(80, &[7; 32]), "the first signing key");
+    assert!(!is_authentic(genuine.len() - 32 - 64, &[7; 32]), "the last signature");
+}

@@ -83,6 +83,19 @@ pub(super) static FAMILIES: &[Family] = &[
         },
     ),
     gauge(
+        "cluster_needs_unlock",
+        Unitless,
+        &["service"],
+        "Whether a service runs on credentials while no node has its sealed master key open.",
+        |status, out| {
+            if status.cluster.is_some() {
+                for (service, extension) in status.services.iter().zip(&status.extension.services) {
+                    out.add(&[&service.name], extension.needs_unlock);
+                }
+            }
+        },
+    ),
+    gauge(
         "cluster_node_points",
         Unitless,
         &["node"],

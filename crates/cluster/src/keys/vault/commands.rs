@@ -56,8 +56,8 @@ pub enum ApprovalError {
         "no node asks with this code; `rustbalance status` on that node prints its current one"
     )]
     Unknown,
-    /// The master key is not unlocked on this node.
-    #[error("the master key is not open on this node; approve on a node where it is")]
+    /// This node has no keys that the requesting node can use.
+    #[error("this node has no open master key and no later credentials; approve on another node")]
     Closed,
     /// The request is refused for a reason that an approval cannot override.
     #[error("{0}; give the node a ticket of `cluster ticket --grant`")]
@@ -270,15 +270,15 @@ impl ClusterVault {
         };
         let (machine, name) = {
             let mut state = self.state();
-            let mut peers = state.peers.iter_mut();
-            let found = peers.find_map(|(machine, peer)| {
-                Some((*machine, request_with_code(*machine, peer)?, peer))
+            let found = state.peers.iter().find_map(|(machine, peer)| {
+                request_with_code(*machine, peer)?;
+                Some((*machine, peer.report.as_ref()?))
             });
-            let (machine, request, peer) = found.ok_or(ApprovalError::Unknown)?;
-            let mut open = services.iter().filter(|service| service.master().is_some());
-            if !open.any(|service| request.wanted.contains_key(&service.onion)) {
+            let (machine, report) = found.ok_or(ApprovalError::Unknown)?;
+            if !services.iter().any(|service| state.can_send(service, report)) {
                 return Err(ApprovalError::Closed);
             }
+            let peer = state.peers.get_mut(&machine).ok_or(ApprovalError::Unknown)?;
             (peer.approved_code, peer.last_sent) = (Some(code.clone()), None);
             peer.call_now.notify_one();
             (machine, peer.name.clone())

@@ -6,8 +6,8 @@
 //! such a call, because an incoming call may come from a copy of the machine's disk.
 //!
 //! A *grant* is a statement, signed by a service's master key, that a machine at an address may
-//! have that service's keys. The field `says` of a signed grant is that statement. Every hand-over
-//! of keys comes with a new grant.
+//! have that service's keys. The field `says` of a signed grant is that statement. A node with
+//! the master key sends a new grant with every hand-over of keys.
 //!
 //! A *strict* node has `[vault] rejoin = "approve"`. An *informed* node knows of all evictions of
 //! machines from the cluster. If any node is strict, or if the sender of keys is not informed, the
@@ -37,7 +37,7 @@ use crate::limits::{
 use crate::link::LinkError;
 use crate::protocol::Request;
 use crate::protocol::vault::{
-    GrantTerms, HandOver, SealedKeys, VaultCall, VaultKeyRequest, VaultReport,
+    GrantTerms, HandOver, KeysRefusal, SealedKeys, VaultCall, VaultKeyRequest, VaultReport,
 };
 use crate::raft::Peer;
 use crate::raft::network::{Asker, MemberClient};
@@ -55,13 +55,6 @@ pub(super) fn is_plausible(at_ms: u64) -> bool {
     at_ms <= clock::wall_ms().saturating_add(VAULT_CLOCK_AHEAD_MS_MAX)
 }
 
-/// Whether a report asks for the keys of a service whose master key is unlocked on this node.
-fn can_send_keys(report: &VaultReport, services: &[LocalService]) -> bool {
-    let Some(request) = &report.request else { return false };
-    let mut open = services.iter().filter(|service| service.master().is_some());
-    open.any(|service| request.wanted.contains_key(&service.onion))
-}
-
 impl ClusterVault {
     /// Builds the report that this node sends to `machine`.
     pub(super) fn report(&self, machine: Name32) -> VaultReport {
@@ -69,13 +62,16 @@ impl ClusterVault {
         let is_strict = self.keys.is_strict();
         let (me, state) = (self.me(), self.state());
         let record = &state.record;
+        let now = SystemTime::now();
+        let held = |service: &LocalService| (service.onion.clone(), state.held_keys(service));
         VaultReport {
             name: self.host.name.clone(),
             address: self.host.address,
             is_strict,
-            is_locked: services
-                .iter()
-                .any(|service| matches!(*service.keys, ServiceKeys::Locked(_))),
+            is_locked: services.iter().any(|service| {
+                matches!(*service.keys, ServiceKeys::Locked(_))
+                    && !service.keys.has_borrowed_credentials(now)
+            }),
             has_plain_keys: services.iter().any(|service| !service.is_sealed),
             has_files_left: state.has_files_left,
             latest_ms: record.latest_ms(),
@@ -95,6 +91,7 @@ impl ClusterVault {
                 .collect(),
             request: state.request.as_ref().map(|(request, _)| request.clone()),
             refusal: state.peers.get(&machine).and_then(|peer| peer.refusal),
+            held: Some(services.iter().map(held).collect()),
         }
     }
 
@@ -250,28 +247,41 @@ impl ClusterVault {
 
     /// Builds the message with the keys that `machine` requests in its report `theirs`. Returns
     /// `None` if it gets no keys. The report must come from the machine's stored address. Blocks.
-    fn build_hand_over(&self, machine: Name32, theirs: &VaultReport) -> Option<HandOver> {
+    pub(super) fn build_hand_over(
+        &self,
+        machine: Name32,
+        theirs: &VaultReport,
+    ) -> Option<HandOver> {
         let request = theirs.request.as_ref()?;
         self.reload_membership();
         let mut services = self.keys.local_services();
-        services.retain(|service| {
-            service.master().is_some() && request.wanted.contains_key(&service.onion)
-        });
+        services.retain(|service| self.state().can_send(service, theirs));
         let is_strict = self.keys.is_strict();
         self.state().retain_allowed(machine, theirs, &mut services, is_strict)?;
-        let seal = |service: &LocalService| {
-            let sealed = self.seal_keys(machine, theirs, request, service);
-            sealed.inspect_err(|why| tracing::warn!("another node gets no keys: {why}")).ok()
-        };
-        let keys: Vec<SealedKeys> = services.iter().filter_map(seal).collect();
+        let mut keys = Vec::new();
+        let mut credentials = Vec::new();
+        for service in &services {
+            let result = if service.master().is_some() {
+                self.seal_keys(machine, theirs, request, service).map(|sealed| keys.push(sealed))
+            } else {
+                let sealed = self.seal_credentials(machine, theirs, request, service);
+                sealed.map(|sealed| credentials.push(sealed))
+            };
+            if let Err(why) = result {
+                tracing::warn!("another node gets no keys: {why}");
+            }
+        }
+        if keys.is_empty() && credentials.is_empty() {
+            return None;
+        }
         let mut state = self.state();
         let has_master = keys.iter().any(|sealed| sealed.grant.says.kind == KeysKind::Master);
-        let kind = if has_master { KeysKind::Master } else { keys.first()?.grant.says.kind };
+        let kind = if has_master { KeysKind::Master } else { KeysKind::Credentials };
         state.note_hand_over(machine, kind);
         let record = &state.record;
         let grants = record.grants.clone();
         let strict = record.strict.clone();
-        Some(HandOver { keys, is_informed: record.is_informed, grants, strict })
+        Some(HandOver { keys, credentials, is_informed: record.is_informed, grants, strict })
     }
 
     /// Encrypts one service's keys to the request's public key, and signs a new grant. Blocks.
@@ -309,7 +319,7 @@ impl ClusterVault {
     }
 
     /// Installs the keys that a machine has sent for this node's request. Blocks.
-    fn install_keys(&self, machine: Name32, sent: &HandOver) {
+    pub(super) fn install_keys(&self, machine: Name32, sent: &HandOver) {
         let Some((request, key)) = self.state().request.clone() else { return };
         let me = self.me();
         let services = self.keys.local_services();
@@ -336,18 +346,32 @@ impl ClusterVault {
                 continue;
             }
             let mut state = self.state();
-            state.request = None;
-            state.note_grants(sent.grants.iter().chain([grant]), &services);
-            let strict = sent.strict.iter().filter(|node| state.peers.contains_key(node));
-            let strict: Vec<Name32> = strict.copied().collect();
-            state.record.strict.extend(strict);
+            state.note_received(sent, &services);
+            state.note_grants([grant].into_iter(), &services);
             state.record.is_informed |= sent.is_informed;
+        }
+        for service in &services {
+            let found = sent.credentials.iter().find(|sealed| sealed.onion == service.onion);
+            if let Some(sealed) = found
+                && self.install_credentials(machine, sealed, (&request, &*key), service)
+            {
+                self.state().note_received(sent, &services);
+            }
         }
         self.poll_again.notify_one();
     }
 }
 
 impl VaultState {
+    /// Ends this node's request, and records the grants and strict nodes that came with the keys.
+    fn note_received(&mut self, sent: &HandOver, services: &[LocalService]) {
+        self.request = None;
+        self.note_grants(sent.grants.iter(), services);
+        let strict = sent.strict.iter().filter(|node| self.peers.contains_key(node));
+        let strict: Vec<Name32> = strict.copied().collect();
+        self.record.strict.extend(strict);
+    }
+
     /// Records `grants`. Skips a grant whose machine is not in the cluster, or whose onion address
     /// is not among `services`.
     fn note_grants<'a>(
@@ -388,7 +412,7 @@ impl VaultState {
         let Some(peer) = self.peers.get(&machine) else { return };
         if peer.is_unreachable
             || self.is_new_report(machine, report)
-            || can_send_keys(report, services)
+            || services.iter().any(|service| self.can_send(service, report))
         {
             peer.call_now.notify_one();
         }
@@ -397,14 +421,15 @@ impl VaultState {
     /// Stores a machine's report, and records the grants, evictions and unlocks in it. Returns
     /// whether it differs from the machine's last report. `apply_changes` handles the report's
     /// locks, wipes and authorized clients.
-    fn note_report(
+    pub(super) fn note_report(
         &mut self,
         machine: Name32,
         report: &VaultReport,
         services: &[LocalService],
     ) -> bool {
+        let can_send = services.iter().any(|service| self.can_send(service, report));
         let Some(peer) = self.peers.get_mut(&machine) else { return false };
-        if !can_send_keys(report, services) {
+        if !can_send {
             peer.refusal = None;
         }
         if peer.report.as_ref() == Some(report) {
@@ -470,9 +495,14 @@ impl VaultState {
         let mut refused = None;
         services.retain(|service| {
             let onion = &service.onion;
-            let kind = request.wanted[&service.onion];
+            let has_master = service.master().is_some();
+            let kind = if has_master { request.wanted[onion] } else { KeysKind::Credentials };
             let applicant = Applicant { machine, address, onion, kind };
             match self.record.check_request(applicant, is_strict) {
+                // This is the last check of `check_request`, so all others have passed.
+                Err(KeysRefusal::Uninformed) if !has_master && self.is_informed_for_credentials => {
+                    true
+                }
                 Err(refusal) if !(is_approved && refusal.is_lifted_by_approval()) => {
                     refused = Some(refusal);
                     false

@@ -56,6 +56,7 @@ impl LocalKeys for TestKeys {
             keys: Arc::clone(&self.keys),
             is_sealed: true,
             needs_keys: false,
+            takes_credentials: false,
             clients: Some(self.clients.lock().expect("no test has panicked").clone()),
         }]
     }
@@ -171,7 +172,8 @@ impl TestVault {
     fn ask_for_keys(&self) -> VaultKeyRequest {
         let key = Arc::new(ReceiverKey::generate());
         let wanted = [(self.keys.keys.onion_address().to_string(), KeysKind::Master)].into();
-        let request = VaultKeyRequest { to: Name32(*key.public()), wanted };
+        let request =
+            VaultKeyRequest { to: Name32(*key.public()), wanted, takes_credentials: [].into() };
         self.vault.state().request = Some((request.clone(), key));
         request
     }
@@ -194,7 +196,13 @@ impl TestVault {
         let sealed = seal(&request.to.0, &request.purpose(&me, &machine, &onion), b"the key");
         let sealed = STANDARD.encode(sealed.expect("the request has a valid key"));
         let keys = vec![SealedKeys { grant, is_from_sealed: true, sealed }];
-        let sent = HandOver { keys, is_informed: false, grants: Vec::new(), strict: [].into() };
+        let sent = HandOver {
+            keys,
+            credentials: Vec::new(),
+            is_informed: false,
+            grants: Vec::new(),
+            strict: [].into(),
+        };
         let asker = Asker { identity: self.vault.host.identity.clone(), cluster: [0; 16], id: 0 };
         let peer = Peer { machine, addresses: vec![address.to_string()] };
         let mut client = MemberClient::new(Arc::new(asker), 0, peer);

@@ -111,6 +111,31 @@ fn credentials_from_a_sealed_key_replace_plain_ones_and_stay_in_memory() {
 }
 
 #[test]
+fn a_locked_master_key_borrows_credentials_writes_none_and_drops_them_at_a_lock() {
+    use rustbalance_cluster::keys::vault::LocalKeys as _;
+    use rustbalance_vault::{Locked, ServiceKeys};
+    let directory = tempfile::tempdir().expect("a temporary directory");
+    let (keys, _command) = keys(directory.path());
+    let own = MasterKey::generate();
+    take(&keys, &master(&own)).expect("it is right");
+    keys.served()[0].set_keys(Arc::new(ServiceKeys::Locked(Locked {
+        address: own.onion_address(),
+        kind: KeysKind::Master,
+        since: SystemTime::now(),
+        all: true,
+        stored: None,
+    })));
+    let local = || keys.local_services().remove(0);
+    assert!(local().takes_credentials);
+    take(&keys, &credentials(&own, 30)).expect("they are right");
+    assert!(local().keys.has_borrowed_credentials(SystemTime::now()));
+    assert!(local().needs_keys && !local().takes_credentials, "it asks for the master key alone");
+    assert!(!directory.path().join("shop.periods").exists());
+    assert_eq!(keys.vault.lock(false).expect("the key counts as sealed"), ["shop"]);
+    assert_eq!(local().keys.until(), None);
+}
+
+#[test]
 fn while_a_new_process_takes_over_nothing_is_kept() {
     let directory = tempfile::tempdir().expect("a temporary directory");
     let (keys, _command) = keys(directory.path());

@@ -1,0 +1,109 @@
+//! Says what a node can expect of the other nodes' vaults: whether keys are about to arrive, and if
+//! not, what the operator has to do. The status and the notification of systemd ask. Nothing here
+//! changes any state.
+
+use std::time::{Duration, SystemTime};
+
+use rustbalance_types::clock::rfc3339;
+use rustbalance_vault::{KeysKind, ServiceKeys};
+
+use super::{ClusterVault, LocalService, VaultPeer, VaultState};
+use crate::command::Name32;
+use crate::limits::{VAULT_START_KEYS_SECONDS_MAX, VAULT_START_REPORTS_SECONDS_MAX};
+use crate::protocol::vault::HeldKeys;
+
+const UNLOCK: &str = "run `rustbalance vault unlock` on a node that has the sealed key";
+
+fn is_locked(service: &LocalService) -> bool {
+    matches!(*service.keys, ServiceKeys::Locked(_))
+}
+
+impl ClusterVault {
+    /// Whether this process has just started, and another node may be about to send it keys for a
+    /// locked service. If that node were restarted meanwhile, the cluster could lose those keys.
+    /// `now` is the time of [`crate::clock::now`].
+    pub fn expects_keys(&self, now: Duration) -> bool {
+        let services = self.keys.local_services();
+        let me = self.me();
+        let state = self.state();
+        let waited_seconds = now.saturating_sub(state.started_at).as_secs();
+        let may_send = |machine: &Name32, service: &LocalService| {
+            let report = state.peers.get(machine).and_then(|peer| peer.report.as_ref());
+            let Some(report) = report else {
+                return waited_seconds < VAULT_START_REPORTS_SECONDS_MAX;
+            };
+            let theirs = report.held_keys(&service.onion);
+            let is_wanted = theirs == HeldKeys::Master
+                || service.takes_credentials && theirs > state.held_keys(service);
+            is_wanted && report.refusal.is_none()
+        };
+        let expects = |service: &LocalService| {
+            is_locked(service)
+                && service.needs_keys
+                && !state.record.is_locked_by_command(&service.onion)
+                && state.record.known.iter().any(|other| *other != me && may_send(other, service))
+        };
+        waited_seconds < VAULT_START_KEYS_SECONDS_MAX && services.iter().any(expects)
+    }
+
+    /// Returns the end of this node's credentials for an onion address, if only `vault unlock` can
+    /// renew them: the cluster has a sealed master key, and it is open on no node that answers.
+    pub fn unlock_deadline(&self, onion: &str) -> Option<SystemTime> {
+        let services = self.keys.local_services();
+        let service =
+            services.iter().find(|service| service.onion == onion && service.is_sealed)?;
+        let until = service.keys.until()?;
+        let state = self.state();
+        let has_master_grant = |machine: &Name32| {
+            state.record.grant(*machine, onion).is_some_and(|grant| grant.kind == KeysKind::Master)
+        };
+        let may_have_it_open = |peer: &VaultPeer| {
+            let report = peer.report.as_ref();
+            !peer.is_unreachable
+                && report.is_none_or(|report| report.held_keys(onion) == HeldKeys::Master)
+        };
+        let needs_unlock = state.record.known.iter().any(has_master_grant)
+            && !state.peers.values().any(may_have_it_open);
+        needs_unlock.then_some(until)
+    }
+
+    /// Returns why this node lacks the keys of an onion address, and what the operator can do.
+    pub fn advice(&self, onion: &str) -> Option<String> {
+        let unlock = self.unlock_deadline(onion).map(|until| {
+            let until = rfc3339(until);
+            format!("no node has the master key open, and the credentials end at {until}; {UNLOCK}")
+        });
+        let services = self.keys.local_services();
+        let state = self.state();
+        if services.iter().any(|service| service.onion == onion && is_locked(service))
+            && state.record.is_locked_by_command(onion)
+        {
+            return Some(format!("a command has locked the keys; {UNLOCK}"));
+        }
+        let is_requested =
+            state.request.as_ref().is_some_and(|(request, _)| request.wanted.contains_key(onion));
+        match (self.refusal_advice(&state), unlock) {
+            (_, unlock) if !is_requested => unlock,
+            (Some(advice), None) => Some(format!("this node gets no keys: {advice}")),
+            (Some(advice), Some(unlock)) => {
+                Some(format!("this node gets no keys: {advice}; {unlock}"))
+            }
+            (None, Some(unlock)) => Some(unlock),
+            (None, None) => Some(format!("this node waits for keys from an open node; {UNLOCK}")),
+        }
+    }
+
+    /// Returns advice for the operator, if an open node refuses this node's request for keys.
+    pub(super) fn refusal_advice(&self, state: &VaultState) -> Option<String> {
+        let (request, _) = state.request.as_ref()?;
+        let reachable = state.peers.values().filter(|peer| !peer.is_unreachable);
+        let refusals = reachable.filter_map(|peer| peer.report.as_ref()?.refusal);
+        let refusal = refusals.max_by_key(|refusal| refusal.is_lifted_by_approval())?;
+        Some(if refusal.is_lifted_by_approval() {
+            let code = request.code(self.me(), self.host.address);
+            format!("{refusal}; run `rustbalance cluster approve {code}` on an open node")
+        } else {
+            format!("{refusal}; join with a ticket of `cluster ticket --grant`")
+        })
+    }
+}

@@ -1,0 +1,132 @@
+//! Hands credentials on from a node that does not have the master key open. The calls between the
+//! vaults use this module, and apply the same checks to the receiver as for the master key.
+//!
+//! | | sender with the master key | sender with credentials |
+//! |---|---|---|
+//! | the receiver gets | the keys that it asks for | credentials, if they end later than its own |
+//! | the receiver's grant | is signed anew | stays as it is |
+//! | the receiver verifies | the new grant | the certificates in the credentials |
+//! | an informed sender makes it informed | for all keys | for credentials only |
+//!
+//! A node whose own sealed master key is locked *borrows* such credentials: it keeps them in
+//! memory, and goes on asking for the master key.
+
+use std::time::UNIX_EPOCH;
+
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use rustbalance_vault::transfer::{ReceiverKey, seal};
+use rustbalance_vault::{Credentials, KeysKind};
+
+use super::record::Applicant;
+use super::{ClusterVault, LocalService, VaultState};
+use crate::clock;
+use crate::command::Name32;
+use crate::keys::{Handed, NotGiven};
+use crate::protocol::vault::{
+    GrantTerms, HeldKeys, SealedCredentials, VaultKeyRequest, VaultReport,
+};
+use crate::ticket::Grant;
+
+impl VaultState {
+    /// Returns the keys of a service that this node can hand on. A node that a command has locked
+    /// hands on no credentials.
+    pub(super) fn held_keys(&self, service: &LocalService) -> HeldKeys {
+        if service.master().is_some() {
+            return HeldKeys::Master;
+        }
+        let until = service.keys.until().and_then(|until| until.duration_since(UNIX_EPOCH).ok());
+        let until_ms = until.and_then(|until| u64::try_from(until.as_millis()).ok()).unwrap_or(0);
+        if until_ms > clock::wall_ms() && !self.record.is_locked_by_command(&service.onion) {
+            HeldKeys::Credentials(until_ms)
+        } else {
+            HeldKeys::Nothing
+        }
+    }
+
+    /// Whether this node has keys of a service that a report asks for. The report's sender may
+    /// still be refused.
+    pub(super) fn can_send(&self, service: &LocalService, report: &VaultReport) -> bool {
+        let Some(request) = &report.request else { return false };
+        let onion = &service.onion;
+        match self.held_keys(service) {
+            HeldKeys::Master => request.wanted.contains_key(onion),
+            held => request.takes_credentials.contains(onion) && held > report.held_keys(onion),
+        }
+    }
+}
+
+impl ClusterVault {
+    /// Encrypts this node's credentials for a service to the request's public key. `theirs` is the
+    /// report of `machine` that has the request. Blocks.
+    pub(super) fn seal_credentials(
+        &self,
+        machine: Name32,
+        theirs: &VaultReport,
+        request: &VaultKeyRequest,
+        service: &LocalService,
+    ) -> Result<SealedCredentials, NotGiven> {
+        let onion = &service.onion;
+        let handed = self.keys.keys_for(&service.name, Grant::Credentials)?;
+        let me = self.me();
+        let sealed = seal(&request.to.0, &request.purpose(&me, &machine, onion), &handed.contents);
+        let sealed = STANDARD.encode(sealed.map_err(|error| NotGiven(error.to_string()))?);
+        let state = self.state();
+        // `keys_for` is slow, and the machine may have been evicted in the meantime.
+        let kind = KeysKind::Credentials;
+        let applicant = Applicant { machine, address: theirs.address, onion, kind };
+        if let Err(refusal) = state.record.check_grant(applicant)
+            && !refusal.is_lifted_by_approval()
+        {
+            return Err(NotGiven(refusal.to_string()));
+        }
+        Ok(SealedCredentials {
+            onion: onion.clone(),
+            is_from_sealed: service.is_sealed,
+            is_informed: state.record.is_informed || state.is_informed_for_credentials,
+            sealed,
+        })
+    }
+
+    /// Installs the credentials that `machine` has sent for a service, if this node has asked for
+    /// them and they are authentic. `key` decrypts the answers to `request`. Returns whether the
+    /// credentials were installed. Blocks.
+    pub(super) fn install_credentials(
+        &self,
+        machine: Name32,
+        sent: &SealedCredentials,
+        (request, key): (&VaultKeyRequest, &ReceiverKey),
+        service: &LocalService,
+    ) -> bool {
+        let onion = &service.onion;
+        if !request.takes_credentials.contains(onion) {
+            return false;
+        }
+        let me = self.me();
+        let purpose = request.purpose(&machine, &me, onion);
+        let Ok(sealed) = STANDARD.decode(&sent.sealed) else { return false };
+        let Ok(contents) = key.open(&purpose, &sealed) else { return false };
+        let Ok(credentials) = Credentials::from_bytes(contents.clone()) else { return false };
+        if credentials.onion_address().to_string() != *onion || !credentials.is_authentic() {
+            return false;
+        }
+        let until = Some(credentials.window().until());
+        let has_as_good = |current: &LocalService| {
+            current.onion == *onion && (current.master().is_some() || current.keys.until() >= until)
+        };
+        // Several nodes answer the same request, and another one may have been faster.
+        if self.keys.local_services().iter().any(has_as_good) {
+            return false;
+        }
+        let name = service.name.clone();
+        let handed = Handed { service: name, kind: KeysKind::Credentials, contents };
+        let terms = GrantTerms { is_from_sealed: sent.is_from_sealed, ..GrantTerms::default() };
+        let is_wanted = || !self.state().record.is_locked_by_command(onion);
+        if let Err(why) = self.keys.accept(&handed, &terms, &is_wanted) {
+            tracing::warn!(service = handed.service, "credentials from another node: {why}");
+            return false;
+        }
+        self.state().is_informed_for_credentials |= sent.is_informed;
+        true
+    }
+}
