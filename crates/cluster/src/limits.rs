@@ -112,6 +112,9 @@ pub const CLUSTER_LEAVE_SECONDS_MAX: u64 = 5;
 pub const CLUSTER_CLOCK_JUMP_SECONDS: u64 = 10;
 /// How often a machine that searches for its former cluster polls that cluster's machines.
 pub const CLUSTER_GATHER_MS: u64 = 500;
+/// How long more than half of a cluster's machines wait for the absent voters, before they found
+/// the cluster anew without those.
+pub(crate) const CLUSTER_MOST_WAITING_MS: u64 = 15_000;
 /// How often a member checks whether machines that are absent from its cluster have formed a second
 /// cluster.
 pub const CLUSTER_OTHERS_SECONDS: u64 = 10;

@@ -9,15 +9,18 @@
 //! |---|---|
 //! | some machine is in a cluster that has a leader | join that cluster, without a ticket |
 //! | otherwise, most former voters are waiting | the machine with the newest state refounds |
-//! | otherwise | keep polling, until a timeout |
+//! | otherwise, most known machines are waiting | keep polling, until a short timeout |
+//! | otherwise | keep polling, until the configured timeout |
 //!
 //! A cluster that was refounded by a majority publishes nothing until it has as many members as a
 //! majority of the former voters ([`Founding::members_min`]). A waiting machine joins at most one
 //! cluster.
 //!
-//! After the timeout the waiting machines refound the cluster without a majority, and record the
+//! After a timeout the waiting machines refound the cluster without a majority, and record the
 //! absent machines as *lost* ([`Founding::lost`]). Those may still run a cluster of their own, so
-//! the new cluster publishes only if the HSDirs have no usable descriptor.
+//! the new cluster publishes only if the HSDirs have no usable descriptor. That also holds if most
+//! machines are waiting: a machine that stops gives up its vote, so one absent machine can be a
+//! majority of the voters.
 //!
 //! Machines that remember different voters may found two clusters. So members keep searching for
 //! another cluster (`find_better_cluster`), and the members of the smaller one join the larger.
@@ -37,7 +40,8 @@ use crate::clock;
 use crate::command::{Away, Name32, Rejection};
 use crate::files::StoredMembership;
 use crate::limits::{
-    CLUSTER_ADDRESSES_MAX, CLUSTER_GATHER_MS, CLUSTER_LINK_IDLE_SECONDS_MAX, CLUSTER_OTHERS_SECONDS,
+    CLUSTER_ADDRESSES_MAX, CLUSTER_GATHER_MS, CLUSTER_LINK_IDLE_SECONDS_MAX,
+    CLUSTER_MOST_WAITING_MS, CLUSTER_OTHERS_SECONDS,
 };
 use crate::link::{ClusterId, Link, LinkError, Route};
 use crate::member::answers::{LinkSlot, accept_links, answer_vault, frame_bytes_max};
@@ -68,6 +72,28 @@ impl MovedAddresses {
     }
 }
 
+/// Measures for how long most of the cluster's machines have been waiting.
+#[derive(Default)]
+struct MostWaiting {
+    since: Option<Duration>,
+}
+
+impl MostWaiting {
+    /// Takes the `answers` of one poll. Returns for how long more than half of the known machines,
+    /// including this one, have been waiting while no machine has answered as a member.
+    fn update(
+        &mut self,
+        membership: &StoredMembership,
+        answers: &[(&PeerEndpoint, MeetAnswer)],
+        now: Duration,
+    ) -> Duration {
+        let all_wait = answers.iter().all(|(_, answer)| matches!(answer, MeetAnswer::Waits { .. }));
+        let are_most = (answers.len() + 1) * 2 > known_and_lost(membership).count();
+        self.since = (all_wait && are_most).then_some(self.since.unwrap_or(now));
+        self.since.map_or(Duration::ZERO, |since| now.saturating_sub(since))
+    }
+}
+
 /// The next step of a machine in rediscovery.
 enum Step {
     /// Ask this member for admission.
@@ -82,7 +108,8 @@ enum Step {
 /// returns the new member.
 ///
 /// `listener` must be bound to the address of `host`. Once `timeout` has passed, the waiting
-/// machines refound the cluster without the absent machines.
+/// machines refound the cluster without the absent machines. They do so earlier if they are more
+/// than half of the cluster's machines.
 ///
 /// # Errors
 /// [`Rejection::Stranger`] if this machine was evicted and needs a ticket. An I/O error if the
@@ -149,12 +176,16 @@ async fn poll(
         }
         None
     };
+    let mut most_waiting = MostWaiting::default();
     loop {
         tokio::time::sleep(POLL).await;
         let answers = join_all(peers.iter().map(|peer| ask_machine(moves.endpoints(peer)))).await;
         let answers: Vec<(&PeerEndpoint, MeetAnswer)> =
             answers.iter().flatten().map(|(endpoint, answer)| (endpoint, *answer)).collect();
-        if let Some(step) = decide(me, membership, &answers, clock::now() >= refound_at) {
+        let now = clock::now();
+        let waited = most_waiting.update(membership, &answers, now);
+        let is_timed_out = now >= refound_at || waited >= host.pace.ms(CLUSTER_MOST_WAITING_MS);
+        if let Some(step) = decide(me, membership, &answers, is_timed_out) {
             return step;
         }
     }

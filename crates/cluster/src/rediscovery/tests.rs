@@ -2,17 +2,18 @@
 //! again once all live and see each other, and two clusters never publish as if each were alone.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
 use rand::rngs::SmallRng;
 use rand::seq::{IndexedRandom as _, SliceRandom as _};
 use rand::{RngExt as _, SeedableRng as _};
 
-use super::{Step, decide, is_better};
+use super::{MostWaiting, Step, decide, is_better};
 use crate::command::{Command, MemberId, Name32, Outcome, Written};
 use crate::files::StoredMembership;
 use crate::limits::{
-    CLUSTER_ISLAND_SECONDS_DEFAULT, CLUSTER_OTHERS_SECONDS, CLUSTER_VOTER_SILENCE_SECONDS,
-    CLUSTER_VOTERS_MAX,
+    CLUSTER_ISLAND_SECONDS_DEFAULT, CLUSTER_MOST_WAITING_MS, CLUSTER_OTHERS_SECONDS,
+    CLUSTER_VOTER_SILENCE_SECONDS, CLUSTER_VOTERS_MAX,
 };
 use crate::link::ClusterId;
 use crate::member::Founding;
@@ -24,6 +25,8 @@ use crate::ticket::PeerEndpoint;
 const EVICT: u64 = 100;
 /// Machines that wait for so many seconds go on without the others.
 const REFOUND: u64 = 60;
+/// Machines that are more than half of all go on after so many seconds.
+const MOST_WAITING: u64 = CLUSTER_MOST_WAITING_MS / 1000;
 /// In so many seconds, all that see each other are one cluster.
 const HEAL: u64 = 2 * REFOUND;
 
@@ -46,6 +49,8 @@ struct Machine {
     stage: Stage,
     /// Since when; for a member: since when it has heard less than half of those that vote.
     since: Option<u64>,
+    /// For how long it has seen most machines look for others.
+    most_waiting: MostWaiting,
 }
 
 /// A cluster: its log is the same wherever it has a leader.
@@ -105,7 +110,12 @@ impl World {
             names: Vec::new(),
             lost: Vec::new(),
         };
-        let machine = || Machine { kept: kept.clone(), stage: Stage::Gathers, since: None };
+        let machine = || Machine {
+            kept: kept.clone(),
+            stage: Stage::Gathers,
+            since: None,
+            most_waiting: MostWaiting::default(),
+        };
         World {
             now: 0,
             machines: names.into_iter().map(|name| (name, machine())).collect(),
@@ -177,6 +187,7 @@ impl World {
         self.tell(format_args!("{} {text}", called(machine)));
         let one = self.machines.get_mut(&machine).expect("it is there");
         (one.stage, one.since) = (stage, (stage == Stage::Gathers).then_some(self.now));
+        one.most_waiting = MostWaiting::default();
     }
 
     /// A second of a machine that looks for others.
@@ -186,9 +197,14 @@ impl World {
         let met: Vec<(&PeerEndpoint, MeetAnswer)> = others
             .filter_map(|endpoint| Some((endpoint, self.meet(machine, endpoint.machine)?)))
             .collect();
-        let is_over = one.since.is_some_and(|since| self.now >= since + REFOUND);
+        let mut most_waiting = MostWaiting { since: one.most_waiting.since };
+        let waited = most_waiting.update(&one.kept, &met, Duration::from_secs(self.now));
+        let is_over = one.since.is_some_and(|since| self.now >= since + REFOUND)
+            || waited.as_secs() >= MOST_WAITING;
         match decide(machine, &one.kept, &met, is_over) {
-            None => {}
+            None => {
+                self.machines.get_mut(&machine).expect("it is there").most_waiting = most_waiting;
+            }
             Some(Step::Stay) => panic!("none was evicted: {met:?}"),
             Some(Step::Join(endpoint)) => {
                 let Stage::Member(cluster, _) = self.machines[&endpoint.machine].stage else {
@@ -380,6 +396,32 @@ impl World {
         self.tell(format_args!("cut {cut:?}"));
     }
 
+    /// A member stops in order: it gives up its vote, and does not write that down.
+    fn stop(&mut self, machine: Name32) {
+        let Stage::Member(id, member) = self.machines[&machine].stage else {
+            panic!("it is a member");
+        };
+        let cluster = self.clusters.get_mut(&id).expect("it is there");
+        cluster.commit(&Command::Remove { member });
+        cluster.voters.remove(&member);
+        self.go(machine, Stage::Down);
+    }
+
+    /// All machines run and see each other, until they are one cluster.
+    fn heal(&mut self) {
+        self.cut.clear();
+        let down = self.machines.iter().filter(|(_, one)| one.stage == Stage::Down);
+        for machine in down.map(|(name, _)| *name).collect::<Vec<_>>() {
+            self.go(machine, Stage::Gathers);
+        }
+        let healed = (0..HEAL).find(|_| {
+            self.pass();
+            self.whole().is_some()
+        });
+        let stages: Vec<&Stage> = self.machines.values().map(|one| &one.stage).collect();
+        assert!(healed.is_some(), "{stages:?}\n{}", self.story.join("\n"));
+    }
+
     /// The cluster of all machines, if there is one.
     fn whole(&self) -> Option<ClusterId> {
         let mut clusters = self.machines.values().map(|one| match one.stage {
@@ -402,18 +444,40 @@ fn live(seed: u64) -> usize {
         (0..world.rng.random_range(1..60)).for_each(|_| world.pass());
         world.trouble();
     }
-    world.cut.clear();
-    let down = world.machines.iter().filter(|(_, one)| one.stage == Stage::Down);
-    for machine in down.map(|(name, _)| *name).collect::<Vec<_>>() {
-        world.go(machine, Stage::Gathers);
-    }
-    let healed = (0..HEAL).find(|_| {
-        world.pass();
-        world.whole().is_some()
-    });
-    let stages: Vec<&Stage> = world.machines.values().map(|one| &one.stage).collect();
-    assert!(healed.is_some(), "{stages:?}\n{}", world.story.join("\n"));
+    world.heal();
     world.clusters.len()
+}
+
+/// Most machines stop one after the other, so that only the rest vote. The rest then die, or are
+/// cut off and go on publishing. The stopped machines start again, and cannot tell which it is.
+fn stop_most_and_lose_the_rest(seed: u64) {
+    let count = 3 + u8::try_from(seed % 5).expect("it is small");
+    let mut world = World::new(count, seed);
+    world.heal();
+    world.pass();
+    let mut all: Vec<Name32> = world.machines.keys().copied().collect();
+    all.shuffle(&mut world.rng);
+    let (stopped, rest) = all.split_at(world.rng.random_range(all.len() / 2 + 1..all.len()));
+    for machine in stopped {
+        world.stop(*machine);
+        (0..world.rng.random_range(1..5)).for_each(|_| world.pass());
+    }
+    let do_rest_die: bool = world.rng.random();
+    for machine in rest {
+        if do_rest_die {
+            world.go(*machine, Stage::Down);
+        } else {
+            world.cut.extend(stopped.iter().map(|other| (*machine, *other)));
+        }
+    }
+    stopped.iter().for_each(|machine| world.go(*machine, Stage::Gathers));
+    (0..MOST_WAITING + 5).for_each(|_| world.pass());
+    let story = world.story.join("\n");
+    let Stage::Member(id, _) = world.machines[&stopped[0]].stage else { panic!("{story}") };
+    assert!(stopped.iter().all(|machine| world.has_quorum(id, *machine)), "{story}");
+    let state = &world.clusters[&id].state;
+    assert_eq!((state.members().len(), state.lost().len()), (stopped.len(), rest.len()), "{story}");
+    world.heal();
 }
 
 /// Seeds that failed: while members had not written down who votes when they lost the others, and
@@ -430,4 +494,12 @@ fn machines_that_lose_each_other_are_one_cluster_again() {
         clusters += run.unwrap_or_else(|_| panic!("seed {seed}"));
     }
     assert!(clusters > 600, "they lose each other: {clusters}");
+}
+
+#[test]
+fn most_machines_soon_have_a_majority_and_never_publish_beside_the_last_voters() {
+    for seed in 0..40 {
+        let run = std::panic::catch_unwind(|| stop_most_and_lose_the_rest(seed));
+        run.unwrap_or_else(|_| panic!("seed {seed}"));
+    }
 }
