@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use rustbalance_admin::client::{self, AskError};
 use rustbalance_admin::status::{
-    Position, PublishedDescriptor, PublishedStatus, Share, Verification, VerifiedStatus,
+    FullStatus, Position, PublishedDescriptor, PublishedStatus, Share, Verification, VerifiedStatus,
 };
 
 use crate::args::{DescriptorArgs, DescriptorSubcommand, EXIT_FAILED, Target, VerifyArgs};
@@ -40,12 +40,20 @@ fn show(service: Option<&str>, as_json: bool, target: &Target) -> ExitCode {
                 path: socket.to_owned(),
                 text: format!("there is no service {name}"),
             }),
-            _ => Ok(services),
+            // Only the status says which node of a cluster publishes.
+            _ => Ok((services, if as_json { None } else { client::status(socket).ok() })),
         }
     };
-    let render = |services: &Vec<PublishedStatus>| match as_json {
-        true => json(services),
-        false => Ok(services.iter().map(format_published).collect::<Vec<_>>().join("\n")),
+    let render = |(services, status): &(Vec<PublishedStatus>, Option<FullStatus>)| {
+        if as_json {
+            return json(services);
+        }
+        let format = |published: &PublishedStatus| {
+            let mut all = status.iter().flat_map(|status| &status.services);
+            let service = all.find(|service| service.name == published.service);
+            format_published(published, service.and_then(|service| service.published_by.as_deref()))
+        };
+        Ok(services.iter().map(format).collect::<Vec<_>>().join("\n"))
     };
     show_and_judge(target, ask, render, |_| true)
 }
@@ -116,11 +124,15 @@ fn state_name(state: impl std::fmt::Debug) -> String {
     format!("{state:?}").to_lowercase()
 }
 
-/// Formats the descriptors that a service has published.
-fn format_published(service: &PublishedStatus) -> String {
+/// Formats the descriptors that a service has published. `published_by` is the other node of the
+/// cluster that publishes them, if one does.
+fn format_published(service: &PublishedStatus, published_by: Option<&str>) -> String {
     let mut text = format!("{} {}\n", service.service, service.onion);
     if service.descriptors.is_empty() {
-        text.push_str("nothing is published yet\n");
+        text.push_str(&match published_by {
+            Some(node) => format!("node {node:?} publishes; run this command on that node\n"),
+            None => "nothing is published yet\n".to_owned(),
+        });
     }
     for published in &service.descriptors {
         text.push_str(&format_descriptor(published));
@@ -262,9 +274,18 @@ mod tests {
     }
 
     #[test]
+    fn a_node_that_does_not_publish_names_the_node_that_does() {
+        let mut service: PublishedStatus = serde_json::from_str(PUBLISHED).expect("the contract");
+        service.descriptors.clear();
+        let text = format_published(&service, Some("b"));
+        assert_eq!(text, "main x.onion\nnode \"b\" publishes; run this command on that node\n");
+        assert_eq!(format_published(&service, None), "main x.onion\nnothing is published yet\n");
+    }
+
+    #[test]
     fn every_receipt_has_a_line() {
         let service: PublishedStatus = serde_json::from_str(PUBLISHED).expect("the contract");
-        let text = format_published(&service);
+        let text = format_published(&service, None);
         assert!(text.starts_with("main x.onion\n\nperiod 20779, revision 124, 6 int"), "{text}");
         assert!(text.contains("0         14.4 kB  0:3 1:3\n"), "{text}");
         assert!(text.contains("1/1          0         ok      1         2026-01-01T00:00:01Z  -"));
