@@ -15,6 +15,7 @@ use std::path::{Path, PathBuf};
 use std::time::SystemTime;
 
 use rustbalance_types::file_version;
+use rustbalance_types::repeats::Repeats;
 use serde::{Deserialize, Serialize};
 
 use crate::command::{Command, DocumentName, Name32, Rejection};
@@ -176,12 +177,15 @@ impl Rounds {
 
     /// Writes the file. Blocks.
     pub(crate) fn write(&self, state_dir: &Path) {
+        static FAILURES: Repeats = Repeats::new();
         let path = state_dir.join(FILE);
         let text = serde_json::to_vec(self).map_err(io::Error::from);
-        if let Err(error) = text.and_then(|text| file_version::replace(&path, &text)) {
+        if let Err(error) = text.and_then(|text| file_version::replace(&path, &text))
+            && let Some(more) = FAILURES.say()
+        {
             tracing::warn!(
                 "cannot write {}: after a restart, other nodes may report this node's descriptors \
-                 as made with a stolen key: {error}",
+                 as made with a stolen key: {error}{more}",
                 path.display()
             );
         }

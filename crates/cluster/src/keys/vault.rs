@@ -40,6 +40,7 @@ use std::path::PathBuf;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use rustbalance_types::repeats::Repeats;
 use rustbalance_vault::client_keys::ClientEntries;
 use rustbalance_vault::grant::{MasterSigned, NodeGrant};
 use rustbalance_vault::transfer::ReceiverKey;
@@ -142,6 +143,8 @@ pub struct ClusterVault {
     state: Mutex<VaultState>,
     /// The record as it is on the disk. The mutex stays locked while the file is written.
     stored: Mutex<VaultRecord>,
+    /// Limits the warnings of writes that fail, which are repeated at every poll.
+    store_failures: Repeats,
     /// Wakes [`ClusterVault::run`] when the keys or the record may have changed.
     poll_again: Notify,
     /// Signals that another node's report has arrived.
@@ -252,7 +255,8 @@ impl ClusterVault {
         let state = Mutex::new(VaultState { record, started_at, ..VaultState::default() });
         let poll_again = Notify::new();
         let report_arrived = watch::Sender::default();
-        Ok(ClusterVault { host, keys, state, stored, poll_again, report_arrived })
+        let store_failures = Repeats::new();
+        Ok(ClusterVault { host, keys, state, stored, store_failures, poll_again, report_arrived })
     }
 
     fn state(&self) -> MutexGuard<'_, VaultState> {
@@ -524,10 +528,16 @@ impl ClusterVault {
         }
         match record.store(&self.host.state_dir) {
             Ok(()) => *stored = record,
-            Err(error) => tracing::warn!(
-                "cannot write {}: {error}; after a restart this node may need an approval",
-                VaultRecord::path(&self.host.state_dir).display()
-            ),
+            Err(error) => {
+                if let Some(more) = self.store_failures.say() {
+                    let path = VaultRecord::path(&self.host.state_dir);
+                    tracing::warn!(
+                        "cannot write {}: {error}; after a restart this node may need an \
+                         approval{more}",
+                        path.display()
+                    );
+                }
+            }
         }
     }
 

@@ -7,6 +7,7 @@
 use std::path::Path;
 use std::sync::{Arc, Mutex, PoisonError};
 
+use rustbalance_types::repeats::Repeats;
 use tokio::sync::watch;
 
 use crate::command::{Away, Name32};
@@ -119,6 +120,7 @@ pub type StoringEnded = Arc<Mutex<bool>>;
 /// Store the membership each time it changes, until `ended` is set. Never returns.
 pub(super) async fn store_on_change(node: &Node, state_dir: &Path, ended: &StoringEnded) {
     let mut last_stored = None;
+    let failures = Repeats::new();
     let mut state = node.member().state();
     loop {
         // Wake up periodically too, because the set of voters is not part of the watched state.
@@ -149,7 +151,9 @@ pub(super) async fn store_on_change(node: &Node, state_dir: &Path, ended: &Stori
         match tokio::task::spawn_blocking(write).await {
             Ok(Ok(())) => last_stored = Some(version),
             Ok(Err(error)) => {
-                tracing::warn!("{error}: after a restart this node may need a ticket");
+                if let Some(more) = failures.say() {
+                    tracing::warn!("{error}: after a restart this node may need a ticket{more}");
+                }
             }
             // The process is shutting down.
             Err(_) => {}

@@ -100,6 +100,8 @@ pub(crate) struct Published {
     /// Whether the last read found a format version that is newer than this program knows. Such a
     /// file is not written to.
     has_later_format: bool,
+    /// Whether the last write has failed. Further failures are then not logged.
+    has_write_failed: bool,
 }
 
 /// The result of reading the file.
@@ -121,6 +123,7 @@ impl Published {
             unwritten: PublishTimes::new(),
             in_file: 0,
             has_later_format: false,
+            has_write_failed: false,
         };
         published.reload();
         published
@@ -147,7 +150,7 @@ impl Published {
     }
 
     /// Remembers descriptors that are about to be uploaded, and writes their digests to disk. If
-    /// the write fails, a warning is logged, and the next call tries again.
+    /// the write fails, the next call tries again. A run of failures logs one warning.
     pub(crate) fn record(&mut self, digests: impl Iterator<Item = Digest>, now_seconds: u64) {
         self.unwritten.extend(digests.map(|digest| (digest, now_seconds)));
         self.known.extend(&self.unwritten);
@@ -163,8 +166,10 @@ impl Published {
             true => self.rewrite(),
             false => self.append(),
         };
+        let had_failed = std::mem::replace(&mut self.has_write_failed, written.is_err());
         match written {
             Ok(()) => self.unwritten.clear(),
+            Err(_) if had_failed => {}
             Err(source) => self.warn("write", source),
         }
     }

@@ -387,3 +387,13 @@ fn a_node_of_an_earlier_release_is_understood_and_gets_no_credentials_without_a_
     second.answer(&first, &as_released(first.vault.report(second.me())));
     assert!(!first.has_credentials());
 }
+
+#[test]
+fn a_record_that_cannot_be_written_is_warned_of_once() {
+    let [node, _, _] = cluster(&MasterKey::generate());
+    std::fs::remove_dir_all(node.state_dir.path()).expect("the directory is ours");
+    node.vault.note_evicted(identity(2).public());
+    (0..3).for_each(|_| node.vault.store());
+    let later = std::time::Instant::now() + Duration::from_secs(3600);
+    assert_eq!(node.vault.store_failures.say_at(later).map(|left_out| left_out.0), Some(2));
+}
