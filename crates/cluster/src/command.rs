@@ -213,7 +213,10 @@ pub enum Rejection {
     #[error("this ticket has expired: make another one")]
     TicketExpired,
     /// The machine was evicted after the ticket was made.
-    #[error("this machine was evicted after the ticket was made: make another one")]
+    #[error(
+        "this machine has left the cluster since the ticket was made (by a join that has failed, \
+         `cluster leave` or `cluster evict`): make another one"
+    )]
     TicketTooOld,
     /// The list of used tickets is full.
     #[error("too many tickets were used within an hour: try again later")]

@@ -383,9 +383,9 @@ impl Member {
             }
             tokio::time::sleep(RETRY_PAUSE * 2).await;
         }
-        let why =
-            "the cluster's state has not arrived: can the other nodes reach this node's address?";
-        Err(MemberError::Later(why.to_owned()))
+        let why = "the cluster's state has not arrived: let the other nodes reach this node's \
+                   address; a first join then needs a new ticket";
+        Err(MemberError::NotLetIn(why.to_owned()))
     }
 
     /// Returns this member's ID.

@@ -15,7 +15,8 @@ pub struct Configured {
     pub name: String,
     /// The service's address, with `.onion`; `None` until the node has received the service's keys.
     pub onion: Option<String>,
-    /// The settings of the `[[service]]` table that must be equal on all nodes, by name.
+    /// The settings of the `[[service]]` table that must be equal on all nodes, by name. Also has
+    /// `key`, but only if its value is `cluster`.
     pub settings: BTreeMap<String, String>,
 }
 
@@ -37,6 +38,14 @@ pub(crate) fn difference(joining: &[Configured], cluster: &[Configured]) -> Opti
             return Some(format!("the cluster has a [[service]] {name:?}, and this node has none"));
         };
         if own.onion.is_some() && in_cluster.onion.is_some() && own.onion != in_cluster.onion {
+            if own.settings.contains_key("key") {
+                let name = &own.name;
+                return Some(format!(
+                    "[[service]] {name:?} has key = \"cluster\", but the keys of another address \
+                     are in this node's state directory: stop the node, move {name}.key or \
+                     {name}.periods away, and start it again"
+                ));
+            }
             return Some(format!(
                 "[[service]] {name:?} has another `key` here than in the cluster: copy that file, \
                  or write key = \"cluster\""
@@ -58,6 +67,18 @@ mod tests {
     fn service(name: &str, onion: Option<&str>, points: u8) -> Configured {
         let settings = [("intro_points_max".to_owned(), points.to_string())].into();
         Configured { name: name.to_owned(), onion: onion.map(str::to_owned), settings }
+    }
+
+    #[test]
+    fn a_node_that_takes_its_key_from_the_cluster_is_told_which_file_is_in_the_way() {
+        let there = [service("shop", Some("a.onion"), 16)];
+        let mut comes = service("shop", Some("a.onion"), 16);
+        comes.settings.insert("key".to_owned(), "cluster".to_owned());
+        assert_eq!(difference(std::slice::from_ref(&comes), &there), None);
+        assert_eq!(difference(&there, std::slice::from_ref(&comes)), None);
+        comes.onion = Some("c.onion".to_owned());
+        let why = difference(&[comes], &there).expect("the addresses differ");
+        assert!(why.contains("move shop.key") && !why.contains("write key"), "{why}");
     }
 
     #[test]

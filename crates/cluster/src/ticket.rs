@@ -93,7 +93,10 @@ pub enum TicketError {
     #[error("the member that has made the ticket was evicted: make another one")]
     Signer,
     /// The machine that presents the ticket was evicted after the ticket was made.
-    #[error("this machine was evicted after the ticket was made: make another one")]
+    #[error(
+        "this machine has left the cluster since the ticket was made (by a join that has failed, \
+         `cluster leave` or `cluster evict`): make another one"
+    )]
     TooOld,
     /// The ticket grants keys, but does not name the machine that may receive them.
     #[error("a ticket that grants something has to name a machine (`--for`)")]
@@ -255,6 +258,8 @@ mod tests {
         apply(&mut state, 3, &Command::Evict { member: 2 });
         let late = read.check([7; 16], &state, holder, now);
         assert_eq!(late, Err(TicketError::TooOld), "it would bring keys to one that was sent away");
+        // A join that fails is undone by the same command.
+        assert!(TicketError::TooOld.to_string().contains("a join that has failed"));
         let nobody = Ticket::new(whose, MINUTES, (Grant::Credentials, None), (Vec::new(), 0), now);
         assert_eq!(nobody, Err(TicketError::NoHolder));
     }

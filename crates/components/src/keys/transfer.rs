@@ -244,8 +244,12 @@ impl Keeper for Keys {
         let mut services: Vec<Configured> =
             served.map(|form| common_settings(&form.service.settings, Some(&form.onion))).collect();
         for receiver in lock(&self.receiving_services).iter() {
-            if !services.iter().any(|listed| listed.name == receiver.settings.name) {
-                services.push(common_settings(&receiver.settings, None));
+            match services.iter().position(|listed| listed.name == receiver.settings.name) {
+                // A member that finds another address here then knows which advice to give.
+                Some(at) => {
+                    services[at].settings.insert("key".to_owned(), "cluster".to_owned());
+                }
+                None => services.push(common_settings(&receiver.settings, None)),
             }
         }
         services
