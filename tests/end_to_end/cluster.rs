@@ -171,6 +171,10 @@ fn nodes_are_upgraded_and_end_while_clients_come() {
     upgraded.unwrap_or_else(|error| panic!("{error}\n{}", nodes[first].service.log()));
     assert!(fetched > 0 && failed.is_empty(), "{failed:?}\n{}", nodes[first].service.log());
 
+    let log = nodes[first].service.log();
+    let since_ready = log.split_once("\nready\n").map_or("", |(_, rest)| rest);
+    assert!(!since_ready.contains("`rustbalance cluster init` founds one"), "{log}");
+
     // One that was not upgraded: the new process is no child of ours.
     let mut last = nodes.remove((first + 1) % nodes.len());
     last.service.signal(Signal::SIGTERM);
@@ -232,6 +236,12 @@ fn a_node_without_a_backend_has_another_one_serve_its_clients() {
     // Turbo does not wait for descriptors that another node publishes.
     let other = nodes.iter().find(|node| !node.publishes()).expect("only one node publishes");
     crate::instances::order(&other.service, &["set", "2"]);
+    agreed(&nodes, "neither counts the node without a backend as published", || {
+        let [first, second] =
+            [0, 1].map(|at| nodes[at].service.service_status()["summary"].clone());
+        let counts = first.as_str()?.split(' ').nth(1)?;
+        (first == second && ["1/3", "2/3"].contains(&counts)).then_some(())
+    });
 }
 
 /// Introductions that have come to a node.

@@ -395,6 +395,12 @@ impl Membership {
             .unwrap_or_default()
     }
 
+    /// Whether the state directory names a cluster that this machine rejoins without a ticket.
+    #[doc(hidden)]
+    pub fn has_stored_cluster(&self) -> bool {
+        !self.endpoints().is_empty()
+    }
+
     /// Records descriptors that this machine publishes outside a cluster, so that its next cluster
     /// learns of them. `key` is their blinded key, and `counter` their revision counter.
     pub fn publishes_alone(&self, key: Name32, counter: u64, documents: Vec<DocumentName>) {

@@ -74,7 +74,7 @@ pub enum Unable {
 pub struct Served {
     /// The address, with `.onion`.
     pub onion: String,
-    /// The number of serving instances.
+    /// The number of serving instances. Without `points`, the number that should serve.
     pub instances: u16,
     /// The number of introduction points that the descriptors should list for these instances, as a
     /// percentage of the normal number. It is lower while backends are down.

@@ -64,6 +64,7 @@ mod offer;
 mod peers;
 mod protections;
 mod referrals;
+mod rejoining;
 mod selection;
 mod status;
 
@@ -310,7 +311,7 @@ impl Cluster {
     }
 
     /// How many instances of a service run on nodes that are selected for the descriptors, but do
-    /// not answer.
+    /// not answer or offer no point.
     pub fn silent_instances(&self, service: &ServiceShared) -> usize {
         let node = self.0.as_ref().and_then(|local_node| local_node.membership.node().ok());
         node.map_or(0, |node| status::silent_instances(&node, service))
@@ -415,7 +416,7 @@ fn report(service: &Arc<ServiceShared>, hydra: &Hydra, bytes_max: usize) -> Serv
     let offered = offered_points(service);
     Served {
         onion: service.onion.clone(),
-        instances: offered.instances,
+        instances: status::reported_instances(service, offered.instances),
         // A node with weaker protections than the others is left out of the descriptors. It reports
         // 0 %, so that even nodes of earlier releases neither select it nor send it clients.
         percent: if service.service.cluster_terms().is_left_out { 0 } else { offered.percent },
@@ -534,7 +535,7 @@ impl LocalNode {
         let permit = &service.service.publish_right;
         // Withhold for the new reason first, so that the permit is never granted in between.
         if let Some(reason) = reason {
-            permit.withhold(reason);
+            permit.withhold_with(reason, self.rejoining_message(reason));
         }
         let reasons = [Reason::NotJoined, Reason::Alone, Reason::NotDrawn];
         // Clear each of these reasons, except the one that applies now.

@@ -364,12 +364,17 @@ fn instance_counts(publisher: &PublisherStatus, service: &Service) -> (usize, us
     let draining = at_stage(Stage::Drains).count();
     let published = match publisher.by_another {
         // Another node publishes. It uses the points that this node reports, so count the instances
-        // that have points.
+        // that have points, and that the publisher does not leave out.
         true => {
             let local_count =
                 at_stage(Stage::Serves).filter(|local| !local.points().is_empty()).count();
             let with_points = selected_externals().filter(|external| !external.points().is_empty());
-            Some(local_count + with_points.map(weight).sum::<usize>())
+            let mut offers = vec![(local_count, service.local_percent())];
+            offers.extend(with_points.map(|external| match external.config.engine {
+                Engine::Ctor => (1, external.percent().min(service.local_percent())),
+                _ => (weight(external), external.percent()),
+            }));
+            Some(listed_instances(&offers))
         }
         false => publisher.descriptors.iter().map(instances_in).min(),
     };
@@ -377,6 +382,16 @@ fn instance_counts(publisher: &PublisherStatus, service: &Service) -> (usize, us
     let external_count =
         selected_externals().filter(|external| !external.leaves()).map(weight).sum::<usize>();
     (published, at_stage(Stage::Serves).count() + draining + external_count)
+}
+
+/// Returns how many instances a publisher lists. Each offer is a number of instances with points,
+/// and their share in percent. Instances without a share are listed only if no instance has one.
+fn listed_instances(offers: &[(usize, u8)]) -> usize {
+    let with_share = offers.iter().filter(|(_, percent)| *percent > 0);
+    match with_share.map(|(instances, _)| instances).sum::<usize>() {
+        0 => offers.iter().map(|(instances, _)| instances).sum(),
+        listed => listed,
+    }
 }
 
 /// Returns the status of a local instance. `draining` says whether the whole process drains.

@@ -19,6 +19,8 @@ use rustbalance_cluster::node::Node;
 use rustbalance_cluster::protocol::Unable;
 use rustbalance_cluster::state::{MemberRecord, State};
 use rustbalance_types::clock::rfc3339;
+use rustbalance_types::role::Role;
+use rustbalance_types::stage::Stage;
 use rustbalance_vault::ServiceKeys;
 
 use super::local_node::LocalNode;
@@ -36,8 +38,21 @@ pub(super) fn publisher(node: &Node) -> Option<String> {
     member.map(|member| member.name.clone())
 }
 
+/// Returns the number of instances that this node reports for a service: those `with_points`, or,
+/// if it offers no point, those that should have points.
+pub(super) fn reported_instances(service: &ServiceShared, with_points: u16) -> u16 {
+    if with_points > 0 {
+        return with_points;
+    }
+    let locals = service.service.local_instances();
+    let wanted = locals
+        .iter()
+        .filter(|local| local.role() == Role::Named && local.entry.stage() == Stage::Serves);
+    u16::try_from(wanted.count()).unwrap_or(u16::MAX)
+}
+
 /// How many instances of a service run on members that are selected for the descriptors, but do not
-/// answer.
+/// answer or offer no point.
 pub(super) fn silent_instances(node: &Node, service: &ServiceShared) -> usize {
     let state = node.member().current();
     let live_peers = node.sisters();
@@ -48,17 +63,17 @@ pub(super) fn silent_instances(node: &Node, service: &ServiceShared) -> usize {
     let is_no_instance = |member: &MemberRecord| {
         externals.iter().all(|external| external.config.label != member.name)
     };
-    let is_selected_and_silent = |id: &MemberId| {
-        let is_silent =
-            !live_peers.contains_key(id) && state.members().get(id).is_some_and(is_no_instance);
-        is_silent && selection::is_selected(&state, *id)
+    let is_selected_and_no_instance = |id: &MemberId| {
+        state.members().get(id).is_some_and(is_no_instance) && selection::is_selected(&state, *id)
     };
-    let silent = reports.iter().filter(|(id, _)| is_selected_and_silent(id));
-    silent
-        .flat_map(|(_, serves)| serves.iter())
-        .filter(|served| served.onion == service.onion)
-        .map(|served| usize::from(served.instances))
-        .sum()
+    let mut instances = 0;
+    for (id, serves) in reports.iter().filter(|(id, _)| is_selected_and_no_instance(id)) {
+        let served = serves.iter().find(|served| served.onion == service.onion);
+        let silent =
+            served.filter(|served| !live_peers.contains_key(id) || served.points.is_empty());
+        instances += silent.map_or(0, |served| usize::from(served.instances));
+    }
+    instances
 }
 
 /// Returns the status text that says why a node cannot publish or serve; `None` without a problem.

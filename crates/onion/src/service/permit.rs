@@ -115,8 +115,14 @@ impl PublishPermit {
     /// Some reasons mean that another publisher has the permit. If the control core sets such a
     /// reason, no descriptor is built after this call returns.
     pub fn withhold(&self, reason: Reason) {
+        self.withhold_with(reason, None);
+    }
+
+    /// As [`Self::withhold`]. A `message` replaces the reason's default message.
+    #[doc(hidden)]
+    pub fn withhold_with(&self, reason: Reason, message: Option<&str>) {
         let mut reasons = self.reasons();
-        reasons.insert(reason, reason.message().to_owned());
+        reasons.insert(reason, message.unwrap_or(reason.message()).to_owned());
         self.was_elsewhere.fetch_or(reason.is_elsewhere(), Ordering::Relaxed);
         self.hand_overs.send_if_modified(|()| reason == Reason::HandedOver);
     }
