@@ -38,8 +38,8 @@ use rustbalance_types::clock::rfc3339;
 use rustbalance_types::lost_lines;
 use rustbalance_types::role::Role;
 use rustbalance_types::stage::Stage;
-use rustbalance_vault::ServiceKeys;
 use rustbalance_vault::service::days_left;
+use rustbalance_vault::{KeysKind, ServiceKeys};
 
 use crate::bootstrap::Bootstrap;
 use crate::components::Components;
@@ -54,6 +54,7 @@ pub(crate) fn full_status(components: &Components) -> FullStatus {
     status.extension.config_file = components.config_file.get().cloned();
     for (service, shared) in status.extension.services.iter_mut().zip(&served) {
         service.added = shared.is_added;
+        service.needs_unlock = components.cluster.needs_unlock(shared);
         service.hostname_file_error = components.hostname_files.error(shared.name());
         service.pow_queue_rate = shared.service.pow.as_ref().map(|pow| pow.queue_rate());
     }
@@ -304,11 +305,14 @@ fn service_status(
 /// Returns the status of a service's keys. `reported` is the publisher's view of them. `advice` is
 /// the cluster's message about missing keys, which replaces the publisher's reason.
 fn vault_status(keys: &ServiceKeys, reported: &KeysStatus, advice: Option<String>) -> VaultStatus {
+    // With borrowed credentials, this node is in the same state as the node that has sent them.
+    let has_borrowed = keys.has_borrowed_credentials(SystemTime::now());
     VaultStatus {
-        kind: keys.kind(),
+        kind: if has_borrowed { KeysKind::Credentials } else { keys.kind() },
         // Check the keys themselves, since the publisher reports nothing until there is a Tor
         // directory.
         state: match keys {
+            ServiceKeys::Locked(_) if has_borrowed => KeysState::Open,
             ServiceKeys::Locked(_) => KeysState::Locked,
             _ => reported.state,
         },
@@ -361,12 +365,17 @@ fn instance_counts(publisher: &PublisherStatus, service: &Service) -> (usize, us
     let draining = at_stage(Stage::Drains).count();
     let published = match publisher.by_another {
         // Another node publishes. It uses the points that this node reports, so count the instances
-        // that have points.
+        // that have points, and that the publisher does not leave out.
         true => {
             let local_count =
                 at_stage(Stage::Serves).filter(|local| !local.points().is_empty()).count();
             let with_points = selected_externals().filter(|external| !external.points().is_empty());
-            Some(local_count + with_points.map(weight).sum::<usize>())
+            let mut offers = vec![(local_count, service.local_percent())];
+            offers.extend(with_points.map(|external| match external.config.engine {
+                Engine::Ctor => (1, external.percent().min(service.local_percent())),
+                _ => (weight(external), external.percent()),
+            }));
+            Some(listed_instances(&offers))
         }
         false => publisher.descriptors.iter().map(instances_in).min(),
     };
@@ -374,6 +383,16 @@ fn instance_counts(publisher: &PublisherStatus, service: &Service) -> (usize, us
     let external_count =
         selected_externals().filter(|external| !external.leaves()).map(weight).sum::<usize>();
     (published, at_stage(Stage::Serves).count() + draining + external_count)
+}
+
+/// Returns how many instances a publisher lists. Each offer is a number of instances with points,
+/// and their share in percent. Instances without a share are listed only if no instance has one.
+fn listed_instances(offers: &[(usize, u8)]) -> usize {
+    let with_share = offers.iter().filter(|(_, percent)| *percent > 0);
+    match with_share.map(|(instances, _)| instances).sum::<usize>() {
+        0 => offers.iter().map(|(instances, _)| instances).sum(),
+        listed => listed,
+    }
 }
 
 /// Returns the status of a local instance. `draining` says whether the whole process drains.
