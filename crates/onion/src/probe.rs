@@ -58,12 +58,8 @@ pub async fn wait_for_directory(pool: &CircuitPool, target: &ProbeTarget) {
     };
     let wait_max = Duration::from_secs(limits::CLIENT_PROBE_DIRECTORY_SECONDS_MAX);
     let deadline = Instant::now() + wait_max.min(target.time_limit() / 4);
-    loop {
-        // The first pause also lets arti choose the vanguards for a new directory.
+    while !is_complete() && Instant::now() < deadline {
         runtime::sleep(Duration::from_millis(limits::CLIENT_PROBE_DIRECTORY_POLL_MS)).await;
-        if is_complete() || Instant::now() >= deadline {
-            return;
-        }
     }
 }
 

@@ -35,7 +35,8 @@ pub(crate) const CLIENT_PROBE_DETAIL_CHARS_MAX: usize = 300;
 /// complete.
 pub(crate) const CLIENT_PROBE_DIRECTORY_SECONDS_MAX: u64 = 20;
 
-/// How often the directory is polled in that time.
+/// How often the directory is polled in that time, and how often a request to an HSDir is repeated
+/// while arti has no vanguards.
 pub(crate) const CLIENT_PROBE_DIRECTORY_POLL_MS: u64 = 200;
 
 /// A directory counts as complete with this many known relays for each missing one. A few

@@ -85,9 +85,17 @@ async fn ask_unless_late(
 }
 
 async fn ask(pool: &CircuitPool, hsdir: OwnedCircTarget, keys: &ReadKeys) -> StepResult<HsDesc> {
-    pool.turn(Purpose::Look).await.map_err(failed)?;
     let request = HsDescDownloadRequest::new(keys.blinded);
-    let response = pool.ask_hsdir(hsdir, DirCircuit::Client, &request).await.map_err(failed)?;
+    let response = loop {
+        pool.turn(Purpose::Look).await.map_err(failed)?;
+        match pool.ask_hsdir(hsdir.clone(), DirCircuit::Client, &request).await {
+            // arti chooses vanguards in a task of its own, and has no call that waits for them.
+            // The step's time limit ends this loop.
+            Err(error) if error.lacks_vanguards() => {}
+            answer => break answer.map_err(failed)?,
+        }
+        runtime::sleep(Duration::from_millis(limits::CLIENT_PROBE_DIRECTORY_POLL_MS)).await;
+    };
     if response.status_code() == 404 {
         return Err(ProbeStepError::NoDescriptor);
     }

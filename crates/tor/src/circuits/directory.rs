@@ -9,6 +9,7 @@ use rustbalance_runtime as runtime;
 use tor_circmgr::{ClientOnionServiceDirTunnel, ServiceOnionServiceDirTunnel};
 use tor_dirclient::request::Requestable;
 use tor_dirclient::{DirResponse, SourceInfo, send_request};
+use tor_guardmgr::vanguards::VanguardMgrError;
 use tor_linkspec::OwnedCircTarget;
 use tor_netdir::Timeliness;
 use tor_proto::ClientTunnel;
@@ -61,6 +62,17 @@ impl RequestError {
     /// Whether the HSDir may have received the request.
     pub fn was_sent(&self) -> bool {
         matches!(self, RequestError::Failed(_) | RequestError::Timeout { sent: true })
+    }
+
+    /// Whether arti had not chosen its vanguards yet, as just after the first directory has come.
+    /// No circuit was begun.
+    #[doc(hidden)]
+    pub fn lacks_vanguards(&self) -> bool {
+        let RequestError::Circuit(CircuitLaunchError::Circuit(error)) = self else { return false };
+        matches!(
+            error,
+            tor_circmgr::Error::VanguardMgrInit(VanguardMgrError::BootstrapRequired { .. })
+        )
     }
 }
 
