@@ -1,8 +1,8 @@
 //! Makes a probe without a running process, for `rustbalance probe`: starts a Tor stack on the
 //! calling thread, visits the service, and ends the stack.
 //!
-//! The stack's guards, vanguards and directory stay in `probe/` below the state directory, so the
-//! next run uses the same guards. The Tor state of a service is never read or written.
+//! The stack's guards and directory stay in `probe/` below the state directory, so the next run
+//! uses the same guards. The Tor state of a service is never read or written.
 
 use std::path::Path;
 use std::time::{Duration, Instant};
