@@ -19,17 +19,18 @@ pub fn instance_failures(instance: &InstanceStatus) -> u64 {
 }
 
 /// Returns the failures that belong to no instance: streams without an answer, streams that a
-/// listener refused, and introductions that were dropped from the queue of proof of work. A reload
-/// can reset each of the three counts separately.
+/// listener refused, and introductions that were dropped in or after the queue of proof of work. A
+/// reload can reset each of the three counts separately.
 pub fn service_failures(
     status: &ProcessStatus,
     service: &ServiceStatus,
     extension: &ServiceStatusExtension,
 ) -> [u64; 3] {
     let listeners = status.listens.iter().filter(|listener| listener.service == service.name);
+    let pow = service.pow.as_ref();
     [
         extension.answers.as_ref().map_or(0, |answers| answers.unanswered_total),
         listeners.map(|listener| listener.streams_refused_total).sum::<u64>(),
-        service.pow.as_ref().map_or(0, |pow| pow.trimmed_total + pow.expired_total),
+        pow.map_or(0, |pow| pow.trimmed_total + pow.expired_total + pow.dropped_total),
     ]
 }

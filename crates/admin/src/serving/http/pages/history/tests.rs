@@ -127,3 +127,17 @@ fn refused_and_unanswered_streams_are_failures() {
     }
     assert_eq!(history.process_series().sum(SeriesKind::Failures), 35);
 }
+
+#[test]
+fn clients_that_proof_of_work_has_not_served_are_failures() {
+    let mut history = History::new();
+    for (seconds, count) in [(0, 0), (10, 5)] {
+        let mut status = status(&[("main", &[(0, 0, 0, 0)])]);
+        let pow = json!({ "enabled": true, "suggested_effort": 0, "queue": 0, "verified_total": 0,
+            "invalid_total": count, "replayed_total": count, "trimmed_total": count,
+            "expired_total": count, "dropped_total": count });
+        status.services[0].pow = Some(serde_json::from_value(pow).expect("the form"));
+        history.note(at(seconds), &status);
+    }
+    assert_eq!(history.process_series().sum(SeriesKind::Failures), 15);
+}
