@@ -38,7 +38,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
 use rustbalance_types::repeats::Repeats;
 use rustbalance_vault::client_keys::ClientEntries;
@@ -169,9 +169,7 @@ struct VaultState {
     polled_ms: Option<u64>,
     /// Whether the last lock or wipe could not remove a file.
     has_files_left: bool,
-    /// Whether an informed node without the master key has sent this node credentials. This node
-    /// then counts as informed when it hands credentials on, but never for the master key.
-    is_informed_for_credentials: bool,
+    vouched: VouchedCredentials,
     /// When this process began to call the other nodes, by [`clock::now`].
     started_at: Duration,
 }
@@ -196,6 +194,20 @@ struct VaultPeer {
     call_now: Arc<Notify>,
 }
 
+/// The end of the credentials that an informed node without the master key has sent, by onion
+/// address. This node counts as informed when it hands those on. So a sender that falsely claims to
+/// be informed releases no key that it lacks itself.
+#[derive(Default)]
+struct VouchedCredentials(BTreeMap<String, SystemTime>);
+
+impl VouchedCredentials {
+    /// Whether a service has only credentials, and they end no later than the vouched ones.
+    fn covers(&self, service: &LocalService) -> bool {
+        let vouched = self.0.get(&service.onion);
+        service.keys.until().zip(vouched).is_some_and(|(until, vouched)| until <= *vouched)
+    }
+}
+
 impl VaultState {
     /// Returns a timestamp for a new event: the current time, raised above every known timestamp.
     fn timestamp(&mut self) -> u64 {
@@ -208,7 +220,7 @@ impl VaultState {
     /// again. Called when this node may have missed an eviction.
     fn forget_reports(&mut self) {
         self.record.is_informed = false;
-        self.is_informed_for_credentials = false;
+        self.vouched = VouchedCredentials::default();
         self.peers.values_mut().for_each(|peer| peer.report = None);
     }
 

@@ -203,7 +203,7 @@ pub(crate) struct SealedCredentials {
     pub(crate) onion: String,
     /// Whether the credentials come from a sealed key, and so must not be stored unsealed.
     pub(crate) is_from_sealed: bool,
-    /// Whether the sender may hand credentials on without having heard all nodes itself.
+    /// Whether the sender knows of all evictions, or has these credentials from a node that did.
     pub(crate) is_informed: bool,
     /// The encrypted credentials, in Base64.
     pub(crate) sealed: String,

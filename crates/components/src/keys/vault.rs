@@ -322,14 +322,14 @@ impl Vault {
         self.unlocker.hand_over()
     }
 
-    /// Drop the keys from sealed files, once the new process of an upgrade has taken over. This
-    /// process will not publish again, and the new process may run a release whose lock and wipe
-    /// commands do not reach this process.
+    /// Drop the keys from sealed files, and borrowed credentials, once the new process of an
+    /// upgrade has taken over. This process will not publish again, and the new process may run a
+    /// release whose lock and wipe commands do not reach this process.
     pub fn drop_handed_over(&self) {
         let _guard = self.lock_count();
         for form in self.registry.all() {
             let keys = Arc::clone(&form.keys.borrow());
-            if self.unlocker.has_opened(&keys) {
+            if self.unlocker.has_opened(&keys) || keys.has_borrowed_credentials(SystemTime::now()) {
                 form.set_keys(Arc::new(ServiceKeys::Locked(Locked {
                     address: keys.onion_address(),
                     kind: keys.kind(),

@@ -6,12 +6,12 @@
 //! | the receiver gets | the keys that it asks for | credentials, if they end later than its own |
 //! | the receiver's grant | is signed anew | stays as it is |
 //! | the receiver verifies | the new grant | the certificates in the credentials |
-//! | an informed sender makes it informed | for all keys | for credentials only |
+//! | an informed sender makes it informed | for all keys | for those credentials only |
 //!
 //! A node whose own sealed master key is locked *borrows* such credentials: it keeps them in
 //! memory, and goes on asking for the master key.
 
-use std::time::UNIX_EPOCH;
+use std::time::{SystemTime, UNIX_EPOCH};
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -83,14 +83,14 @@ impl ClusterVault {
         Ok(SealedCredentials {
             onion: onion.clone(),
             is_from_sealed: service.is_sealed,
-            is_informed: state.record.is_informed || state.is_informed_for_credentials,
+            is_informed: state.record.is_informed || state.vouched.covers(service),
             sealed,
         })
     }
 
     /// Installs the credentials that `machine` has sent for a service, if this node has asked for
-    /// them and they are authentic. `key` decrypts the answers to `request`. Returns whether the
-    /// credentials were installed. Blocks.
+    /// them, and they are authentic and valid now. `key` decrypts the answers to `request`. Returns
+    /// whether the credentials were installed. Blocks.
     pub(super) fn install_credentials(
         &self,
         machine: Name32,
@@ -110,9 +110,16 @@ impl ClusterVault {
         if credentials.onion_address().to_string() != *onion || !credentials.is_authentic() {
             return false;
         }
-        let until = Some(credentials.window().until());
+        // With credentials for later periods only, this node would neither publish nor ask again.
+        let now = SystemTime::now();
+        let mut ranges = credentials.window().periods().filter_map(|period| period.range().ok());
+        if !ranges.any(|range| range.contains(&now)) {
+            return false;
+        }
+        let until = credentials.window().until();
         let has_as_good = |current: &LocalService| {
-            current.onion == *onion && (current.master().is_some() || current.keys.until() >= until)
+            current.onion == *onion
+                && (current.master().is_some() || current.keys.until() >= Some(until))
         };
         // Several nodes answer the same request, and another one may have been faster.
         if self.keys.local_services().iter().any(has_as_good) {
@@ -126,7 +133,9 @@ impl ClusterVault {
             tracing::warn!(service = handed.service, "credentials from another node: {why}");
             return false;
         }
-        self.state().is_informed_for_credentials |= sent.is_informed;
+        if sent.is_informed {
+            self.state().vouched.0.insert(onion.clone(), until);
+        }
         true
     }
 }

@@ -500,9 +500,7 @@ impl VaultState {
             let applicant = Applicant { machine, address, onion, kind };
             match self.record.check_request(applicant, is_strict) {
                 // This is the last check of `check_request`, so all others have passed.
-                Err(KeysRefusal::Uninformed) if !has_master && self.is_informed_for_credentials => {
-                    true
-                }
+                Err(KeysRefusal::Uninformed) if self.vouched.covers(service) => true,
                 Err(refusal) if !(is_approved && refusal.is_lifted_by_approval()) => {
                     refused = Some(refusal);
                     false

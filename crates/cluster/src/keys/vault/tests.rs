@@ -310,18 +310,44 @@ fn a_node_that_a_command_has_locked_hands_nothing_on() {
 }
 
 #[test]
-fn credentials_of_another_key_are_not_taken() {
-    let [_, sender, mut asker] = cluster(&MasterKey::generate());
+fn credentials_of_another_key_or_another_time_are_not_taken() {
+    let master = MasterKey::generate();
+    let [_, sender, mut asker] = cluster(&master);
     asker.restart();
     let service = sender.keys.local_services().remove(0);
-    sender.keys.set(derived_from(&MasterKey::generate(), window()));
     let report = asker.vault.report(sender.me());
     let (request, key) = asker.vault.state().request.clone().expect("it asks");
-    let sealed = sender.vault.seal_credentials(asker.me(), &report, &request, &service);
-    let sealed = sealed.expect("the node has a grant");
     let own = asker.keys.local_services().remove(0);
-    assert!(!asker.vault.install_credentials(sender.me(), &sealed, (&request, &*key), &own));
+    let is_taken = |keys: ServiceKeys| {
+        sender.keys.set(keys);
+        let sealed = sender.vault.seal_credentials(asker.me(), &report, &request, &service);
+        let sealed = sealed.expect("the node has a grant");
+        asker.vault.install_credentials(sender.me(), &sealed, (&request, &*key), &own)
+    };
+    assert!(!is_taken(derived_from(&MasterKey::generate(), window())));
+    let week = Duration::from_secs(7 * 24 * 3600);
+    for from in [SystemTime::now() - week, SystemTime::now() + week] {
+        let window = Window::new(from, 2, 1440, 720).expect("it is in range");
+        assert!(!is_taken(derived_from(&master, window)), "{from:?}");
+    }
     assert!(!asker.has_credentials());
+    assert!(is_taken(derived_from(&master, window())));
+}
+
+/// The second node may have been evicted, and only claim to be informed.
+#[test]
+fn a_node_vouches_for_no_later_credentials_than_it_has_sent() {
+    let master = MasterKey::generate();
+    let [mut first, mut second, _] = cluster(&master);
+    first.restart();
+    second.call(&first);
+    assert!(first.has_credentials());
+    let longer = Window::new(SystemTime::now(), 5, 1440, 720).expect("it is in range");
+    first.keys.set(derived_from(&master, longer));
+    second.restart();
+    first.call(&second);
+    assert!(!second.has_credentials());
+    assert_eq!(first.vault.report(second.me()).refusal, Some(KeysRefusal::Uninformed));
 }
 
 /// The third node stays silent, so the first one cannot find out about evictions by itself.
