@@ -255,7 +255,10 @@ fn a_rolling_restart_leaves_the_cluster_open_also_without_the_master_key() {
     wait_for(&nodes, ["open"; 3]);
     restart_as_systemd(lab, &mut nodes[2]);
     assert!(nodes.iter().all(|node| has(node, "credentials")), "{}", nodes[2].service.log());
-    let needs_unlock = |node: &Node| node.service.service_status()["needs_unlock"] == true;
+    let needs_unlock = |node: &Node| {
+        let status = serde_json::from_str::<Value>(&run(node, &["status", "--json"]).1);
+        status.expect("it answers")["services"][0]["needs_unlock"] == true
+    };
     agreed(&nodes, "all ask for an unlock", || nodes.iter().all(needs_unlock).then_some(()));
     for node in &nodes {
         let until = keys(node)["until"].as_str().expect("credentials end").to_owned();

@@ -314,6 +314,8 @@ fn vault_status(keys: &ServiceKeys, reported: &KeysStatus, advice: Option<String
         state: match keys {
             ServiceKeys::Locked(_) if has_borrowed => KeysState::Open,
             ServiceKeys::Locked(_) => KeysState::Locked,
+            // The keys have just been opened, and the publisher has not noticed yet.
+            _ if reported.state == KeysState::Locked => KeysState::Open,
             _ => reported.state,
         },
         memory: keys.protection(),
