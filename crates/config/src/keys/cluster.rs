@@ -72,6 +72,7 @@ table! {
         /// Seconds that rediscovery lasts, 60 to 86400. Then the node continues with the nodes that
         /// it has found. It publishes only if clients find no descriptor, until the others return
         /// or `rustbalance cluster evict` removes them.
+        /// With more than half of all nodes, it continues after 15 s.
         refound_after_s: Number = number(CLUSTER_REFOUND_SECONDS_DEFAULT), Restart,
             |config| config.cluster.refound_after;
 
