@@ -65,30 +65,42 @@ fn the_manuals_steps_name_a_dead_backend_and_a_lost_network_without_any_client()
     wait_for_step(&service, None);
     let probe =
         recipe("unreachable.md", "3. Visit the service", &[("ADDRESS.onion", &service.onion)]);
-    let (code, printed) = run(&service, &probe);
-    assert_eq!(code, Some(0), "{printed}\n{}", service.log());
+    // The HSDirs may still list points from before the outage.
+    wait_until("a probe is served", 90, || (run(&service, &probe).0 == Some(0)).then_some(()))
+        .unwrap_or_else(|error| panic!("{error}: {}\n{}", run(&service, &probe).1, service.log()));
 }
 
-/// One stack's source address is not one of this machine. At the second start that is the first
-/// stack, through which descriptors are uploaded otherwise.
+/// One stack's source address has no route. At the second start that is the first stack, through
+/// which descriptors are uploaded otherwise.
 #[test]
 fn a_stack_without_a_guard_gets_neither_clients_nor_uploads() {
-    let lab = &crate::lab().0;
-    let backends = vec![lab.pattern_backend().expect("the backend listens")];
+    if !nix::unistd::geteuid().is_root() {
+        return skipped("a network namespace needs root");
+    }
+    let near = &crate::lab().0;
+    let (lab, _far) = near.far(Latency::ms(5, 0)).expect("root can make a namespace");
+    let ip = |line: &str| {
+        let status = lab.command("ip").args(line.split_whitespace()).status();
+        assert!(status.expect("iproute2 is installed").success(), "{line}");
+    };
+    // The rule for local addresses would precede every other rule.
+    ip("rule add pref 100 lookup local");
+    ip("rule del pref 0");
+    let sources = ["127.0.1.9", "127.0.1.10"];
+    let backends = vec![near.pattern_backend().expect("the backend listens")];
     let mut dir = tempfile::tempdir().expect("a temporary directory can be made");
     for dead in [1, 0] {
-        let mut sources = ["127.0.1.9"; 2];
-        sources[dead] = "192.0.2.1";
+        ip(&format!("rule add pref 10 from {} prohibit", sources[dead]));
         let turbo_lines = format!("stacks = 2\nsource_addresses = {sources:?}\n");
         let spec = Spec { backends: backends.clone(), turbo_lines, ..Spec::default() };
-        let mut service = Service::start_in(lab, &spec, dir);
+        let mut service = Service::start_in(&lab, &spec, dir);
         let is_known = |status: &Value| {
             status["stacks"][dead]["step"] == "guards" && status["serving"]["level"] == "degraded"
         };
         let status = wait_until("the stack is down", 60, || service.try_status().filter(is_known))
             .unwrap_or_else(|error| panic!("{error}: {:#}", service.status()));
         assert!(status["ready"] == true && status["network"]["trouble"].is_string(), "{status:#}");
-        let client = lab.client(&format!("stack-{dead}")).expect("a client starts");
+        let client = near.client(&format!("stack-{dead}")).expect("a client starts");
         let load = OpenLoop::start(&[client], &service.onion, 4);
         wait_until("clients come", 60, || (load.offered() >= 24).then_some(())).expect("they do");
         let lost = load.finish().into_iter().filter_map(|request| request.result.err());
@@ -97,6 +109,7 @@ fn a_stack_without_a_guard_gets_neither_clients_nor_uploads() {
         service.signal(Signal::SIGTERM);
         service.wait(60);
         dir = service.take_dir();
+        ip("rule del pref 10");
     }
 }
 

@@ -198,13 +198,13 @@ impl Service {
     /// Its status document, once it answers.
     pub fn try_status(&self) -> Option<Value> {
         let socket = state_dir(self).join("admin.sock");
-        serde_json::to_value(rustbalance_admin::client::status(&socket).ok()?.process).ok()
+        serde_json::to_value(rustbalance_admin::client::status(&socket).ok()?).ok()
     }
 
     /// Its status document.
     pub fn status(&self) -> Value {
         let socket = state_dir(self).join("admin.sock");
-        let status = rustbalance_admin::client::status(&socket).expect("it answers").process;
+        let status = rustbalance_admin::client::status(&socket).expect("it answers");
         serde_json::to_value(status).expect("a status is JSON")
     }
 

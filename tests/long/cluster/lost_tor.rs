@@ -1,4 +1,4 @@
-//! A node whose packets to the relays vanish, while the other nodes still reach it.
+//! A node whose packets from the relays vanish, while the other nodes still reach it.
 
 use std::process::Command;
 use std::time::Instant;
@@ -9,9 +9,9 @@ use rustbalance_lab::{Lab, LabOptions, Size, skipped};
 use support::nodes::{Keys, agreed, cluster_of, publisher_of};
 use support::rough::{Outcomes, last_for};
 
-fn run(line: &[&str]) {
-    let status = Command::new(line[0]).args(&line[1..]).status();
-    assert!(status.expect("the program is installed").success(), "{line:?}");
+fn ip(line: &str) {
+    let status = Command::new("ip").args(line.split_whitespace()).status();
+    assert!(status.expect("iproute2 is installed").success(), "{line}");
 }
 
 #[test]
@@ -20,7 +20,10 @@ fn a_publisher_that_loses_tor_is_not_ready_and_is_replaced_and_new_clients_are_s
     if let Err(refused) = unshare(CloneFlags::CLONE_NEWNET) {
         return skipped(format!("no namespaces: {refused}"));
     }
-    run(&["ip", "link", "set", "lo", "up"]);
+    ip("link set lo up");
+    // The rule for local addresses would precede every other rule.
+    ip("rule add pref 100 lookup local");
+    ip("rule del pref 0");
     let options = LabOptions { size: Size::Full, quiet: true, ..LabOptions::default() };
     let lab = Lab::start(options).expect("loopback is up");
     let backend = lab.pattern_backend().expect("the backend listens");
@@ -31,12 +34,7 @@ fn a_publisher_that_loses_tor_is_not_ready_and_is_replaced_and_new_clients_are_s
     assert!((0..3).all(is_ready));
 
     // Only links to relays have the node's source address.
-    let source = format!("127.0.1.{}", lost + 1);
-    let rules = format!(
-        "table inet lost {{ chain in {{ type filter hook input priority 0; ip saddr {source} drop; \
-         ip daddr {source} drop; }}; }}"
-    );
-    run(&["nft", &rules]);
+    ip(&format!("rule add pref 10 to 127.0.1.{} blackhole", lost + 1));
     let begun = Instant::now();
     agreed(&nodes, "the node is not ready", || (!is_ready(lost)).then_some(()));
     let not_ready_after = begun.elapsed();
@@ -53,7 +51,7 @@ fn a_publisher_that_loses_tor_is_not_ready_and_is_replaced_and_new_clients_are_s
     assert_eq!(outcomes.lost, 0, "{outcomes}");
     assert!((0..3).all(|node| is_ready(node) == (node != lost)));
 
-    run(&["nft", "delete table inet lost"]);
+    ip("rule del pref 10");
     let restored = Instant::now();
     agreed(&nodes, "the node is ready again", || is_ready(lost).then_some(()));
     println!("ready again after {:.1?}", restored.elapsed());
