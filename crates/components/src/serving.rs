@@ -20,7 +20,7 @@ use std::sync::PoisonError;
 use std::time::{Instant, SystemTime};
 
 use rustbalance_onion::publish::permit::Reason;
-use rustbalance_onion::status::{Engine, ServiceState};
+use rustbalance_onion::status::{Engine, PublisherStatus, ServiceState};
 use rustbalance_policy::serving::{FaultScope, ServingFault, ServingState};
 use rustbalance_proxy::BackendAvailability;
 use rustbalance_types::overload::Overload;
@@ -68,6 +68,12 @@ pub(crate) fn last_state(service: &ServiceShared) -> ServingState {
     service.serving.lock().unwrap_or_else(PoisonError::into_inner).clone()
 }
 
+/// Whether the step `directory` fails now. `publisher` is the service's own.
+pub(crate) fn lacks_directory(service: &ServiceShared, publisher: &PublisherStatus) -> bool {
+    // `live` has the time periods to publish for. They are unknown without a Tor directory.
+    publisher.live.is_none() || service.service.publish_right.is_withheld(Reason::Offline)
+}
+
 fn fault(step: ServingStep, scope: FaultScope, cause: impl Into<String>) -> ServingFault {
     ServingFault { step, scope, cause: cause.into() }
 }
@@ -112,8 +118,7 @@ fn publishing_fault(service: &ServiceShared) -> Option<ServingFault> {
     let stops_all = |step, default: &str| {
         Some(fault(step, FaultScope::All, publisher.reason.as_deref().unwrap_or(default)))
     };
-    // `live` has the time periods to publish for. They are unknown without a Tor directory.
-    if publisher.live.is_none() || permit.is_withheld(Reason::Offline) {
+    if lacks_directory(service, &publisher) {
         return stops_all(ServingStep::Directory, "waiting for the Tor directory");
     }
     let locals = service.service.local_instances();
@@ -145,7 +150,7 @@ fn port_fault(
         BackendAvailability::Unanswered => (FaultScope::Partial, "no backend answers in time"),
         // A remote instance has its own backends.
         BackendAvailability::Closed if has_points_of(service, &[Engine::Remote]) => {
-            (FaultScope::Partial, "no backend is up")
+            (FaultScope::Local, "no backend is up")
         }
         BackendAvailability::Closed => (FaultScope::Port(port), "no backend is up"),
     };

@@ -114,8 +114,11 @@ fn network_status(cores: &Cores, bootstrap: &Bootstrap, stacks: &Stacks) -> Netw
     let running_stacks = (0..stacks.count()).filter_map(|number| stacks.get(number));
     let (trouble, next_try) = match bootstrap.trouble() {
         Some((trouble, next_try)) => (Some(trouble), Some(next_try)),
-        None if cores.group.links().is_empty() => (unreachable(attempts.failures), None),
-        None => (serving::stack_trouble(stacks), None),
+        None => {
+            let no_relay =
+                unreachable(attempts.failures).filter(|_| cores.group.links().is_empty());
+            (no_relay.or_else(|| serving::stack_trouble(stacks)), None)
+        }
     };
     let (mut circuits_closed_total, mut begins_refused_total) = Default::default();
     for stack in running_stacks.clone() {

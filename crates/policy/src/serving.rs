@@ -26,6 +26,9 @@ pub enum FaultScope {
     All,
     /// The clients of this virtual port.
     Port(u16),
+    /// Clients of this machine's instances, while a remote instance serves. The service is not
+    /// down, but those instances give up their work.
+    Local,
     /// Some clients or none, because another stack or instance serves. Also the scope of a fault
     /// that clients can cause.
     Partial,
@@ -168,7 +171,7 @@ impl ServingState {
         counted().find(|open| match open.fault.scope {
             FaultScope::All => true,
             FaultScope::Port(_) => are_all_closed,
-            FaultScope::Partial => false,
+            FaultScope::Local | FaultScope::Partial => false,
         })
     }
 

@@ -33,9 +33,10 @@ pub(super) fn offered_points(service: &ServiceShared) -> OwnPoints {
 pub(super) fn why_unable_to_publish(service: &ServiceShared) -> Option<Unable> {
     let state = serving::last_state(service);
     let publisher = service.publisher.borrow();
-    // `live` has the time periods to publish for. Before the first check they are unknown.
-    let is_offline = publisher.live.is_none()
-        || [ServingStep::Directory, ServingStep::Guards].iter().any(|step| state.stops_all(*step));
+    // The last check can be a second old. After a reload or an upgrade it would still say that the
+    // publisher has no directory, and the cluster would drop this node's points.
+    let is_offline =
+        serving::lacks_directory(service, &publisher) || state.stops_all(ServingStep::Guards);
     let permit = &service.service.publish_right;
     let is_recent = |at: Instant| at.elapsed().as_secs() < limits::CLUSTER_DISK_SECONDS;
     match () {

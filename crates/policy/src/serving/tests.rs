@@ -7,7 +7,7 @@ use rand::{RngExt as _, SeedableRng as _};
 use rustbalance_types::serving::ServingLevel::{self, Degraded, Down, Up};
 use rustbalance_types::serving::ServingStep::{self, Backend, Descriptor, Guards, Memory, Points};
 
-use super::FaultScope::{self, All, Partial, Port};
+use super::FaultScope::{self, All, Local, Partial, Port};
 use super::{ServingFault, ServingState};
 
 /// A service with the ports 80 and 443.
@@ -82,6 +82,14 @@ fn a_partial_fault_is_shown_and_changes_no_decision() {
         assert_eq!((status.level, status.step), (Degraded, Some(step)));
         assert!(!service.state.has_fault(step) && !service.state.has_lasted(step));
     }
+}
+
+#[test]
+fn a_dead_backend_beside_a_remote_instance_moves_the_work_and_leaves_the_service_ready() {
+    let mut service = CheckedService::serving();
+    assert_eq!(service.seconds_until_down(&[(Backend, Local)]), None);
+    assert_eq!(service.state.level(), Degraded);
+    assert!(service.state.has_fault(Backend) && service.state.has_lasted(Backend));
 }
 
 /// Proves for random faults that a service is never down without a fault, and never serves through
