@@ -8,7 +8,7 @@
 //! | selected, and taking no clients | no machine has a backend |
 //! | standbys that take no clients | no other machine has points |
 //!
-//! So a backend that fails for all machines reveals no standby.
+//! So no standby is revealed while every machine reports that it has no backend.
 
 use tor_netdoc::doc::hsdesc::IntroPointDesc;
 
