@@ -76,8 +76,8 @@ mod compat;
 
 #[doc(inline)]
 pub use rustbalance_admin::status::{
-    FullStatus, ProcessStatus, ServiceState, ServiceStatus, ServiceStatusExtension,
-    StatusExtension, TurboStatus,
+    FullStatus, ProcessStatus, ServiceState, ServiceStatus, ServiceStatusExtension, ServingLevel,
+    ServingStatus, ServingStep, StatusExtension, TurboStatus,
 };
 #[doc(inline)]
 pub use rustbalance_admin::{TurboCommand, TurboRefused};

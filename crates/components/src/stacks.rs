@@ -7,16 +7,14 @@
 //! Guards limit how fast one address may open circuits. During an upgrade two processes use the
 //! same guards, so this module also holds this process's *share* of that limit.
 
+use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-use std::time::Duration;
 
 use rustbalance_config::CircuitEngine;
-use rustbalance_runtime as runtime;
+use rustbalance_runtime::CoreId;
 use rustbalance_tor::stack::CircuitPool;
 use rustbalance_tor::{ArtiSettings, GuardPlan, GuardShare, TorStack};
 use tokio::sync::watch;
-
-use crate::limits;
 
 /// One slot for each Tor stack.
 pub struct Stacks {
@@ -25,8 +23,8 @@ pub struct Stacks {
     slots: Vec<watch::Sender<Option<Arc<TorStack>>>>,
     /// The value of [`Self::share`].
     share: Mutex<Option<GuardShare>>,
-    /// Written by [`Self::keep_spare_pool`], and read by the publishers.
-    spare_pool: watch::Sender<Option<CircuitPool>>,
+    /// The circuit pool of each data core that owns a stack. Written by that core.
+    owners_pools: Mutex<BTreeMap<u16, CircuitPool>>,
     /// The engine that carries clients' circuits.
     pub circuits: CircuitEngine,
 }
@@ -37,13 +35,7 @@ impl Stacks {
         let is_native = arti.has_native_circuits();
         let circuits = if is_native { CircuitEngine::Native } else { CircuitEngine::Arti };
         let slots = (0..plan.stacks()).map(|_| watch::channel(None).0).collect();
-        Stacks {
-            plan,
-            slots,
-            share: Mutex::default(),
-            spare_pool: watch::Sender::new(None),
-            circuits,
-        }
+        Stacks { plan, slots, share: Mutex::default(), owners_pools: Mutex::default(), circuits }
     }
 
     /// The plan that assigns guards to stacks.
@@ -125,26 +117,23 @@ impl Stacks {
         self.get(number)?.guard_fault()
     }
 
-    /// Returns a receiver of the pool that [`Self::keep_spare_pool`] provides.
-    pub fn spare_pool(&self) -> watch::Receiver<Option<CircuitPool>> {
-        self.spare_pool.subscribe()
+    /// Sets the circuit pool of data core `number`, which owns the stack of that number; `None`
+    /// when that core ends.
+    pub fn set_owners_pool(&self, number: u16, pool: Option<CircuitPool>) {
+        let mut pools = self.owners_pools.lock().unwrap_or_else(PoisonError::into_inner);
+        match pool {
+            Some(pool) => pools.insert(number, pool),
+            None => pools.remove(&number),
+        };
     }
 
-    /// While the first stack has no guard and another stack has one, provides a circuit pool of
-    /// that other stack, for uploads. Runs on the control core, for as long as the future is
-    /// polled.
-    pub async fn keep_spare_pool(&self) {
-        let mut current: Option<Arc<TorStack>> = None;
-        loop {
-            let others = (1..self.count()).filter(|_| self.guard_fault(0).is_some());
-            let mut running = others.filter_map(|number| self.get(number));
-            let spare = running.find(|stack| stack.guard_fault().is_none());
-            if spare.as_ref().map(Arc::as_ptr) != current.as_ref().map(Arc::as_ptr) {
-                let pool = spare.as_ref().and_then(|stack| stack.circuit_pool().ok());
-                self.spare_pool.send_replace(pool);
-                current = spare;
-            }
-            runtime::sleep(Duration::from_millis(limits::HEALTH_POLL_MS)).await;
-        }
+    /// While the first stack has no guard, returns a data core whose stack has one, and that
+    /// core's circuit pool.
+    pub fn spare_pool(&self) -> Option<(CoreId, CircuitPool)> {
+        self.guard_fault(0)?;
+        let pools = self.owners_pools.lock().unwrap_or_else(PoisonError::into_inner);
+        let (number, pool) =
+            pools.iter().find(|(number, _)| self.guard_fault(**number).is_none())?;
+        Some((CoreId::data(*number), pool.clone()))
     }
 }

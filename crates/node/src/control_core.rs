@@ -21,6 +21,7 @@ use futures::FutureExt as _;
 use rustbalance_components::command::RunCommand;
 use rustbalance_components::keys::vault::renewal;
 use rustbalance_components::registry::{ControlPart, ServiceShared};
+use rustbalance_components::stacks::Stacks;
 use rustbalance_components::{clients, health};
 use rustbalance_config::full::ControlKeys;
 use rustbalance_onion::Publisher;
@@ -160,7 +161,6 @@ impl ControlCore {
             () = watch_progress => Ok(()),
             () = memory.watch(registry, listeners, cores, stack.queue_quota()) => Ok(()),
             () = turbo.run() => Ok(()),
-            () = stacks.keep_spare_pool() => Ok(()),
             () = crate::defence::watch_outages(&self.components) => Ok(()),
             () = link_ports::keep(self.state_dir.path(), owns_dir()) => Ok(()),
             () = run_cluster => Ok(()),
@@ -337,7 +337,7 @@ impl ControlCore {
         // must approve each upload of a descriptor.
         let fence = cluster.fence(&service);
         let observer = self.components.control_port.observer(service.keys.borrow().onion_address());
-        let pools = (pool, stacks.spare_pool());
+        let pools = (pool, Arc::clone(stacks));
         tokio::select! {
             () = cluster.run_service(&service) => {}
             // Renews the stored credentials, which let the service publish with locked keys.
@@ -467,7 +467,7 @@ async fn publish_service(
     fence: Option<Arc<dyn Fence>>,
     observer: UploadObserver,
     stack: Arc<TorStack>,
-    (pool, spare_pool): (CircuitPool, watch::Receiver<Option<CircuitPool>>),
+    (pool, stacks): (CircuitPool, Arc<Stacks>),
 ) {
     let ControlPart { mut revisions, replaces: old_forms } = control_part;
     // Use weak references. A form that has left the registry must be dropped with its keys, because
@@ -490,7 +490,7 @@ async fn publish_service(
     // The key of a service that was added at run time may have been used elsewhere before. So the
     // publisher has no history of the descriptors that the HSDirs may hold.
     let publisher = publisher.beside(fence).without_history(service.is_added).observed_by(observer);
-    let publisher = publisher.with_spare_pool(spare_pool);
+    let publisher = publisher.with_spare_pool(Arc::new(move || stacks.spare_pool()));
     let forward_status = async {
         while status.changed().await.is_ok() {
             let latest = status.borrow_and_update().clone();

@@ -182,6 +182,7 @@ impl DataCore {
         self.cores.group.leave(CoreId::data(self.number));
         self.listeners.handoff.set_up(usize::from(self.number), false);
         self.onion_clients.unregister(CoreId::data(self.number));
+        self.stacks.set_owners_pool(self.number, None);
         for service in self.registry.all() {
             service.service.note_core_down(self.number);
         }
@@ -280,6 +281,9 @@ impl DataCore {
         let pool = stack.circuit_pool()?;
         let client = OnionClient::new(&pool, &self.arti)?;
         self.onion_clients.register(CoreId::data(self.number), client);
+        if self.owns_stack() {
+            self.stacks.set_owners_pool(self.number, Some(pool.clone()));
+        }
         let services = self.registry.for_each(|service| self.run_service(service, pool.clone()));
         let maintain_stack = async {
             if self.owns_stack() {

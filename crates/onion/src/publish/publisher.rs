@@ -54,6 +54,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use rand::CryptoRng;
+use rustbalance_runtime::CoreId;
 use rustbalance_tor::stack::CircuitPool;
 use rustbalance_types::repeats::Repeats;
 use rustbalance_vault::ServiceKeys;
@@ -89,7 +90,7 @@ pub struct Publisher {
     /// Notified of each upload.
     observer: Option<UploadObserver>,
     /// Circuits of another Tor stack, while the first stack has no guard.
-    spare_pool: Option<watch::Receiver<Option<CircuitPool>>>,
+    spare_pool: Option<SparePool>,
     /// The service's keys; the vault may replace them.
     keys: watch::Receiver<Arc<ServiceKeys>>,
     /// The time and text of the last warning about the keys.
@@ -154,6 +155,10 @@ enum Event {
     Tick,
 }
 
+/// Returns a circuit pool of another Tor stack, with the pool's core, while the first stack has no
+/// guard. Only that core may use the pool: a new link gets the source address of the calling core.
+type SparePool = Arc<dyn Fn() -> Option<(CoreId, CircuitPool)> + Send + Sync>;
+
 impl Publisher {
     /// Creates a publisher and a receiver of its status. Call on the control core.
     pub fn new(
@@ -209,10 +214,10 @@ impl Publisher {
         Publisher { observer: Some(observer), ..self }
     }
 
-    /// While `spare_pool` has a pool, requests to HSDirs use that one in place of the publisher's.
+    /// While `spare_pool` returns a pool, requests to HSDirs use that pool, on its core.
     #[doc(hidden)]
     #[must_use]
-    pub fn with_spare_pool(self, spare_pool: watch::Receiver<Option<CircuitPool>>) -> Publisher {
+    pub fn with_spare_pool(self, spare_pool: SparePool) -> Publisher {
         Publisher { spare_pool: Some(spare_pool), ..self }
     }
 

@@ -14,7 +14,7 @@ use std::time::{Duration, Instant, SystemTime};
 use futures::{StreamExt as _, stream};
 use rustbalance_runtime::{self as runtime, Mailbox};
 use rustbalance_tor::stack::{CircuitPool, TorStack};
-use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tor_linkspec::OwnedCircTarget;
 use tor_netdir::Timeliness;
 
@@ -26,7 +26,7 @@ use super::probe_request::{ProbeRequest, ProbeResult};
 use super::queued_upload::QueuedUpload;
 use super::round::{DueUpload, UploadDone, UploadEnd};
 use super::verification::{HsdirAnswer, Question};
-use super::{Event, Publisher};
+use super::{Event, Publisher, SparePool};
 use crate::descriptor::period::ReadKeys;
 use crate::external::remote::probe::{Presence, probe};
 use crate::limits;
@@ -53,7 +53,7 @@ struct Network {
     /// Circuits of the control core.
     pool: CircuitPool,
     /// Circuits of another Tor stack, while `stack` has no guard.
-    spare_pool: Option<watch::Receiver<Option<CircuitPool>>>,
+    spare_pool: Option<SparePool>,
     /// The service, whose permit to publish is checked again before each upload.
     service: Arc<Service>,
     /// Set if other machines have the key as well.
@@ -147,10 +147,13 @@ impl Network {
 
     fn spawn_action(&self, action: PublisherAction) {
         let mut network = self.clone();
-        if let Some(pool) = self.spare_pool.as_ref().and_then(|spare| spare.borrow().clone()) {
+        let needs_circuits = !matches!(action, PublisherAction::Announce(_));
+        let spare = self.spare_pool.as_ref().filter(|_| needs_circuits).and_then(|spare| spare());
+        let spare_core = spare.map(|(core, pool)| {
             network.pool = pool;
-        }
-        runtime::spawn(async move {
+            core
+        });
+        let task = async move {
             // A queue is full only when the publisher has stopped and reads no results.
             match action {
                 PublisherAction::Announce(Announcement { round, key, counter, documents }) => {
@@ -173,7 +176,12 @@ impl Network {
                     let _ = network.hsdir_answers.push(to_answer(held));
                 }
             }
-        });
+        };
+        match spare_core {
+            // A core that has just ended drops the task; the next round repeats an upload.
+            Some(core) => _ = runtime::core::spawn_on(core, task),
+            None => runtime::spawn(task),
+        }
     }
 
     /// Downloads the descriptor that `hsdir` holds for the service.
