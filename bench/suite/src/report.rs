@@ -170,7 +170,7 @@ const COMPARED: [(&str, bool, &str); 15] = [
     ("cpu_ms_per_request", true, "CPU for a request on a held circuit"),
     ("memory_mb_after_work", true, "memory after work"),
     ("seconds_to_served", true, "start to first served request"),
-    ("seconds_without_service", true, "time without service over a restart"),
+    ("seconds_without_service", true, "longest time without service"),
     ("cpu_ms_per_rendezvous", true, "CPU for an introduction with its rendezvous"),
     ("honest_served_percent", false, "honest clients served under a flood"),
 ];
