@@ -1,5 +1,5 @@
 //! A process says when it cannot serve, and what cannot serve gets no client while something else
-//! can: a Tor stack, a node with one dead port, a stopping node.
+//! can: a Tor stack, a node with one dead port, a stopping node. The last node serves on.
 
 use std::process::Command;
 use std::time::Instant;
@@ -12,6 +12,8 @@ use serde_json::Value;
 use support::manual::recipe;
 use support::nodes::{Keys, Node, agreed, cluster_with, publisher_of};
 use support::service::{Service, Spec, echo, echoes, state_dir, sum_of_instances};
+
+use crate::clients;
 
 /// Runs a command line of `rustbalance` for a service. Returns its exit code and its output.
 fn run(service: &Service, line: &str) -> (Option<i32>, String) {
@@ -181,4 +183,31 @@ fn a_stopping_node_takes_no_client_whose_stream_its_end_would_cut() {
     drop(early);
     assert!(nodes[0].service.wait(60).success());
     assert!(late.iter_mut().all(|stream| echoes(stream, 1000)), "{}", nodes[0].service.log());
+}
+
+/// A removal replaces all introduction points, so the other client needs a new descriptor.
+#[test]
+fn the_survivor_of_two_nodes_publishes_the_removal_of_a_client_and_serves_the_other() {
+    let lab = &crate::lab().0;
+    let backend = lab.pattern_backend().expect("the backend listens");
+    let more = Spec { service_lines: clients::PRIVATE.to_owned(), ..Spec::default() };
+    let (mut nodes, _kept) = cluster_with(lab, &vec![vec![backend]; 2], Keys::Copied, &more);
+    let publisher = publisher_of(&nodes, 6);
+    let [alice, _] = ["alice", "bob"]
+        .map(|name| clients::run(&nodes[publisher].service, &["client", "add", name]));
+    nodes.remove(1 - publisher).service.signal(Signal::SIGKILL);
+    let is_alone = || nodes[0].cluster().is_some_and(|cluster| cluster["role"] == "island");
+    agreed(&nodes, "the survivor is alone", || is_alone().then_some(()));
+    let revision = || nodes[0].uploaded()?[0]["revision"].as_u64();
+    let before = agreed(&nodes, "its descriptors are uploaded", revision);
+    clients::run(&nodes[0].service, &["client", "remove", "bob"]);
+    let removed = Instant::now();
+    agreed(&nodes, "the removal is published", || revision().filter(|now| *now > before));
+    println!("published {:.1?} after the removal", removed.elapsed());
+    let (client, _keys) = clients::client(lab, "of-the-survivor", &alice);
+    let load = OpenLoop::start(&[client], &nodes[0].service.onion, 2);
+    wait_until("clients come", 60, || (load.offered() >= 10).then_some(())).expect("they do");
+    let lost = load.finish().into_iter().filter_map(|request| request.result.err());
+    assert_eq!(Vec::from_iter(lost.map(|error| format!("{error:#}"))), [""; 0]);
+    assert_eq!(nodes[0].service.status()["ready"], true);
 }

@@ -10,6 +10,7 @@ use std::time::{Duration, Instant};
 use nix::sched::{CloneFlags, unshare};
 use nix::sys::signal::Signal;
 use partition::{between, cut, one_side_publishes, uploads};
+use rustbalance_lab::open_loop::OpenLoop;
 use rustbalance_lab::{Lab, LabOptions, Size, wait_until};
 use serde_json::Value;
 use support::disk::SmallDisk;
@@ -18,6 +19,7 @@ use support::introducer::{Introducer, Meeting};
 use support::nodes::{
     self, Keys, Node, agreed, cluster, cluster_by, cluster_with, fetch, named, publisher_of, taken,
 };
+use support::rough::{Outcomes, last_for};
 use support::service::{Service, Spec};
 use support::upgrading::{GIVEN_UP, LoggedClient, replace, under_requests};
 
@@ -333,21 +335,25 @@ fn under_roulette_a_standby_replaces_a_dead_node() {
     let lab = Lab::shared(Size::Full).expect("a lab can be had");
     let roulette = "[cluster.roulette]\nlevel = \"calm\"\ndraw = 2\n".to_owned();
     let more = Spec { turbo_lines: roulette, ..Spec::default() };
-    let (mut nodes, _kept) = cluster_with(&lab, &vec![Vec::new(); 4], Keys::Copied, &more);
+    let backend = lab.pattern_backend().expect("the backend listens");
+    let (mut nodes, _kept) = cluster_with(&lab, &vec![vec![backend]; 4], Keys::Copied, &more);
     let drawn = named(&nodes, 2);
     let roulette = |node: &Node| node.service.service_status()["roulette"].clone();
     let epoch = roulette(&nodes[0])["epoch"].clone();
     let dead = nodes.remove(drawn[0]);
     dead.service.signal(Signal::SIGKILL);
     agreed(&nodes, "a standby has its place", || {
-        let names = roulette(&nodes[0])["named"].as_array()?.clone();
+        let names = roulette(&nodes[0])["in"].as_array()?.clone();
         let is_replaced = names.iter().all(|name| *name != nodes::NAMES[drawn[0]]);
         (names.len() == 2 && is_replaced).then_some(())
     });
     assert_eq!(roulette(&nodes[0])["epoch"], epoch);
     publisher_of(&nodes, 6);
     let newcomer = lab.client("after-a-replacement").expect("a client starts");
-    (0..5).for_each(|_| fetch(&newcomer, &nodes));
+    let load = OpenLoop::start(&[newcomer], &nodes[0].service.onion, 2);
+    last_for(10);
+    let outcomes = Outcomes::of(&load.finish(), ..);
+    assert_eq!(outcomes.lost, 0, "{outcomes}");
 }
 
 /// Proves that with `reuse_points = false` a node's introduction points answer in the grace and not

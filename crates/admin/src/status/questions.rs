@@ -316,7 +316,7 @@ fn links_text(links: &[LinkStatusExtension]) -> String {
         .filter_map(|link| link.bytes_out_per_second.zip(link.bytes_in_per_second));
     match rates.max_by_key(|(sent, received)| sent.saturating_add(*received)) {
         Some((sent, received)) => {
-            format!("{count}, the busiest {} out, {} in", rate(sent), rate(received))
+            format!("{count}, busiest {} out, {} in", rate(sent), rate(received))
         }
         None => count.to_string(),
     }

@@ -95,7 +95,7 @@ fn the_three_questions_are_answered_above_the_turbo_switch() {
     let page = page("healthy", healthy());
     let (top, rest) = page.split_once("id=\"turbo\"").expect("the page has the switch");
     assert_has(top, &["state good\">yes<", "6 of 600 (1%)", "rendezvous &lt;500 ms, 99% &lt;2 s"]);
-    assert_has(top, &["&lt;20 ms, 99% &lt;200 ms", "1, the busiest 2.0 MB/s out", "1/1 up"]);
+    assert_has(top, &["&lt;20 ms, 99% &lt;200 ms", "1, busiest 2.0 MB/s out", "1/1 up"]);
     assert_has(rest, &["state good\">8/8 have it", "native, core 0", "directory, ", "for 2 h"]);
 }
 
