@@ -451,7 +451,10 @@ impl Node {
         let is_reachable = |id: &MemberId| *id == me || self.member.can_reach(*id);
         let (mut able, mut unable) = candidates::publishers(heard, is_reachable);
         unable.extend(self.extract_lacking_protections(&mut able, state));
-        candidates::prefer_serving(&mut able, &self.services_by_member());
+        // A member that lacks a protection takes no clients either, and is no worse a publisher.
+        if self.have_all_same_protections(state) {
+            candidates::prefer_serving(&mut able, &self.services_by_member());
+        }
         unable.extend(self.member.ended_members());
         rotation.decide(now, state, (&able, &unable), me, &mut rand::rng())
     }

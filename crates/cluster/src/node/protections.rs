@@ -26,6 +26,12 @@ impl Node {
         self.serves.send_modify(|serves| *serves = Arc::new(serves.to_vec()));
     }
 
+    /// Whether all members have reported the same protections.
+    pub(super) fn have_all_same_protections(&self, state: &State) -> bool {
+        let own = self.member.protections(self.member.id());
+        state.members().keys().all(|id| self.member.protections(*id) == own)
+    }
+
     /// Remove from `candidates` each member whose descriptors might lack a protection that another
     /// member has, and return the removed members. A member of an earlier release reports no
     /// protections, and so counts as lacking them. Removes none if no candidate would remain.
