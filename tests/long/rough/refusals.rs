@@ -82,12 +82,11 @@ fn a_new_process_that_gets_no_circuit_ends_with_the_reason_and_the_old_one_serve
     guards.iter().for_each(|guard| guard.refuse(1000));
     let begun = Instant::now();
     site.service.signal(Signal::SIGUSR2);
-    let has_failed =
-        || Some(site.service.log()).filter(|log| log.contains("this process continues"));
-    let log = wait_until("the upgrade fails", 60, has_failed)
-        .unwrap_or_else(|error| panic!("{error}\n{}", site.service.log()));
+    for line in ["this process continues", "no introduction point within 20 s: the guards refuse"] {
+        wait_until(line, 60, || site.service.log().contains(line).then_some(()))
+            .unwrap_or_else(|error| panic!("{error}\n{}", site.service.log()));
+    }
     println!("the upgrade has failed after {:.1?}", begun.elapsed());
-    assert!(log.contains("no introduction point within 20 s: the guards refuse"), "{log}");
     guards.iter().for_each(|guard| guard.refuse(0));
     served_again(&site.clients[0], &site.service, 60);
 }

@@ -149,7 +149,8 @@ impl GuardRecords {
 
     /// Returns a guard that is due for a trial: it refuses circuits, has no link, or has sent
     /// nothing for `quiet_max`. Half that time is enough if all guards are quiet, as they are when
-    /// our own network is down. A silent link needs none, because a CREATE already waits there.
+    /// our own network is down. When a guard falls silent, the others are due too. A silent link
+    /// needs none, because a CREATE already waits there.
     pub(super) fn take_trial(
         &mut self,
         quiet_max: Duration,
@@ -159,6 +160,7 @@ impl GuardRecords {
             self.0.values().filter_map(|record| record.link).filter(|hop| hop.is_guard);
         let last_heard = guard_links.filter_map(|hop| hop.heard_at).max();
         let are_all_quiet = last_heard.is_some_and(|at| at + quiet_max / 2 <= now);
+        let fell_silent = self.last_fell_silent();
         let pause = |record: &GuardRecord| match (record.link, record.verdict) {
             (None, _) => {
                 Some(back_off(record.since, health::TRIAL_MS_MIN, health::TRIAL_MS_MAX, now))
@@ -167,7 +169,8 @@ impl GuardRecords {
             (Some(hop), _) => {
                 let is_quiet =
                     are_all_quiet || hop.heard_at.is_some_and(|at| at + quiet_max <= now);
-                (hop.is_guard && is_quiet && hop.silent_since.is_none())
+                let is_unproven = hop.created_at < fell_silent;
+                (hop.is_guard && (is_quiet || is_unproven) && hop.silent_since.is_none())
                     .then_some(Duration::from_millis(health::TRIAL_MS_MIN))
             }
         };
@@ -218,16 +221,58 @@ impl GuardRecords {
                 .any(|record| record.verdict == RelayVerdict::Refusing && record.is_lasting(now))
     }
 
-    /// Whether a guard is silent, and no guard with a link does well.
-    pub(super) fn are_silent(&self) -> bool {
-        let does_well = |record: &GuardRecord| {
-            record.verdict == RelayVerdict::Good && record.link.is_some_and(|hop| hop.is_guard)
-        };
-        self.0.values().any(|record| record.verdict == RelayVerdict::Silent)
-            && !self.0.values().any(does_well)
+    /// Whether a guard is silent, and no other has created a circuit since. An open link proves
+    /// nothing, because a former guard keeps its link and gets no circuit.
+    pub(super) fn are_silent(&self, now: Instant) -> bool {
+        let Some(since) = self.last_fell_silent() else { return false };
+        let awaits_trial = !has_passed(health::GUARD_LASTING_MS, since, now);
+        let good = self.0.values().filter(|record| record.verdict == RelayVerdict::Good);
+        let mut links = good.filter_map(|record| record.link).filter(|hop| hop.is_guard);
+        !links.any(|hop| awaits_trial || hop.created_at >= Some(since))
+    }
+
+    /// Returns when the last of the guards that are silent now has got that verdict.
+    fn last_fell_silent(&self) -> Option<Instant> {
+        let silent = self.0.values().filter(|record| record.verdict == RelayVerdict::Silent);
+        silent.map(|record| record.since).max()
     }
 
     pub(super) fn link_count(&self) -> usize {
         self.0.values().filter(|record| record.link.is_some()).count()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::{Duration, Instant};
+
+    use rustbalance_runtime::first_hop::FirstHop;
+
+    use super::{GuardLink, GuardRecords};
+
+    #[test]
+    fn beside_a_silent_guard_only_a_new_circuit_shows_that_another_one_works() {
+        let start = Instant::now();
+        let at = |seconds| start + Duration::from_secs(seconds);
+        let link = |guard, created, silent_since| {
+            let hop = FirstHop {
+                relay: Some([guard; 32]),
+                is_guard: true,
+                created_at: Some(at(created)),
+                heard_at: Some(at(9)),
+                silent_since,
+                ..FirstHop::default()
+            };
+            GuardLink { hop, second_link: None }
+        };
+        let silent = link(1, 0, Some(at(8)));
+        let mut records = GuardRecords::default();
+        records.note_links(&[silent, link(2, 0, None)], at(10));
+        assert_eq!(records.take_trial(Duration::from_secs(28), at(10)), Some([2; 32].into()));
+        assert!(!records.are_silent(at(11)), "the trial is under way");
+        assert!(records.are_silent(at(13)), "the other link leads to a former guard");
+        records.note_links(&[silent, link(2, 14, None)], at(14));
+        assert!(!records.are_silent(at(14)));
+        assert_eq!(records.take_trial(Duration::from_secs(28), at(14)), None);
     }
 }

@@ -95,9 +95,9 @@ impl StackHealth {
         self.state().are_guards_refusing
     }
 
-    /// Whether a guard is silent, and no guard with a link does well.
+    /// Whether a guard is silent, and no other has created a circuit since.
     pub(crate) fn are_guards_silent(&self) -> bool {
-        self.state().record.guards.are_silent()
+        self.state().record.guards.are_silent(time::now())
     }
 
     /// Returns the time after which a build is late.
