@@ -4,8 +4,8 @@
 use std::time::Instant;
 
 use nix::sys::signal::Signal;
+use rustbalance_lab::open_loop::fetch_page;
 use rustbalance_lab::wait_until;
-use support::recovery::served_again;
 use support::rough::{Outcomes, RoughService, last_for};
 
 /// Seconds in which the service may find out that a guard refuses everything.
@@ -88,5 +88,6 @@ fn a_new_process_that_gets_no_circuit_ends_with_the_reason_and_the_old_one_serve
     }
     println!("the upgrade has failed after {:.1?}", begun.elapsed());
     guards.iter().for_each(|guard| guard.refuse(0));
-    served_again(&site.clients[0], &site.service, 60);
+    wait_until("a page", 60, || fetch_page(&site.clients[0], &site.service.onion).ok())
+        .unwrap_or_else(|error| panic!("{error}\n{}", site.service.log()));
 }
