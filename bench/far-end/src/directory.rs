@@ -21,7 +21,7 @@ use tor_proto::client::circuit::handshake::hs_ntor::HsNtorServiceInfo;
 
 use crate::certificates::Identity;
 use crate::flood::Puzzle;
-use crate::handshake::ONION_KEY;
+use crate::onion_keys::OnionKeys;
 
 const HOUR: Duration = Duration::from_secs(3600);
 /// The voting interval. Time periods begin twelve of them after the epoch (rend-spec, "Time
@@ -34,6 +34,9 @@ const BLINDED_KEY_AT: usize = 44;
 pub struct Relay {
     pub identity: Identity,
     pub address: SocketAddrV4,
+    pub onion_key: [u8; 32],
+    /// Its `Bandwidth=`, in kB/s.
+    pub weight: u32,
 }
 
 /// An introduction point of a descriptor.
@@ -47,6 +50,7 @@ pub struct Point {
 /// All documents.
 pub struct Directory {
     pub relays: Vec<Relay>,
+    pub onion_keys: OnionKeys,
     valid_after: SystemTime,
     authority: String,
     certificate: String,
@@ -60,7 +64,16 @@ pub struct Directory {
 
 impl Directory {
     /// A consensus that is fresh for two hours at least. Either all relays offer CGO, or none.
-    pub fn new(relays: Vec<Relay>, has_cgo: bool, parameters: &str) -> Result<Directory> {
+    pub fn new(
+        relays: Vec<(Identity, SocketAddrV4)>,
+        has_cgo: bool,
+        parameters: &str,
+    ) -> Result<Directory> {
+        let mut onion_keys = OnionKeys::default();
+        let relays =
+            Vec::from_iter(relays.into_iter().enumerate().map(|(index, (identity, address))| {
+                Relay { identity, address, onion_key: onion_keys.generate(), weight: weight(index) }
+            }));
         let mut rng = rand::rng();
         let (identity, signing) = (KeyPair::generate(&mut rng)?, KeyPair::generate(&mut rng)?);
         let (authority, signer) = (fingerprint(&identity), fingerprint(&signing));
@@ -84,6 +97,7 @@ impl Directory {
         write!(consensus, "sha256 {authority} {signer}\n{signature}")?;
         Ok(Directory {
             relays,
+            onion_keys,
             valid_after,
             authority,
             certificate: certificate(&identity, &signing, valid_after)?,
@@ -96,7 +110,7 @@ impl Directory {
 
     /// The `[arti]` tables of a service that knows this network and no other.
     pub fn arti_tables(&self) -> String {
-        let cache = |Relay { identity, address }: &Relay| {
+        let cache = |Relay { identity, address, .. }: &Relay| {
             let rsa = RsaIdentity::from(identity.rsa_id).as_hex_upper();
             let ed = STANDARD_NO_PAD.encode(identity.ed25519_id);
             format!("{{ rsa_identity = {rsa:?}, ed_identity = {ed:?}, orports = [\"{address}\"] }}")
@@ -175,10 +189,20 @@ impl Directory {
     }
 }
 
+/// Returns a relay's bandwidth in kB/s. The relays' are spread as those of the public network's
+/// guards in the consensus of 2026-04-18: the median is 13,000, the 99th percentile 100,000, and
+/// the largest 210,000.
+fn weight(index: usize) -> u32 {
+    // Multiples of the golden ratio spread the quantiles evenly over any number of relays.
+    let quantile = ((index as f64 + 0.5) * 0.618_033_988_75).fract();
+    let odds = quantile / (1.0 - quantile);
+    (13_000.0 * odds.powf(0.444)).min(210_000.0) as u32
+}
+
 /// Add a relay to a consensus; returns its microdescriptor, after its digest.
 fn add_relay(relay: &Relay, has_cgo: bool, consensus: &mut String) -> (String, String) {
-    let Relay { identity, address } = relay;
-    let [ntor, ed25519] = [&ONION_KEY, &identity.ed25519_id].map(|key| STANDARD_NO_PAD.encode(key));
+    let Relay { identity, address, onion_key, weight } = relay;
+    let [ntor, ed25519] = [onion_key, &identity.ed25519_id].map(|key| STANDARD_NO_PAD.encode(key));
     let text = format!("onion-key\nntor-onion-key {ntor}\np accept 80,443\nid ed25519 {ed25519}\n");
     let digest = STANDARD_NO_PAD.encode(Sha256::digest(&text));
     let _ = write!(
@@ -186,7 +210,7 @@ fn add_relay(relay: &Relay, has_cgo: bool, consensus: &mut String) -> (String, S
         "r relay {} 2038-01-01 00:00:00 {} {} 0\nm {digest}\n\
          s Exit Fast Guard HSDir Running Stable V2Dir Valid\n\
          pr Cons=1-2 Desc=1-4 DirCache=2 FlowCtrl=1-2 HSDir=2 HSIntro=4-5 HSRend=1-2 Link=4-5 \
-         Microdesc=1-3 Relay=2-{}\nw Bandwidth=10000\n",
+         Microdesc=1-3 Relay=2-{}\nw Bandwidth={weight}\n",
         STANDARD_NO_PAD.encode(identity.rsa_id),
         address.ip(),
         address.port(),

@@ -9,7 +9,8 @@ use std::time::{Duration, Instant};
 use anyhow::{Context as _, Result};
 use cipher::{KeyIvInit as _, StreamCipher as _};
 use digest::{ExtendableOutput as _, Update as _, XofReader as _};
-use rustbalance_circuit::handshake::{Introduced, IntroductionKeys};
+use rustbalance_circuit::crypto::Backend;
+use rustbalance_circuit::handshake::{EncryptedIntroduction, Introduced, IntroductionKeys};
 use serde::Deserialize;
 use tor_hscrypto::ops::hs_mac;
 use tor_hscrypto::pow::v1::{Instance, Nonce, Solution, SolutionErrorV1, SolverInput, Verifier};
@@ -38,6 +39,8 @@ pub enum FloodKind {
     Unpaid,
     /// One that passes the test of the suggested effort, and fails Equi-X.
     Forged,
+    /// None, and the MAC is wrong too. A service without proof of work refuses only these.
+    Invalid,
 }
 
 /// A descriptor's puzzle.
@@ -108,7 +111,10 @@ impl FloodMessage {
     }
 
     /// Returns an INTRODUCE2 with a new cookie: any bytes of a stream cipher decrypt.
-    pub fn next(&mut self) -> Vec<u8> {
+    pub fn next(&mut self, kind: FloodKind) -> Vec<u8> {
+        if kind == FloodKind::Invalid {
+            return [&self.body[..], &rand::random::<[u8; 32]>()].concat();
+        }
         self.body[self.cookie_at..][..12].copy_from_slice(&rand::random::<[u8; 12]>());
         [&self.body[..], hs_mac(&self.mac_key, &self.body).as_ref()].concat()
     }
@@ -118,11 +124,13 @@ impl FloodMessage {
 /// faster than any that a service makes on a shared host.
 pub fn agreement_time(span: Duration) -> Duration {
     let keys = IntroductionKeys { auth_key: &[1; 32], secret: &[2; 32], public: &[3; 32] };
+    let messages = [EncryptedIntroduction { point: keys, header: &[], encrypted: &[9; 64] }];
+    let backend = Backend::detect();
     let begun = Instant::now();
     let mut count = 0;
     while count == 0 || begun.elapsed() < span {
         // Without a subcredential the agreement is all that is computed.
-        black_box(Introduced::decrypt(keys, [], &[], black_box(&[9; 64])));
+        black_box(Introduced::decrypt_all(backend, &[], black_box(&messages)));
         count += 1;
     }
     begun.elapsed() / count

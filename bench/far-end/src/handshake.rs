@@ -1,8 +1,7 @@
 //! The relay's side of CREATE_FAST and ntor-v3 (tor-spec, "CREATE and CREATED cells").
 //!
-//! The onion key of all relays, and the key of every reply, is the curve's base point. The shared
-//! secret is then the service's own public key: a relay computes no key agreement, and the service
-//! as many as ever. The request's MAC is not checked.
+//! The key of every reply is the curve's base point, so its shared secret is the service's own
+//! public key. The request's MAC is not checked.
 
 use anyhow::{Context as _, Result, ensure};
 use cipher::{KeyIvInit as _, StreamCipher as _};
@@ -12,6 +11,7 @@ use tor_llcrypto::d::{Sha1, Sha3_256, Shake256};
 
 use crate::cgo::SEED_BYTES;
 use crate::layer::Layer;
+use crate::onion_keys::{BASE_POINT, OnionKeys};
 
 /// DATA cells for each SENDME: the default of `cc_sendme_inc`.
 pub const SENDME_CELLS: u8 = 31;
@@ -25,15 +25,8 @@ const CC_RESPONSE: u8 = 2;
 /// The extension that asks for the subprotocol `Relay=6`.
 const CGO_REQUEST: [u8; 4] = [3, 2, 2, 6];
 
-/// The relays' onion key: u = 9 (RFC 7748, section 4.1).
-pub const ONION_KEY: [u8; 32] = {
-    let mut key = [0; 32];
-    key[0] = 9;
-    key
-};
-
 /// Answer `htype | hlen | hdata` with `hlen | hdata`.
-pub fn answer(request: &[u8]) -> Result<(Vec<u8>, Layer)> {
+pub fn answer(request: &[u8], onion_keys: &OnionKeys) -> Result<(Vec<u8>, Layer)> {
     let request = request.strip_prefix(&TYPE_NTOR_V3).context("a handshake is not ntor-v3")?;
     let (length, data) = request.split_first_chunk().context("a handshake has no length")?;
     let data = data.get(..u16::from_be_bytes(*length).into()).unwrap_or_default();
@@ -41,9 +34,11 @@ pub fn answer(request: &[u8]) -> Result<(Vec<u8>, Layer)> {
     let (keys, rest) = data.split_at(96);
     let (message, mac) = rest.split_at(rest.len() - 32);
     let id = &keys[..32];
-    let b = &ONION_KEY[..];
+    let b = &keys[32..64];
     let x = &keys[64..];
-    let xb = x;
+    let xb = &onion_keys.agree(b, x).context("no relay has this onion key")?[..];
+    let y = &BASE_POINT[..];
+    let xy = x;
 
     let key: [u8; 32] = expand("kdf_phase1", &[xb, id, x, b, PROTOID, VERIFICATION]);
     let requested = crypt(&key, message);
@@ -52,13 +47,13 @@ pub fn answer(request: &[u8]) -> Result<(Vec<u8>, Layer)> {
         [_, CC_REQUEST, ..] => &[1, CC_RESPONSE, 1, SENDME_CELLS],
         _ => &[0],
     };
-    let secret_input = [xb, xb, id, b, x, b, PROTOID, VERIFICATION];
+    let secret_input = [xy, xb, id, b, x, y, PROTOID, VERIFICATION];
     let keys: [u8; 32 + 2 * SEED_BYTES] = expand("kdf_final", &[&hash("key_seed", &secret_input)]);
     let reply = crypt(keys.first_chunk().expect("it is longer"), extensions);
     let (verify, length) = (hash("verify", &secret_input), (reply.len() as u64).to_be_bytes());
-    let auth_input = [&verify[..], id, b, b, x, mac, &length, &reply, PROTOID, b"Server"];
+    let auth_input = [&verify[..], id, b, y, x, mac, &length, &reply, PROTOID, b"Server"];
     let (length, auth) = (64 + reply.len() as u16, hash("auth_final", &auth_input));
-    Ok(([&length.to_be_bytes(), b, &auth, &reply].concat(), layer(&keys[32..])))
+    Ok(([&length.to_be_bytes(), y, &auth, &reply].concat(), layer(&keys[32..])))
 }
 
 /// Answer the 20 bytes of a CREATE_FAST.

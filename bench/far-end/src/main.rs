@@ -14,10 +14,11 @@ mod handshake;
 mod layer;
 mod link;
 mod network;
+mod onion_keys;
 mod relay;
 mod user;
 
-use std::num::NonZeroU32;
+use std::num::{NonZeroU32, NonZeroUsize};
 use std::process::ExitCode;
 use std::sync::mpsc::{Receiver, TryRecvError, sync_channel};
 use std::time::{Duration, Instant};
@@ -39,7 +40,8 @@ const RELAYS_MAX: usize = 8000;
 #[serde(rename_all = "snake_case", deny_unknown_fields)]
 enum Command {
     /// New users meet the service at the first `relays` relays in turn, fetch a page, and stay.
-    Join { onion: String, users: usize, relays: usize },
+    /// Without `relays` they choose relays by weight. At most `waiting` users wait at a time.
+    Join { onion: String, users: usize, relays: Option<usize>, waiting: Option<NonZeroUsize> },
     /// The same at a set rate, whether or not the service keeps up.
     Offer { onion: String, users: usize, relays: usize, per_second: NonZeroU32 },
     /// Each of `users` users from `first` on fetches `bytes`.
@@ -48,6 +50,10 @@ enum Command {
     FetchSlowly { first: usize, users: usize, bytes: u64, per_second: NonZeroU32, path: SlowPath },
     /// Each of `users` users from `first` on sends `bytes` to the backend.
     Upload { first: usize, users: usize, bytes: u64 },
+    /// The first `users` users begin downloads that end only when they leave.
+    Download { users: usize },
+    /// Count the payload that arrives in so many seconds.
+    Wait { seconds: f64 },
     /// All but the first `keep` users close their circuits.
     Leave { keep: usize },
     /// Measure the floor of a byte's cost.
@@ -109,8 +115,8 @@ fn run(network: &mut Network, line: &str) -> Result<Value> {
     let range = |first: usize, users: usize| first..first.saturating_add(users);
     let mut answer = json!({});
     match serde_json::from_str(line).context("this is no command")? {
-        Command::Join { onion, users, relays } => {
-            network.join(&onion, users, relays)?;
+        Command::Join { onion, users, relays, waiting } => {
+            network.join(&onion, users, relays, waiting)?;
             answer["clients_per_second"] = json!(users as f64 / started.elapsed().as_secs_f64());
         }
         Command::Offer { onion, users, relays, per_second } => {
@@ -125,6 +131,13 @@ fn run(network: &mut Network, line: &str) -> Result<Value> {
         }
         Command::Upload { first, users, bytes } => {
             started = network.upload(range(first, users), bytes)?;
+        }
+        Command::Download { users } => {
+            let endless = Request::Download(u64::MAX / 2);
+            (0..users).try_for_each(|user| network.users.begin(user, endless, started))?;
+        }
+        Command::Wait { seconds } => {
+            answer["received_bytes"] = json!(network.count_bytes(seconds)?)
         }
         Command::Flood(plan) => answer = network.flood(&plan)?,
         Command::Agreement { ms } => {

@@ -20,7 +20,7 @@ use slab::Slab;
 pub use self::flood::FloodPlan;
 use crate::backend::Content;
 use crate::certificates::{Identity, Tls};
-use crate::directory::{Directory, Relay};
+use crate::directory::Directory;
 use crate::handshake;
 use crate::link::{Link, fixed};
 use crate::relay::{Circuit, Relays, Role};
@@ -70,7 +70,7 @@ impl Network {
                 .with_context(|| format!("relay {index} cannot listen"))?;
             poll.registry().register(&mut listener, Token(index), Interest::READABLE)?;
             let address = SocketAddrV4::new(ip, listener.local_addr()?.port());
-            relays.push(Relay { identity, address });
+            relays.push((identity, address));
             listeners.push(listener);
         }
         Ok(Network {
@@ -218,7 +218,9 @@ impl Network {
             }
             (create @ (command::CREATE_FAST | command::CREATE2), _) => {
                 let (created, (reply, layer)) = match create {
-                    command::CREATE2 => (command::CREATED2, handshake::answer(body)?),
+                    command::CREATE2 => {
+                        (command::CREATED2, handshake::answer(body, &self.directory.onion_keys)?)
+                    }
                     _ => (CREATED_FAST, handshake::answer_fast(&body[..20])),
                 };
                 link.outgoing.extend_from_slice(&fixed(id, created, &reply));

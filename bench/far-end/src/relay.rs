@@ -69,7 +69,10 @@ impl Relays {
             self.layers[hop].message(&cell).context("a message is longer than its cell")?;
         match command {
             command::EXTEND2 => {
-                let (reply, layer) = handshake::answer(after_specifiers(data).unwrap_or_default())?;
+                let (reply, layer) = handshake::answer(
+                    after_specifiers(data).unwrap_or_default(),
+                    &directory.onion_keys,
+                )?;
                 self.send(command::EXTENDED2, 0, &reply, out);
                 self.layers.push(layer);
             }

@@ -21,7 +21,7 @@ use self::upload::{Burst, Window};
 use crate::backend::Content;
 use crate::directory::{Point, Relay};
 use crate::flood::COOKIE_PREFIX;
-use crate::handshake::{ONION_KEY, SENDME_CELLS, mirrored};
+use crate::handshake::{SENDME_CELLS, mirrored};
 use crate::layer::{self, Layer};
 
 /// What a new user fetches.
@@ -45,6 +45,8 @@ pub struct Users {
     delayed: BTreeSet<(Instant, usize, Tag)>,
     /// Payload of this command that has arrived and is right.
     pub checked_bytes: u64,
+    /// All payload that has arrived and is right, also that of transfers which have not ended.
+    pub received_bytes: u64,
     /// The duration of each transfer of this command; a new user's includes its rendezvous.
     pub durations: Vec<Duration>,
     /// The last time that a user got a cell, or that a slow path delivered one.
@@ -139,7 +141,7 @@ pub fn introduction_plaintext(
     let specifiers = [&[3, 0, 6][..], &ip, &port, &[2, 20], rsa, &[3, 32], ed25519].concat();
     let extensions =
         [&[1 + u8::from(solution.is_some()), 1, 0], solution.unwrap_or_default()].concat();
-    [&cookie[..], &extensions, &[1, 0, 32], &ONION_KEY, &specifiers].concat()
+    [&cookie[..], &extensions, &[1, 0, 32], &relay.onion_key, &specifiers].concat()
 }
 
 impl Users {
@@ -152,6 +154,7 @@ impl Users {
             transfers: 0,
             delayed: BTreeSet::new(),
             checked_bytes: 0,
+            received_bytes: 0,
             durations: Vec::new(),
             active_at: Instant::now(),
             outgoing: Vec::new(),
@@ -262,6 +265,8 @@ impl Users {
     /// Close the circuits of all but the first `keep`; returns their links and IDs.
     pub fn leave(&mut self, keep: usize) -> Vec<(usize, u32)> {
         let leaving = self.joined.drain(keep.min(self.joined.len())..);
+        let leaving =
+            leaving.inspect(|user| self.transfers -= usize::from(user.transfer.is_some()));
         let circuits: Vec<_> = leaving.map(|user| (user.link, user.circuit)).collect();
         let destroy = |&(link, id): &(usize, u32)| (link, cell::empty(id, cell::command::DESTROY));
         self.outgoing.extend(circuits.iter().map(destroy));
@@ -319,6 +324,7 @@ impl Users {
                 let expected = self.content.at(transfer.missing.start, length);
                 ensure!(message.data == expected, "a byte is wrong");
                 transfer.missing.start += length;
+                self.received_bytes += length;
                 let due = transfer.delay_cell(self.active_at);
                 user.unacknowledged_cells = (user.unacknowledged_cells + 1) % SENDME_CELLS;
                 match (user.unacknowledged_cells, due) {

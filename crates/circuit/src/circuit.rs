@@ -40,16 +40,23 @@ pub(crate) struct Circuit {
     pub(crate) id: u32,
     /// The layer of each relay that has completed its handshake, the guard first.
     pub(crate) layers: Vec<RelayLayer>,
-    /// While the circuit is being created or extended: the handshake with the next relay, and the
-    /// consensus parameter `cc_sendme_inc`. If the relay grants congestion control, its answer is
-    /// checked against that parameter.
-    pub(crate) pending_handshake: Option<(Box<Handshake>, u8)>,
+    /// Set while the circuit is being created or extended.
+    pub(crate) pending_handshake: Option<PendingHandshake>,
     /// KH of the last relay: the handshake's output that authenticates an ESTABLISH_INTRO.
     pub(crate) binding: Binding,
     /// Set once the last relay was asked to be an introduction point.
     pub(crate) point: Option<PointState>,
     /// The client's state, on a rendezvous circuit that was joined with a client.
     pub(crate) client: Option<Box<Client>>,
+}
+
+/// The handshake with a circuit's next relay.
+pub(crate) enum PendingHandshake {
+    /// It waits in the engine, to begin together with other handshakes.
+    Queued,
+    /// It waits for the relay's reply. If the relay grants congestion control, the reply is checked
+    /// against the second field, the consensus parameter `cc_sendme_inc`.
+    Sent(Box<Handshake>, u8),
 }
 
 /// Whether a relay has answered ESTABLISH_INTRO.

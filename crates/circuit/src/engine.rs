@@ -19,6 +19,7 @@
 
 mod answers;
 mod build;
+mod handshakes;
 mod inbound;
 mod outbound;
 mod streams;
@@ -32,13 +33,14 @@ use rand::SeedableRng as _;
 use rand::rngs::StdRng;
 
 pub use self::build::{BuildError, Hop, Rendezvous};
-pub use self::outbound::Backlog;
+pub use self::outbound::{Backlog, LinkBatch};
 use self::table::Table;
 use crate::buffer::Memory;
 use crate::cell::{self, Cell};
-use crate::circuit::{Circuit, Client};
+use crate::circuit::{Circuit, Client, PendingHandshake};
 use crate::crypto::{Backend, Run, Tag};
 use crate::event::{CircuitKey, CloseCause, Event, LinkKey, StreamError, StreamKey};
+use crate::handshake::HandshakeReply;
 use crate::limits;
 use crate::stream::Stream;
 
@@ -56,6 +58,10 @@ pub struct Engine {
     circuits: Table<Circuit>,
     /// The streams of all circuits.
     streams: Table<Stream>,
+    /// The circuits whose handshakes begin before the next batch, each with its link and next hop.
+    queued_handshakes: Vec<(CircuitKey, LinkKey, Hop)>,
+    /// The replies to handshakes in the cells that are being received.
+    replies: Vec<(CircuitKey, HandshakeReply)>,
     /// Events that the caller has not polled yet.
     events: VecDeque<Event>,
     /// The data of each INTRODUCE2 that the caller has not taken.
@@ -80,6 +86,8 @@ struct Link {
     /// Cells that build or end a circuit, ready to send; at most two for each circuit. They are
     /// sent before all other cells.
     control_cells: VecDeque<Cell>,
+    /// The link's entries in the engine's `queued_handshakes`. Each becomes a control cell.
+    queued_handshakes: usize,
     /// Circuits that have cells for their clients, in round-robin order.
     ready: VecDeque<CircuitKey>,
     /// Circuits that were idle and now have a few cells to send, like the sparse flows of fq_codel.
@@ -90,6 +98,11 @@ struct Link {
 }
 
 impl Link {
+    /// Returns the number of control cells that the next batch can have.
+    fn control_cell_count(&self) -> usize {
+        self.control_cells.len() + self.queued_handshakes
+    }
+
     /// Add the link to `sendable`, the engine's queue of links with cells to send, unless it is
     /// there already.
     fn mark_sendable(&mut self, key: LinkKey, sendable: &mut VecDeque<LinkKey>) {
@@ -138,6 +151,8 @@ impl Engine {
             sendable: VecDeque::new(),
             circuits: Table::new(),
             streams: Table::new(),
+            queued_handshakes: Vec::new(),
+            replies: Vec::new(),
             events: VecDeque::new(),
             introductions: VecDeque::new(),
             timers: BTreeSet::new(),
@@ -245,7 +260,9 @@ impl Engine {
         let Some(circuit) = self.circuits.remove(key.0) else { return };
         if let Some(link) = self.links.get_mut(circuit.link.0) {
             link.circuits.remove(&circuit.id);
-            if !cause.is_remote() {
+            let is_unknown_to_relay = circuit.layers.is_empty()
+                && matches!(circuit.pending_handshake, Some(PendingHandshake::Queued));
+            if !cause.is_remote() && !is_unknown_to_relay {
                 link.control_cells.push_back(cell::empty(circuit.id, cell::command::DESTROY));
                 link.mark_sendable(circuit.link, &mut self.sendable);
             }

@@ -103,7 +103,8 @@ pub enum CloseCause {
     /// A TRUNCATED was received.
     #[error("truncated by a relay")]
     Truncated,
-    /// A relay's answer does not prove its keys, or does not match the request.
+    /// A relay's answer does not prove its keys or does not match the request, or the relay's
+    /// key is unusable.
     #[error("a relay's handshake is wrong")]
     Handshake,
     /// A cell is not authentic for any hop.

@@ -18,15 +18,15 @@ mod x25519;
 use zeroize::Zeroizing;
 
 pub use self::error::HandshakeError;
-pub use self::hs_ntor::{Introduced, IntroductionKeys, padded_answer};
+pub use self::hs_ntor::{EncryptedIntroduction, Introduced, IntroductionKeys, padded_answer};
 use self::ntor::Ntor;
 pub(crate) use self::ntor::answer_ntor;
 use self::ntor_v3::NtorV3;
 pub use self::relay_keys::RelayKeys;
-use self::x25519::Secret;
 pub(crate) use self::x25519::public_key;
+use self::x25519::{Exchange, Secret};
 use crate::cell::BODY_BYTES;
-use crate::crypto::{Backend, RelayLayer, bytes_at};
+use crate::crypto::{Backend, KeyPair, RelayLayer, bytes_at};
 
 /// `htype` of ntor.
 const TYPE_NTOR: u16 = 2;
@@ -71,6 +71,18 @@ pub struct Handshake {
     state: State,
 }
 
+/// A handshake that has begun, and `htype | hlen | hdata` of its CREATE2 or EXTEND2.
+pub(crate) type HandshakeRequest = (Box<Handshake>, Vec<u8>);
+
+/// A relay's reply that is not checked yet.
+pub(crate) struct HandshakeReply {
+    pub(crate) handshake: Box<Handshake>,
+    /// The consensus's `cc_sendme_inc`.
+    pub(crate) sendme_inc: u8,
+    /// The `hdata` of the CREATED2 or EXTENDED2.
+    pub(crate) data: Vec<u8>,
+}
+
 enum State {
     Ntor(Ntor),
     NtorV3(NtorV3),
@@ -89,21 +101,65 @@ impl Handshake {
     ) -> Result<Self, HandshakeError> {
         let mut secret = Secret::default();
         rng.fill_bytes(&mut *secret);
-        let exchange = x25519::Exchange::new(secret, &relay.ntor_key)?;
+        Ok(Self::with_exchange(
+            Backend::detect(),
+            kind,
+            relay,
+            Exchange::new(secret, &relay.ntor_key)?,
+            request,
+        ))
+    }
 
+    /// [`Self::begin`] for several relays, whose key agreements are computed together.
+    pub(crate) fn begin_all(
+        backend: Backend,
+        relays: &[(HandshakeKind, &RelayKeys)],
+        rng: &mut impl rand::CryptoRng,
+    ) -> Vec<Result<HandshakeRequest, HandshakeError>> {
+        let mut secrets = Zeroizing::new(vec![[0; 32]; relays.len()]);
+        rng.fill_bytes(secrets.as_flattened_mut());
+        let pairs = secrets.iter().zip(relays);
+        let pairs = pairs.map(|(secret, (_, relay))| KeyPair { secret, public: &relay.ntor_key });
+        let shared = x25519::agree_all(backend, &Vec::from_iter(pairs));
+        let begin = |index: usize| {
+            let (kind, relay) = relays[index];
+            let shared = x25519::nonzero(&shared[index])?;
+            let exchange =
+                Exchange::with_shared_secret(secrets[index].into(), &relay.ntor_key, shared);
+            let mut request = Vec::with_capacity(kind.request_bytes());
+            Ok((
+                Box::new(Self::with_exchange(backend, kind, relay, exchange, &mut request)),
+                request,
+            ))
+        };
+        (0..relays.len()).map(begin).collect()
+    }
+
+    fn with_exchange(
+        backend: Backend,
+        kind: HandshakeKind,
+        relay: &RelayKeys,
+        exchange: Exchange,
+        request: &mut Vec<u8>,
+    ) -> Self {
         let htype = if kind == HandshakeKind::Ntor { TYPE_NTOR } else { TYPE_NTOR_V3 };
         request.extend(htype.to_be_bytes());
         request.extend([0; 2]);
         let data_at = request.len();
         let state = match kind.extensions() {
             None => State::Ntor(Ntor::begin(exchange, relay, request)),
-            Some(message) => {
-                State::NtorV3(NtorV3::begin(exchange, relay, VERIFICATION, message, request))
-            }
+            Some(message) => State::NtorV3(NtorV3::begin(
+                backend,
+                exchange,
+                relay,
+                VERIFICATION,
+                message,
+                request,
+            )),
         };
         let length = (request.len() - data_at) as u16;
         request[data_at - 2..data_at].copy_from_slice(&length.to_be_bytes());
-        Ok(Self { kind, state })
+        Self { kind, state }
     }
 
     /// Checks `reply`, the `hdata` of a CREATED2 or EXTENDED2. Returns the hop's layer of
@@ -117,18 +173,56 @@ impl Handshake {
         reply: &[u8],
         sendme_inc: u8,
     ) -> Result<(RelayLayer, Binding), HandshakeError> {
+        let KeyPair { secret, public } = self.pair_for(reply);
+        self.finish_with(backend, reply, sendme_inc, x25519::agree(secret, public))
+    }
+
+    /// [`Self::finish`] for several replies, whose key agreements are computed together.
+    /// `on_finished` gets each reply's index and result.
+    pub(crate) fn finish_all(
+        backend: Backend,
+        replies: &[&HandshakeReply],
+        mut on_finished: impl FnMut(usize, Result<(RelayLayer, Binding), HandshakeError>),
+    ) {
+        let pairs = replies.iter().map(|reply| reply.handshake.pair_for(&reply.data));
+        let shared = x25519::agree_all(backend, &Vec::from_iter(pairs));
+        for (index, HandshakeReply { handshake, sendme_inc, data }) in replies.iter().enumerate() {
+            let shared = x25519::nonzero(&shared[index]);
+            on_finished(index, handshake.finish_with(backend, data, *sendme_inc, shared));
+        }
+    }
+
+    /// Returns the input of the agreement with the relay's key, with which a reply begins. A reply
+    /// that is too short for a key gets one of small order.
+    fn pair_for<'a>(&'a self, reply: &'a [u8]) -> KeyPair<'a> {
+        let exchange = match &self.state {
+            State::Ntor(state) => &state.exchange,
+            State::NtorV3(state) => &state.exchange,
+        };
+        exchange.pair_with(reply.first_chunk().unwrap_or(&[0; 32]))
+    }
+
+    /// [`Self::finish`], with the result of the agreement of [`Self::pair_for`].
+    fn finish_with(
+        &self,
+        backend: Backend,
+        reply: &[u8],
+        sendme_inc: u8,
+        shared: Result<Secret, HandshakeError>,
+    ) -> Result<(RelayLayer, Binding), HandshakeError> {
         if reply.len() > BODY_BYTES {
             return Err(HandshakeError::Malformed);
         }
+        let shared = shared?;
         // A layer's keys take 160 bytes with CGO and 72 with tor1; KH follows them.
         let mut keys = Zeroizing::new([0; 160 + size_of::<Binding>()]);
         let tor1_bytes = 72 + size_of::<Binding>();
         let is_cgo = self.kind == HandshakeKind::NtorV3Cgo;
         let material = if is_cgo { &mut keys[..] } else { &mut keys[..tor1_bytes] };
         match &self.state {
-            State::Ntor(state) => state.finish(reply, material)?,
+            State::Ntor(state) => state.finish(reply, &shared, material)?,
             State::NtorV3(state) => {
-                let extensions = state.finish(reply, material)?;
+                let extensions = state.finish(backend, reply, &shared, material)?;
                 self.kind.check_extensions(&extensions, sendme_inc)?;
             }
         }
@@ -142,6 +236,11 @@ impl Handshake {
 }
 
 impl HandshakeKind {
+    /// Returns the length of `htype | hlen | hdata` in a request.
+    pub(crate) fn request_bytes(self) -> usize {
+        4 + self.extensions().map_or(20 + 2 * 32, |message| 4 * 32 + message.len())
+    }
+
     /// Returns the extensions that ntor-v3 sends, or `None` for ntor. The format is a count, and
     /// then `type | length | body` for each extension, sorted by type.
     fn extensions(self) -> Option<&'static [u8]> {

@@ -30,6 +30,6 @@ mod queue;
 pub mod speed;
 mod stream;
 
-pub use self::engine::{Backlog, BuildError, Engine, Hop, Rendezvous};
+pub use self::engine::{Backlog, BuildError, Engine, Hop, LinkBatch, Rendezvous};
 pub use self::event::{CircuitKey, CloseCause, Delivery, Event, LinkKey, StreamError, StreamKey};
 pub use self::parameters::{Parameters, VegasParameters};

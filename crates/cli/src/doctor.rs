@@ -32,10 +32,10 @@ pub(crate) fn run(args: &DoctorArgs) -> ExitCode {
     let capacity = config.map(|config| {
         let cpus = std::thread::available_parallelism().map_or(1, usize::from);
         // `turbo` sets the number of Tor instances. The instances run on *stacks* (arti's link,
-        // guard and circuit managers). Each stack has its own set of guards, which bound its rate.
+        // guard and circuit managers). Each stack's guards and vanguards bound its rate.
         let turbo = &sizing::with_auto_counted(config).turbo;
         let stacks = turbo.stack_count(turbo.instance_count(cpus));
-        capacity::capacity(config, turbo.guard_sets(stacks).into(), args.rate)
+        capacity::capacity(config, stacks, args.rate)
     });
     findings.extend(configuration_findings(loaded));
     findings.extend(capacity);

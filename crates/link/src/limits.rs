@@ -32,9 +32,27 @@ pub const BATCH_CELLS_MAX: usize = 4 * WRITE_CELLS_MAX;
 pub(crate) const BATCH_TLS_BYTES_MAX: usize = 256;
 
 /// One core does a link's I/O, and the engines of other cores queue their batches for that core.
-/// This is the maximum number of batches that one engine may queue. At the limit the engine stops
-/// encrypting cells. A deeper queue would hide the link's speed from congestion control.
+/// This is the maximum number of batches that one engine may queue, besides an urgent one. At the
+/// limit the engine stops encrypting cells. A deeper queue would hide the link's speed from
+/// congestion control.
 pub(crate) const BATCHES_OUTWARD_MAX: usize = 2;
+
+/// A link's *budget* is what it sends in this time. The engines together queue about so many bytes
+/// of downloads for the link, and then wait for their turns.
+pub(crate) const BUDGET_MS: u64 = 10;
+
+/// The budget of the slowest link: two batches of 16 cells.
+pub(crate) const BUDGET_BYTES_MIN: usize = 2 * 16 * CELL_BYTES;
+
+/// The budget of a link that takes all that the cores send.
+pub(crate) const BUDGET_BYTES_MAX: usize = 4 << 20;
+
+/// The shortest and the longest time over which the rate of a full link is measured.
+pub(crate) const RATE_SAMPLE_MS: std::ops::Range<u64> = 100..1_000;
+
+/// How long engines have to use their turns, before the next engines get theirs. A core that stands
+/// still holds up a link's other cores for no longer.
+pub(crate) const TURN_MS: u64 = 1;
 
 /// Reading from a link pauses while one engine, or arti, has this many received bytes that it has
 /// not yet taken.
@@ -87,3 +105,4 @@ const _: () = assert!(WRITE_CELLS_MAX * CELL_BYTES <= 2 * RECORD_DATA_BYTES_MAX)
 // Pooled buffers have power-of-two sizes, and a batch must fit into 128 KiB.
 const _: () = assert!(BATCH_CELLS_MAX * CELL_BYTES + BATCH_TLS_BYTES_MAX <= 128 * 1024);
 const _: () = assert!(OFFER_DIAL_SECONDS_MAX < OFFER_SECONDS_MAX);
+const _: () = assert!(TURN_MS < BUDGET_MS && BUDGET_MS < RATE_SAMPLE_MS.start);

@@ -17,6 +17,7 @@
 //! In an upgrade, the new process *inherits* the old process's links. It first sends its cells
 //! through the old process, and later takes over each link's socket and TLS state.
 
+mod budget;
 mod connection;
 mod parties;
 mod pipe;
@@ -34,6 +35,7 @@ use rustbalance_runtime::first_hop::RelayIdentity;
 use rustbalance_runtime::link_stream::{DialHold, LinkStream};
 use rustbalance_runtime::{self as runtime, CoreId, link_record};
 
+use self::budget::SendBudget;
 pub(crate) use self::connection::LinkConnection;
 use self::pipe::PipeState;
 pub(crate) use self::pipe::{LinkPipe, take_last_flushed_core};
@@ -60,6 +62,8 @@ pub struct SharedLink {
     /// because the number of ports is limited, and each port has only a few *credits*. A port
     /// spends a credit to queue a batch, and the task returns the credit after sending the batch.
     messages: SegQueue<(u32, PortMessage)>,
+    /// Bounds the bytes of downloads in `messages`.
+    budget: SendBudget,
     /// Wakes the link's task.
     task_waker: AtomicWaker,
     /// Bytes from and to arti.
@@ -76,8 +80,8 @@ pub struct SharedLink {
 /// A message from a port to the task.
 enum PortMessage {
     /// A batch to send. A port on the link's core uses this message only while an upgrade is
-    /// handing the TLS state over.
-    Cells(Vec<u8>),
+    /// handing the TLS state over. The number is the bytes that it counts towards the budget.
+    Cells(Vec<u8>, usize),
     /// A port on the link's core has sent a batch directly. The port may send its next batch once
     /// the task has handled this message and returned the port's credit.
     SentDirectly,
@@ -110,6 +114,7 @@ impl SharedLink {
             owner: data_core.map_or(CoreId::CONTROL, CoreId::data),
             connection: Mutex::new(Some(Box::new(connection))),
             messages: SegQueue::new(),
+            budget: SendBudget::default(),
             task_waker: AtomicWaker::new(),
             pipe: Mutex::new(PipeState { inward, ..PipeState::default() }),
             unverified_relay: Mutex::default(),

@@ -92,7 +92,6 @@ async fn injected_fault(core: u16) {
 }
 
 /// Proxies one service's streams to its backends, on one core.
-#[derive(Clone)]
 struct StreamProxy {
     /// The service's proxy, which chooses a backend for each stream.
     plane: Arc<Plane>,
@@ -105,22 +104,25 @@ struct StreamProxy {
     core: usize,
 }
 
-impl ServeStream for StreamProxy {
+/// A client or stream clones this one `Arc`, whose count no other core writes.
+#[derive(Clone)]
+struct SharedStreamProxy(Arc<StreamProxy>);
+
+impl ServeStream for SharedStreamProxy {
     fn serve(
         &self,
         instance: usize,
         stream: SessionStream,
     ) -> impl Future<Output = ()> + Send + 'static {
-        let plane = Arc::clone(&self.plane);
-        let local = Arc::clone(&self.local);
-        let service = Arc::clone(&self.service);
+        let proxy = Arc::clone(&self.0);
         let circuit = stream.circuit_id();
-        let count_guard = self.handoff.count(self.core);
+        let count_guard = proxy.handoff.count(proxy.core);
         let instance = u16::try_from(instance).unwrap_or(u16::MAX);
         async move {
             // The stream counts towards this core's load until the guard is dropped.
             let _count_guard = count_guard;
-            let outcome = plane.serve(stream, &local.counters, instance).await;
+            let StreamProxy { plane, service, local, .. } = &*proxy;
+            let outcome = Arc::clone(plane).serve(stream, &local.counters, instance).await;
             // C tor's client keeps a circuit whose streams are refused. Without the circuit, the
             // visitor's next request finds a machine that has a backend.
             let found_no_backend = matches!(
@@ -134,7 +136,7 @@ impl ServeStream for StreamProxy {
     }
 
     fn closed(&self, circuit: CircuitId) {
-        self.plane.circuit_closed(circuit);
+        self.0.plane.circuit_closed(circuit);
     }
 }
 
@@ -327,13 +329,13 @@ impl DataCore {
     ) {
         // `None` means that the instance has been removed meanwhile.
         let Some(local) = service.service.local_instance_of(entry) else { return };
-        let proxy = StreamProxy {
+        let proxy = SharedStreamProxy(Arc::new(StreamProxy {
             plane: Arc::clone(&service.plane),
             service: Arc::clone(&service.service),
             local: Arc::clone(&local),
             handoff: Arc::clone(&self.listeners.handoff),
             core: usize::from(self.number),
-        };
+        }));
         let mut command = self.command.clone();
         // The instance closes its introduction points when the service's command reaches
         // `close_at_command`, normally `Drain`. But after a restart of this core, the service may

@@ -68,7 +68,13 @@ impl Instance {
         });
         tokio::join!(
             self.keep_points_while_wanted(&introductions, leaving),
-            accept::run(self.service.acceptor(), &self.local, &self.pool, &introductions),
+            accept::run(
+                self.service.acceptor(),
+                &self.service.backlogs,
+                &self.local,
+                &self.pool,
+                &introductions
+            ),
             rendezvous::run(context, &self.pool, &serve),
         );
     }

@@ -2,8 +2,8 @@
 //! rendezvous request.
 //!
 //! [`points`] keeps the points established. Each point (`intro_point`) queues its INTRODUCE2
-//! messages in a backlog. [`accept`] takes the messages from there, and passes each valid request
-//! to `rendezvous::dispatch`, which chooses a core to serve the client.
+//! messages in a backlog. [`accept`] takes the messages from there, on any core (`backlogs`), and
+//! passes each valid request to `rendezvous::dispatch`, which chooses a core to serve the client.
 //!
 //! **An introduction is verified in the function `accept` of [`accept`]**, in this order:
 //!
@@ -16,6 +16,7 @@
 //! | the rendezvous cookie and the message are new; both are recorded | `intro_point::replay` |
 
 pub mod accept;
+pub(crate) mod backlogs;
 pub(crate) mod client;
 pub mod points;
 pub(crate) mod pow;

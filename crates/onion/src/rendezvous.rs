@@ -84,8 +84,9 @@ pub(crate) async fn run(
     let slots = Slots::new(context.settings.rendezvous_building_max, &local.counters);
     let build_times = Arc::new(BuildTimes::default());
     // Record whether our own (native) circuit engine builds the circuits, rather than arti.
-    if rustbalance_tor::stack::native::pool_engine(pool).is_some() {
+    if let Some(engine) = rustbalance_tor::stack::native::pool_engine(pool) {
         local.circuits.set_native();
+        engine.report_ready_stems(&local.entry.ready_stems);
     }
     loop {
         let mut request = local.rendezvous.recv().await;

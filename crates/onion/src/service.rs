@@ -5,6 +5,7 @@
 //! | [`InstanceTable`] | the instances and their introduction points | all parts |
 //! | `RelayReservations` | the relays that introduction points occupy | introduction |
 //! | `Subcredentials` | the subcredentials that decrypt INTRODUCE2 | introduction, publishing |
+//! | `SharedBacklogs` | the introductions that wait for decryption | introduction |
 //! | `PowDefence` | the state of proof of work | introduction, publishing |
 //! | `Dispatcher` | recent rendezvous cookies; picks a client's core | introduction, rendezvous |
 //! | `ServiceClients` | the authorized clients of the address | publishing |
@@ -42,6 +43,7 @@ use self::permit::PublishPermit;
 use crate::config::ServiceSettings;
 use crate::defence::Defence;
 use crate::intro::accept::IntroAcceptor;
+use crate::intro::backlogs::SharedBacklogs;
 use crate::intro::pow::PowDefence;
 use crate::intro::reservations::RelayReservations;
 use crate::intro::subcredentials::Subcredentials;
@@ -64,6 +66,7 @@ pub struct Service {
     pub(crate) table: Arc<InstanceTable>,
     pub(crate) reservations: Arc<RelayReservations>,
     pub(crate) subcredentials: Subcredentials,
+    pub(crate) backlogs: SharedBacklogs,
     pub(crate) dispatcher: Arc<Dispatcher>,
     pub(crate) clients: ServiceClients,
     pub(crate) check_requests: CheckRequests,
@@ -96,6 +99,7 @@ impl Service {
             pow: PowDefence::new(settings.pow),
             reservations: Arc::default(),
             subcredentials: Subcredentials::default(),
+            backlogs: SharedBacklogs::default(),
             clients: ServiceClients::new(&settings, Arc::clone(&dispatcher)),
             check_requests: CheckRequests::default(),
             own_descriptors: OwnDescriptors::default(),

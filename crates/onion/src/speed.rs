@@ -18,7 +18,7 @@ use crate::intro::accept::accept;
 use crate::intro::client::IntroductionError;
 use crate::intro_point::backlog::Backlog;
 use crate::intro_point::{Introduction, PointKeys};
-use crate::limits::POW_QUEUE_MIN;
+use crate::limits::{INTRODUCTIONS_BATCH, POW_QUEUE_MIN};
 use crate::rendezvous::session::{introduce2, parse_introduce2};
 use crate::rendezvous_request::point::RendezvousPoint;
 use crate::{Instances, Service, ServiceSettings};
@@ -59,7 +59,9 @@ impl MeasuredService {
         let keys = PointKeys::generate();
         let backlog = Backlog::new(&Arc::default());
         let message = new_introduce2(&keys)?;
-        (0..POW_QUEUE_MIN).try_for_each(|_| service.receive(0, &backlog, &keys, &message))?;
+        for _ in 0..POW_QUEUE_MIN.div_ceil(INTRODUCTIONS_BATCH) {
+            service.receive(0, &backlog, &keys, &[&message; INTRODUCTIONS_BATCH])?;
+        }
         Ok(service)
     }
 
@@ -85,8 +87,8 @@ impl MeasuredService {
         let start = Instant::now();
         let mut count = 0;
         while count == 0 || Instant::now() < until {
-            self.receive(instance, &backlog, &keys, &message)?;
-            count += 1;
+            self.receive(instance, &backlog, &keys, &[&message; INTRODUCTIONS_BATCH])?;
+            count += INTRODUCTIONS_BATCH as u64;
         }
         let time = start.elapsed();
         let refused = self.0.pow.as_ref().map_or(0, |pow| pow.status().trimmed_total);
@@ -115,7 +117,7 @@ impl MeasuredService {
         while total.count == 0 || Instant::now() < until {
             let message = new_introduce2(&keys)?;
             let start = Instant::now();
-            self.receive(instance, &backlog, &keys, &message)?;
+            self.receive(instance, &backlog, &keys, &[&message])?;
             pow.dispatch_queued(&self.0.dispatcher, &accept_any_point, usize::MAX, start);
             total.time += start.elapsed();
             while let Some(request) = local.rendezvous.try_recv() {
@@ -144,20 +146,23 @@ impl MeasuredService {
         MeasuredService(service)
     }
 
-    /// Handles an INTRODUCE2 `message` as if it had arrived at an introduction point: queues it in
-    /// `backlog`, takes it out again, and verifies it with `accept`.
+    /// Handles INTRODUCE2 `messages` as if they had arrived at an introduction point: queues them
+    /// in `backlog`, takes them out again, and verifies them with `accept`.
     fn receive(
         &self,
         instance: usize,
         backlog: &Backlog,
         keys: &Arc<PointKeys>,
-        message: &[u8],
+        messages: &[&Vec<u8>],
     ) -> Result<(), IntroductionFailed> {
         let now = Instant::now();
-        let message = parse_introduce2(message).ok_or(IntroductionFailed)?;
-        backlog.add(Introduction { keys: Arc::clone(keys), message, arrived: now });
-        let introduction = backlog.take(now).ok_or(IntroductionFailed)?;
-        Ok(accept(self.0.acceptor(), instance, &accept_any_point, &introduction, now)?)
+        for message in messages {
+            let message = parse_introduce2(message).ok_or(IntroductionFailed)?;
+            backlog.add(Introduction { keys: Arc::clone(keys), message, arrived: now });
+        }
+        let batch = backlog.take(messages.len(), now);
+        let outcomes = accept(self.0.acceptor(), instance, &accept_any_point, &batch, now);
+        Ok(outcomes.into_iter().collect::<Result<(), _>>()?)
     }
 }
 

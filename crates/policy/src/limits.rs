@@ -147,5 +147,5 @@ pub(crate) const SERVING_POINTS_MS: u64 = 15_000;
 pub(crate) const SERVING_BACKEND_MS: u64 = 10_000;
 
 /// The circuits that hold the most memory are closed each second. So a shortage that lasts this
-/// long comes from the limit, and not from clients.
+/// long comes from a limit that is too low, or from a flood that outruns the closing.
 pub(crate) const SERVING_MEMORY_MS: u64 = 20_000;

@@ -463,6 +463,14 @@ pub fn data_core_count() -> usize {
         .map_or(0, |group| group.data.read().unwrap_or_else(PoisonError::into_inner).len())
 }
 
+/// Returns the number of disjoint sets of guards in the calling core's process. Stacks with
+/// different source addresses share a set.
+pub fn guard_set_count() -> usize {
+    let Some(group) = current_group() else { return 1 };
+    let sources = group.sources.get().map_or(0, Vec::len);
+    group.stacks.load(Ordering::Relaxed).div_ceil(sources.max(1)).max(1)
+}
+
 /// Returns the recently closed links and failed connections of a stack in the caller's process.
 pub fn ended_links(stack: u16) -> EndedLinks {
     current_group()

@@ -19,7 +19,8 @@
 //! of the batch, and the woken core sends these cells in one write.
 //!
 //! **Fairness.** A batch ends after [`limits::RUNNER_BATCH_TASKS`] tasks, or earlier when tokio's
-//! cooperative budget is used up. The driver then polls for events before further tasks run.
+//! cooperative budget is used up or a task [asks for it](end_batch_early). The driver then polls
+//! for events before further tasks run.
 //!
 //! **Shutdown.** When a core ends, for any reason, its [`Executor`] is dropped: every task is
 //! dropped at once, on the core's own thread, so that circuits and links close.
@@ -76,6 +77,8 @@ struct ThreadRunQueue {
     ready: VecDeque<Runnable>,
     /// Whether a batch is running; other cores are unparked at its end.
     in_batch: bool,
+    /// Whether the running task has asked that the batch ends after it.
+    ends_early: bool,
     /// The cores to unpark at the end of the batch, without duplicates.
     to_unpark: Vec<Arc<RunQueue>>,
 }
@@ -289,11 +292,19 @@ fn run_ready_tasks(queue: &RunQueue) -> bool {
                 tracing::error!("a task of this core panicked; the others go on{repeat_note}");
             }
         }
-        if !tokio::task::coop::has_budget_remaining() {
+        let ends_early =
+            LOCAL.with_borrow(|local| local.as_ref().is_some_and(|local| local.ends_early));
+        if ends_early || !tokio::task::coop::has_budget_remaining() {
             return false;
         }
     }
     false
+}
+
+/// Ends the running batch after the calling task, so that the core polls its sockets and wakes
+/// other cores first. For a task whose polls are long and follow each other closely.
+pub fn end_batch_early() {
+    LOCAL.with_borrow_mut(|local| local.iter_mut().for_each(|local| local.ends_early = true));
 }
 
 /// Defer the unparking of other cores until [`end_batch`].
@@ -301,6 +312,7 @@ fn begin_batch() {
     LOCAL.with_borrow_mut(|local| {
         if let Some(local) = local {
             local.in_batch = true;
+            local.ends_early = false;
         }
     });
 }
@@ -356,6 +368,7 @@ impl Executor {
             queue: Arc::clone(&queue),
             ready: VecDeque::new(),
             in_batch: false,
+            ends_early: false,
             to_unpark: Vec::new(),
         };
         LOCAL.with_borrow_mut(|slot| *slot = Some(local));

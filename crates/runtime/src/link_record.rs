@@ -236,6 +236,13 @@ pub fn random_guard_core() -> Option<u16> {
     cores.choose(&mut rand::rng()).map(|(_, core)| *core)
 }
 
+/// Returns the part of the links to guards that data core `number` owns, from 0 to 1.
+pub fn guard_link_share(number: u16) -> f64 {
+    let Some(group) = current_group() else { return 0.0 };
+    let cores = group.link_index.guard_cores.read().unwrap_or_else(PoisonError::into_inner);
+    cores.iter().filter(|(_, core)| *core == number).count() as f64 / cores.len().max(1) as f64
+}
+
 /// Returns the links to this relay, the newest first.
 fn links_to(relay: &RelayIdentity) -> Vec<Arc<LinkRecord>> {
     let Some(group) = current_group() else { return Vec::new() };

@@ -14,6 +14,7 @@ mod same_port;
 use std::io;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::ops::Range;
+use std::os::fd::AsFd as _;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -22,6 +23,7 @@ use std::time::Duration;
 
 use futures::channel::oneshot;
 use futures::io::{AsyncRead, AsyncWrite};
+use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 use nix::sys::socket::setsockopt;
 use nix::sys::socket::sockopt::IpBindAddressNoPort;
 use tokio::io::ReadBuf;
@@ -215,6 +217,25 @@ impl LinkStream {
                 Poll::Ready(Ok(()))
             }
         }
+    }
+
+    /// Whether the kernel has so many unsent bytes that it would take no more. Takes a system call.
+    #[doc(hidden)]
+    pub fn is_kernel_full(&self) -> bool {
+        let socket = self.socket.options();
+        poll(&mut [PollFd::new(socket.as_fd(), PollFlags::POLLOUT)], PollTimeout::ZERO) == Ok(0)
+    }
+
+    /// Lets the ring and the kernel each hold no more than about `bytes` unsent, where that is
+    /// below their usual bounds. Takes a system call.
+    #[doc(hidden)]
+    pub fn set_unsent_bytes_max(&self, bytes: usize) {
+        if let LinkSocket::Ring(socket) = &self.socket {
+            socket.set_outgoing_bytes_max(bytes);
+        }
+        let bytes = u32::try_from(bytes).unwrap_or(u32::MAX).min(limits::LINK_UNSENT_BYTES_MAX);
+        // Fails only in an upgrade, while the link leads through a unix socket.
+        let _ = self.socket.options().set_tcp_notsent_lowat(bytes);
     }
 
     /// Refuse a message that asks the proxy for an address which is not allowed.

@@ -35,7 +35,8 @@ mod trials;
 mod tunnel;
 pub(crate) mod vanguards;
 
-pub use rustbalance_circuit::handshake::{Introduced, IntroductionKeys};
+pub use rustbalance_circuit::crypto::Backend;
+pub use rustbalance_circuit::handshake::{EncryptedIntroduction, Introduced, IntroductionKeys};
 pub use rustbalance_circuit::{CloseCause, Delivery};
 
 pub use self::circuit::{NativeCircuit, NativeStream};

@@ -18,6 +18,7 @@
 //!
 //! Except for [`StackHealth`], nothing here does I/O or reads a clock.
 
+mod build_timeout;
 mod guards;
 mod hops;
 mod record;

@@ -4,7 +4,8 @@
 //! cause. `rustbalance_policy::serving` computes the answer for each service and port. Readiness,
 //! the status, the metrics and the cluster's choices all read that one answer.
 //!
-//! A client cannot change the answer: silence, time-outs and load are no input.
+//! Silence, time-outs and load are no input. So clients can change the answer in one way only: by a
+//! flood that keeps memory short, although the circuits that hold the most are closed.
 
 use std::fmt;
 

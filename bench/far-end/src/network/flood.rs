@@ -1,6 +1,7 @@
 //! A flood of introductions at a set rate, which follows the service's descriptor, with paying
 //! clients or a download beside it.
 
+use std::num::NonZeroUsize;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, ensure};
@@ -29,6 +30,8 @@ pub struct FloodPlan {
     seconds: f64,
     #[serde(default)]
     kind: FloodKind,
+    /// The flood aims at no more than so many points.
+    points: Option<NonZeroUsize>,
     /// New users a second, each with one attempt at the suggested effort.
     #[serde(default)]
     paying_per_second: u32,
@@ -61,11 +64,12 @@ impl Network {
                 && paying <= PAYING_MAX,
             "a flood has at most {SECONDS_MAX} s, {PER_SECOND_MAX} a second and {PAYING_MAX} users"
         );
-        let puzzle = self.directory.descriptor(&plan.onion)?.1.context("there is no puzzle")?;
-        let forged = (plan.kind == FloodKind::Forged).then(|| puzzle.forge()).transpose()?;
+        let puzzle = self.directory.descriptor(&plan.onion)?.1;
+        let puzzle = || puzzle.as_ref().context("there is no puzzle");
+        let forged = (plan.kind == FloodKind::Forged).then(|| puzzle()?.forge()).transpose()?;
         let mut solutions = Vec::new();
         for _ in 0..paying {
-            solutions.push(puzzle.solve()?);
+            solutions.push(puzzle()?.solve()?);
             // The relays go on meanwhile, or the flood would begin with hundreds of late circuits.
             self.turn(Some(Instant::now()))?;
         }
@@ -82,12 +86,14 @@ impl Network {
                 targets = self.targets(&plan.onion, forged.as_deref())?;
             }
             for number in std::mem::replace(&mut due_total, due(plan.per_second))..due_total {
-                let message = &mut targets.messages[number % targets.points.len()];
+                let points =
+                    targets.points.len().min(plan.points.map_or(usize::MAX, NonZeroUsize::get));
+                let message = &mut targets.messages[number % points];
                 let auth_key = message.auth_key;
                 // A relay's queue is bounded too.
                 let has_room = |key: usize| self.links[key].is_flushed();
                 if self.points.get(&auth_key).is_some_and(|(key, _)| has_room(*key)) {
-                    sent += u64::from(self.send_introduction(&auth_key, &message.next()));
+                    sent += u64::from(self.send_introduction(&auth_key, &message.next(plan.kind)));
                 }
             }
             while introduced < due(plan.paying_per_second).min(solutions.len()) {
@@ -110,7 +116,7 @@ impl Network {
         Ok(json!({
             "offered": sent,
             "offered_per_second": sent as f64 / flood_seconds,
-            "effort": puzzle.effort,
+            "effort": puzzle().ok().map(|puzzle| puzzle.effort),
             "paying": introduced,
             "refused": self.settle()?,
         }))

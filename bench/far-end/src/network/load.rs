@@ -3,12 +3,12 @@
 //! In a closed loop a user begins when another has ended. In an open loop each user begins at its
 //! own instant, however far the service is behind.
 
-use std::num::NonZeroU32;
+use std::num::{NonZeroU32, NonZeroUsize};
 use std::ops::Range;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, ensure};
-use rand::seq::IteratorRandom as _;
+use rand::seq::{IndexedRandom as _, IteratorRandom as _};
 use serde_json::{Value, json};
 
 use super::Network;
@@ -16,7 +16,8 @@ use crate::directory::Point;
 use crate::relay::{Circuit, INTRODUCE2};
 use crate::user::{Introduction, Request};
 
-/// Users of a closed loop that wait for the service at one time.
+/// Users of a closed loop that wait for the service at one time, unless a command names another
+/// number.
 const WAITING_MAX: usize = 64;
 /// A command fails when no user has got a cell for so long.
 const SILENCE_MAX: Duration = Duration::from_secs(30);
@@ -26,14 +27,25 @@ const REFUSED_AFTER: Duration = Duration::from_secs(3);
 const OFFERED_MAX: usize = 200_000;
 
 impl Network {
-    /// So many new users meet the service at the first `relays` relays in turn, in a closed loop.
-    pub fn join(&mut self, onion: &str, users: usize, relays: usize) -> Result<()> {
+    /// So many new users meet the service at the first `relays` relays in turn, or at relays that
+    /// they choose by weight, in a closed loop.
+    pub fn join(
+        &mut self,
+        onion: &str,
+        users: usize,
+        relays: Option<usize>,
+        waiting: Option<NonZeroUsize>,
+    ) -> Result<()> {
         let (points, _) = self.directory.descriptor(onion)?;
-        self.closed_loop(0..users, |network, number| {
-            let introduction = network.prepare(&points, number, relays)?;
-            network.introduce(introduction, Instant::now());
-            Ok(())
-        })
+        self.closed_loop(
+            0..users,
+            waiting.map_or(WAITING_MAX, NonZeroUsize::get),
+            |network, number| {
+                let introduction = network.prepare(&points, number, relays)?;
+                network.introduce(introduction, Instant::now());
+                Ok(())
+            },
+        )
     }
 
     /// The same in an open loop. Returns the rate at which the links took the introductions.
@@ -47,7 +59,7 @@ impl Network {
         ensure!((1..=OFFERED_MAX).contains(&users), "offer 1 to {OFFERED_MAX} users");
         let (points, _) = self.directory.descriptor(onion)?;
         // Before the clock starts: a client's key agreement costs more than a refusal.
-        let prepared = (0..users).map(|number| self.prepare(&points, number, relays));
+        let prepared = (0..users).map(|number| self.prepare(&points, number, Some(relays)));
         let prepared = prepared.collect::<Result<Vec<_>>>()?;
         let started = Instant::now();
         let mut offered = 0_u32;
@@ -77,7 +89,7 @@ impl Network {
 
     /// Each of these users makes the request, in a closed loop.
     pub fn transfer(&mut self, users: Range<usize>, request: Request) -> Result<()> {
-        self.closed_loop(users, |network, number| {
+        self.closed_loop(users, WAITING_MAX, |network, number| {
             network.users.begin(number, request, Instant::now())
         })
     }
@@ -102,16 +114,28 @@ impl Network {
         Ok(started)
     }
 
+    /// Turns for so many seconds, and returns the payload that users have received meanwhile.
+    pub fn count_bytes(&mut self, seconds: f64) -> Result<u64> {
+        ensure!((0.0..=600.0).contains(&seconds), "wait for 0 to 600 seconds");
+        let until = Instant::now() + Duration::from_secs_f64(seconds);
+        let before = self.users.received_bytes;
+        while Instant::now() < until {
+            self.turn(Some(until))?;
+        }
+        Ok(self.users.received_bytes - before)
+    }
+
     /// Begins something for each number, and turns until no user waits.
     fn closed_loop(
         &mut self,
         numbers: Range<usize>,
+        waiting_max: usize,
         begin: impl Fn(&mut Network, usize) -> Result<()>,
     ) -> Result<()> {
         for number in numbers {
             self.turn_until(|network| {
                 let (introduced, transfers) = network.users.waiting();
-                introduced + transfers < WAITING_MAX
+                introduced + transfers < waiting_max
             })?;
             begin(self, number)?;
         }
@@ -152,11 +176,21 @@ impl Network {
     }
 
     /// Makes the introduction of a command's user, for one of the points that are established.
-    fn prepare(&self, points: &[Point], number: usize, relays: usize) -> Result<Introduction> {
-        ensure!((1..=self.listeners.len()).contains(&relays), "there are no {relays} relays");
+    fn prepare(
+        &self,
+        points: &[Point],
+        number: usize,
+        relays: Option<usize>,
+    ) -> Result<Introduction> {
+        let all = &self.directory.relays;
+        let relay = match relays {
+            Some(count) if (1..=all.len()).contains(&count) => &all[number % count],
+            Some(count) => anyhow::bail!("there are no {count} relays"),
+            None => all.choose_weighted(&mut rand::rng(), |relay| relay.weight)?,
+        };
         let open = points.iter().filter(|point| self.points.contains_key(&point.auth_key));
         let point = open.choose(&mut rand::rng()).context("no point is open")?;
-        Introduction::new(point, &self.directory.relays[number % relays], None)
+        Introduction::new(point, relay, None)
     }
 
     /// Sends a user's INTRODUCE2; `false` if the service has closed its point.

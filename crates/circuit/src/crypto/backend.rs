@@ -5,7 +5,7 @@ use super::keccak::{Absorb, States, Step};
 use super::uiv_keys::UivKeys;
 #[cfg(target_arch = "x86_64")]
 use super::x86::{Avx512F, Extensions};
-use super::{Block, portable};
+use super::{Block, KeyPair, portable};
 use crate::cell::Cell;
 
 /// An implementation of the ciphers that this processor can run. All back ends produce the same
@@ -61,6 +61,17 @@ impl Backend {
             Kind::Portable => portable::uiv_decrypt(keys, tweak, cells),
             #[cfg(target_arch = "x86_64")]
             Kind::X86(extensions) => extensions.uiv_decrypt(keys, tweak, cells),
+        }
+    }
+
+    /// Computes the X25519 agreements of the first few `pairs` at once, and returns their number.
+    /// Returns 0 if the pairs are so few that one after another is faster.
+    pub(crate) fn agree_together(self, pairs: &[KeyPair<'_>], shared: &mut [[u8; 32]]) -> usize {
+        debug_assert_eq!(pairs.len(), shared.len());
+        match self.0 {
+            Kind::Portable => 0,
+            #[cfg(target_arch = "x86_64")]
+            Kind::X86(extensions) => extensions.agree_together(pairs, shared),
         }
     }
 

@@ -6,28 +6,35 @@
 //! these types are therefore safe to call. The generic code takes a proof as its argument `v`, and
 //! needs no `unsafe`.
 //!
-//! The instructions are enabled only for the functions of this file, so the generic code has to be
-//! inlined into them. That is why it is `#[inline(always)]`, and never puts a vector operation into
-//! a closure.
+//! The instructions are enabled only for the functions of this file and of X25519, so the generic
+//! code has to be inlined into them. That is why it is `#[inline(always)]`, and never puts a vector
+//! operation into a closure.
 
 #![expect(unsafe_code, reason = "vector instructions that are chosen at run time")]
 
 mod aes;
 mod ctr;
+mod field;
 mod keccak;
+mod ladder;
 mod polyval;
 mod uiv;
 mod vectors;
 mod widths;
+mod words;
 
 use std::is_x86_feature_detected;
 
 use self::polyval::MESSAGE_BLOCKS;
 use self::vectors::Vectors;
-use super::Block;
 use super::keccak::{Absorb, States, Step, absorb_each};
 use super::uiv_keys::UivKeys;
+use super::{Block, KeyPair};
 use crate::cell::Cell;
+
+/// The fewest X25519 agreements for which the vector code runs. Its pass of eight takes as long as
+/// five single ones on Skylake. Vectors of 256 bits were no faster than single agreements there.
+const AGREEMENTS_TOGETHER_MIN: usize = 6;
 
 /// The vector extensions that a back end uses.
 #[derive(Clone, Copy, Debug)]
@@ -35,7 +42,8 @@ pub(super) enum Extensions {
     Avx2(Avx2),
     Vaes(Vaes),
     /// For the Xeons of Skylake's family. A vector of 512 bits would lower their clock by a quarter
-    /// for all code, so only Keccak uses AVX-512 instructions, and only on vectors of 256 bits.
+    /// for all code, so cells use AVX-512 instructions only for Keccak, on vectors of 256 bits.
+    /// Only a pass of X25519 agreements, which gains more than that, takes the whole width.
     Avx512Vl(Avx2, Avx512F),
     Avx512(Avx512),
 }
@@ -146,6 +154,18 @@ impl Extensions {
             // SAFETY: each variant holds a proof that stands for all features of `Avx2`.
             _ => unsafe { absorb_avx2(Avx2(()), states, step) },
         }
+    }
+
+    /// Computes the first X25519 agreements in one pass of vectors, if that pays. Returns their
+    /// number.
+    pub(super) fn agree_together(self, pairs: &[KeyPair<'_>], shared: &mut [[u8; 32]]) -> usize {
+        if self.avx512f().is_none() || pairs.len() < AGREEMENTS_TOGETHER_MIN {
+            return 0;
+        }
+        let count = pairs.len().min(words::SLOTS);
+        // SAFETY: `self` holds a proof of AVX-512F.
+        unsafe { ladder::agree(&pairs[..count], &mut shared[..count]) };
+        count
     }
 
     /// Returns the smallest number of Keccak states for which `absorb` uses vectors. Without a

@@ -4,17 +4,62 @@
 
 use super::Engine;
 use crate::cell::{self, BODY_AT, COMMAND_AT, Cell};
-use crate::circuit::{Circuit, PointState};
+use crate::circuit::{Circuit, PendingHandshake, PointState};
+use crate::crypto::RelayLayer;
 use crate::event::{CircuitKey, CloseCause, Event};
+use crate::handshake::HandshakeReply;
 use crate::message::{self, Message, command};
 
 impl Engine {
-    /// Handle a cell of a circuit that has no client.
-    pub(super) fn receive_from_relay(
+    /// Handle the cells of a circuit that has no client.
+    pub(super) fn receive_from_relays(
         &mut self,
         key: CircuitKey,
-        cell: &mut Cell,
+        cells: &mut [Cell],
     ) -> Result<(), CloseCause> {
+        let mut rest = cells;
+        while let Some(circuit) = self.circuits.get_mut(key.0) {
+            if matches!(circuit.point, Some(PointState::Established)) {
+                return self.receive_introductions(key, rest);
+            }
+            let Some((cell, later)) = rest.split_first_mut() else { break };
+            self.receive_from_relay(key, cell)?;
+            rest = later;
+            // A further cell is read with the hop that a reply adds.
+            if !rest.is_empty() {
+                self.finish_handshakes();
+            }
+        }
+        Ok(())
+    }
+
+    /// Handle the cells of an established introduction point. In a flood these are many, so each
+    /// layer before the last is removed from all cells at once.
+    fn receive_introductions(
+        &mut self,
+        key: CircuitKey,
+        cells: &mut [Cell],
+    ) -> Result<(), CloseCause> {
+        let circuit = self.circuits.get_mut(key.0);
+        let Some((last, others)) = circuit.and_then(|circuit| circuit.layers.split_last_mut())
+        else {
+            return Ok(());
+        };
+        let (count, close_cause) = remove_layers(others, cells);
+        for cell in &mut cells[..count] {
+            last.decrypt(std::slice::from_mut(cell)).ok_or(CloseCause::Digest)?;
+            match relay_message(cell, last.is_cgo()) {
+                Some(Message { command: command::INTRODUCE2, stream: 0, data }) => {
+                    self.introductions.push_back((key, data.to_vec()));
+                }
+                unexpected => return Err(close_cause_for(unexpected)),
+            }
+        }
+        close_cause.map_or(Ok(()), Err)
+    }
+
+    /// Handle a cell of a circuit that is being built.
+    fn receive_from_relay(&mut self, key: CircuitKey, cell: &mut Cell) -> Result<(), CloseCause> {
         let Some(circuit) = self.circuits.get_mut(key.0) else { return Ok(()) };
         // A circuit has one layer of encryption for each relay that has completed its handshake.
         // The first relay's CREATED2 is treated as an EXTENDED2, which has the same payload.
@@ -29,25 +74,41 @@ impl Engine {
         };
         // `circuit.point` is set once the last relay was asked to be an introduction point.
         match (message.command, circuit.pending_handshake.take(), circuit.point) {
-            (command::EXTENDED2, Some((handshake, sendme_inc)), _) => {
+            (command::EXTENDED2, Some(PendingHandshake::Sent(handshake, sendme_inc)), _) => {
                 let data = message::length_prefixed(message.data).ok_or(CloseCause::Handshake)?;
-                let finished = handshake.finish(self.backend, data, sendme_inc);
-                let (layer, binding) = finished.map_err(|_| CloseCause::Handshake)?;
-                circuit.layers.push(layer);
-                circuit.binding = binding;
-                self.events.push_back(Event::Extended(key));
+                let reply = HandshakeReply { handshake, sendme_inc, data: data.to_vec() };
+                self.replies.push((key, reply));
             }
             (command::INTRO_ESTABLISHED, _, Some(PointState::Requested)) => {
                 circuit.point = Some(PointState::Established);
                 self.events.push_back(Event::Established(key));
             }
-            (command::INTRODUCE2, _, Some(PointState::Established)) => {
-                self.introductions.push_back((key, message.data.to_vec()));
-            }
             _ => return Err(close_cause_for(Some(message))),
         }
         Ok(())
     }
+}
+
+/// Removes the `layers` of relays from cells that have to come from further out. Returns how many
+/// cells do, up to the first that ends the circuit: a cell that is not RELAY, or that one of these
+/// relays has sent. With such a cell, also returns the cause for closing the circuit.
+pub(super) fn remove_layers(
+    layers: &mut [RelayLayer],
+    cells: &mut [Cell],
+) -> (usize, Option<CloseCause>) {
+    let non_relay = cells.iter().position(|cell| cell[COMMAND_AT] != cell::command::RELAY);
+    let mut count = non_relay.unwrap_or(cells.len());
+    let mut close_cause = non_relay.map(|at| match cells[at][COMMAND_AT] {
+        cell::command::DESTROY => CloseCause::Destroyed,
+        _ => CloseCause::Unexpected,
+    });
+    for layer in layers {
+        if let Some(at) = layer.decrypt(&mut cells[..count]) {
+            close_cause = Some(close_cause_for(relay_message(&cells[at], layer.is_cgo())));
+            count = at;
+        }
+    }
+    (count, close_cause)
 }
 
 /// Decrypt a RELAY cell, which has to come from the last relay and belong to no stream.
@@ -68,12 +129,12 @@ fn message_of_last_relay<'a>(
 
 /// Parses a cell that a relay has sent, after decryption. `is_cgo` says whether that relay uses the
 /// cell format of Counter Galois Onion (proposal 359).
-pub(super) fn relay_message(cell: &Cell, is_cgo: bool) -> Option<Message<'_>> {
+fn relay_message(cell: &Cell, is_cgo: bool) -> Option<Message<'_>> {
     if is_cgo { Message::of_cgo(cell) } else { Message::of_tor1(cell) }
 }
 
 /// Returns the cause for closing a circuit on which a relay has sent an unexpected message.
-pub(super) fn close_cause_for(message: Option<Message<'_>>) -> CloseCause {
+fn close_cause_for(message: Option<Message<'_>>) -> CloseCause {
     match message {
         Some(Message { command: command::TRUNCATED, .. }) => CloseCause::Truncated,
         _ => CloseCause::Unexpected,

@@ -1,20 +1,18 @@
 //! The engine's methods that build a circuit (tor-spec, "Creating circuits"). A built circuit is
 //! then joined with a client's circuit, or its last relay is made an introduction point
-//! (rend-spec). [`super::answers`] handles the relays' replies.
+//! (rend-spec). [`super::handshakes`] computes the handshakes, and [`super::answers`] receives the
+//! relays' replies.
 
 use std::time::Instant;
 
 use rand::RngExt as _;
 
 use super::Engine;
-use crate::cell::{self, BODY_AT};
-use crate::circuit::{Circuit, Client, PointState};
+use crate::circuit::{Circuit, Client, PendingHandshake, PointState};
 use crate::congestion::Window;
 use crate::crypto::VirtualHop;
 use crate::event::{CircuitKey, LinkKey};
-use crate::handshake::{
-    Binding, Handshake, HandshakeError, HandshakeKind, RelayKeys, padded_answer,
-};
+use crate::handshake::{Binding, HandshakeKind, RelayKeys, padded_answer};
 use crate::message::{self, Message, command};
 use crate::parameters::Parameters;
 
@@ -61,9 +59,6 @@ pub enum BuildError {
     /// The link specifiers leave no room for the handshake.
     #[error("the link specifiers do not fit into a cell")]
     TooLong,
-    /// The relay's key is unusable.
-    #[error(transparent)]
-    Handshake(#[from] HandshakeError),
 }
 
 impl Engine {
@@ -74,28 +69,22 @@ impl Engine {
     /// [`BuildError`].
     pub fn create(&mut self, link: LinkKey, hop: &Hop) -> Result<CircuitKey, BuildError> {
         let link_state = self.links.get_mut(link.0).ok_or(BuildError::Closed)?;
-        let mut request = Vec::new();
-        let handshake = Handshake::begin(hop.handshake, &hop.keys, &mut self.rng, &mut request)?;
         let mut id = self.rng.random_range(CIRCUIT_IDS);
         while link_state.circuits.contains_key(&id) {
             id = self.rng.random_range(CIRCUIT_IDS);
         }
-        let mut cell = cell::empty(id, cell::command::CREATE2);
-        cell[BODY_AT..BODY_AT + request.len()].copy_from_slice(&request);
-        link_state.control_cells.push_back(cell);
-        link_state.mark_sendable(link, &mut self.sendable);
-        let pending_handshake = Some((Box::new(handshake), hop.sendme_inc));
         let circuit = Circuit {
             link,
             id,
             layers: Vec::new(),
-            pending_handshake,
+            pending_handshake: Some(PendingHandshake::Queued),
             binding: Binding::default(),
             point: None,
             client: None,
         };
         let key = CircuitKey(self.circuits.insert(circuit));
         link_state.circuits.insert(id, key);
+        self.queue_handshake(key, link, hop);
         Ok(key)
     }
 
@@ -104,10 +93,14 @@ impl Engine {
     /// # Errors
     /// [`BuildError`]; the circuit is unchanged.
     pub fn extend(&mut self, key: CircuitKey, hop: &Hop) -> Result<(), BuildError> {
-        let mut data = hop.link_specifiers.clone();
-        let handshake = Handshake::begin(hop.handshake, &hop.keys, &mut self.rng, &mut data)?;
-        let circuit = self.send_to_last_relay(key, command::EXTEND2, &data)?;
-        circuit.pending_handshake = Some((Box::new(handshake), hop.sendme_inc));
+        let circuit = self.unused_circuit(key)?;
+        if hop.link_specifiers.len() + hop.handshake.request_bytes() > message::RELAY_DATA_BYTES_MAX
+        {
+            return Err(BuildError::TooLong);
+        }
+        circuit.pending_handshake = Some(PendingHandshake::Queued);
+        let link = circuit.link;
+        self.queue_handshake(key, link, hop);
         Ok(())
     }
 
@@ -147,6 +140,15 @@ impl Engine {
         Ok(())
     }
 
+    /// Returns a circuit that is neither being extended nor in use.
+    fn unused_circuit(&mut self, key: CircuitKey) -> Result<&mut Circuit, BuildError> {
+        let circuit = self.circuits.get_mut(key.0).ok_or(BuildError::Closed)?;
+        let is_busy = circuit.pending_handshake.is_some()
+            || circuit.client.is_some()
+            || circuit.point.is_some();
+        if is_busy { Err(BuildError::Busy) } else { Ok(circuit) }
+    }
+
     /// Send a message to the last relay of a circuit that is neither being extended nor in use.
     fn send_to_last_relay(
         &mut self,
@@ -154,14 +156,9 @@ impl Engine {
         command: u8,
         data: &[u8],
     ) -> Result<&mut Circuit, BuildError> {
+        self.unused_circuit(key)?;
         let circuit = self.circuits.get_mut(key.0).ok_or(BuildError::Closed)?;
         let link = self.links.get_mut(circuit.link.0).ok_or(BuildError::Closed)?;
-        if circuit.pending_handshake.is_some()
-            || circuit.client.is_some()
-            || circuit.point.is_some()
-        {
-            return Err(BuildError::Busy);
-        }
         if data.len() > message::RELAY_DATA_BYTES_MAX {
             return Err(BuildError::TooLong);
         }

@@ -8,7 +8,7 @@
 use std::ops::Range;
 use std::time::{Duration, Instant};
 
-use super::answers::{close_cause_for, relay_message};
+use super::answers::remove_layers;
 use super::{Batch, Engine, client, mark_ended, wake_reader, wake_writer};
 use crate::buffer::wipe;
 use crate::cell::{self, CELL_BYTES, COMMAND_AT, Cell};
@@ -39,6 +39,7 @@ impl Engine {
             start += count;
         }
         batch.segments = segments;
+        self.finish_handshakes();
         batch.tags.resize(batch.cells.len(), Tag::default());
         crypto::open(&mut batch.runs, &mut batch.cells, &mut batch.tags);
         for (run, (key, close_cause)) in batch.runs.drain(..).zip(batch.circuits.drain(..)) {
@@ -108,27 +109,15 @@ impl Engine {
     }
 
     /// Remove the relays' layers from one circuit's cells, and add a [`Run`] of the client's cells
-    /// to the batch. The run stops before the first cell that ends the circuit: a cell that is not
-    /// RELAY, or that a relay has sent. If the circuit has no client, handle its cells at once.
+    /// to the batch. If the circuit has no client, handle its cells at once.
     fn remove_relay_layers(&mut self, key: CircuitKey, range: Range<usize>, batch: &mut Batch) {
         let cells = &mut batch.cells[range.clone()];
         let Some(circuit) = self.circuits.get_mut(key.0) else { return };
         let Some(hop) = circuit.client.as_mut().and_then(|client| client.hop.take()) else {
-            let handled = cells.iter_mut().try_for_each(|cell| self.receive_from_relay(key, cell));
+            let handled = self.receive_from_relays(key, cells);
             return handled.unwrap_or_else(|cause| self.close_with(key, cause));
         };
-        let non_relay = cells.iter().position(|cell| cell[COMMAND_AT] != cell::command::RELAY);
-        let mut count = non_relay.unwrap_or(cells.len());
-        let mut close_cause = non_relay.map(|at| match cells[at][COMMAND_AT] {
-            cell::command::DESTROY => CloseCause::Destroyed,
-            _ => CloseCause::Unexpected,
-        });
-        for layer in &mut circuit.layers {
-            if let Some(at) = layer.decrypt(&mut cells[..count]) {
-                close_cause = Some(close_cause_for(relay_message(&cells[at], layer.is_cgo())));
-                count = at;
-            }
-        }
+        let (count, close_cause) = remove_layers(&mut circuit.layers, cells);
         batch.runs.push(Run { hop, cells: range.start..range.start + count, recognized: 0 });
         batch.circuits.push((key, close_cause));
     }

@@ -5,6 +5,9 @@
 //! cells for their clients are served round-robin, one *turn* each. They wait in one of the link's
 //! two queues: `sparse` for circuits that were idle and have few cells, and `ready` for all others.
 //! The cells that a circuit adds to the batch in one turn are a *run*.
+//!
+//! Control cells and those of sparse circuits are *urgent*; the others are *bulk*. A link that has
+//! no room for bulk can still take a batch of urgent cells.
 
 use std::time::{Duration, Instant};
 
@@ -22,13 +25,38 @@ pub struct Backlog {
     pub cells: usize,
     /// The number of rendezvous circuits that have cells for the link.
     pub circuits: usize,
+    /// Whether any of the link's cells is urgent.
+    pub has_urgent: bool,
+    /// Whether any of the link's cells is bulk.
+    pub has_bulk: bool,
+}
+
+/// A batch that [`Engine::transmit_together`] fills.
+pub struct LinkBatch {
+    /// The link on which the caller sends the batch.
+    pub link: LinkKey,
+    /// The encrypted cells.
+    pub wire: Vec<u8>,
+    /// The most cells that `wire` may hold.
+    pub cells_max: usize,
+    /// Whether the batch takes bulk cells too, or only urgent ones.
+    pub takes_bulk: bool,
+}
+
+impl LinkBatch {
+    /// Returns how many more cells fit.
+    fn room(&self) -> usize {
+        self.cells_max.saturating_sub(self.wire.len() / CELL_BYTES)
+    }
 }
 
 impl Engine {
     /// Whether [`Engine::transmit`] may have cells for this link.
     pub fn has_cells(&self, link: LinkKey) -> bool {
         let link = self.links.get(link.0);
-        link.is_some_and(|link| link.control_cells.len() + link.sparse.len() + link.ready.len() > 0)
+        link.is_some_and(|link| {
+            link.control_cell_count() + link.sparse.len() + link.ready.len() > 0
+        })
     }
 
     /// Returns the size of the batch that [`Engine::transmit`] would make for `cells_max`.
@@ -36,13 +64,18 @@ impl Engine {
         let Some(link) = self.links.get(link.0) else { return Backlog::default() };
         let scheduled = link.sparse.iter().chain(&link.ready);
         let mut clients = scheduled.filter_map(|key| self.circuits.get(key.0)?.client.as_ref());
-        let mut cells = link.control_cells.len();
+        let mut cells = link.control_cell_count();
         while cells < cells_max
             && let Some(client) = clients.next()
         {
             cells += client.queued_cells();
         }
-        Backlog { cells: cells.min(cells_max), circuits: link.sparse.len() + link.ready.len() }
+        Backlog {
+            cells: cells.min(cells_max),
+            circuits: link.sparse.len() + link.ready.len(),
+            has_urgent: link.control_cell_count() + link.sparse.len() > 0,
+            has_bulk: !link.ready.is_empty(),
+        }
     }
 
     /// Whether sending on these links may be delayed by [`limits::GATHER_MS`] to gather a larger
@@ -63,7 +96,7 @@ impl Engine {
         links.filter_map(|link| self.links.get(link.0)).all(|link| {
             circuits += link.ready.len();
             circuits < limits::GATHERED_CIRCUITS
-                && link.control_cells.is_empty()
+                && link.control_cell_count() == 0
                 && link.sparse.is_empty()
                 && link.ready.iter().all(may_wait)
         })
@@ -85,40 +118,44 @@ impl Engine {
     /// Append the link's encrypted cells to `wire`, until it holds `cells_max` cells or none are
     /// left. The caller must send all of them on the link, in order.
     pub fn transmit(&mut self, link: LinkKey, wire: &mut Vec<u8>, cells_max: usize, now: Instant) {
-        let mut batches = [(link, std::mem::take(wire))];
-        self.transmit_together(&mut batches, cells_max, now);
-        [(_, *wire)] = batches;
+        let mut batches =
+            [LinkBatch { link, wire: std::mem::take(wire), cells_max, takes_bulk: true }];
+        self.transmit_together(&mut batches, now);
+        [LinkBatch { wire: *wire, .. }] = batches;
     }
 
     /// [`Engine::transmit`] for several links. Their cells are encrypted together, so that the SIMD
     /// code can hash several circuits at once.
-    pub fn transmit_together(
-        &mut self,
-        batches: &mut [(LinkKey, Vec<u8>)],
-        cells_max: usize,
-        now: Instant,
-    ) {
-        let room = |wire: &Vec<u8>| cells_max.saturating_sub(wire.len() / CELL_BYTES);
+    pub fn transmit_together(&mut self, outputs: &mut [LinkBatch], now: Instant) {
+        self.begin_handshakes();
         let mut batch = std::mem::take(&mut self.batch);
-        for batches in batches.chunks_mut(CIRCUITS_TOGETHER_MAX) {
-            for (link, wire) in &mut *batches {
+        for outputs in outputs.chunks_mut(CIRCUITS_TOGETHER_MAX) {
+            for output in &mut *outputs {
                 // Reserve all space now: a later reallocation would leave a copy of plaintext cells
                 // in freed memory.
-                wire.reserve(self.backlog(*link, room(wire)).cells * CELL_BYTES);
-                self.dequeue_control(*link, room(wire), wire);
+                output.wire.reserve(self.backlog(output.link, output.room()).cells * CELL_BYTES);
+                self.dequeue_control(output.link, output.room(), &mut output.wire);
             }
-            while batches.iter().any(|(link, wire)| room(wire) > 0 && self.has_cells(*link)) {
+            while outputs.iter().any(|output| self.can_add_to(output)) {
                 let mut parts: [&mut [Cell]; CIRCUITS_TOGETHER_MAX] = Default::default();
                 batch.is_data.clear();
-                for ((link, wire), part) in batches.iter_mut().zip(&mut parts) {
-                    let start = wire.len();
-                    self.dequeue_round_robin(*link, room(wire), wire, &mut batch);
-                    *part = wire[start..].as_chunks_mut().0;
+                for (output, part) in outputs.iter_mut().zip(&mut parts) {
+                    let start = output.wire.len();
+                    self.dequeue_round_robin(output, &mut batch);
+                    *part = output.wire[start..].as_chunks_mut().0;
                 }
                 self.encrypt(&mut parts, &mut batch, now);
             }
         }
         self.batch = batch;
+    }
+
+    /// Whether a circuit has cells for its client that `output` would take.
+    fn can_add_to(&self, output: &LinkBatch) -> bool {
+        let link = self.links.get(output.link.0).filter(|_| output.room() > 0);
+        link.is_some_and(|link| {
+            !link.sparse.is_empty() || output.takes_bulk && !link.ready.is_empty()
+        })
     }
 
     /// Append the cells that build or end a link's circuits, at most `room`.
@@ -154,23 +191,21 @@ impl Engine {
         }
     }
 
-    /// Move at most `room` cells from the circuits' queues to `wire`, giving each circuit at most
-    /// one turn. The circuits in `sparse` go first, until half of `room` is used; the remaining
-    /// circuits get equal shares.
-    fn dequeue_round_robin(
-        &mut self,
-        link: LinkKey,
-        mut room: usize,
-        wire: &mut Vec<u8>,
-        batch: &mut Batch,
-    ) {
+    /// Move cells from the circuits' queues to `output`, giving each circuit at most one turn. The
+    /// circuits in `sparse` go first, until half of the room is used; the remaining circuits get
+    /// equal shares.
+    fn dequeue_round_robin(&mut self, output: &mut LinkBatch, batch: &mut Batch) {
+        let mut room = output.room();
+        let LinkBatch { link, wire, takes_bulk, .. } = output;
         let Some(link) = self.links.get_mut(link.0) else { return };
         let circuit_count = (link.sparse.len() + link.ready.len()).clamp(1, CIRCUITS_TOGETHER_MAX);
         let quantum = room.div_ceil(circuit_count).max(limits::QUANTUM_CELLS_MIN);
         let half = room / 2;
         while room > 0 {
-            let sparse = (room > half || link.ready.is_empty()).then(|| link.sparse.pop_front());
-            let Some(key) = sparse.flatten().or_else(|| link.ready.pop_front()) else { return };
+            let has_bulk = *takes_bulk && !link.ready.is_empty();
+            let is_bulks_turn = has_bulk && (room <= half || link.sparse.is_empty());
+            let queue = if is_bulks_turn { &mut link.ready } else { &mut link.sparse };
+            let Some(key) = queue.pop_front() else { return };
             let Some(client) = client(&mut self.circuits, key) else { continue };
             let Some(hop) = client.hop.take() else { continue };
             let start = wire.len();

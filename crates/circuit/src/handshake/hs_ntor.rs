@@ -1,23 +1,25 @@
 //! The service's side of the handshake with a client (rend-spec-v3, "Introduction handshake
 //! encryption requirements").
 //!
-//! The handshake has two steps. [`Introduced::decrypt`] costs one key agreement.
+//! The handshake has two steps. [`Introduced::decrypt_all`] costs one key agreement a client.
 //! [`Introduced::answer`] costs a second key agreement and a new key pair. The caller skips that
 //! second step for a client that it does not serve.
 
-use sha3::digest::{ExtendableOutput, FixedOutput, Update};
-use sha3::{Sha3_256, Shake256};
-use subtle::{Choice, ConditionallySelectable, ConstantTimeEq};
+use subtle::{Choice, ConditionallySelectable};
 use zeroize::Zeroizing;
 
-use super::x25519::{Exchange, Secret, agree};
+use super::x25519::{self, Exchange, Secret};
 use crate::crypto::portable::aes256_ctr;
+use crate::crypto::{Backend, HashBatch, HashFunction, KeyPair, are_equal};
 
 const PROTOID: &[u8] = b"tor-hs-ntor-curve25519-sha3-256-1";
 const T_HSENC: &[u8] = b":hs_key_extract";
 const T_HSVERIFY: &[u8] = b":hs_verify";
 const T_HSMAC: &[u8] = b":hs_mac";
 const M_HSEXPAND: &[u8] = b":hs_key_expand";
+
+/// The most key material that the layer between service and client takes.
+const HOP_KEY_BYTES_MAX: usize = 152;
 
 /// The number of bytes that follow the cookie when C tor sends a RENDEZVOUS1. It pads the message
 /// to the length that version 2 onion services sent.
@@ -45,6 +47,17 @@ pub struct IntroductionKeys<'a> {
     pub public: &'a [u8; 32],
 }
 
+/// An INTRODUCE2 as it has arrived.
+#[derive(Clone, Copy)]
+pub struct EncryptedIntroduction<'a> {
+    /// The keys of the point through which it came.
+    pub point: IntroductionKeys<'a>,
+    /// The part that is not encrypted.
+    pub header: &'a [u8],
+    /// `X | ENCRYPTED_DATA | MAC`.
+    pub encrypted: &'a [u8],
+}
+
 /// The state of a handshake after the client's INTRODUCE2 was decrypted, and before it is answered.
 /// Dropping it wipes the shared secret.
 pub struct Introduced {
@@ -57,44 +70,66 @@ pub struct Introduced {
     shared_secret: Secret,
 }
 
+impl<'a> EncryptedIntroduction<'a> {
+    /// Returns `X`, the ciphertext and the MAC. A message that is too short for them gets an `X` of
+    /// small order, which is refused later.
+    fn parts(&self) -> (&'a [u8; 32], &'a [u8], &'a [u8; 32]) {
+        let parts = self.encrypted.split_first_chunk().and_then(|(x, rest)| {
+            let (ciphertext, mac) = rest.split_last_chunk()?;
+            Some((x, ciphertext, mac))
+        });
+        parts.unwrap_or((&[0; 32], &[], &[0; 32]))
+    }
+}
+
 impl Introduced {
-    /// Decrypts `X | ENCRYPTED_DATA | MAC`, which follows `header` in an INTRODUCE2, and returns
-    /// the plaintext. Returns `None` if the MAC matches none of the subcredentials. The running
-    /// time does not reveal which subcredential matched.
-    pub fn decrypt<'a>(
-        point: IntroductionKeys<'_>,
-        subcredentials: impl IntoIterator<Item = &'a [u8; 32]>,
-        header: &[u8],
-        encrypted: &[u8],
-    ) -> Option<(Introduced, Vec<u8>)> {
-        let (x, rest) = encrypted.split_first_chunk::<32>()?;
-        let (ciphertext, claimed_mac) = rest.split_last_chunk::<32>()?;
-        let xb = agree(point.secret, x).ok()?;
-        let mut key = Secret::default();
-        let mut is_authentic = Choice::from(0);
-        for subcredential in subcredentials {
-            let mut keys = Zeroizing::new([0; 64]);
-            let secret_input = [&xb[..], point.auth_key, x, point.public, PROTOID];
-            let info = [PROTOID, T_HSENC, PROTOID, M_HSEXPAND, subcredential];
-            kdf(secret_input.into_iter().chain(info), &mut *keys);
-            let (encryption_key, mac_key) = keys.split_at(32);
-            let is_match = mac(&[mac_key], &[header, x, ciphertext]).ct_eq(claimed_mac);
-            key.iter_mut().zip(encryption_key).for_each(|(a, b)| a.conditional_assign(b, is_match));
-            is_authentic |= is_match;
-        }
-        bool::from(is_authentic).then(|| {
-            let mut plaintext = ciphertext.to_vec();
-            aes256_ctr(&key, &mut plaintext);
-            let auth_key = *point.auth_key;
-            let point_key = *point.public;
-            (Introduced { auth_key, point_key, client_key: *x, shared_secret: xb }, plaintext)
-        })
+    /// Decrypts several INTRODUCE2 at once, and returns each one's handshake and plaintext. A
+    /// message whose MAC matches none of the subcredentials gives `None`. The running time does not
+    /// reveal which subcredential matched.
+    pub fn decrypt_all(
+        backend: Backend,
+        subcredentials: &[&[u8; 32]],
+        messages: &[EncryptedIntroduction<'_>],
+    ) -> Vec<Option<(Box<Introduced>, Vec<u8>)>> {
+        let pairs =
+            messages.iter().map(|one| KeyPair { secret: one.point.secret, public: one.parts().0 });
+        let shared = x25519::agree_all(backend, &Vec::from_iter(pairs));
+        // Each message has one entry in `keys` and `macs` for each subcredential.
+        let keys = derive_keys(backend, subcredentials, messages, &shared);
+        let macs = compute_macs(backend, subcredentials.len(), messages, &keys);
+        let decrypt = |(index, message): (usize, &EncryptedIntroduction<'_>)| {
+            let (x, ciphertext, claimed_mac) = message.parts();
+            let shared_secret = x25519::nonzero(&shared[index]).ok()?;
+            let mut key = Secret::default();
+            let mut is_authentic = Choice::from(0);
+            for entry in index * subcredentials.len()..(index + 1) * subcredentials.len() {
+                let is_match = are_equal(&macs[entry], claimed_mac);
+                key.iter_mut()
+                    .zip(&keys[entry])
+                    .for_each(|(a, b)| a.conditional_assign(b, is_match));
+                is_authentic |= is_match;
+            }
+            bool::from(is_authentic).then(|| {
+                let mut plaintext = ciphertext.to_vec();
+                aes256_ctr(&key, &mut plaintext);
+                let auth_key = *message.point.auth_key;
+                let point_key = *message.point.public;
+                let client = Introduced { auth_key, point_key, client_key: *x, shared_secret };
+                (Box::new(client), plaintext)
+            })
+        };
+        messages.iter().enumerate().map(decrypt).collect()
     }
 
     /// Completes the handshake. Fills `keys` with the keys of the layer between service and client,
     /// and returns `Y | AUTH_INPUT_MAC` for RENDEZVOUS1. Returns `None` if the key agreement gives
-    /// zero.
-    pub fn answer(self, rng: &mut impl rand::CryptoRng, keys: &mut [u8]) -> Option<[u8; 64]> {
+    /// zero, or `keys` is longer than any layer's keys.
+    pub fn answer(
+        self,
+        backend: Backend,
+        rng: &mut impl rand::CryptoRng,
+        keys: &mut [u8],
+    ) -> Option<[u8; 64]> {
         let mut secret = Secret::default();
         rng.fill_bytes(&mut *secret);
         let auth_key = &self.auth_key;
@@ -105,26 +140,74 @@ impl Introduced {
         let exchange = Exchange::new(secret, x).ok()?;
         let xy = &exchange.shared_secret[..];
         let y = &exchange.public;
-        let secret_input = [xy, &self.shared_secret[..], auth_key, b, x, y, PROTOID];
-        let seed = mac(&secret_input, &[PROTOID, T_HSENC]);
-        kdf([&seed[..], PROTOID, M_HSEXPAND], keys);
-        let verify = mac(&secret_input, &[PROTOID, T_HSVERIFY]);
-        let auth_input = [&verify[..], auth_key, b, y, x, PROTOID, b"Server"];
+        // `MAC(key, message)` is the hash of the key's length, the key and the message.
+        let key_bytes = (6 * 32 + PROTOID.len() as u64).to_be_bytes();
+        let secret_input = [&key_bytes, xy, &self.shared_secret[..], auth_key, b, x, y, PROTOID];
+        let macs = HashFunction::Sha3.hash::<32>(
+            backend,
+            &[[&secret_input, &[PROTOID, T_HSENC]], [&secret_input, &[PROTOID, T_HSVERIFY]]],
+        );
+        let [seed, verify] = macs.first_chunk()?;
+        let stream = HashFunction::Shake
+            .hash::<HOP_KEY_BYTES_MAX>(backend, &[[&[seed], &[PROTOID, M_HSEXPAND]]]);
+        keys.copy_from_slice(stream[0].get(..keys.len())?);
+        let key_bytes = (5 * 32 + PROTOID.len() as u64 + 6).to_be_bytes();
+        let auth_input = [&key_bytes, &verify[..], auth_key, b, y, x, PROTOID, b"Server"];
+        let auth = HashFunction::Sha3.hash::<32>(backend, &[[&auth_input, &[PROTOID, T_HSMAC]]]);
         let mut answer = [0; 64];
         answer[..32].copy_from_slice(y);
-        answer[32..].copy_from_slice(&*mac(&auth_input, &[PROTOID, T_HSMAC]));
+        answer[32..].copy_from_slice(&auth[0]);
         Some(answer)
     }
 }
 
-/// Computes `MAC(key, message)`; each argument is the concatenation of its parts.
-fn mac(key: &[&[u8]], message: &[&[u8]]) -> Secret {
-    let key_bytes = key.iter().map(|part| part.len() as u64).sum::<u64>();
-    let hash = Sha3_256::default().chain(key_bytes.to_be_bytes());
-    Secret::new(key.iter().chain(message).fold(hash, Sha3_256::chain).finalize_fixed().into())
+/// Returns `ENC_KEY | MAC_KEY` for each message and subcredential. `shared` has each message's
+/// `EXP(X, b)`.
+fn derive_keys(
+    backend: Backend,
+    subcredentials: &[&[u8; 32]],
+    messages: &[EncryptedIntroduction<'_>],
+    shared: &[[u8; 32]],
+) -> Zeroizing<Vec<[u8; 64]>> {
+    let bytes = 5 * 32 + 3 * PROTOID.len() + T_HSENC.len() + M_HSEXPAND.len();
+    let mut batch =
+        HashBatch::new(HashFunction::Shake, messages.len() * subcredentials.len(), bytes);
+    for (message, xb) in messages.iter().zip(shared) {
+        let IntroductionKeys { auth_key, public: b, .. } = message.point;
+        let (x, ..) = message.parts();
+        for subcredential in subcredentials {
+            batch.push([
+                xb,
+                auth_key,
+                x,
+                b,
+                PROTOID,
+                PROTOID,
+                T_HSENC,
+                PROTOID,
+                M_HSEXPAND,
+                *subcredential,
+            ]);
+        }
+    }
+    batch.finish(backend)
 }
 
-/// Fills `keys` with `KDF(input, keys.len())`.
-fn kdf<'a>(input: impl IntoIterator<Item = &'a [u8]>, keys: &mut [u8]) {
-    input.into_iter().fold(Shake256::default(), Shake256::chain).finalize_xof_into(keys);
+/// Returns the MAC that each message has under each of its `count` entries of `keys`.
+fn compute_macs(
+    backend: Backend,
+    count: usize,
+    messages: &[EncryptedIntroduction<'_>],
+    keys: &[[u8; 64]],
+) -> Zeroizing<Vec<[u8; 32]>> {
+    let key_bytes = 32_u64.to_be_bytes();
+    let lengths = messages.iter().map(|one| one.header.len() + one.parts().1.len());
+    let bytes_max = key_bytes.len() + 2 * 32 + lengths.max().unwrap_or(0);
+    let mut batch = HashBatch::new(HashFunction::Sha3, keys.len(), bytes_max);
+    for (entry, keys) in keys.iter().enumerate() {
+        let message = &messages[entry / count];
+        let (x, ciphertext, _) = message.parts();
+        batch.push([&key_bytes, &keys[32..], message.header, x, ciphertext]);
+    }
+    batch.finish(backend)
 }

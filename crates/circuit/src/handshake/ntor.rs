@@ -20,7 +20,7 @@ const M_EXPAND: &[u8] = b"ntor-curve25519-sha256-1:key_expand";
 
 /// The client's state while it waits for the reply.
 pub(super) struct Ntor {
-    exchange: Exchange,
+    pub(super) exchange: Exchange,
     identity: [u8; 20],
 }
 
@@ -34,15 +34,19 @@ impl Ntor {
     }
 
     /// Checks the relay's reply, `Y | AUTH`, and fills `keys` with the hop's key material. Trailing
-    /// bytes are ignored, as C tor and arti do.
-    pub(super) fn finish(&self, reply: &[u8], keys: &mut [u8]) -> Result<(), HandshakeError> {
+    /// bytes are ignored, as C tor and arti do. `xy` is the secret that is shared with `Y`.
+    pub(super) fn finish(
+        &self,
+        reply: &[u8],
+        xy: &Secret,
+        keys: &mut [u8],
+    ) -> Result<(), HandshakeError> {
         let ([y, auth, ..], _) = reply.as_chunks::<32>() else {
             return Err(HandshakeError::Malformed);
         };
         let id = &self.identity;
         let b = &self.exchange.onion_key;
         let x = &self.exchange.public;
-        let xy = self.exchange.agree_with(y)?;
         let xb = &self.exchange.shared_secret;
         let secret_input = Zeroizing::new([&xy[..], &xb[..], id, b, x, y, PROTOID].concat());
         let verify = hmac(T_VERIFY, &[&secret_input]);

@@ -4,20 +4,22 @@
 //! The *client* is the side that builds the circuit. Short names such as `b`, `x` and `y` are the
 //! specification's public keys `B`, `X` and `Y`; `bx` and `yx` are shared secrets.
 
-use sha3::digest::{ExtendableOutput, FixedOutput, Update, XofReader};
-use sha3::{Sha3_256, Shake256};
-use subtle::ConstantTimeEq;
+use zeroize::Zeroizing;
 
 use super::error::HandshakeError;
 use super::relay_keys::RelayKeys;
 use super::x25519::{Exchange, Secret};
 use crate::crypto::portable::aes256_ctr;
+use crate::crypto::{Backend, HashFunction, are_equal, bytes_at};
 
 const PROTOID: &[u8] = b"ntor3-curve25519-sha3_256-1";
 
+/// The most key material that a hop takes, and the key of the relay's message before it.
+const KEY_BYTES_MAX: usize = 216;
+
 /// The client's state while it waits for the reply.
 pub(super) struct NtorV3 {
-    exchange: Exchange,
+    pub(super) exchange: Exchange,
     identity: [u8; 32],
     verification: &'static [u8],
     message_mac: [u8; 32],
@@ -26,6 +28,7 @@ pub(super) struct NtorV3 {
 impl NtorV3 {
     /// Starts the handshake, and appends `ID | B | X | encrypted message | MAC` to `request`.
     pub(super) fn begin(
+        backend: Backend,
         exchange: Exchange,
         relay: &RelayKeys,
         verification: &'static [u8],
@@ -37,46 +40,56 @@ impl NtorV3 {
         let x = &exchange.public;
         let bx = &exchange.shared_secret[..];
         let input = [bx, id, x, b, PROTOID, &length(verification), verification];
-        let mut keys = tweaked_hash::<Shake256>("kdf_phase1", &input).finalize_xof();
-        let encryption_key = read_key(&mut keys);
-        let mac_key = read_key(&mut keys);
+        let keys = hash::<64, 1>(backend, HashFunction::Shake, ["kdf_phase1"], &input);
+        let encryption_key = bytes_at::<32>(&keys[0], 0);
+        let mac_key = bytes_at::<32>(&keys[0], 32);
 
         request.extend([id, b, x].into_iter().flatten());
         let message_at = request.len();
         request.extend(message);
         let encrypted = &mut request[message_at..];
-        aes256_ctr(&encryption_key, encrypted);
-        let message_mac = *hash("msg_mac", &[&length(&*mac_key), &*mac_key, id, b, x, encrypted]);
+        aes256_ctr(encryption_key, encrypted);
+        let input = [&length(mac_key), &mac_key[..], id, b, x, encrypted];
+        let message_mac = hash(backend, HashFunction::Sha3, ["msg_mac"], &input)[0];
         request.extend(message_mac);
         Self { exchange, identity: *id, verification, message_mac }
     }
 
     /// Checks the relay's reply, `Y | AUTH | encrypted message`, which must be no longer than a
     /// cell's body. Fills `keys` with the hop's key material, and returns the decrypted message.
-    pub(super) fn finish(&self, reply: &[u8], keys: &mut [u8]) -> Result<Vec<u8>, HandshakeError> {
+    /// `yx` is the secret that is shared with `Y`.
+    pub(super) fn finish(
+        &self,
+        backend: Backend,
+        reply: &[u8],
+        yx: &Secret,
+        keys: &mut [u8],
+    ) -> Result<Vec<u8>, HandshakeError> {
         let (y, rest) = reply.split_first_chunk::<32>().ok_or(HandshakeError::Malformed)?;
         let (auth, encrypted) = rest.split_first_chunk::<32>().ok_or(HandshakeError::Malformed)?;
         let id = &self.identity;
         let b = &self.exchange.onion_key;
         let x = &self.exchange.public;
-        let yx = self.exchange.agree_with(y)?;
         let bx = &self.exchange.shared_secret[..];
         let verification = self.verification;
         let mac = &self.message_mac;
 
         let secret_input = [&yx[..], bx, id, b, x, y, PROTOID, &length(verification), verification];
-        let verify = hash("verify", &secret_input);
+        let hashes =
+            hash::<32, 2>(backend, HashFunction::Sha3, ["verify", "key_seed"], &secret_input);
+        let verify = &hashes[0];
+        let seed = &hashes[1];
         let auth_input =
             [&verify[..], id, b, y, x, mac, &length(encrypted), encrypted, PROTOID, b"Server"];
-        if hash("auth_final", &auth_input).ct_ne(auth).into() {
+        let expected = hash(backend, HashFunction::Sha3, ["auth_final"], &auth_input);
+        if !bool::from(are_equal(&expected[0], auth)) {
             return Err(HandshakeError::NotAuthentic);
         }
 
-        let seed = hash("key_seed", &secret_input);
-        let mut stream = tweaked_hash::<Shake256>("kdf_final", &[&*seed]).finalize_xof();
+        let stream = hash::<KEY_BYTES_MAX, 1>(backend, HashFunction::Shake, ["kdf_final"], &[seed]);
         let mut message = encrypted.to_vec();
-        aes256_ctr(&read_key(&mut stream), &mut message);
-        stream.read(keys);
+        aes256_ctr(bytes_at(&stream[0], 0), &mut message);
+        keys.copy_from_slice(&stream[0][32..][..keys.len()]);
         Ok(message)
     }
 }
@@ -86,19 +99,15 @@ fn length(bytes: &[u8]) -> [u8; 8] {
     (bytes.len() as u64).to_be_bytes()
 }
 
-/// Returns a hash that has absorbed `ENCAP(PROTOID | ":" | tweak)` and the parts.
-fn tweaked_hash<H: Default + Update>(tweak: &str, parts: &[&[u8]]) -> H {
-    let tweak_bytes = (PROTOID.len() + 1 + tweak.len()) as u64;
-    let hash = H::default().chain(tweak_bytes.to_be_bytes()).chain(PROTOID).chain(":").chain(tweak);
-    parts.iter().fold(hash, H::chain)
-}
-
-fn hash(tweak: &str, parts: &[&[u8]]) -> Secret {
-    Secret::new(tweaked_hash::<Sha3_256>(tweak, parts).finalize_fixed().into())
-}
-
-fn read_key(stream: &mut impl XofReader) -> Secret {
-    let mut key = Secret::default();
-    stream.read(&mut *key);
-    key
+/// Returns the hash of `ENCAP(PROTOID | ":" | tweak)` and the parts, for each tweak.
+fn hash<const BYTES: usize, const TWEAKS: usize>(
+    backend: Backend,
+    function: HashFunction,
+    tweaks: [&str; TWEAKS],
+    parts: &[&[u8]],
+) -> Zeroizing<Vec<[u8; BYTES]>> {
+    let lengths = tweaks.map(|tweak| ((PROTOID.len() + 1 + tweak.len()) as u64).to_be_bytes());
+    let prefixes: [[&[u8]; 4]; TWEAKS] =
+        std::array::from_fn(|index| [&lengths[index], PROTOID, b":", tweaks[index].as_bytes()]);
+    function.hash(backend, &prefixes.each_ref().map(|prefix| [&prefix[..], parts]))
 }

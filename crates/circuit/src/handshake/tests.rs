@@ -1,7 +1,7 @@
 //! The handshakes against the test vectors that C tor and arti share (proposal 332, and tor-proto's
 //! tests of ntor), and each check of a reply.
 
-use super::x25519::{Exchange, agree_portably};
+use super::x25519::{agree, agree_portably};
 use super::*;
 
 fn hex(text: &str) -> Vec<u8> {
@@ -11,6 +11,12 @@ fn hex(text: &str) -> Vec<u8> {
 
 fn array<const N: usize>(bytes: &[u8]) -> [u8; N] {
     *bytes.first_chunk().expect("enough bytes")
+}
+
+/// Returns the secret that is shared with the key of a reply, or zeros.
+fn shared_with(exchange: &Exchange, reply: &[u8]) -> Secret {
+    let KeyPair { secret, public } = exchange.pair_with(reply.first_chunk().unwrap_or(&[0; 32]));
+    agree(secret, public).unwrap_or_default()
 }
 
 /// No reply with one bit changed, and no shorter one, may be accepted.
@@ -46,9 +52,12 @@ fn ntor_gives_the_test_vector() {
     let (mut request, mut keys) = (Vec::new(), [0; 72]);
     let state = Ntor::begin(exchange, &relay, &mut request);
     assert_eq!(request, expected_request);
-    assert_eq!(state.finish(&reply, &mut keys), Ok(()));
+    let finish = |reply: &[u8], keys: &mut [u8]| {
+        state.finish(reply, &shared_with(&state.exchange, reply), keys)
+    };
+    assert_eq!(finish(&reply, &mut keys), Ok(()));
     assert_eq!(keys[..], expected_keys);
-    assert_only_this_reply_passes(&reply, |reply| state.finish(reply, &mut [0; 72]).is_ok());
+    assert_only_this_reply_passes(&reply, |reply| finish(reply, &mut [0; 72]).is_ok());
 }
 
 #[test]
@@ -74,11 +83,15 @@ fn ntor_v3_gives_the_test_vector() {
     };
     let exchange = Exchange::new(array(&secret).into(), &relay.ntor_key).expect("a good key");
     let (mut request, mut keys) = (Vec::new(), [0; 160]);
-    let state = NtorV3::begin(exchange, &relay, b"xyzzy", b"hello world", &mut request);
+    let state =
+        NtorV3::begin(Backend::detect(), exchange, &relay, b"xyzzy", b"hello world", &mut request);
     assert_eq!(request, expected_request);
-    assert_eq!(state.finish(&reply, &mut keys), Ok(b"Hola Mundo".to_vec()));
+    let finish = |reply: &[u8], keys: &mut [u8]| {
+        state.finish(Backend::detect(), reply, &shared_with(&state.exchange, reply), keys)
+    };
+    assert_eq!(finish(&reply, &mut keys), Ok(b"Hola Mundo".to_vec()));
     assert_eq!(keys[..], expected_keys);
-    assert_only_this_reply_passes(&reply, |reply| state.finish(reply, &mut [0; 160]).is_ok());
+    assert_only_this_reply_passes(&reply, |reply| finish(reply, &mut [0; 160]).is_ok());
 }
 
 #[test]
@@ -99,6 +112,7 @@ fn a_request_has_its_type_and_length_and_a_reply_of_any_length_is_checked() {
             let handshake = Handshake::begin(kind, &relay, &mut rand::rng(), &mut request);
             assert_eq!(request[..5], [7, 0, htype, 0, length]);
             assert_eq!(request.len(), 5 + usize::from(length));
+            assert_eq!(request.len(), 1 + kind.request_bytes());
             let reply = vec![9; reply_bytes];
             let layer = handshake.expect("a good key").finish(Backend::detect(), &reply, 31);
             assert_eq!(layer.err(), Some(error));
@@ -108,12 +122,11 @@ fn a_request_has_its_type_and_length_and_a_reply_of_any_length_is_checked() {
 
 #[test]
 fn both_libraries_agree_and_refuse_keys_of_small_order() {
-    let exchange = Exchange::new([5; 32].into(), &[3; 32]).expect("a good key");
-    assert_eq!(agree_portably(&[5; 32], &[3; 32]), exchange.agree_with(&[3; 32]));
+    assert_eq!(agree_portably(&[5; 32], &[3; 32]), agree(&[5; 32], &[3; 32]));
     for first_byte in [0, 1] {
         let mut ntor_key = [0; 32];
         ntor_key[0] = first_byte;
-        assert_eq!(exchange.agree_with(&ntor_key), Err(HandshakeError::WeakKey));
+        assert_eq!(agree(&[5; 32], &ntor_key), Err(HandshakeError::WeakKey));
         assert_eq!(agree_portably(&[5; 32], &ntor_key), Err(HandshakeError::WeakKey));
         let relay = RelayKeys { ed_identity: [1; 32], rsa_identity: [2; 20], ntor_key };
         let mut request = Vec::new();

@@ -1,13 +1,14 @@
 //! The X25519 key agreement (RFC 7748), which all handshakes use.
 //!
 //! The crate `graviola` computes it in half the time of `curve25519-dalek`. The latter is the
-//! fallback on processors that lack the instructions that `graviola` needs.
+//! fallback on processors that lack the instructions that `graviola` needs. Several agreements at
+//! once are faster still in our own vector code, with AVX-512.
 
 use curve25519_dalek::MontgomeryPoint;
-use subtle::ConstantTimeEq;
 use zeroize::Zeroizing;
 
 use super::error::HandshakeError;
+use crate::crypto::{Backend, KeyPair, are_equal};
 
 /// A private key, a shared secret, or a key that is derived from a shared secret.
 pub(super) type Secret = Zeroizing<[u8; 32]>;
@@ -27,12 +28,43 @@ pub(super) struct Exchange {
 impl Exchange {
     pub(super) fn new(secret: Secret, onion_key: &[u8; 32]) -> Result<Self, HandshakeError> {
         let shared_secret = agree(&secret, onion_key)?;
-        Ok(Self { public: public_key(&secret), secret, onion_key: *onion_key, shared_secret })
+        Ok(Self::with_shared_secret(secret, onion_key, shared_secret))
     }
 
-    /// Returns `EXP(Y, x)`: the secret shared with the key `Y` of the relay's reply.
-    pub(super) fn agree_with(&self, reply_key: &[u8; 32]) -> Result<Secret, HandshakeError> {
-        agree(&self.secret, reply_key)
+    /// [`Self::new`], if the agreement with the onion key is already computed.
+    pub(super) fn with_shared_secret(
+        secret: Secret,
+        onion_key: &[u8; 32],
+        shared_secret: Secret,
+    ) -> Self {
+        Self { public: public_key(&secret), secret, onion_key: *onion_key, shared_secret }
+    }
+
+    /// Returns the input of `EXP(Y, x)`: the secret shared with the key `Y` of the relay's reply.
+    pub(super) fn pair_with<'a>(&'a self, reply_key: &'a [u8; 32]) -> KeyPair<'a> {
+        KeyPair { secret: &self.secret, public: reply_key }
+    }
+}
+
+/// Returns the shared secret of each pair. The caller passes each to [`nonzero`].
+pub(super) fn agree_all(backend: Backend, pairs: &[KeyPair<'_>]) -> Zeroizing<Vec<[u8; 32]>> {
+    let mut shared = Zeroizing::new(vec![[0; 32]; pairs.len()]);
+    let mut done = 0;
+    while let count @ 1.. = backend.agree_together(&pairs[done..], &mut shared[done..]) {
+        done += count;
+    }
+    for (pair, shared) in pairs.iter().zip(shared.iter_mut()).skip(done) {
+        *shared = *agree(pair.secret, pair.public).unwrap_or_default();
+    }
+    shared
+}
+
+/// Refuses a shared secret of zero, which results from a public key of small order.
+pub(super) fn nonzero(shared: &[u8; 32]) -> Result<Secret, HandshakeError> {
+    if are_equal(shared, &[0; 32]).into() {
+        Err(HandshakeError::WeakKey)
+    } else {
+        Ok(Secret::new(*shared))
     }
 }
 
@@ -61,8 +93,7 @@ pub(super) fn agree_portably(
     secret: &[u8; 32],
     point: &[u8; 32],
 ) -> Result<Secret, HandshakeError> {
-    let shared = Secret::new(MontgomeryPoint(*point).mul_clamped(*secret).0);
-    if shared.ct_eq(&[0; 32]).into() { Err(HandshakeError::WeakKey) } else { Ok(shared) }
+    nonzero(&Secret::new(MontgomeryPoint(*point).mul_clamped(*secret).0))
 }
 
 /// Converts a private key for `graviola`. Returns `None` on a processor on which `graviola` would
@@ -76,3 +107,6 @@ fn graviola_key(secret: &[u8; 32]) -> Option<graviola::key_agreement::x25519::St
     graviola::util::is_cpu_supported()
         .then(|| graviola::key_agreement::x25519::StaticPrivateKey::from_array(secret))
 }
+
+#[cfg(test)]
+mod tests;

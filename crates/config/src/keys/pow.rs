@@ -23,7 +23,8 @@ table! {
 
         /// Introductions a second that leave the queue for a rendezvous, on all cores of this
         /// machine together, 1 to 1000000. The effort rises when more come. `"auto"` follows what
-        /// guards and cores complete, from 250 to 1000, with at most 250 that have not paid.
+        /// guards and cores complete, from 250 up to 1000 for each guard set, or in single onion
+        /// mode for each instance, with at most 250 that have not paid.
         queue_rate: NumberOrAuto = number(POW_QUEUE_RATE_DEFAULT as u64), Reload,
             |service| match service.extension.is_queue_rate_auto {
                 true => Shown::from("auto"),

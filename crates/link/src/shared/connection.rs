@@ -35,6 +35,8 @@ pub(crate) struct LinkConnection {
     forwarding: Forwarding,
     multiplexer: Multiplexer,
     pub(super) parties: LinkParties,
+    /// The bytes of all cells that were sent.
+    pub(super) sent_bytes: u64,
     /// The number of the port that was attached last.
     last_port: u32,
     /// Scratch buffers. They are empty between calls, and are kept to reuse their allocations.
@@ -55,6 +57,7 @@ impl LinkConnection {
             session,
             forwarding: Forwarding::default(),
             multiplexer: Multiplexer::default(),
+            sent_bytes: 0,
             last_port: 0,
             sealed: SealedBytes::default(),
             plaintext: Plaintext::default(),
@@ -149,6 +152,7 @@ impl LinkConnection {
     /// cells go to that process without TLS.
     fn send(&mut self, cells: Vec<u8>, write_bytes: usize) {
         let length = cells.len();
+        self.sent_bytes += length as u64;
         self.sealed.buffer = cells;
         for start in (0..length).step_by(write_bytes) {
             let part = start..length.min(start + write_bytes);

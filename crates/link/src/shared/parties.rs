@@ -10,7 +10,7 @@
 use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::task::Waker;
 
 use bytes::Bytes;
@@ -36,7 +36,12 @@ pub(super) struct PortState {
     pub(super) inward_bytes: AtomicUsize,
     /// The number of batches of cells that the engine may still queue for sending. Queueing a batch
     /// spends one credit. The link's task returns the credit when it has handled the batch.
+    /// The last credit is kept for an urgent batch.
     pub(super) credits: AtomicUsize,
+    /// Whether the port has asked for a turn at the link's budget. Set and cleared by the engine.
+    pub(super) wants_turn: AtomicBool,
+    /// Whether that turn has come. Set by the link's task, and cleared by the engine.
+    pub(super) has_turn: AtomicBool,
     pub(super) engine_waker: Waker,
 }
 
@@ -92,11 +97,20 @@ impl LinkParties {
         self.ports_to_wake.is_empty()
     }
 
-    /// Lets a port send one more batch, and wakes its engine if it had no credit left.
+    /// Lets a port send one more batch, and wakes its engine if that may have waited for the
+    /// credit.
     pub(super) fn return_credit(&self, port: u32) {
         if let Some(port) = self.ports.get(&port)
-            && port.credits.fetch_add(1, Ordering::SeqCst) == 0
+            && port.credits.fetch_add(1, Ordering::SeqCst) <= 1
         {
+            port.engine_waker.wake_by_ref();
+        }
+    }
+
+    /// Gives a port its turn at the link's budget, and wakes its engine.
+    pub(super) fn give_turn(&self, port: u32) {
+        if let Some(port) = self.ports.get(&port) {
+            port.has_turn.store(true, Ordering::SeqCst);
             port.engine_waker.wake_by_ref();
         }
     }

@@ -4,9 +4,12 @@
 //! *Credits* limit how far a port can run ahead of the link's task. A port spends one credit when
 //! it queues a batch for the task. The task returns the credit when it has sent the batch. A port
 //! on the task's own core sends directly, and spends a credit only if it has to wait afterwards.
+//!
+//! A batch with downloads (*bulk*) also needs a share of the link's [budget](super::budget). An
+//! *urgent* batch needs none, and may spend the port's last credit.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::task::Waker;
 use std::time::Duration;
 
@@ -27,7 +30,12 @@ pub struct LinkPort {
     state: Arc<PortState>,
     /// Whether the engine runs on the same core as the link's task, and so can send directly.
     is_local: bool,
+    /// Whether the last batch went into the link's messages. A direct send must not pass it.
+    has_queued: AtomicBool,
 }
+
+/// The credits of a port on the link's core: one for bulk, and one for an urgent batch.
+const LOCAL_CREDITS: usize = 2;
 
 impl LinkPort {
     /// Attaches an engine on the calling core. Returns `None` if the link has closed or has too
@@ -45,12 +53,24 @@ impl LinkPort {
         let state = Arc::new(PortState {
             inward: SegQueue::new(),
             inward_bytes: AtomicUsize::new(0),
-            credits: AtomicUsize::new(if is_local { 1 } else { limits::BATCHES_OUTWARD_MAX }),
+            credits: AtomicUsize::new(if is_local {
+                LOCAL_CREDITS
+            } else {
+                limits::BATCHES_OUTWARD_MAX + 1
+            }),
+            wants_turn: AtomicBool::new(false),
+            has_turn: AtomicBool::new(false),
             engine_waker,
         });
         let number = link.connection().as_mut()?.attach(&state, padding_range)?;
         link.task_waker.wake();
-        Some(LinkPort { link: Arc::clone(link), number, state, is_local })
+        Some(LinkPort {
+            link: Arc::clone(link),
+            number,
+            state,
+            is_local,
+            has_queued: AtomicBool::new(false),
+        })
     }
 
     /// Passes the received cells to `read`, one or more whole cells in each call. Returns whether
@@ -69,9 +89,32 @@ impl LinkPort {
         is_open
     }
 
-    /// Whether the link accepts a batch now.
+    /// Whether the link accepts a bulk batch now. If not, the engine is woken when the link does.
     pub fn has_room(&self) -> bool {
+        let PortState { credits, wants_turn, has_turn, .. } = &*self.state;
+        if credits.load(Ordering::SeqCst) <= 1 {
+            return false;
+        }
+        if wants_turn.load(Ordering::Relaxed) {
+            return has_turn.load(Ordering::SeqCst);
+        }
+        let is_free = self.link.budget.is_free();
+        if !is_free {
+            wants_turn.store(true, Ordering::Relaxed);
+            self.link.budget.wait_for_turn(self.number);
+            self.link.task_waker.wake();
+        }
+        is_free
+    }
+
+    /// Whether the link accepts an urgent batch now.
+    pub fn has_urgent_room(&self) -> bool {
         self.state.credits.load(Ordering::SeqCst) > 0
+    }
+
+    /// Returns the most cells that the next batch should have: fewer on a slow link.
+    pub fn batch_cells_max(&self) -> usize {
+        self.link.budget.batch_cells_max()
     }
 
     /// Returns an empty buffer with capacity for `cells` cells and their TLS overhead.
@@ -79,12 +122,32 @@ impl LinkPort {
         pool::take(cells * CELL_BYTES + limits::BATCH_TLS_BYTES_MAX)
     }
 
-    /// Sends a batch of whole cells. The caller must check [`Self::has_room`] first.
+    /// Sends a bulk batch of whole cells. The caller must check [`Self::has_room`] first.
     pub fn send(&self, batch: Vec<u8>) {
+        if self.state.wants_turn.load(Ordering::Relaxed)
+            && self.state.has_turn.swap(false, Ordering::SeqCst)
+        {
+            self.state.wants_turn.store(false, Ordering::Relaxed);
+        }
+        let bytes = batch.len();
+        self.send_counted(batch, bytes);
+    }
+
+    /// Sends an urgent batch of whole cells. The caller must check [`Self::has_urgent_room`] first.
+    pub fn send_urgent(&self, batch: Vec<u8>) {
+        self.send_counted(batch, 0);
+    }
+
+    /// Sends a batch, of which `counted_bytes` count towards the budget while it waits.
+    fn send_counted(&self, batch: Vec<u8>, counted_bytes: usize) {
+        let is_in_order = !self.has_queued.load(Ordering::Relaxed)
+            || self.state.credits.load(Ordering::SeqCst) == LOCAL_CREDITS;
         let message = if self.is_local
+            && is_in_order
             && let Some(connection) = &mut *self.link.connection()
             && !connection.is_handing_over()
         {
+            self.has_queued.store(false, Ordering::Relaxed);
             connection.send_for_engine(self.number, batch);
             let task_has_work = !self.link.messages.is_empty()
                 || self.link.pipe_changed.load(Ordering::SeqCst)
@@ -96,7 +159,9 @@ impl LinkPort {
             }
             PortMessage::SentDirectly
         } else {
-            PortMessage::Cells(batch)
+            self.has_queued.store(true, Ordering::Relaxed);
+            self.link.budget.note_queued(counted_bytes);
+            PortMessage::Cells(batch, counted_bytes)
         };
         self.state.credits.fetch_sub(1, Ordering::SeqCst);
         self.notify_task(message);

@@ -10,11 +10,12 @@ use std::pin::Pin;
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Weak};
 use std::task::{Context, Poll, Waker, ready};
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use rustbalance_runtime::link_stream::DialHold;
 use rustbalance_runtime::time::{self, Sleep};
 
+use super::budget::RateSample;
 use super::connection::LinkConnection;
 use super::parties::LinkParties;
 use super::{LostGuardLink, PortMessage, SharedLink};
@@ -33,6 +34,15 @@ pub(super) struct LinkTask {
     keepalive_timer: Option<Sleep>,
     /// DESTROY cells reach arti after a delay. This timer expires when the next one is due.
     destroy_timer: Option<Sleep>,
+    /// Runs while engines have time to use the turns that they were given last.
+    turn_timer: Option<Sleep>,
+    /// The timer for the next sample of the link's rate. It runs only while the socket is often
+    /// full.
+    rate_timer: Option<Sleep>,
+    /// Whether the socket has lacked room since the last sample.
+    was_socket_full: bool,
+    /// The last sample of the link's rate.
+    rate_sample: Option<RateSample>,
     /// How the link ended. It is reported to arti when the task is dropped.
     end: Result<(), io::ErrorKind>,
     /// For a link to a guard that was inherited in an upgrade. The task fills this cell if the link
@@ -50,6 +60,10 @@ impl LinkTask {
             padding_timer: None,
             keepalive_timer: None,
             destroy_timer: None,
+            turn_timer: None,
+            rate_timer: None,
+            was_socket_full: false,
+            rate_sample: None,
             end: Err(io::ErrorKind::ConnectionAborted),
             lost_guard_link,
         }
@@ -72,6 +86,7 @@ impl LinkTask {
         }
         connection.check_state_timer(cx)?;
         let handover_ended = was_handing_over && !connection.is_handing_over();
+        self.poll_budget(connection, cx);
         poll_timer(&mut self.padding_timer, cx, || connection.pad());
         poll_timer(&mut self.keepalive_timer, cx, || Some(connection.keep_alive()));
         let LinkParties { late_destroys, for_arti, .. } = &mut connection.parties;
@@ -96,6 +111,7 @@ impl LinkTask {
     ) -> Poll<io::Result<()>> {
         for _ in 0..limits::IO_CALLS_PER_POLL_MAX {
             let has_room = connection.stream.poll_room(cx)?.is_ready();
+            self.was_socket_full |= !has_room;
             let has_guest_sent = has_room && connection.poll_guest(cx)?.is_ready();
             let has_room = has_room && !connection.is_handing_over();
             if self.link.pipe_changed.load(Ordering::SeqCst) {
@@ -114,7 +130,10 @@ impl LinkTask {
                 None => return Poll::Pending,
             };
             match message {
-                PortMessage::Cells(batch) => connection.send_for_engine(port, batch),
+                PortMessage::Cells(batch, counted_bytes) => {
+                    self.link.budget.note_dequeued(counted_bytes);
+                    connection.send_for_engine(port, batch);
+                }
                 PortMessage::SentDirectly => {}
                 PortMessage::Detach => connection.detach(port),
             }
@@ -123,6 +142,29 @@ impl LinkTask {
         }
         cx.waker().wake_by_ref();
         Poll::Pending
+    }
+
+    /// Adjusts the link's budget, and gives the ports that wait for it their turns. A timer takes
+    /// the samples: at the moments when the socket gets room, the kernel is less full than usual.
+    fn poll_budget(&mut self, connection: &LinkConnection, cx: &mut Context<'_>) {
+        let budget = &self.link.budget;
+        poll_timer(&mut self.rate_timer, cx, || {
+            std::mem::take(&mut self.was_socket_full).then(|| {
+                let is_kernel_full = connection.stream.is_kernel_full();
+                let sample = RateSample {
+                    at: time::now(),
+                    sent_bytes: connection.sent_bytes,
+                    is_kernel_full,
+                };
+                budget.adjust(self.rate_sample.replace(sample), sample);
+                connection.stream.set_unsent_bytes_max(budget.half_bytes());
+                sample.at + Duration::from_millis(limits::RATE_SAMPLE_MS.start)
+            })
+        });
+        poll_timer(&mut self.turn_timer, cx, || {
+            let turns = budget.take_turns().map(|port| connection.parties.give_turn(port));
+            (turns.count() > 0).then(|| time::now() + Duration::from_millis(limits::TURN_MS))
+        });
     }
 
     /// Sends the bytes that arti has written. Returns whether there were any.

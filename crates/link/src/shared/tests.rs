@@ -1,9 +1,12 @@
 //! A shared link over a real socket and TLS, whose other end plays the relay.
 
+use std::collections::BTreeSet;
 use std::future::poll_fn;
 use std::io::{Read as _, Write as _};
 use std::net::{TcpListener, TcpStream};
-use std::sync::Arc;
+use std::sync::atomic::AtomicUsize;
+use std::sync::atomic::Ordering::SeqCst;
+use std::sync::{Arc, OnceLock, mpsc};
 use std::task::Poll;
 use std::thread;
 use std::time::Duration;
@@ -13,7 +16,7 @@ use futures::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use rustbalance_circuit::cell::{self, CELL_BYTES, Cell, command};
 use rustbalance_runtime::link_stream::LinkStream;
 use rustbalance_runtime::testing::on_ring;
-use rustbalance_runtime::{CoreGroup, CoreId, Driver, time, timeout};
+use rustbalance_runtime::{CoreGroup, CoreId, Driver, sleep, time, timeout};
 use rustls::{ServerConnection, StreamOwned, SupportedCipherSuite};
 
 use super::{LinkPipe, LinkPort, SharedLink};
@@ -217,5 +220,87 @@ fn an_engine_that_takes_nothing_stops_the_reading_and_loses_no_cell() {
         })
         .await;
         assert!(got.into_iter().eq((1..=CELLS).map(|number| numbered(1, number))));
+    });
+}
+
+/// What the relay and the engines of a slow link share.
+#[derive(Default)]
+struct SlowLink {
+    /// The cells that the relay has read.
+    cells_read: AtomicUsize,
+    /// Their number when the urgent cell left its engine.
+    urgent_at: OnceLock<usize>,
+}
+
+impl SlowLink {
+    /// The number of the urgent cell.
+    const URGENT: u32 = u32::MAX;
+    /// The link has found its rate when the relay has read so many cells.
+    const SETTLED_CELLS: usize = 7_000;
+
+    /// Reads eight cells for each tick, up to the urgent one. Returns the circuits that had cells
+    /// once the link had settled.
+    fn read(&self, stream: &mut RelayStream, ticks: &mpsc::Receiver<()>) -> BTreeSet<u32> {
+        // A relay's own buffer is not ours to bound.
+        let socket = socket2::SockRef::from(&stream.sock);
+        socket.set_recv_buffer_size(64 * 1024).expect("it is a socket");
+        let mut cell = [0; CELL_BYTES];
+        let mut circuits = BTreeSet::new();
+        while cell != numbered(1, Self::URGENT) {
+            stream.read_exact(&mut cell).expect("the link is open");
+            let count = self.cells_read.fetch_add(1, SeqCst);
+            circuits.extend((count > Self::SETTLED_CELLS).then(|| cell::circuit_id(&cell)));
+            if count.is_multiple_of(8) {
+                ticks.recv().expect("the test goes on");
+            }
+        }
+        circuits
+    }
+
+    /// Sends as much as the link takes, until it closes. Engine 1 also sends the urgent cell.
+    async fn download(&self, link: Arc<SharedLink>, id: u32) {
+        let port = attach(&link).await;
+        port.send_urgent(numbered(id, 0).to_vec());
+        until(|| {
+            let cells_read = self.cells_read.load(SeqCst);
+            let is_due = id == 1 && cells_read > Self::SETTLED_CELLS + 3_000;
+            if is_due && port.has_urgent_room() && self.urgent_at.set(cells_read).is_ok() {
+                port.send_urgent(numbered(1, Self::URGENT).to_vec());
+            }
+            while port.has_room() {
+                port.send(numbered(id, 1).repeat(port.batch_cells_max()));
+            }
+            !port.receive(drop)
+        })
+        .await;
+    }
+}
+
+/// Counts the bytes that the relay reads between an urgent cell's departure from its engine and its
+/// arrival. Without a budget they are two batches for each engine, 2 MB.
+#[test]
+fn on_a_full_link_an_urgent_cell_passes_the_downloads_of_all_engines() {
+    const ENGINES: u32 = 8;
+    on_ring(|| async {
+        let (link, _pipe, relay) = link_to(SUITES[0], |stream| stream).await;
+        let mut relay = relay.await.expect("the relay has not panicked");
+        let shared = Arc::new(SlowLink::default());
+        for id in 1..=ENGINES {
+            let (shared, link) = (Arc::clone(&shared), Arc::clone(&link));
+            thread::spawn(move || futures::executor::block_on(shared.download(link, id)));
+        }
+        let (tick, ticks) = mpsc::sync_channel(1);
+        let reader = Arc::clone(&shared);
+        let reading = thread::spawn(move || reader.read(&mut relay, &ticks));
+        while !reading.is_finished() {
+            sleep(Duration::from_millis(1)).await;
+            let _ = tick.try_send(());
+        }
+        let circuits = reading.join().expect("the relay has not panicked");
+        let sent_at = shared.urgent_at.get().expect("the urgent cell has arrived");
+        let cells_before = shared.cells_read.load(SeqCst) - sent_at;
+        println!("{cells_before} cells were before the urgent one");
+        assert!(cells_before * CELL_BYTES < 600_000, "{cells_before}");
+        assert_eq!(circuits.len(), ENGINES as usize, "every engine has had its turns");
     });
 }

@@ -5,17 +5,16 @@
 //! when its rendezvous begins. So a message that was refused is checked again if the point's relay
 //! resends it, but the service serves each message at most once.
 //!
-//! Runs on the core whose point received the message. Verifying costs about a twentieth of serving
-//! the rendezvous (proposal 327: 0.26 ms against 5.3 ms in C tor), so only the rendezvous is
-//! balanced over cores. If this node cannot serve the rendezvous, the request goes to another node
-//! of the cluster ([`crate::rendezvous::referral`]). With proof of work the cores share the
-//! decryption too, and requests wait in a queue that is ordered by their effort (`intro::pow`).
+//! Runs on the core whose point received the message or, in a flood, on any core (`backlogs`). If
+//! this node cannot serve the rendezvous, the request goes to another node of the cluster
+//! ([`crate::rendezvous::referral`]). With proof of work, requests wait in a queue that is ordered
+//! by their effort (`intro::pow`).
 //!
-//! This module decrypts and parses untrusted input from clients, one message at a time; a panic on
-//! one message loses that message alone. The exception is the unencrypted header, which the point's
-//! relay has already parsed. tor-proto 0.47 parses that header in the circuit's reactor, before
-//! this module gets the message. A panic there would close the introduction point, which is then
-//! established again.
+//! This module decrypts and parses untrusted input from clients. A batch of messages is decrypted
+//! together, and then each is parsed alone; a panic there loses that message alone. The exception
+//! is the unencrypted header, which the point's relay has already parsed. tor-proto 0.47 parses
+//! that header in the circuit's reactor, before this module gets the message. A panic there would
+//! close the introduction point, which is then established again.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -27,12 +26,13 @@ use tor_bytes::Reader;
 use tor_cell::relaycell::hs::intro_payload::{IntroduceHandshakePayload, OnionKey};
 use tor_netdir::{NetDirProvider, Timeliness};
 
-use super::client::{DecryptedClient, IntroductionError, PointCheck, count_failure};
+use super::backlogs::SharedBacklogs;
+use super::client::{DecryptedClient, IntroductionError, PointCheck, catch_panic, count_error};
 use super::pow::PowDefence;
 use super::subcredentials::Subcredentials;
 use crate::intro_point::Introduction;
 use crate::intro_point::backlog::Backlog;
-use crate::intro_point::replay::TagWrite;
+use crate::intro_point::replay::{MessageMac, TagWrite};
 use crate::rendezvous::dispatch::Dispatcher;
 use crate::rendezvous_request::RendezvousRequest;
 use crate::rendezvous_request::handshake::ClientHandshake;
@@ -52,6 +52,7 @@ pub(crate) struct IntroAcceptor<'a> {
 /// as the future is polled. The points queue them in `introductions`.
 pub(crate) async fn run(
     acceptor: IntroAcceptor<'_>,
+    backlogs: &SharedBacklogs,
     local: &LocalInstance,
     pool: &CircuitPool,
     introductions: &Arc<Backlog>,
@@ -60,21 +61,17 @@ pub(crate) async fn run(
         check_point(point, pool.directory().as_ref(), pool.allows_local_addrs())
     };
     // `from` is the number of the instance whose point received the message.
-    let accept = |from: usize, introduction: &Introduction| {
-        if local.drops_introductions.load(Ordering::Relaxed) {
-            return Ok(());
+    let accept = |from: usize, counters: &InstanceCounters, batch: &[Introduction]| {
+        if !local.drops_introductions.load(Ordering::Relaxed) {
+            let outcomes = accept(acceptor, from, &point_check, batch, Instant::now());
+            outcomes
+                .iter()
+                .filter_map(|outcome| outcome.as_ref().err())
+                .for_each(|error| count_error(error, counters));
         }
-        accept(acceptor, from, &point_check, introduction, Instant::now())
     };
-    let instance = local.number();
-    let Some(pow) = acceptor.pow else {
-        let accept = |introduction: &Introduction| accept(instance, introduction);
-        return accept_all(introductions, &local.counters, accept).await;
-    };
-    let decrypting =
-        pow.backlogs.accept_all(instance, introductions, |from, counters, introduction| {
-            count_failure(counters, || accept(from, introduction));
-        });
+    let decrypting = backlogs.accept_all(local.number(), introductions, accept);
+    let Some(pow) = acceptor.pow else { return decrypting.await };
     // How many more clients could soon get a circuit under the guards' rate limit.
     let circuits_allowed = || match acceptor.dispatcher.is_single_onion {
         true => usize::MAX,
@@ -83,32 +80,36 @@ pub(crate) async fn run(
     tokio::join!(decrypting, pow.serve(acceptor.dispatcher, &point_check, circuits_allowed));
 }
 
-/// Calls `accept` for each message in `introductions`, and counts the failures. Never returns.
-async fn accept_all(
-    introductions: &Backlog,
-    counters: &InstanceCounters,
-    accept: impl Fn(&Introduction) -> Result<(), IntroductionError>,
-) {
-    loop {
-        let introduction = introductions.next().await;
-        count_failure(counters, || accept(&introduction));
-        // Yield after each message, so that this core's sockets and circuits are served during a
-        // flood.
-        tokio::task::yield_now().await;
-    }
-}
-
-/// Verifies one INTRODUCE2 that arrived through a point of `instance`, and hands its request to a
-/// core. With proof of work, puts the request into the effort queue instead. Never blocks.
+/// Verifies a batch of INTRODUCE2 that arrived through points of `instance`, and hands each request
+/// to a core. With proof of work, puts the requests into the effort queue instead. Returns the
+/// outcome of each message. Never blocks.
 pub(crate) fn accept(
-    IntroAcceptor { subcredentials, pow, dispatcher }: IntroAcceptor<'_>,
+    acceptor: IntroAcceptor<'_>,
     instance: usize,
     point_check: PointCheck<'_>,
-    introduction: &Introduction,
+    batch: &[Introduction],
     now: Instant,
-) -> Result<(), IntroductionError> {
+) -> Vec<Result<(), IntroductionError>> {
+    let screened = Vec::from_iter(batch.iter().map(|one| catch_panic(|| screen(acceptor, one))));
+    let passed = batch.iter().zip(&screened).filter(|(_, mac)| mac.is_ok());
+    let messages = Vec::from_iter(passed.map(|(one, _)| (&*one.keys, &one.message)));
+    let decrypt = || Ok(ClientHandshake::receive_all(&acceptor.subcredentials.get(), &messages));
+    let mut decrypted = catch_panic(decrypt).map(Vec::into_iter);
+    let finish = |(introduction, mac): (&Introduction, Result<MessageMac, _>)| {
+        let mac = mac?;
+        let client = decrypted.as_mut().map_err(|error| *error)?.next().flatten();
+        let client = client.ok_or(IntroductionError::Invalid)?;
+        catch_panic(|| admit(acceptor, instance, point_check, (introduction, mac), client, now))
+    };
+    batch.iter().zip(screened).map(finish).collect()
+}
+
+/// Makes the checks that need no decryption, and returns the message's MAC.
+fn screen(
+    IntroAcceptor { pow, dispatcher, .. }: IntroAcceptor<'_>,
+    Introduction { keys, message, .. }: &Introduction,
+) -> Result<MessageMac, IntroductionError> {
     use IntroductionError as E;
-    let Introduction { keys, message, arrived } = introduction;
     // When memory is short, refuse at once, unless the client can be referred to another node.
     if !dispatcher.referrals.is_open() && dispatcher.overload.refuses() {
         return Err(E::NoMemory);
@@ -117,11 +118,19 @@ pub(crate) fn accept(
         return Err(E::Overloaded);
     }
     let mac = *message.encrypted_body().last_chunk().ok_or(E::Invalid)?;
-    if keys.replay_cache.contains(&mac) {
-        return Err(E::Replay);
-    }
-    let (handshake, plaintext) =
-        ClientHandshake::receive(keys, &subcredentials.get(), message).ok_or(E::Invalid)?;
+    if keys.replay_cache.contains(&mac) { Err(E::Replay) } else { Ok(mac) }
+}
+
+/// Checks the plaintext of a decrypted introduction, and passes its client on.
+fn admit(
+    IntroAcceptor { pow, dispatcher, .. }: IntroAcceptor<'_>,
+    instance: usize,
+    point_check: PointCheck<'_>,
+    (Introduction { keys, arrived, .. }, mac): (&Introduction, MessageMac),
+    (handshake, plaintext): (ClientHandshake, Vec<u8>),
+    now: Instant,
+) -> Result<(), IntroductionError> {
+    use IntroductionError as E;
     let payload = parse(&plaintext)?;
     let decrypted_client = || {
         let request = read_request(&payload, handshake, *arrived)?;

@@ -24,7 +24,7 @@ static DISK_WARNINGS: Repeats = Repeats::new();
 
 /// Why an INTRODUCE2 was not served. All of these are counted. Only a panic and a stalled disk are
 /// logged above debug level, since any client can cause the other errors at will.
-#[derive(Debug, thiserror::Error)]
+#[derive(Clone, Copy, Debug, thiserror::Error)]
 pub(crate) enum IntroductionError {
     #[error("replayed INTRODUCE2")]
     Replay,
@@ -72,12 +72,18 @@ pub(crate) fn count_failure(
     counters: &InstanceCounters,
     accept: impl FnOnce() -> Result<(), IntroductionError>,
 ) {
-    // Catching a panic is safe: it leaves no shared state half changed, since that state is behind
-    // locks that outlive the call.
-    let accepted = std::panic::catch_unwind(AssertUnwindSafe(accept));
-    if let Err(error) = accepted.unwrap_or(Err(IntroductionError::Panicked)) {
+    if let Err(error) = catch_panic(accept) {
         count_error(&error, counters);
     }
+}
+
+/// Calls `accept`, and turns its panic into an error.
+pub(super) fn catch_panic<T>(
+    accept: impl FnOnce() -> Result<T, IntroductionError>,
+) -> Result<T, IntroductionError> {
+    // Catching a panic is safe: it leaves no shared state half changed, since that state is behind
+    // locks that outlive the call.
+    std::panic::catch_unwind(AssertUnwindSafe(accept)).unwrap_or(Err(IntroductionError::Panicked))
 }
 
 /// Logs `error`, and increments its counter.

@@ -20,7 +20,6 @@
 //! this process does not know counts as effort 0. So a node that lacks the period's keys, or has a
 //! wrong clock, still serves clients.
 
-mod backlogs;
 mod control;
 mod effort;
 mod flood;
@@ -42,7 +41,6 @@ use rustbalance_types::clock::rfc3339;
 use tokio::sync::Notify;
 use tor_cell::relaycell::hs::intro_payload::IntroduceHandshakePayload;
 
-use self::backlogs::SharedBacklogs;
 pub(crate) use self::control::PowControl;
 use self::nonces::NonceKey;
 use self::queue::{Priority, SharedEffortQueue};
@@ -88,8 +86,6 @@ pub struct PowDefence {
     is_rate_auto: AtomicBool,
     /// Wakes a task that hands queued clients to the cores.
     client_queued: Notify,
-    /// Each instance's queue of introductions that are not yet decrypted.
-    pub(crate) backlogs: SharedBacklogs,
     /// The effort that this process needs, computed from the load of its queue.
     own_effort: AtomicU32,
     /// The highest effort that any other node of the cluster needs.
@@ -125,7 +121,6 @@ impl PowDefence {
             queue: SharedEffortQueue::new(queue_rate, queue_burst, Instant::now()),
             is_rate_auto: AtomicBool::new(false),
             client_queued: Notify::new(),
-            backlogs: SharedBacklogs::default(),
             own_effort: AtomicU32::new(0),
             others_effort: AtomicU32::new(0),
             seed_expiry_seconds: AtomicU64::new(0),

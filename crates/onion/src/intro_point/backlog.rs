@@ -11,6 +11,7 @@
 //! an overloaded core would build circuits only to clients that have given up.
 
 use std::collections::VecDeque;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
@@ -21,10 +22,12 @@ use super::Introduction;
 use crate::limits;
 
 /// One instance's queue. The circuits of the instance's points add to it, and the instance's task
-/// takes from it. With proof of work, the tasks of other instances take from it too.
+/// takes from it. The tasks of other instances take from it too, while it is long.
 pub(crate) struct Backlog {
     /// The oldest first.
     waiting: Mutex<VecDeque<Introduction>>,
+    /// The length of `waiting`, for the cores that look for the longest backlog.
+    length: AtomicUsize,
     waiting_max: usize,
     added: Notify,
     counters: Arc<InstanceCounters>,
@@ -39,7 +42,13 @@ impl Backlog {
         // Reset the gauge: after a restart of the core, it still counts the previous backlog.
         counters.set_introductions_waiting(0);
         let counters = Arc::clone(counters);
-        Arc::new(Backlog { waiting: Mutex::default(), waiting_max, added: Notify::new(), counters })
+        Arc::new(Backlog {
+            waiting: Mutex::default(),
+            length: AtomicUsize::new(0),
+            waiting_max,
+            added: Notify::new(),
+            counters,
+        })
     }
 
     fn lock(&self) -> MutexGuard<'_, VecDeque<Introduction>> {
@@ -54,19 +63,9 @@ impl Backlog {
             self.counters.note_queue_full();
         }
         waiting.push_back(introduction);
-        self.counters.set_introductions_waiting(waiting.len());
+        self.report_length(waiting.len());
         drop(waiting);
         self.added.notify_one();
-    }
-
-    /// Wait for the next introduction. One task at a time may wait.
-    pub(crate) async fn next(&self) -> Introduction {
-        loop {
-            if let Some(introduction) = self.take(Instant::now()) {
-                return introduction;
-            }
-            self.addition().await;
-        }
     }
 
     /// Waits until an introduction is added. One that was added while no task waited is not missed,
@@ -77,15 +76,15 @@ impl Backlog {
 
     /// Returns the number of queued introductions.
     pub(crate) fn waiting(&self) -> usize {
-        self.lock().len()
+        self.length.load(Ordering::Relaxed)
     }
 
     pub(crate) fn counters(&self) -> &InstanceCounters {
         &self.counters
     }
 
-    /// Removes and returns the introduction that is next at `now`, if any.
-    pub(crate) fn take(&self, now: Instant) -> Option<Introduction> {
+    /// Removes and returns the introductions that are next at `now`, at most `count`.
+    pub(crate) fn take(&self, count: usize, now: Instant) -> Vec<Introduction> {
         let is_older = |introduction: &Introduction, ms| {
             now.saturating_duration_since(introduction.arrived) > Duration::from_millis(ms)
         };
@@ -97,12 +96,20 @@ impl Backlog {
             waiting.pop_front();
             self.counters.note_queue_full();
         }
-        let oldest = waiting.front();
-        let is_behind = oldest
-            .is_some_and(|introduction| is_older(introduction, limits::INTRODUCTIONS_IN_ORDER_MS));
-        let next = if is_behind { waiting.pop_back() } else { waiting.pop_front() };
-        self.counters.set_introductions_waiting(waiting.len());
-        next
+        let mut taken = Vec::with_capacity(count.min(waiting.len()));
+        while taken.len() < count
+            && let Some(oldest) = waiting.front()
+        {
+            let is_behind = is_older(oldest, limits::INTRODUCTIONS_IN_ORDER_MS);
+            taken.extend(if is_behind { waiting.pop_back() } else { waiting.pop_front() });
+        }
+        self.report_length(waiting.len());
+        taken
+    }
+
+    fn report_length(&self, length: usize) {
+        self.length.store(length, Ordering::Relaxed);
+        self.counters.set_introductions_waiting(length);
     }
 }
 
@@ -148,7 +155,8 @@ mod tests {
 
         /// The arrival of the introduction that is next at this time.
         fn take(&self, ms: u64) -> Option<u64> {
-            let next = self.backlog.take(self.first.arrived + Duration::from_millis(ms))?;
+            let next =
+                self.backlog.take(1, self.first.arrived + Duration::from_millis(ms)).pop()?;
             (next.arrived - self.first.arrived).as_millis().try_into().ok()
         }
 
@@ -208,7 +216,7 @@ mod tests {
     #[test]
     fn an_addition_ends_the_wait() {
         let timed = Timed::new();
-        let mut next = pin!(timed.backlog.next());
+        let mut next = pin!(timed.backlog.addition());
         assert!((&mut next).now_or_never().is_none());
         timed.add(0);
         assert!(next.now_or_never().is_some());

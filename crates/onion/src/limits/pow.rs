@@ -15,8 +15,9 @@ pub const POW_QUEUE_RATE_DEFAULT: u32 = 250;
 pub const POW_QUEUE_BURST_SECONDS: u32 = 10;
 
 /// The bounds of the rate with `queue_rate = "auto"`. A flood that names unreachable rendezvous
-/// points can push the rate down to the lower bound. At the upper bound, each of two guards carries
-/// 500 new circuits a second for the service.
+/// points can push the rate down to the lower bound. The upper bound holds for each set of guards:
+/// each of its two guards then carries 500 new circuits a second for the service. In single onion
+/// mode it holds for each instance.
 pub(crate) const POW_AUTO_RATE_MIN: u32 = POW_QUEUE_RATE_DEFAULT;
 pub(crate) const POW_AUTO_RATE_MAX: u32 = 1_000;
 
@@ -47,11 +48,6 @@ pub(crate) const POW_CORE_QUEUE_MAX: usize = 16;
 
 /// How soon the queue is polled again when every core is at [`POW_CORE_QUEUE_MAX`].
 pub(crate) const POW_RETRY_MS: u64 = 5;
-
-/// Introductions that a core decrypts before it yields to other tasks. If a backlog is longer than
-/// this, other cores help to decrypt it. A larger batch slows the core's other clients: with 16, a
-/// client's download through a flooded core ran at just below half of its normal speed.
-pub(crate) const POW_BATCH: usize = 8;
 
 /// The most introductions in one instance's backlog: half a second of decryption, and 5 MB. A full
 /// backlog drops the oldest, regardless of its effort.

@@ -114,6 +114,15 @@ pub const RENDEZVOUS_BUILDING_MAX: usize = 512;
 /// other cores only while it uses less than `limit / HOME_SHARE_DIVISOR` of each.
 pub(crate) const HOME_SHARE_DIVISOR: usize = 8;
 
+/// The part of a client's work that the core of its link does, whichever core serves the client:
+/// TLS, the socket, and sorting cells. It is about an eighth of a handshake and a quarter of a
+/// byte.
+pub(crate) const LINK_WORK_SHARE: f64 = 1.0 / 6.0;
+
+/// Introductions that a core decrypts together, before it yields to other tasks: as many as the
+/// widest vectors hold. If a backlog is longer than this, other cores help to decrypt it.
+pub(crate) const INTRODUCTIONS_BATCH: usize = 8;
+
 /// The most open rendezvous circuits on one core with arti's circuit engine: at `CIRCUIT_BYTES`
 /// each, about 880 MB. RustBalance's own engine may have more, if they fit into the core's share of
 /// the memory.

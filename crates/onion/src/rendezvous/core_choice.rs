@@ -1,17 +1,35 @@
 //! Chooses the instance, and so the core, that serves a client. `dispatch` calls it for each
-//! client, and its cost does not depend on the number of instances.
+//! client.
 //!
 //! A client's *home* is the instance on the core that owns the link (the TLS connection) which the
 //! client's circuit will use. There the cells stay on one core, and no second core has to wake up.
-//! So the home serves the client while it has CPU time and room to spare. Otherwise the least
-//! loaded of three instances does: the home and two random ones.
+//! A core is *free* while it has CPU time and room to spare. The first of these serves the client:
+//!
+//! 1. the home, if it is free and has a stem ready;
+//! 2. any free core with a stem ready, which saves the client a whole build;
+//! 3. the home, if it is free;
+//! 4. the least loaded of the home and two random instances. A core that owns links to guards works
+//!    for the other cores' clients too, so its load weighs more.
 
 use std::sync::Arc;
 
+use rand::RngExt as _;
 use rand::seq::IndexedRandom as _;
 
 use crate::limits;
 use crate::table::LocalInstance;
+
+/// What the choice needs to know of the cores, each by its number.
+pub(super) struct CoreFacts<Busy, Share> {
+    /// The most circuits that an instance builds at a time.
+    pub(super) building_max: usize,
+    /// Whether the clients' circuits lead through guards, and so begin as stems.
+    pub(super) has_guards: bool,
+    /// Returns whether a core is short of CPU time.
+    pub(super) is_busy: Busy,
+    /// Returns a core's part of the links to guards, from 0 to 1.
+    pub(super) guard_link_share: Share,
+}
 
 /// Returns the instance that runs on `core`. Its index in `locals` is usually the core's number; it
 /// differs if instances were removed at run time.
@@ -20,50 +38,120 @@ pub(super) fn on_core(locals: &[Arc<LocalInstance>], core: u16) -> Option<&Arc<L
     likely.into_iter().chain(locals).find(|local| local.entry.core == core)
 }
 
-/// Returns the instance for a client, or `None` if the candidates are full, drain or lack guards.
-/// Each instance may build `building_max` circuits at a time. `is_busy` returns whether a core is
-/// short of CPU time.
-pub(super) fn choose<'a>(
-    locals: &'a [Arc<LocalInstance>],
-    home: Option<&'a Arc<LocalInstance>>,
-    building_max: usize,
-    is_busy: impl Fn(u16) -> bool,
-) -> Option<&'a Arc<LocalInstance>> {
-    let takes_clients = |local: &&Arc<LocalInstance>| local.has_room() && !local.is_last_resort();
-    let home = home.filter(takes_clients);
-    if home.is_some_and(|home| !is_busy(home.entry.core) && is_far_from_full(home, building_max)) {
-        return home;
+impl<Busy: Fn(u16) -> bool, Share: Fn(u16) -> f64> CoreFacts<Busy, Share> {
+    /// Returns the instance for a client, or `None` if the candidates are full, drain or lack
+    /// guards. One of that instance's ready stems then counts as taken.
+    pub(super) fn choose<'a>(
+        &self,
+        locals: &'a [Arc<LocalInstance>],
+        home: Option<&'a Arc<LocalInstance>>,
+    ) -> Option<&'a Arc<LocalInstance>> {
+        let free_home = home.filter(|home| self.is_free(home));
+        let chosen = free_home
+            .filter(|home| !self.has_guards || home.entry.has_ready_stem())
+            .or_else(|| self.free_with_stem(locals))
+            .or(free_home)
+            .or_else(|| self.least_loaded(locals, home));
+        chosen.inspect(|local| local.entry.claim_stem())
     }
-    let others = locals.sample(&mut rand::rng(), 2).filter(takes_clients);
-    home.into_iter().chain(others).min_by_key(|local| local.load())
+
+    /// Returns a random free instance that has a stem ready.
+    fn free_with_stem<'a>(
+        &self,
+        locals: &'a [Arc<LocalInstance>],
+    ) -> Option<&'a Arc<LocalInstance>> {
+        if !self.has_guards || locals.is_empty() {
+            return None;
+        }
+        let (earlier, later) = locals.split_at(rand::rng().random_range(0..locals.len()));
+        later
+            .iter()
+            .chain(earlier)
+            .find(|local| local.entry.has_ready_stem() && self.is_free(local))
+    }
+
+    fn least_loaded<'a>(
+        &self,
+        locals: &'a [Arc<LocalInstance>],
+        home: Option<&'a Arc<LocalInstance>>,
+    ) -> Option<&'a Arc<LocalInstance>> {
+        let candidates = home.into_iter().chain(locals.sample(&mut rand::rng(), 2));
+        let weighted = candidates.filter(|local| takes_clients(local)).map(|local| {
+            let share =
+                if self.has_guards { (self.guard_link_share)(local.entry.core) } else { 0.0 };
+            // The part of an average core's work that the links leave to this core.
+            let left = 1.0 - limits::LINK_WORK_SHARE * share * locals.len() as f64;
+            (local, (local.load() + 1) as f64 / left.max(f64::EPSILON))
+        });
+        weighted.min_by(|(_, load), (_, other)| load.total_cmp(other)).map(|(local, _)| local)
+    }
+
+    /// Whether an instance has CPU time to spare, and uses only a small part of its limits on
+    /// circuits being built and circuits open.
+    ///
+    /// The process's prebuilt circuits and memory are divided among the cores. A core keeps most of
+    /// its part for the clients that it already has, so it stops being preferred long before it is
+    /// full.
+    fn is_free(&self, local: &LocalInstance) -> bool {
+        let building = local.rendezvous_waiting() + local.counters.rendezvous_building() as usize;
+        takes_clients(local)
+            && !(self.is_busy)(local.entry.core)
+            && building * limits::HOME_SHARE_DIVISOR < self.building_max
+            && local.load() * (limits::HOME_SHARE_DIVISOR as u64) < local.circuits.circuits_max()
+    }
 }
 
-/// Whether `home` uses only a small part of its limits on circuits being built and circuits open.
-///
-/// The process's prebuilt circuits and memory are divided among the cores. A core keeps most of its
-/// part for the clients that it already has, so it stops being preferred long before it is full.
-fn is_far_from_full(home: &LocalInstance, building_max: usize) -> bool {
-    let building = home.rendezvous_waiting() + home.counters.rendezvous_building() as usize;
-    building * limits::HOME_SHARE_DIVISOR < building_max
-        && home.load() * (limits::HOME_SHARE_DIVISOR as u64) < home.circuits.circuits_max()
+fn takes_clients(local: &LocalInstance) -> bool {
+    local.has_room() && !local.is_last_resort()
 }
 
 #[cfg(test)]
 mod tests {
-    use super::{choose, on_core};
+    use std::sync::atomic::Ordering;
+
+    use super::{CoreFacts, on_core};
     use crate::limits::{HOME_SHARE_DIVISOR, RENDEZVOUS_OPEN_MAX};
     use crate::service::tests::service;
 
-    /// Returns how many of `clients` each of four instances gets, if core 2 owns their link.
-    fn shares(clients: u64, is_building: bool, is_busy: bool) -> Vec<u64> {
-        let locals = service(4).local_instances();
-        let serve = |_| {
-            let chosen = choose(&locals, on_core(&locals, 2), 400, |_| is_busy);
-            let counters = &chosen.expect("all instances have room").counters;
-            (counters.open_rendezvous(), is_building.then(|| counters.building_rendezvous()))
-        };
-        let _open: Vec<_> = (0..clients).map(serve).collect();
-        locals.iter().map(|local| local.load()).collect()
+    /// Instances whose clients all have their link on core 2.
+    #[derive(Clone, Copy, Default)]
+    struct Case {
+        /// Each instance's ready stems; their number is that of the instances.
+        stems: &'static [usize],
+        is_building: bool,
+        is_busy: bool,
+        /// Whether cores 2 and 3 own the links to the guards. Otherwise no core does.
+        has_guard_links: bool,
+    }
+
+    const FOUR: Case =
+        Case { stems: &[0; 4], is_building: false, is_busy: false, has_guard_links: false };
+
+    impl Case {
+        /// Returns how many of `clients` each instance gets.
+        fn shares(self, clients: u64) -> Vec<u64> {
+            let locals = service(self.stems.len()).local_instances();
+            for (local, stems) in locals.iter().zip(self.stems) {
+                local.entry.ready_stems.store(*stems, Ordering::Relaxed);
+            }
+            let has_link = |core| self.has_guard_links && matches!(core, 2 | 3);
+            let facts = CoreFacts {
+                building_max: 400,
+                has_guards: true,
+                is_busy: |_| self.is_busy,
+                guard_link_share: |core| if has_link(core) { 0.5 } else { 0.0 },
+            };
+            let serve = |_| {
+                let chosen = facts.choose(&locals, on_core(&locals, 2));
+                let counters = &chosen.expect("all instances have room").counters;
+                (
+                    counters.open_rendezvous(),
+                    self.is_building.then(|| counters.building_rendezvous()),
+                )
+            };
+            let _open: Vec<_> = (0..clients).map(serve).collect();
+            locals.iter().map(|local| local.load()).collect()
+        }
     }
 
     #[test]
@@ -72,6 +160,7 @@ mod tests {
         let mut clients = crate::service::tests::Clients::new();
         let locals = service.local_instances();
         locals[..3].iter().for_each(|local| local.set_lacks_guards(true));
+        locals[0].entry.ready_stems.store(20, Ordering::Relaxed);
         let mut dispatch = || service.dispatcher.dispatch(0, clients.next()).ok();
         assert!((0..20).all(|_| dispatch() == Some(3)));
         locals[3].set_lacks_guards(true);
@@ -80,11 +169,29 @@ mod tests {
 
     #[test]
     fn the_core_of_the_link_serves_until_it_lacks_time_or_room_and_then_all_share() {
-        assert_eq!(shares(800, false, false), [0, 0, 800, 0]);
-        for shared in [shares(800, false, true), shares(800, true, false)] {
+        assert_eq!(FOUR.shares(800), [0, 0, 800, 0]);
+        for case in [Case { is_busy: true, ..FOUR }, Case { is_building: true, ..FOUR }] {
+            let shared = case.shares(800);
             assert!(shared.iter().all(|share| (180..=220).contains(share)), "{shared:?}");
         }
         let kept = RENDEZVOUS_OPEN_MAX / HOME_SHARE_DIVISOR as u64;
-        assert_eq!(shares(2 * kept, false, false)[2], kept);
+        assert_eq!(FOUR.shares(2 * kept)[2], kept);
+    }
+
+    #[test]
+    fn a_burst_takes_the_stems_of_its_home_then_all_others_and_then_stays_home() {
+        let case = Case { stems: &[2, 0, 3, 5], ..FOUR };
+        assert_eq!(case.shares(3), [0, 0, 3, 0]);
+        assert_eq!(case.shares(10), [2, 0, 3, 5]);
+        assert_eq!(case.shares(24), [2, 0, 17, 5]);
+    }
+
+    #[test]
+    fn the_more_cores_a_link_works_for_the_fewer_clients_its_core_takes() {
+        let case = Case { is_busy: true, has_guard_links: true, ..FOUR };
+        let four = case.shares(1000);
+        assert!((190..=210).contains(&four[2]) && four[0] > 280, "{four:?}");
+        let sixteen = Case { stems: &[0; 16], ..case }.shares(2800);
+        assert!(sixteen[2] + sixteen[3] < 60 && sixteen[0] > 170, "{sixteen:?}");
     }
 }

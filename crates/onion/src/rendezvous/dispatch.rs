@@ -11,10 +11,10 @@ use std::time::Instant;
 
 use rustbalance_runtime::Full;
 use rustbalance_runtime::core::is_busy;
-use rustbalance_runtime::link_record::random_guard_core;
+use rustbalance_runtime::link_record::{guard_link_share, random_guard_core};
 use rustbalance_types::overload::Overload;
 
-use super::core_choice;
+use super::core_choice::{self, CoreFacts};
 use super::referral::{Referrals, Taken, decode, encode};
 use crate::config::ServiceSettings;
 use crate::intro_point::replay::SeenCookies;
@@ -160,7 +160,10 @@ impl Dispatcher {
         // Unlike our native circuit engine, arti chooses a circuit's guard itself. With arti, the
         // core of the link is therefore unknown.
         let home = home.filter(|home| self.is_single_onion || home.circuits.are_native());
-        let chosen = core_choice::choose(&locals, home, self.building_max, is_busy);
+        let has_guards = !self.is_single_onion;
+        let cores =
+            CoreFacts { building_max: self.building_max, has_guards, is_busy, guard_link_share };
+        let chosen = cores.choose(&locals, home);
         // The other instances are sorted and tried only if the chosen instance refuses.
         let fallbacks = std::iter::once_with(|| {
             let mut by_load: Vec<_> = locals.iter().filter(|local| local.has_room()).collect();

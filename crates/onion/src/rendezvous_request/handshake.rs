@@ -1,7 +1,7 @@
 //! The service's half of a client's handshake (hs-ntor). The core that decrypts the INTRODUCE2
 //! begins it, and the core that builds the circuit completes it.
 
-use rustbalance_tor::engine::{Introduced, IntroductionKeys};
+use rustbalance_tor::engine::{Backend, EncryptedIntroduction, Introduced, IntroductionKeys};
 use tor_bytes::SecretBuf;
 use tor_cell::relaycell::msg::Introduce2;
 use tor_hscrypto::Subcredential;
@@ -38,26 +38,34 @@ impl KeyGenerator for HopKeys {
 }
 
 impl ClientHandshake {
-    /// Decrypts an INTRODUCE2 that came through the introduction point with the keys `point`.
-    /// Returns the handshake and the client's plaintext, or `None` if none of the subcredentials
-    /// decrypts it.
-    pub(crate) fn receive(
-        point: &PointKeys,
+    /// Decrypts several INTRODUCE2, each with the keys of the introduction point that it came
+    /// through. Returns each handshake with the client's plaintext, or `None` for a message that
+    /// none of the subcredentials decrypts.
+    pub(crate) fn receive_all(
         subcredentials: &[Subcredential],
-        message: &Introduce2,
-    ) -> Option<(ClientHandshake, Vec<u8>)> {
-        let session_id = point.session_id();
-        let secret = point.ntor.secret().as_ref();
-        let keys = IntroductionKeys {
-            auth_key: session_id.as_bytes(),
-            secret: &Zeroizing::new(secret.to_bytes()),
-            public: point.ntor.public().as_bytes(),
-        };
-        let header = message.encoded_header();
-        let encrypted = message.encrypted_body();
-        let (client, plaintext) =
-            Introduced::decrypt(keys, subcredentials.iter().map(AsRef::as_ref), header, encrypted)?;
-        Some((ClientHandshake::Introduced(Box::new(client)), plaintext))
+        messages: &[(&PointKeys, &Introduce2)],
+    ) -> Vec<Option<(ClientHandshake, Vec<u8>)>> {
+        let secrets = messages.iter().map(|(point, _)| point.ntor.secret().as_ref().to_bytes());
+        let secrets = Zeroizing::new(Vec::from_iter(secrets));
+        let auth_keys =
+            Vec::from_iter(messages.iter().map(|(point, _)| point.session_id().to_bytes()));
+        let encrypted = messages.iter().enumerate().map(|(index, (point, message))| {
+            let public = point.ntor.public().as_bytes();
+            EncryptedIntroduction {
+                point: IntroductionKeys {
+                    auth_key: &auth_keys[index],
+                    secret: &secrets[index],
+                    public,
+                },
+                header: message.encoded_header(),
+                encrypted: message.encrypted_body(),
+            }
+        });
+        let subcredentials = Vec::from_iter(subcredentials.iter().map(AsRef::as_ref));
+        let decrypted =
+            Introduced::decrypt_all(Backend::detect(), &subcredentials, &Vec::from_iter(encrypted));
+        let begun = |(client, plaintext)| (ClientHandshake::Introduced(client), plaintext);
+        decrypted.into_iter().map(|one| one.map(begun)).collect()
     }
 
     /// Completes the handshake. Returns the keys of the virtual hop ([`HOP_KEY_BYTES`]) and the
@@ -67,7 +75,7 @@ impl ClientHandshake {
             ClientHandshake::Answered(keys, answer) => Some((keys.0, answer)),
             ClientHandshake::Introduced(client) => {
                 let mut keys = SecretBuf::from(vec![0; HOP_KEY_BYTES]);
-                let answer = client.answer(&mut rand::rng(), keys.as_mut())?;
+                let answer = client.answer(Backend::detect(), &mut rand::rng(), keys.as_mut())?;
                 Some((keys, answer.to_vec()))
             }
         }

@@ -1,6 +1,10 @@
 //! The identity of one in-process instance, and how far its removal has got. An instance is a set
 //! of introduction points and circuits on one core. [`Instances`](crate::Instances) owns the list
-//! of entries, and other components only read them.
+//! of entries, and other components only read them, but for the count of stems.
+
+use std::sync::Arc;
+use std::sync::atomic::AtomicUsize;
+use std::sync::atomic::Ordering::Relaxed;
 
 pub use rustbalance_types::stage::Stage;
 use tokio::sync::watch;
@@ -15,11 +19,28 @@ pub struct InstanceEntry {
     pub core: u16,
     /// Only [`Instances`](crate::Instances) changes the stage.
     stage: watch::Sender<Stage>,
+    /// The stems that the core has ready. The core's engine sets the number, and any core lowers it
+    /// when it sends a client there.
+    pub(crate) ready_stems: Arc<AtomicUsize>,
 }
 
 impl InstanceEntry {
     pub(crate) fn new(number: u16, core: u16) -> InstanceEntry {
-        InstanceEntry { number, core, stage: watch::channel(Stage::default()).0 }
+        InstanceEntry {
+            number,
+            core,
+            stage: watch::channel(Stage::default()).0,
+            ready_stems: Arc::default(),
+        }
+    }
+
+    pub(crate) fn has_ready_stem(&self) -> bool {
+        self.ready_stems.load(Relaxed) > 0
+    }
+
+    /// Counts a stem as taken, if any is ready, before the client has reached the core.
+    pub(crate) fn claim_stem(&self) {
+        let _ = self.ready_stems.fetch_update(Relaxed, Relaxed, |stems| stems.checked_sub(1));
     }
 
     /// Returns the instance's stage: whether it still serves, or how far its removal has got.

@@ -69,6 +69,8 @@ pub(super) struct SocketState {
     pub(super) reader: Option<Waker>,
     /// Written and not given to the kernel yet.
     pub(super) outgoing: Option<Box<OutgoingBytes>>,
+    /// By how many bytes the bound of `outgoing` is below [`limits::SOCKET_OUTGOING_BYTES_MAX`].
+    pub(super) outgoing_reduction_bytes: u16,
     /// The operation that sends, while there is one.
     pub(super) sending: Option<OpKey>,
     /// Whether the ring was already asked to send the outgoing bytes.
@@ -90,7 +92,8 @@ impl SocketState {
     /// Returns how many more bytes may be written.
     pub(super) fn room(&self) -> usize {
         let waiting = self.outgoing.as_ref().map_or(0, |outgoing| outgoing.len());
-        limits::SOCKET_OUTGOING_BYTES_MAX.saturating_sub(waiting)
+        limits::SOCKET_OUTGOING_BYTES_MAX
+            .saturating_sub(waiting + usize::from(self.outgoing_reduction_bytes))
     }
 
     /// Whether a receive should start: the reader has caught up, and no receive is in flight.

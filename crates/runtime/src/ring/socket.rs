@@ -223,6 +223,13 @@ impl Socket {
         self.lock_for_send().is_ok_and(|state| state.room() > 0)
     }
 
+    /// Lets no more than `bytes` wait behind the send in flight, where that is below the usual
+    /// bound.
+    pub(crate) fn set_outgoing_bytes_max(&self, bytes: usize) {
+        let reduction = crate::limits::SOCKET_OUTGOING_BYTES_MAX.saturating_sub(bytes);
+        self.shared.state().outgoing_reduction_bytes = reduction.try_into().unwrap_or(u16::MAX);
+    }
+
     /// Wait until [`Socket::has_room`] is true.
     #[doc(hidden)]
     pub fn poll_room(&self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {

@@ -21,8 +21,7 @@ use futures::task::AtomicWaker;
 use rustbalance_circuit::cell::CELL_BYTES;
 use rustbalance_circuit::crypto::Backend;
 use rustbalance_circuit::limits::{CIRCUITS_TOGETHER_MAX, GATHER_MS, RECEIVED_TOGETHER_CELLS};
-use rustbalance_circuit::{CircuitKey, Engine, Event, LinkKey, StreamKey};
-use rustbalance_link::limits::BATCH_CELLS_MAX;
+use rustbalance_circuit::{CircuitKey, Engine, Event, LinkBatch, LinkKey, StreamKey};
 use rustbalance_link::shared::{LinkPort, SharedLink};
 use rustbalance_runtime::{self as runtime, Sleep, time};
 
@@ -53,7 +52,7 @@ pub(super) struct DrivenEngine {
     /// sets it to [`GATHER_MS`] from now.
     gathers_until: Instant,
     /// The batches that are being filled.
-    batches: Vec<(LinkKey, Vec<u8>)>,
+    batches: Vec<LinkBatch>,
     /// Received cells that have not been passed to the engine yet; each entry holds consecutive
     /// cells of one link.
     received: Vec<(LinkKey, Bytes)>,
@@ -238,9 +237,14 @@ impl DrivenEngine {
         }
         while self.allocate_batches() {
             self.gathers_until = now + Duration::from_millis(GATHER_MS);
-            self.engine.transmit_together(&mut self.batches, BATCH_CELLS_MAX, now);
-            for (link, batch) in self.batches.drain(..) {
-                self.ports[&link].send(batch);
+            self.engine.transmit_together(&mut self.batches, now);
+            for LinkBatch { link, wire, takes_bulk, .. } in self.batches.drain(..) {
+                let port = &self.ports[&link];
+                if takes_bulk {
+                    port.send(wire)
+                } else {
+                    port.send_urgent(wire)
+                }
                 self.sendable.push_back(link);
             }
         }
@@ -305,13 +309,15 @@ impl DrivenEngine {
         while circuits < CIRCUITS_TOGETHER_MAX
             && let Some(link) = self.sendable.pop_front()
         {
-            if self.engine.has_cells(link)
-                && self.batches.iter().all(|(taken, _)| *taken != link)
-                && self.ports.get(&link).is_some_and(LinkPort::has_room)
-            {
-                let backlog = self.engine.backlog(link, BATCH_CELLS_MAX);
+            let is_new = self.batches.iter().all(|batch| batch.link != link);
+            let Some(port) = self.ports.get(&link).filter(|_| is_new) else { continue };
+            let cells_max = port.batch_cells_max();
+            let backlog = self.engine.backlog(link, cells_max);
+            let takes_bulk = backlog.has_bulk && port.has_room();
+            if takes_bulk || backlog.has_urgent && port.has_urgent_room() {
                 circuits += backlog.circuits.max(1);
-                self.batches.push((link, LinkPort::batch(backlog.cells)));
+                let wire = LinkPort::batch(backlog.cells);
+                self.batches.push(LinkBatch { link, wire, cells_max, takes_bulk });
             }
         }
         !self.batches.is_empty()

@@ -29,6 +29,8 @@ pub(super) struct BuildObserver {
     is_trial: bool,
     late_after: Duration,
     pub(super) started_at: Instant,
+    /// Whether the build was among the slowest through its guard.
+    pub(super) is_slow: bool,
     /// The index of the hop whose answer is awaited next.
     hop: usize,
     /// The index of the last hop that is judged; `None` once the outcome is reported.
@@ -51,6 +53,7 @@ impl BuildObserver {
             is_trial,
             late_after: health.late_after().min(HOP_TIME_MAX),
             started_at: time::now(),
+            is_slow: false,
             hop: 0,
             last_judged_hop,
         })
@@ -80,7 +83,7 @@ impl BuildObserver {
             Ok(Ok(_)) if hop < last_judged_hop => self.last_judged_hop = Some(last_judged_hop),
             Ok(Ok(_)) => {
                 let time = time::now().saturating_duration_since(self.started_at);
-                health.note_built(&self.relays, time, self.is_trial);
+                self.is_slow = health.note_built(&self.relays, time, self.is_trial);
                 self.paths.load.note_built();
             }
             Ok(Err(error)) if is_of_link(error) => {}

@@ -15,15 +15,20 @@
 //! another build replaces it, and a silent relay delays only the stems that lead through it. After
 //! a late or failed build, the pool starts only one build at a time until a stem is built: if all
 //! builds are slow, more of them would not help.
+//!
+//! The slowest fifth of the stems through each guard is closed and replaced, and so are such
+//! circuits to introduction points. That is only done with time to spare: not while a client waits,
+//! the pool is empty, the core is busy, or circuits are rate-limited.
 
 use std::pin::pin;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, Weak};
 use std::time::{Duration, Instant};
 
 use futures::channel::oneshot;
 use rand::RngExt as _;
-use rustbalance_runtime::core::data_core_count;
-use rustbalance_runtime::{self as runtime, time};
+use rustbalance_runtime::core::{data_core_count, is_busy};
+use rustbalance_runtime::{self as runtime, CoreId, current_core, time};
 use tor_linkspec::{CircTarget, RelayIds};
 use tor_netdir::{NetDir, Timeliness};
 
@@ -51,6 +56,8 @@ struct StemPool {
 struct Stems {
     /// Unused stems, the oldest first.
     ready: Vec<ReadyStem>,
+    /// Tells other cores the length of `ready`. Written after each change.
+    ready_count: Arc<AtomicUsize>,
     /// Clients without a stem, the oldest first.
     waiting: Vec<StemRequest>,
     builds: StemBuilds,
@@ -100,6 +107,12 @@ struct StemDemand {
     last_client_at: Instant,
     /// The moving average of a stem's build time.
     build_seconds: f64,
+}
+
+impl Stems {
+    fn report_ready_count(&self) {
+        self.ready_count.store(self.ready.len(), Ordering::Relaxed);
+    }
 }
 
 impl StemBuilds {
@@ -175,13 +188,27 @@ impl CoreEngine {
         let paths = &planner.paths;
         let driver = EngineDriver::start(Arc::clone(&paths.counts), core_memory_bytes_max(paths));
         let demand = StemDemand::new(time::now());
-        let (ready, waiting, builds) = Default::default();
-        let state = Mutex::new(Stems { ready, waiting, builds, last_request_number: 0, demand });
+        let (ready, ready_count, waiting, builds) = Default::default();
+        let state = Mutex::new(Stems {
+            ready,
+            ready_count,
+            waiting,
+            builds,
+            last_request_number: 0,
+            demand,
+        });
         let builder = Arc::new(StemBuilder::new(planner, driver));
         let pool = Arc::new(StemPool { builder, state });
         runtime::spawn(StemPool::maintain(Arc::downgrade(&pool)));
         runtime::spawn(StemPool::follow_health(Arc::downgrade(&pool)));
         CoreEngine(pool)
+    }
+
+    /// Keeps the number of ready stems in `count` from now on.
+    pub fn report_ready_stems(&self, count: &Arc<AtomicUsize>) {
+        let mut state = lock(&self.0.state);
+        state.ready_count = Arc::clone(count);
+        state.report_ready_count();
     }
 
     /// Build a circuit to a rendezvous point, in one attempt. The caller must first wait until the
@@ -218,12 +245,24 @@ impl CoreEngine {
         let relay = RelayIds::from_relay_ids(relay);
         let needs =
             StemNeeds { slot: Some(slot), ..StemNeeds::new(StemKind::Introduction, Some(&relay)) };
-        let Stem { circuit, mut observer, .. } = self.0.builder.build(needs).await?;
-        build::extend(&circuit, &[hop], &mut observer).await.map_err(|error| match error {
-            NativeError::Stem(cause) => NativeError::Closed(cause),
-            other => other,
-        })?;
-        Ok((self.count_open(circuit), observer.relays))
+        // A further build must still end before the caller's timeout.
+        let last_start = time::now() + Duration::from_millis(limits::POINT_BUILD_MS_MAX / 4);
+        let mut rejections = 0;
+        loop {
+            let Stem { circuit, mut observer, .. } = self.0.builder.build(needs).await?;
+            let extended = build::extend(&circuit, std::slice::from_ref(&hop), &mut observer).await;
+            extended.map_err(|error| match error {
+                NativeError::Stem(cause) => NativeError::Closed(cause),
+                other => other,
+            })?;
+            let may_reject =
+                rejections < limits::health::POINT_REJECTIONS_MAX && time::now() < last_start;
+            if !(observer.is_slow && may_reject && self.0.has_time_to_spare()) {
+                return Ok((self.count_open(circuit), observer.relays));
+            }
+            tracing::debug!("a slow circuit to an introduction point is given up");
+            rejections += 1;
+        }
     }
 
     /// Counts a circuit that has its last hop towards its link's load.
@@ -283,6 +322,7 @@ impl StemPool {
             state.waiting.push(StemRequest { number, point: point.clone(), answer });
             self.spawn_build(&mut state, Some((number, point)));
         }
+        state.report_ready_count();
         answered
     }
 
@@ -333,8 +373,8 @@ impl StemPool {
     /// any.
     ///
     /// A stem goes to that request if it still waits. Otherwise it goes to the newest waiting
-    /// client whose rendezvous point it can lead to, or else into the pool. An error goes only to
-    /// the request that started the build.
+    /// client whose rendezvous point it can lead to, or else into the pool, unless it is slow. An
+    /// error goes only to the request that started the build.
     fn deliver(&self, built: Result<Stem, NativeError>, number: Option<u64>) {
         let (paths, mut state, now) = (&self.builder.planner.paths, lock(&self.state), time::now());
         state.waiting.retain(|request| !request.answer.is_canceled());
@@ -358,11 +398,20 @@ impl StemPool {
         };
         if let Some(index) = requester.or_else(newest_fitting) {
             let _ = state.waiting.remove(index).answer.send(Ok(stem));
+        } else if stem.observer.is_slow && !state.ready.is_empty() && self.has_time_to_spare() {
+            tracing::debug!("a slow stem is given up");
         } else if state.ready.len() < limits::STEMS_MAX {
             let age_max = Duration::from_secs(rand::rng().random_range(limits::STEM_AGE_SECONDS));
             state.ready.push(ReadyStem { stem, built_at: now, age_max });
+            state.report_ready_count();
             tracing::debug!(ready = state.ready.len(), late = state.builds.late, "a stem is built");
         }
+    }
+
+    /// Whether this core and the guards can afford to build a circuit again.
+    fn has_time_to_spare(&self) -> bool {
+        !current_core().and_then(CoreId::data_index).is_some_and(is_busy)
+            && !self.builder.planner.paths.load.is_rate_limited()
     }
 
     /// Periodically replace old or closed stems and close surplus ones, until the pool is dropped.
@@ -412,6 +461,7 @@ impl StemPool {
             surplus -= usize::from(is_surplus);
             !is_surplus && age < ready.age_max && ready.stem.circuit.is_open()
         });
+        state.report_ready_count();
     }
 }
 

@@ -11,6 +11,7 @@ use std::time::{Duration, Instant};
 
 use tor_llcrypto::pk::ed25519::Ed25519Identity;
 
+use super::build_timeout::BuildTimeout;
 use super::verdict::{HopPosition, RelayFinding, RelayVerdict, back_off};
 use crate::limits::health as limits;
 
@@ -46,6 +47,7 @@ struct GuardBuildTimes {
     latest: VecDeque<Duration>,
     /// The median of `latest`, once there are enough.
     usual: Option<Duration>,
+    timeout: BuildTimeout,
     noted_at: Instant,
 }
 
@@ -123,23 +125,30 @@ impl HopRecords {
         }
     }
 
-    /// Records that a circuit on `path` has reached its last judged hop after `time`.
+    /// Records that a circuit on `path` has reached its last judged hop after `time`. Returns
+    /// whether the circuit is among the slowest through its guard, and should be given up.
     pub(super) fn note_built(
         &mut self,
         path: &[Ed25519Identity],
         time: Duration,
         is_trial: bool,
         now: Instant,
-    ) {
+    ) -> bool {
         let usual = self.build_times.get(&path[0]).and_then(|times| times.usual);
         let excess_min = Duration::from_millis(limits::SLOW_EXCESS_MS_MIN);
         let is_slow = usual.is_some_and(|usual| time > usual + (usual / 2).max(excess_min));
         let is_explained = self.positions(path).any(|position| self.is_slow(position));
         // Trials lead through the worst relays, and would make their time the usual one.
-        if !is_trial && !is_explained {
-            let new = || GuardBuildTimes { latest: VecDeque::new(), usual: None, noted_at: now };
-            self.build_times.entry(path[0]).or_insert_with(new).note(time, now);
-        }
+        let is_rejected = !is_trial && !is_explained && {
+            let times = self.build_times.entry(path[0]).or_insert_with(|| GuardBuildTimes {
+                latest: VecDeque::new(),
+                usual: None,
+                timeout: BuildTimeout::default(),
+                noted_at: now,
+            });
+            times.note(time, now);
+            times.timeout.rejects(time)
+        };
         for position @ (hop, _) in self.positions(path) {
             if !is_slow || hop == 0 {
                 self.records.remove(&position);
@@ -155,6 +164,7 @@ impl HopRecords {
                 record.slow_since = Some(now);
             }
         }
+        is_rejected
     }
 
     /// Forgets the relays that no build has used for long, and gives a slow vanguard its share back

@@ -124,8 +124,14 @@ impl StackHealth {
         self.state().record.note_failed(path, hop, time::now());
     }
 
-    pub(crate) fn note_built(&self, path: &[Ed25519Identity], time: Duration, is_trial: bool) {
-        self.state().record.hops.note_built(path, time, is_trial, time::now());
+    /// Returns whether the circuit is among the slowest through its guard, and should be given up.
+    pub(crate) fn note_built(
+        &self,
+        path: &[Ed25519Identity],
+        time: Duration,
+        is_trial: bool,
+    ) -> bool {
+        self.state().record.hops.note_built(path, time, is_trial, time::now())
     }
 
     /// Returns a relay that is due for a trial. A healthy guard sends something within `quiet_max`.

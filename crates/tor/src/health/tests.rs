@@ -98,7 +98,7 @@ impl World {
             for (_, path, outcome) in self.pending.extract_if(.., |(at, ..)| *at <= now) {
                 match outcome {
                     Outcome::Built(time, is_trial) => {
-                        self.health.hops.note_built(&path, time, is_trial, now)
+                        self.health.hops.note_built(&path, time, is_trial, now);
                     }
                     Outcome::Failed(hop) => self.health.note_failed(&path, hop, now),
                 }

@@ -39,6 +39,22 @@ pub(crate) const SLOW_EXCESS_MS_MIN: u64 = 250;
 /// The fewest and the most builds of which the median is the usual time.
 pub(crate) const BUILD_TIMES: Range<usize> = 5..31;
 
+/// The slowest of this many circuits is given up, as by C tor's `cbtquantile` of 80.
+pub(crate) const REJECTED_ONE_OF: usize = 5;
+
+/// The most circuits that are given up in a row.
+pub(crate) const REJECTED_BURST: usize = 10;
+
+/// The fewest and the most builds through a guard that tell which circuits are the slowest. The
+/// first number is also how often that is computed.
+pub(crate) const TIMEOUT_BUILDS: Range<usize> = 19..129;
+
+/// A circuit that is built within this time is never given up (C tor's `cbtmintimeout`).
+pub(crate) const TIMEOUT_MS_MIN: u64 = 10;
+
+/// The most circuits to an introduction point that are given up before one is kept.
+pub(crate) const POINT_REJECTIONS_MAX: usize = 2;
+
 /// The most guards whose build times are kept; those of the longest unused one are dropped.
 pub(crate) const GUARDS_TIMED_MAX: usize = 8;
 
@@ -72,3 +88,4 @@ const _: () = assert!(RATION_PAUSE_MS * super::GUARD_CREATES_PER_SECOND > 1_000)
 const _: () = assert!(SLOW_BUILDS_SUSPECTED < SLOW_BUILDS_MAX);
 const _: () = assert!(HOP_MS_MAX < super::GUARD_ANSWER_MS_MAX);
 const _: () = assert!(TRIAL_MS_MAX < 1_000 * VERDICT_SECONDS_MAX);
+const _: () = assert!(REJECTED_ONE_OF <= TIMEOUT_BUILDS.start);

@@ -4,7 +4,7 @@ use rustbalance_circuit::cell::command::{CREATED2, RELAY};
 use rustbalance_circuit::handshake::HandshakeKind;
 use rustbalance_circuit::message::command::{EXTENDED2, TRUNCATED};
 use rustbalance_circuit::message::reason;
-use rustbalance_circuit::{BuildError, CloseCause};
+use rustbalance_circuit::{BuildError, CloseCause, Event};
 
 use crate::network::{FLOWS, HANDSHAKES, Network, Path, VEGAS};
 use crate::relay::hop;
@@ -43,11 +43,54 @@ fn a_rendezvous1_is_filled_with_random_bytes_to_the_length_of_c_tor() {
 fn a_circuit_that_is_given_up_before_its_first_hop_leaves_the_link_in_use() {
     let mut visit = Visit::new(VEGAS);
     let cancelled = visit.network.create(0, HandshakeKind::NtorV3Cgo);
+    visit.network.step();
     visit.network.engine.close(visit.network.paths[cancelled].key);
     visit.assert_closes(cancelled, CloseCause::Local);
     let path = visit.network.build(0, &HANDSHAKES);
     visit.network.meet(path, VEGAS);
     visit.finish(USUAL_BYTES);
+}
+
+#[test]
+fn a_circuit_that_is_given_up_before_its_create2_has_left_sends_nothing() {
+    let mut network = Network::new(1);
+    let link = network.links[0].key;
+    let key = network.engine.create(link, &hop(HANDSHAKES[0])).expect("an open link");
+    network.engine.close(key);
+    let mut wire = Vec::new();
+    network.engine.transmit(link, &mut wire, 64, network.now);
+    assert!(wire.is_empty() && !network.engine.has_cells(link));
+}
+
+/// Nineteen fill the widest vectors twice, and leave some over.
+#[test]
+fn handshakes_that_are_computed_together_each_have_their_own_outcome() {
+    let mut network = Network::new(1);
+    let kinds = || HANDSHAKES.into_iter().cycle().take(19);
+    let paths = Vec::from_iter(kinds().map(|kind| network.create(0, kind)));
+    network.settle();
+    let keys = Vec::from_iter(paths.iter().map(|path| network.paths[*path].key));
+    for (number, (key, kind)) in keys.iter().zip(kinds()).enumerate() {
+        assert!(network.take(Event::Extended(*key)));
+        let mut next = hop(kind);
+        if number == 3 {
+            next.keys.ntor_key = [0; 32];
+        }
+        network.paths[number].has_wrong_reply = number == 9;
+        network.engine.extend(*key, &next).expect("a stem");
+    }
+    network.settle();
+    for (number, key) in keys.into_iter().enumerate() {
+        if matches!(number, 3 | 9) {
+            assert!(network.take(Event::Closed(key, CloseCause::Handshake)), "{number}");
+            continue;
+        }
+        assert!(network.take(Event::Extended(key)), "{number}");
+        network.meet(number, VEGAS);
+        let stream = network.open(number, 1);
+        assert_carries(&mut network, (number, 1), stream, 1000);
+    }
+    network.finish();
 }
 
 /// A third circuit has so many relays, and `fault` happens as it is about to get another.

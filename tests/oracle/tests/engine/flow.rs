@@ -216,6 +216,22 @@ fn a_short_answer_does_not_wait_for_the_turns_of_downloads() {
 }
 
 #[test]
+fn a_link_without_room_for_downloads_still_takes_short_answers_and_handshakes() {
+    let mut visit = Visit::new(VEGAS);
+    visit.network.links[0].takes_bulk = false;
+    let page = visit.network.random_bytes(30_000);
+    assert_eq!(visit.network.fill(visit.stream, &page), page.len());
+    visit.network.fill(visit.other, b"short");
+    visit.network.build(0, &HANDSHAKES);
+    assert_eq!(std::mem::take(&mut visit.network.client(SECOND).stream(1).received), b"short");
+    assert!(visit.client().stream(1).received.is_empty());
+    visit.network.links[0].takes_bulk = true;
+    visit.network.settle();
+    assert!(visit.client().stream(1).received == page);
+    visit.finish(USUAL_BYTES);
+}
+
+#[test]
 fn only_a_slow_download_may_wait_for_others() {
     for (delay_ms, bytes, may_wait) in
         [(150, 15_000, true), (5, 15_000, false), (150, 1000, false), (150, 50_000, false)]

@@ -14,7 +14,7 @@ use rustbalance_circuit::crypto::Backend;
 use rustbalance_circuit::handshake::HandshakeKind;
 use rustbalance_circuit::message::command::{ESTABLISH_INTRO, EXTEND2, EXTENDED2, RENDEZVOUS1};
 use rustbalance_circuit::{
-    CircuitKey, Engine, Event, LinkKey, Parameters, Rendezvous, StreamError, StreamKey,
+    CircuitKey, Engine, Event, LinkBatch, LinkKey, Parameters, Rendezvous, StreamError, StreamKey,
     VegasParameters,
 };
 
@@ -60,6 +60,8 @@ pub struct Link {
     pub delay: Duration,
     /// Whether it takes no cells of the engine.
     pub is_blocked: bool,
+    /// Whether it takes the cells of downloads, or only urgent ones.
+    pub takes_bulk: bool,
     outward: VecDeque<(Instant, Cell)>,
     inward: VecDeque<(Instant, Cell)>,
 }
@@ -110,7 +112,7 @@ impl Network {
     pub fn add_link(&mut self) -> usize {
         let (key, delay) = (self.engine.add_link(), Duration::from_millis(10));
         let (outward, inward) = (VecDeque::new(), VecDeque::new());
-        self.links.push(Link { key, delay, is_blocked: false, outward, inward });
+        self.links.push(Link { key, delay, is_blocked: false, takes_bulk: true, outward, inward });
         self.links.len() - 1
     }
 
@@ -294,13 +296,20 @@ impl Network {
     /// Takes a batch for each link that has cells and takes them; whether there was one.
     fn transmit(&mut self) -> bool {
         let mut links: Vec<&mut Link> = self.links.iter_mut().collect();
-        links.retain(|link| !link.is_blocked && self.engine.has_cells(link.key));
-        let batch =
-            |link: &&mut Link| (link.key, Vec::with_capacity(self.batch_cells * CELL_BYTES));
+        links.retain(|link| {
+            let backlog = self.engine.backlog(link.key, 0);
+            !link.is_blocked && (backlog.has_urgent || backlog.has_bulk && link.takes_bulk)
+        });
+        let batch = |link: &&mut Link| LinkBatch {
+            link: link.key,
+            wire: Vec::with_capacity(self.batch_cells * CELL_BYTES),
+            cells_max: self.batch_cells,
+            takes_bulk: link.takes_bulk,
+        };
         let mut batches: Vec<_> = links.iter().map(batch).collect();
-        counted(|| self.engine.transmit_together(&mut batches, self.batch_cells, self.now));
-        for (link, (_, cells)) in links.iter_mut().zip(batches) {
-            let (cells, _) = cells.as_chunks();
+        counted(|| self.engine.transmit_together(&mut batches, self.now));
+        for (link, batch) in links.iter_mut().zip(batches) {
+            let (cells, _) = batch.wire.as_chunks();
             assert!(cells.len() <= self.batch_cells);
             link.outward.extend(cells.iter().copied().map(|cell| (self.now + link.delay, cell)));
         }

@@ -1,7 +1,7 @@
 //! Which INTRODUCE2 are accepted, and how each other one is counted.
 
-use std::cell::Cell;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
 use futures::FutureExt as _;
@@ -15,9 +15,8 @@ use tor_netdir::NetDir;
 use tor_netdir::testnet::construct_netdir;
 use tor_netdir::testprovider::TestNetDirProvider;
 
-use super::{accept, accept_all, check_point};
+use super::{accept, check_point};
 use crate::intro::client::{IntroductionError, count_error};
-use crate::intro_point::backlog::Backlog;
 use crate::intro_point::{Introduction, PointKeys};
 use crate::rendezvous::session::{introduce2, parse_introduce2};
 use crate::rendezvous_request::RendezvousRequest;
@@ -111,7 +110,7 @@ impl Served {
 
     fn accept_introduction(&self, introduction: &Introduction) -> Result<(), IntroductionError> {
         let check = |point: &RendezvousPoint| check_point(point, &self.directory, false);
-        accept(self.service.acceptor(), 0, &check, introduction, self.now)
+        accept(self.service.acceptor(), 0, &check, std::slice::from_ref(introduction), self.now)[0]
     }
 
     /// The next request that waits for the core.
@@ -261,36 +260,46 @@ fn a_client_that_no_core_can_take_may_come_again_with_its_cookie() {
 }
 
 #[test]
-fn a_panic_costs_one_introduction() {
-    let served = Served::new(10);
-    let introductions = Backlog::new(&Arc::default());
-    let (counters, accepted) = (InstanceCounters::default(), Cell::new(0));
-    for cookie in 0..3 {
-        let message = parse_introduce2(&served.message(cookie)).expect("it is well-formed");
-        let (keys, arrived) = (Arc::clone(&served.point), served.now);
-        introductions.add(Introduction { keys, message, arrived });
-    }
-    let accept = |one: &Introduction| {
-        accepted.set(accepted.get() + 1);
-        assert_ne!(accepted.get(), 2, "a fault");
-        served.accept_introduction(one)
+fn in_a_batch_each_message_has_its_own_outcome_and_a_panic_costs_one() {
+    use IntroductionError as E;
+    let served = Served::new(100);
+    let other = PointKeys::generate();
+    let replayed = served.message(100);
+    assert!(served.accept(&replayed).is_ok());
+    let mut forged = served.message(101);
+    *forged.last_mut().expect("it has a MAC") ^= 1;
+    let twice = served.message(102);
+    let mut bodies = vec![replayed, forged, twice.clone(), twice];
+    bodies.extend((0..8).map(|cookie| {
+        served.message_through(&served.point, LIVE[usize::from(cookie % 2)], cookie)
+    }));
+    bodies.push(served.message_through(&served.point, PAST, 103));
+    let arrive = |keys: &Arc<PointKeys>, body: &[u8]| Introduction {
+        keys: Arc::clone(keys),
+        message: parse_introduce2(body).expect("it is well-formed"),
+        arrived: served.now,
     };
-    let driver = rustbalance_runtime::Driver::new().expect("a driver can be made");
-    driver.block_on(async {
-        let all = accept_all(&introductions, &counters, accept);
-        let mut all = std::pin::pin!(all.fuse());
-        while accepted.get() < 3 {
-            assert!((&mut all).now_or_never().is_none());
-        }
-    });
-    assert_eq!(accepted.get(), 3);
-    assert_eq!(counters.introductions_panicked_total(), 1);
-    assert_eq!(counters.introductions_invalid_total(), 0);
-    assert_eq!(
-        served.service.local_instances()[0].rendezvous_waiting(),
-        2,
-        "the others are served"
+    let mut batch = Vec::from_iter(bodies.iter().map(|body| arrive(&served.point, body)));
+    batch.insert(5, arrive(&other, &served.message_through(&other, LIVE[1], 104)));
+    let checks = AtomicUsize::new(0);
+    let check = |_: &RendezvousPoint| {
+        assert_ne!(checks.fetch_add(1, Ordering::Relaxed), 2, "a fault");
+        Ok(())
+    };
+    let outcomes = accept(served.service.acceptor(), 0, &check, &batch, served.now);
+    let [first @ .., Err(E::Invalid)] = &outcomes[..] else { panic!("{outcomes:?}") };
+    let (first, rest) = first.split_at(5);
+    assert!(
+        matches!(
+            first,
+            [Err(E::Replay), Err(E::Invalid), Ok(()), Err(E::CookieSeen), Err(E::Panicked)]
+        ),
+        "{outcomes:?}"
     );
+    assert!(rest.len() == 8 && rest.iter().all(Result::is_ok), "{outcomes:?}");
+    let cookies =
+        std::iter::from_fn(|| served.next()).map(|request| <[u8; 20]>::from(request.cookie)[0]);
+    assert_eq!(Vec::from_iter(cookies), [100, 102, 104, 1, 2, 3, 4, 5, 6, 7]);
 }
 
 #[test]

@@ -8,6 +8,8 @@
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::{Duration, Instant};
 
+use rustbalance_runtime::core::guard_set_count;
+
 use super::PowDefence;
 use super::effort::{EffortControl, QueueLoad};
 use super::rate::{self, Completions};
@@ -128,9 +130,14 @@ impl FloodControl {
             lost: growth(&mut self.lost_total, totals.lost),
             building: totals.building,
         };
+        let locals = table.local_instances();
+        let serving =
+            locals.iter().filter(|local| local.is_alive() && !local.is_last_resort()).count();
+        let carriers =
+            if settings.single_onion.is_some() { serving } else { serving.min(guard_set_count()) };
         pow.queue.with(|queue| {
             let rate = match pow.is_rate_auto.load(Relaxed) {
-                true => rate::next_auto_rate(queue.rate(), completions),
+                true => rate::next_auto_rate(queue.rate(), carriers as u32, completions),
                 false => settings.pow.queue_rate,
             };
             queue.set_rate(rate, now);

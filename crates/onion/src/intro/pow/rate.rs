@@ -64,8 +64,9 @@ pub(super) struct Completions {
 
 /// Returns the next rate for `queue_rate = "auto"`. If circuits are built slowly or many clients
 /// are lost, the rate falls to that of completed circuits. Otherwise it rises by a quarter,
-/// provided that clients use most of the current `rate`.
-pub(super) fn next_auto_rate(rate: u32, completions: Completions) -> u32 {
+/// provided that clients use most of the current `rate`. `carriers` is the number of sets of guards
+/// or, in single onion mode, of instances.
+pub(super) fn next_auto_rate(rate: u32, carriers: u32, completions: Completions) -> u32 {
     let Completions { lasted, begun, completed, lost, building } = completions;
     let per_second = |count: u64| count as f64 / lasted.as_secs_f64();
     // By Little's law, building a circuit takes `building / completion_rate` seconds.
@@ -78,7 +79,7 @@ pub(super) fn next_auto_rate(rate: u32, completions: Completions) -> u32 {
     } else {
         rate
     };
-    next.clamp(POW_AUTO_RATE_MIN, POW_AUTO_RATE_MAX)
+    next.clamp(POW_AUTO_RATE_MIN, POW_AUTO_RATE_MAX * carriers.max(1))
 }
 
 #[cfg(test)]
@@ -100,7 +101,7 @@ mod tests {
             building_max = building_max.max(building);
             let lasted = Duration::from_secs(2);
             let completions = Completions { lasted, begun, completed, lost: 0, building };
-            rate = next_auto_rate(rate, completions);
+            rate = next_auto_rate(rate, 1, completions);
             rate
         };
         ((0..100).map(update).collect(), building_max)
@@ -120,11 +121,30 @@ mod tests {
     }
 
     #[test]
+    fn each_set_of_guards_or_single_onion_instance_raises_the_upper_bound() {
+        let used_fully = |rate: u32| {
+            let begun = rate.into();
+            Completions {
+                lasted: Duration::from_secs(1),
+                begun,
+                completed: begun,
+                lost: 0,
+                building: 0,
+            }
+        };
+        let highest = |carriers| {
+            (0..100).fold(250, |rate, _| next_auto_rate(rate, carriers, used_fully(rate)))
+        };
+        assert_eq!([0, 1, 4, 16].map(highest), [1000, 1000, 4000, 16_000]);
+        assert_eq!(next_auto_rate(16_000, 2, used_fully(16_000)), 2000, "instances were removed");
+    }
+
+    #[test]
     fn clients_that_guards_or_cores_lose_lower_the_automatic_rate() {
         let lasted = Duration::from_secs(2);
         let completions =
             Completions { lasted, begun: 1600, completed: 800, lost: 800, building: 0 };
-        assert_eq!(next_auto_rate(800, completions), 400);
+        assert_eq!(next_auto_rate(800, 1, completions), 400);
     }
 
     #[test]

@@ -3,13 +3,10 @@
 mod released;
 mod simulation;
 
-use std::cell::RefCell;
 use std::path::Path;
-use std::pin::pin;
 use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime};
 
-use futures::FutureExt as _;
 use tor_bytes::Writeable as _;
 use tor_cell::relaycell::hs::intro_payload::{IntroduceHandshakePayload, OnionKey};
 use tor_cell::relaycell::hs::pow::ProofOfWork;
@@ -22,7 +19,6 @@ use tor_netdir::testnet::construct_netdir;
 use tor_netdir::testprovider::TestNetDirProvider;
 use tor_netdoc::doc::hsdesc::pow::PowParams;
 
-use super::backlogs::SharedBacklogs;
 use super::{PowControl, PowDefence};
 use crate::config::PowSettings;
 use crate::descriptor::period::PeriodKeys;
@@ -30,9 +26,8 @@ use crate::descriptor::tests::{keys, point};
 use crate::descriptor::{Offer, build};
 use crate::intro::accept::{accept, check_point};
 use crate::intro::client::IntroductionError;
-use crate::intro_point::backlog::Backlog;
 use crate::intro_point::{Introduction, PointKeys};
-use crate::limits::{POW_BATCH, POW_QUEUE_MIN, POW_SEED_OVERLAP_SECONDS, POW_SEED_SECONDS};
+use crate::limits::{POW_QUEUE_MIN, POW_SEED_OVERLAP_SECONDS, POW_SEED_SECONDS};
 use crate::puzzle::{Puzzle, v1};
 use crate::rendezvous::session::{introduce2, parse_introduce2};
 use crate::rendezvous_request::point::RendezvousPoint;
@@ -136,7 +131,7 @@ impl<'a> PowProcess<'a> {
 
     fn accept_introduction(&self, introduction: &Introduction) -> Result<(), IntroductionError> {
         let check = |_: &RendezvousPoint| unreachable!("a rendezvous point is checked at its turn");
-        accept(self.service.acceptor(), 0, &check, introduction, self.now)
+        accept(self.service.acceptor(), 0, &check, std::slice::from_ref(introduction), self.now)[0]
     }
 
     /// The effort that a solution counts as; `None` when it is refused.
@@ -256,21 +251,6 @@ fn seeds_rotate_before_they_expire_and_an_unknown_one_counts_as_no_solution() {
     let locked = PowProcess::new(&period, state.path());
     locked.accept(1, Some(&locked.solve(&second, 1))).expect("it is queued");
     assert_eq!((locked.served(), locked.pow().status().invalid_total), (vec![1], 1));
-}
-
-#[test]
-fn an_idle_core_decrypts_for_one_that_is_behind() {
-    let (period, state) = (keys(), state());
-    let process = PowProcess::new(&period, state.path());
-    let (shared, taken) = (SharedBacklogs::default(), RefCell::new(Vec::new()));
-    let [flooded, idle] = [(); 2].map(|()| Backlog::new(&Arc::default()));
-    let mut helping = pin!(shared.accept_all(1, &idle, |from, _, _| taken.borrow_mut().push(from)));
-    assert!((&mut helping).now_or_never().is_none());
-    (0..4 * POW_BATCH).for_each(|_| flooded.add(process.introduction(1, None)));
-    let mut behind = pin!(shared.accept_all(0, &flooded, |_, _, _| {}));
-    assert!((&mut behind).now_or_never().is_none());
-    assert!((&mut helping).now_or_never().is_none());
-    assert_eq!((taken.take(), flooded.waiting()), (vec![0; POW_BATCH], 2 * POW_BATCH));
 }
 
 #[test]

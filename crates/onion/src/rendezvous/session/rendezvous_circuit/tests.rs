@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use tor_cell::relaycell::msg::Introduce2;
 use tor_hscrypto::Subcredential;
 use tor_proto::client::circuit::handshake::KeyGenerator as _;
 
@@ -9,12 +10,21 @@ use super::client::{client, forwarded_body, introduce2, parse_introduce2};
 use crate::intro_point::PointKeys;
 use crate::rendezvous_request::handshake::{ClientHandshake, HOP_KEY_BYTES};
 
+/// Decrypts one message.
+fn receive(
+    point: &PointKeys,
+    live: &[Subcredential],
+    message: &Introduce2,
+) -> Option<(ClientHandshake, Vec<u8>)> {
+    ClientHandshake::receive_all(live, &[(point, message)]).pop().flatten()
+}
+
 /// A handshake with a new client.
 pub(crate) fn handshake() -> ClientHandshake {
     let (point, subcredential) = (PointKeys::generate(), Subcredential::from([1; 32]));
     let message =
         parse_introduce2(&introduce2(&point, subcredential, b"")).expect("it is well-formed");
-    let received = ClientHandshake::receive(&point, &[subcredential], &message);
+    let received = receive(&point, &[subcredential], &message);
     received.expect("it decrypts").0
 }
 
@@ -26,7 +36,7 @@ fn both_ends_have_the_same_keys_in_every_live_period() {
         let client = client(&point, subcredential);
         let message = parse_introduce2(&forwarded_body(&client, &point, b"hello"))
             .expect("it is well-formed");
-        let received = ClientHandshake::receive(&point, &live, &message);
+        let received = receive(&point, &live, &message);
         let (ours, plaintext) = received.expect("it decrypts");
         assert!(plaintext.starts_with(b"hello"));
         let (ours, answer) = ours.into_parts().expect("the client's key is sound");
@@ -42,7 +52,7 @@ fn another_period_another_point_and_another_message_do_not_decrypt() {
     let [live, old] = [[1; 32], [2; 32]].map(Subcredential::from);
     let decrypts = |keys: &Arc<PointKeys>, body: &[u8]| {
         let message = parse_introduce2(body).expect("it is well-formed");
-        ClientHandshake::receive(keys, &[live], &message).is_some()
+        receive(keys, &[live], &message).is_some()
     };
     let body = introduce2(&point, live, b"hello");
     assert!(decrypts(&point, &body));
@@ -50,7 +60,7 @@ fn another_period_another_point_and_another_message_do_not_decrypt() {
     assert!(!decrypts(&point, &introduce2(&point, old, b"hello")));
     assert!(!decrypts(&point, &introduce2(&other, live, b"hello")));
     let message = parse_introduce2(&body).expect("it is well-formed");
-    assert!(ClientHandshake::receive(&point, &[], &message).is_none());
+    assert!(receive(&point, &[], &message).is_none());
 }
 
 #[test]

@@ -1,0 +1,220 @@
+//! Arithmetic modulo 2^255 - 19 on eight elements at once, for the module `ladder`.
+//!
+//! An element has ten *limbs*, of 26 and 25 bits in turn, because the vector instructions multiply
+//! 32 bits by 32. One vector holds the same limb of all elements, and a *slot* is the position of
+//! one element in the vectors. No branch and no address depends on an element.
+//!
+//! An element is *carried* if no limb exceeds its width by more than 2^18. Products are carried. A
+//! sum or difference of carried elements has limbs below three times their width, and may only be
+//! multiplied: 19 times such a limb fits into 32 bits, and a column of the product into 63.
+
+use super::words::{
+    SLOTS, Words, add, and, load, multiply_halves, multiply_opaquely, shift_left, shift_right,
+    splat, store, sub, xor,
+};
+
+/// The limbs of an element.
+const LIMBS: usize = 10;
+
+/// An element for each slot, indexed by limb and then by slot.
+#[derive(Clone, Copy)]
+#[repr(align(64))]
+pub(super) struct Elements(pub [[u64; SLOTS]; LIMBS]);
+
+/// Runs the body for each limb, in ten copies, so that every index is a constant.
+macro_rules! each_limb {
+    ($index:ident, $body:block) => {
+        each_limb!($index, $body, 0 1 2 3 4 5 6 7 8 9)
+    };
+    ($index:ident, $body:block, $($value:literal)+) => {
+        $({
+            let $index: usize = $value;
+            $body
+        })+
+    };
+}
+
+/// Returns the bits of a limb.
+const fn width(limb: usize) -> u32 {
+    26 - (limb % 2) as u32
+}
+
+/// Returns the largest value of a limb's width.
+const fn mask(limb: usize) -> u64 {
+    (1 << width(limb)) - 1
+}
+
+impl Elements {
+    /// Returns a number below 2^26 in every slot.
+    pub(super) fn small(number: u64) -> Self {
+        let mut limbs = [[0; SLOTS]; LIMBS];
+        limbs[0] = [number; SLOTS];
+        Elements(limbs)
+    }
+
+    /// Sets a slot to the 255 lower bits of a little-endian number.
+    pub(super) fn decode(&mut self, slot: usize, bytes: &[u8; 32]) {
+        let mut bytes = bytes.iter();
+        let mut bits = 0;
+        let mut count = 0;
+        for (limb, words) in self.0.iter_mut().enumerate() {
+            while count < width(limb) {
+                bits |= u64::from(*bytes.next().expect("ten limbs have 255 bits")) << count;
+                count += u8::BITS;
+            }
+            words[slot] = bits & mask(limb);
+            bits >>= width(limb);
+            count -= width(limb);
+        }
+    }
+
+    /// Writes the carried element of a slot as the least little-endian number of its class.
+    pub(super) fn encode(&self, slot: usize, bytes: &mut [u8; 32]) {
+        // The element is below twice the prime. It is no less than the prime if adding 19 to it
+        // reaches 2^255. Then the 19 is added in earnest, and that bit is left out.
+        let overflow =
+            (0..LIMBS).fold(19, |carry, limb| (self.0[limb][slot] + carry) >> width(limb));
+        let mut carry = 19 * overflow;
+        let mut bytes = bytes.iter_mut();
+        let mut bits = 0;
+        let mut count = 0;
+        for (limb, words) in self.0.iter().enumerate() {
+            let sum = words[slot] + carry;
+            carry = sum >> width(limb);
+            bits |= (sum & mask(limb)) << count;
+            count += width(limb);
+            while count >= u8::BITS {
+                *bytes.next().expect("ten limbs have 255 bits") = bits as u8;
+                bits >>= u8::BITS;
+                count -= u8::BITS;
+            }
+        }
+        *bytes.next().expect("seven bits are left") = bits as u8;
+    }
+}
+
+/// Sets `sum` to `a + b` and `difference` to `a - b`, for carried elements.
+#[inline]
+#[target_feature(enable = "avx512f")]
+pub(super) fn add_and_subtract([sum, difference]: [&mut Elements; 2], a: &Elements, b: &Elements) {
+    each_limb!(limb, {
+        store(&mut sum.0[limb], add(load(&a.0[limb]), load(&b.0[limb])));
+    });
+    subtract(difference, a, b);
+}
+
+/// Sets `out` to `a - b`, for carried elements.
+#[inline]
+#[target_feature(enable = "avx512f")]
+pub(super) fn subtract(out: &mut Elements, a: &Elements, b: &Elements) {
+    each_limb!(limb, {
+        // Adding twice the prime keeps every limb positive.
+        let prime = if limb == 0 { mask(0) - 18 } else { mask(limb) };
+        let raised = add(load(&a.0[limb]), splat(2 * prime));
+        store(&mut out.0[limb], sub(raised, load(&b.0[limb])));
+    });
+}
+
+/// Replaces `out` by `other` in the slots in which `choice` has all bits set. The other slots of
+/// `choice` must be zero.
+#[inline]
+#[target_feature(enable = "avx512f")]
+pub(super) fn replace_if(out: &mut Elements, other: &Elements, choice: Words) {
+    each_limb!(limb, {
+        let own = load(&out.0[limb]);
+        let change = and(xor(own, load(&other.0[limb])), choice);
+        store(&mut out.0[limb], xor(own, change));
+    });
+}
+
+/// Sets `out` to `a * factor + b`, for a factor below 2^17.
+#[inline]
+#[target_feature(enable = "avx512f")]
+pub(super) fn scale_and_add(out: &mut Elements, a: &Elements, factor: u64, b: &Elements) {
+    let mut columns = [splat(0); LIMBS];
+    each_limb!(limb, {
+        let product = multiply_halves(load(&a.0[limb]), splat(factor));
+        columns[limb] = add(product, load(&b.0[limb]));
+    });
+    carry(out, columns);
+}
+
+/// Sets `out` to `a * b`.
+///
+/// The product of limbs `i` and `j` belongs to column `i + j`. It counts twice if both are odd,
+/// because their widths then add up to one bit less. From column 10 on it wraps, times 19.
+///
+/// Neither this nor [`square`] is inlined, so that a step of the ladder fits into the processor's
+/// cache of decoded instructions.
+#[inline(never)]
+#[target_feature(enable = "avx512f")]
+pub(super) fn multiply(out: &mut Elements, a: &Elements, b: &Elements) {
+    let mut right = [splat(0); LIMBS];
+    let mut wrapped = right;
+    let mut columns = right;
+    each_limb!(j, {
+        right[j] = load(&b.0[j]);
+        wrapped[j] = multiply_opaquely(right[j], splat(19));
+    });
+    each_limb!(i, {
+        let left = load(&a.0[i]);
+        let twice = add(left, left);
+        each_limb!(j, {
+            let left = if i % 2 == 1 && j % 2 == 1 { twice } else { left };
+            let right = if i + j >= LIMBS { wrapped[j] } else { right[j] };
+            let column = &mut columns[(i + j) % LIMBS];
+            *column = add(*column, multiply_halves(left, right));
+        });
+    });
+    carry(out, columns);
+}
+
+/// Sets `out` to `a * a`. Each product of two different limbs is computed once, and doubled.
+#[inline(never)]
+#[target_feature(enable = "avx512f")]
+pub(super) fn square(out: &mut Elements, a: &Elements) {
+    let mut limbs = [splat(0); LIMBS];
+    let mut twice = limbs;
+    let mut wrapped = limbs;
+    let mut columns = limbs;
+    each_limb!(i, {
+        limbs[i] = load(&a.0[i]);
+        twice[i] = add(limbs[i], limbs[i]);
+        // An odd limb has a bit to spare, and so takes one of the product's factors of 2.
+        wrapped[i] = multiply_opaquely(limbs[i], splat(19 << (i % 2)));
+    });
+    each_limb!(i, {
+        each_limb!(j, {
+            if i <= j {
+                let wraps = i + j >= LIMBS;
+                let doublings = usize::from(i != j) + (i % 2) * (j % 2);
+                let (right, doublings) = match doublings {
+                    _ if wraps => (wrapped[j], doublings - j % 2),
+                    2 => (twice[j], 1),
+                    _ => (limbs[j], doublings),
+                };
+                let left = if doublings == 1 { twice[i] } else { limbs[i] };
+                let column = &mut columns[(i + j) % LIMBS];
+                *column = add(*column, multiply_halves(left, right));
+            }
+        });
+    });
+    carry(out, columns);
+}
+
+/// Stores columns below 2^63 as a carried element. Two chains of carries run side by side.
+#[inline]
+#[target_feature(enable = "avx512f")]
+fn carry(out: &mut Elements, mut columns: [Words; LIMBS]) {
+    each_limb!(limb, {
+        let mut excess = shift_right(columns[limb], width(limb));
+        columns[limb] = and(columns[limb], splat(mask(limb)));
+        if limb == LIMBS - 1 {
+            // Times 19. The excess is too long for `multiply_halves`.
+            excess = add(add(excess, shift_left(excess, 1)), shift_left(excess, 4));
+        }
+        let next = &mut columns[(limb + 1) % LIMBS];
+        *next = add(*next, excess);
+    }, 0 4 1 5 2 6 3 7 4 8 9 0);
+    each_limb!(limb, { store(&mut out.0[limb], columns[limb]) });
+}
