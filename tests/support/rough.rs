@@ -35,7 +35,10 @@ pub struct RoughService {
 impl RoughService {
     /// Starts a network with delay on every hop, the service, and its clients.
     pub fn start() -> RoughService {
-        RoughService::start_with(RoughOptions { delay: true, quiet: true }, Spec::default())
+        RoughService::start_with(
+            RoughOptions { delay: true, quiet: true, ..RoughOptions::default() },
+            Spec::default(),
+        )
     }
 
     /// As [`RoughService::start`]. The backend and the vanguards of `spec` are replaced.

@@ -92,7 +92,11 @@ impl Directory {
         );
         let add = |relay| add_relay(relay, has_cgo, &mut consensus);
         let microdescriptors = relays.iter().map(add).collect();
-        consensus.push_str("directory-footer\ndirectory-signature ");
+        // Every relay is a guard, an exit and a cache. Without these, arti weighs each with zero.
+        consensus.push_str(
+            "directory-footer\nbandwidth-weights Wbd=10000 Wdb=10000 Wed=10000 Wgd=10000 \
+             Wmd=10000\ndirectory-signature ",
+        );
         let signature = pem("SIGNATURE", &signing.sign(&Sha256::digest(&consensus))?);
         write!(consensus, "sha256 {authority} {signer}\n{signature}")?;
         Ok(Directory {

@@ -52,12 +52,10 @@ pub fn thread_cpu_seconds(pid: u32) -> HashMap<String, f64> {
     let mut threads = HashMap::new();
     let Ok(tasks) = std::fs::read_dir(format!("/proc/{pid}/task")) else { return threads };
     for task in tasks.flatten() {
-        let stat = std::fs::read_to_string(task.path().join("stat")).unwrap_or_default();
-        let Some((name, fields)) = stat.rsplit_once(") ") else { continue };
-        let name = name.split_once('(').map_or(name, |(_, name)| name).to_owned();
-        let ticks: f64 =
-            fields.split(' ').skip(11).take(2).filter_map(|field| field.parse::<f64>().ok()).sum();
-        *threads.entry(name).or_insert(0.0) += ticks / TICKS_PER_SECOND;
+        let read = |name| std::fs::read_to_string(task.path().join(name)).unwrap_or_default();
+        // Nanoseconds. The ticks of `stat` are too coarse for a thread that mostly sleeps.
+        let time = read("schedstat").split(' ').next().and_then(|ns| ns.parse::<f64>().ok());
+        *threads.entry(read("comm").trim().to_owned()).or_insert(0.0) += time.unwrap_or(0.0) / 1e9;
     }
     threads
 }

@@ -23,12 +23,14 @@ mod start;
 use std::time::Duration;
 
 use anyhow::Result;
+use rand::seq::IndexedRandom as _;
 
 pub use self::faults::Creates;
 pub use self::machine::Machine;
 pub use self::relay::RoughRelay;
 use self::roles::Role;
 use self::router::Router;
+use crate::far::lock;
 use crate::open_loop::Request;
 use crate::{Client, Lab};
 
@@ -44,6 +46,8 @@ pub struct RoughOptions {
     pub delay: bool,
     /// No progress on standard error.
     pub quiet: bool,
+    /// The builds after which C tor has learnt its circuit timeout (`cbtmincircs`), if not 100.
+    pub timeout_builds_min: Option<u32>,
 }
 
 /// A running rough network. Dropping it ends all its processes.
@@ -89,6 +93,32 @@ impl Rough {
     /// Returns the two guards and the spare one.
     pub fn all_guards(&self) -> impl Iterator<Item = &RoughRelay> {
         self.guards().iter().chain([self.spare_guard()])
+    }
+
+    /// Moves each relay that is in a role to a random region, as if a service had drawn others.
+    pub fn draw_regions(&self) {
+        for relay in self.relays.iter().filter(|relay| !relay.role.is_common()) {
+            let region = start::REGIONS.choose(&mut rand::rng()).expect("there are regions");
+            lock(&relay.host.uplink).region = *region;
+        }
+    }
+
+    /// Returns the relays to which the guards have sent bytes, those with the most first.
+    pub fn second_hops(&self) -> Vec<&RoughRelay> {
+        let bytes_to = |relay: &RoughRelay| -> usize {
+            let sent = |guard: &RoughRelay| {
+                lock(&guard.host.uplink).sent_bytes.get(&relay.host.address).copied()
+            };
+            self.all_guards().filter_map(sent).sum()
+        };
+        let mut hops = Vec::from_iter(self.relays.iter().filter(|relay| bytes_to(relay) > 0));
+        hops.sort_by_cached_key(|relay| std::cmp::Reverse(bytes_to(relay)));
+        hops
+    }
+
+    /// Empties [`Rough::second_hops`].
+    pub fn forget_second_hops(&self) {
+        self.all_guards().for_each(|guard| lock(&guard.host.uplink).sent_bytes.clear());
     }
 
     /// Starts C tor clients on a new machine, whose processes end with the result's first part.

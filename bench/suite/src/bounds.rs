@@ -4,16 +4,17 @@
 mod file;
 
 use std::collections::BTreeSet;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
 use anyhow::{Context as _, Result};
 
+use self::file::Bound;
 use crate::bench::{AGAIN, C_TOR, C_TORS};
 use crate::sample::{Sample, Summary, summary};
 use crate::subject::{Kind, OTHER};
 use crate::suites::{
     builds, bytes, clients, dashboards, far, flood, hydra, memory, moves, nodes, plane, rendezvous,
-    rough, start, steady, users, wire,
+    rough, scale, start, steady, users, wire,
 };
 
 /// The file of bounds, from the root of the repository.
@@ -34,8 +35,8 @@ struct Rule {
 pub struct Verdict {
     /// Its name.
     pub name: String,
-    /// What may not be exceeded.
-    pub at_most: f64,
+    /// Its limit.
+    pub bound: Bound,
     /// What was measured; no number when every round was void.
     pub measured: f64,
     /// By how much that differs between the two equal peers of the run; 0 where it has no peer.
@@ -48,7 +49,7 @@ impl Verdict {
     /// Whether the bound holds, or is missed by no more than the run's noise.
     pub fn holds(&self) -> bool {
         // A value that is no number holds no bound.
-        self.measured <= self.at_most + self.noise
+        self.bound.miss(self.measured) <= self.noise
     }
 }
 
@@ -110,29 +111,8 @@ fn rules_of_plane() -> [Rule; 5] {
     ]
 }
 
-/// How long clients wait for a service that is far from its guards.
-fn rules_of_far() -> [Rule; 3] {
-    fn ratio(samples: &[Sample], case: &str, figure: &str) -> Option<f64> {
-        to_c_tor(samples, far::NAME, case, &Kind::rustbalance(2), figure)
-    }
-    let suite = far::NAME;
-    [
-        Rule { name: "far.alone", suite, measure: |all| ratio(all, far::ALONE, far::FIRST_BYTE) },
-        Rule {
-            name: "far.together",
-            suite,
-            measure: |all| ratio(all, far::TOGETHER, far::FIRST_BYTE),
-        },
-        Rule {
-            name: "far.download",
-            suite,
-            measure: |all| ratio(all, far::DOWNLOAD, far::SPEED).map(f64::recip),
-        },
-    ]
-}
-
 /// The bounds beside the binary of `--other`.
-fn rules_of_other() -> [Rule; 9] {
+fn rules_of_other() -> [Rule; 6] {
     fn ratio(samples: &[Sample], suite: &str, case: &str, figure: &str) -> Option<f64> {
         let median = |subjects| Some(summary(samples, suite, case, subjects, figure)?.median);
         Some(median(&builds::SUBJECTS[..1])? / median(&builds::SUBJECTS[1..])?)
@@ -142,12 +122,6 @@ fn rules_of_other() -> [Rule; 9] {
     }
     fn memory(samples: &[Sample], case: &str) -> Option<f64> {
         ratio(samples, users::NAME, case, users::MEMORY)
-    }
-    fn wait(samples: &[Sample], case: &str, figure: &str) -> Option<f64> {
-        let of = |subjects: &[&str]| summary(samples, far::NAME, case, subjects, figure);
-        let other = Kind::OtherBinary(PathBuf::new()).name();
-        let again = format!("{other}{AGAIN}");
-        Some(of(&[&Kind::DEFAULT.name()])?.median / of(&[&other, &again])?.median)
     }
     let rule = |name, suite, measure| Rule { name, suite, measure };
     [
@@ -159,11 +133,6 @@ fn rules_of_other() -> [Rule; 9] {
         }),
         rule("users.default", users::NAME, |all| memory(all, users::DEFAULT)),
         rule("users.single-onion", users::NAME, |all| memory(all, users::SINGLE_ONION)),
-        rule("far.other-alone", far::NAME, |all| wait(all, far::ALONE, far::FIRST_BYTE)),
-        rule("far.other-together", far::NAME, |all| wait(all, far::TOGETHER, far::FIRST_BYTE)),
-        rule("far.other-download", far::NAME, |all| {
-            wait(all, far::DOWNLOAD, far::SPEED).map(f64::recip)
-        }),
     ]
 }
 
@@ -294,7 +263,7 @@ fn rules_beside() -> [Beside; 13] {
 /// Each bound's name and suite, and what was measured of it, if something was.
 fn measured(samples: &[Sample]) -> Vec<(&'static str, &'static str, Option<f64>)> {
     let rules = rules_of_default().into_iter().chain(rules_of_circuits()).chain(rules_of_tor());
-    let rules = rules.chain(rules_of_far()).chain(rules_of_other());
+    let rules = rules.chain(rules_of_other());
     let rules = rules.chain(rules_of_plane()).chain(rules_of_moves()).chain(rules_of_wire());
     let rules = rules.map(|rule| (rule.name, rule.suite, (rule.measure)(samples)));
     let beside = rules_beside().into_iter();
@@ -302,7 +271,9 @@ fn measured(samples: &[Sample]) -> Vec<(&'static str, &'static str, Option<f64>)
     let steady = steady::figures::bounded(samples).map(|(name, value)| (name, steady::NAME, value));
     let flood = flood::far::bounded(samples).map(|(name, value)| (name, flood::NAME, value));
     let rough = rough::figures::bounded(samples).map(|(name, value)| (name, rough::NAME, value));
-    rules.chain(beside).chain(steady).chain(rough).chain(flood).collect()
+    let far = far::figures::bounded(samples).map(|(name, value)| (name, far::NAME, value));
+    let scale = scale::figures::bounded(samples).map(|(name, value)| (name, scale::NAME, value));
+    rules.chain(beside).chain(steady).chain(rough).chain(flood).chain(far).chain(scale).collect()
 }
 
 /// The A/A difference of each figure of [`measured`]: the figure with only the first of two equal
@@ -438,13 +409,15 @@ pub fn check(samples: &[Sample], suites: &[&str], path: &Path) -> Result<Vec<Ver
         if !suites.contains(&suite) || (suite == steady::NAME && measured.is_none()) {
             continue;
         }
-        let at_most = *bounds
+        let bound = *bounds
             .get(name)
             .with_context(|| format!("{} has no bound `{name}`", path.display()))?;
         // What could not be measured, since every round was void, does not hold.
         let measured = measured.unwrap_or(f64::NAN);
-        let lacks_other = !has_other && rules_of_other().iter().any(|rule| rule.name == name);
-        verdicts.push(Verdict { name: name.to_owned(), at_most, measured, noise, lacks_other });
+        let needs_other =
+            name.starts_with("far.other-") || rules_of_other().iter().any(|rule| rule.name == name);
+        let lacks_other = needs_other && !has_other;
+        verdicts.push(Verdict { name: name.to_owned(), bound, measured, noise, lacks_other });
     }
     Ok(verdicts)
 }
@@ -453,17 +426,17 @@ pub fn check(samples: &[Sample], suites: &[&str], path: &Path) -> Result<Vec<Ver
 mod tests {
     use std::path::Path;
 
-    use super::{C_TORS, FILE, Kind, Sample, Verdict, builds, check, far, wire};
+    use super::{Bound, C_TORS, FILE, Kind, Sample, Verdict, builds, check, far, wire};
 
     #[test]
     fn a_bound_is_missed_only_by_more_than_the_difference_of_equal_peers() {
         let holds = |ours: f64, peers: [f64; 2]| {
             let sample = |(subject, ms): (&str, f64)| Sample {
                 suite: far::NAME,
-                case: far::ALONE.to_owned(),
+                case: far::VISITS.to_owned(),
                 subject: subject.to_owned(),
                 round: 0,
-                values: [(far::FIRST_BYTE, ms)].into(),
+                values: [(far::FIRST_PAGE, ms)].into(),
                 void: None,
             };
             let name = Kind::rustbalance(2).name();
@@ -499,15 +472,17 @@ mod tests {
 
     #[test]
     fn no_number_holds_no_bound() {
-        let verdict = |measured| Verdict {
-            name: String::new(),
-            at_most: 1.0,
-            measured,
-            noise: 0.0,
-            lacks_other: false,
+        let holds = |bound, measured| {
+            Verdict { name: String::new(), bound, measured, noise: 0.0, lacks_other: false }.holds()
         };
-        assert!(verdict(1.0).holds());
-        assert!(!verdict(1.01).holds());
-        assert!(!verdict(f64::NAN).holds());
+        let figures = [0.99, 1.0, 1.01, f64::NAN];
+        assert_eq!(
+            figures.map(|figure| holds(Bound::AtMost(1.0), figure)),
+            [true, true, false, false]
+        );
+        assert_eq!(
+            figures.map(|figure| holds(Bound::AtLeast(1.0), figure)),
+            [false, true, true, false]
+        );
     }
 }

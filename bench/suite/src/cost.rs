@@ -29,6 +29,16 @@ impl Tree {
         private + shared.values().sum::<u64>()
     }
 
+    /// The part of that memory which no file holds, and which the kernel therefore cannot drop.
+    pub fn anonymous_bytes(&self) -> u64 {
+        let of_process = |pid| {
+            let text = std::fs::read_to_string(format!("/proc/{pid}/smaps_rollup")).ok()?;
+            let line = text.lines().find_map(|line| line.strip_prefix("Anonymous:"))?;
+            Some(1024 * line.split_whitespace().next()?.parse::<u64>().ok()?)
+        };
+        self.pids().into_iter().filter_map(of_process).sum()
+    }
+
     /// Every process of it that runs now.
     pub fn pids(&self) -> Vec<u32> {
         let mut found = Vec::new();
@@ -160,11 +170,13 @@ mod tests {
             std::thread::yield_now();
         }
         let one = Tree { roots: vec![ids[0]] }.memory_bytes();
+        let anonymous = Tree { roots: vec![ids[0]] }.anonymous_bytes();
         let both = Tree { roots: ids.to_vec() }.memory_bytes();
         for child in &mut pair {
             child.kill().expect("it runs");
             child.wait().expect("it ended");
         }
+        assert!((1..one / 2).contains(&anonymous), "most of it is libc: {anonymous} of {one}");
         assert!(one > 500_000, "libc alone has more: {one}");
         assert!(both > one && both < one * 3 / 2, "{one} and {both}");
     }

@@ -1,6 +1,7 @@
 //! A RustBalance process with a far end of its own (`bench/far-end`) in place of the lab.
 //!
-//! The data cores have the first CPU, and the far end with its backend has the last.
+//! The data cores have the first CPU or all but the last, and the far end with its backend has the
+//! last.
 
 use std::cell::RefCell;
 use std::io::{BufRead as _, BufReader, Lines, Write as _};
@@ -29,6 +30,10 @@ pub struct Setup {
     pub relays: usize,
     /// Instances of the service.
     pub instances: usize,
+    /// Its Tor stacks.
+    pub stacks: usize,
+    /// Whether all its data cores run on the first CPU.
+    pub shares_one_cpu: bool,
     /// The service's paths.
     pub mode: Mode,
     /// Whether the relays offer CGO.
@@ -74,7 +79,16 @@ pub fn program(site: &Site) -> Result<PathBuf> {
 impl Setup {
     /// One instance, and so many relays without CGO.
     pub const fn new(mode: Mode, relays: usize) -> Setup {
-        Setup { relays, instances: 1, mode, has_cgo: false, has_pow: false, parameters: &[] }
+        Setup {
+            relays,
+            instances: 1,
+            stacks: 1,
+            shares_one_cpu: true,
+            mode,
+            has_cgo: false,
+            has_pow: false,
+            parameters: &[],
+        }
     }
 
     /// Checks the users' circuits in an answer of the far end.
@@ -126,12 +140,15 @@ impl FarEnd {
         for task in std::fs::read_dir(format!("/proc/{}/task", far.child.id()))? {
             sched_setaffinity(Pid::from_raw(task?.file_name().to_string_lossy().parse()?), &last)?;
         }
+        let mut cores = vec![first];
+        cores.extend(cpus.filter(|_| !setup.shares_one_cpu));
         let tables = format!(
             "[[service]]\nname = \"main\"\n[[service.port]]\nvirtual = {WEB}\nbackends = [{}]\n\
-             {}[turbo]\ninstances = {}\ncores = [{first}]\n{}{}",
+             {}[turbo]\ninstances = {}\nstacks = {}\ncores = {cores:?}\n{}{}",
             network["backend"],
             if setup.has_pow { "[service.pow]\nenabled = true\n" } else { "" },
             setup.instances,
+            setup.stacks,
             match setup.mode {
                 Mode::Full => "",
                 Mode::Lite => "[arti.vanguards]\nmode = \"lite\"\n",
@@ -249,7 +266,10 @@ impl FarEnd {
     }
 
     /// Give a command, and wait for its answer.
-    fn ask(&self, command: &Value) -> Result<Value> {
+    ///
+    /// # Errors
+    /// When a user fails.
+    pub fn ask(&self, command: &Value) -> Result<Value> {
         // Where it has ended, its last line tells why.
         let _ = writeln!(self.child.stdin.as_ref().context("it is piped")?, "{command}");
         self.answer()

@@ -12,6 +12,7 @@ mod far_end;
 mod inside;
 mod plane;
 mod plot;
+mod quota;
 mod report;
 mod sample;
 mod site;
@@ -40,7 +41,7 @@ use self::suites::{
 ///
 /// Brings a private Tor network up on this machine, lets the subjects take turns, and writes raw
 /// data (JSON lines), a report and pictures to a new directory. Nothing touches the public Tor
-/// network. Without SUITE all suites run; with --quick all but the last twelve.
+/// network. Without SUITE all suites run; with --quick all but the last thirteen.
 #[derive(Parser)]
 #[command(
     name = "bench/run",
@@ -88,6 +89,8 @@ struct Arguments {
     suites: Vec<Suite>,
     #[command(flatten)]
     steady: steady::Options,
+    #[command(flatten)]
+    scale: scale::Options,
 }
 
 /// A suite.
@@ -105,9 +108,9 @@ enum Suite {
     Flood,
     /// Start to first served request, and a restart under clients
     Start,
-    /// A mix that holds the model of costs to account, and what it predicts
+    /// 1, 4 and 16 instances at the far end, each with a CPU quota, and C tor; as root
     Scale,
-    /// First byte and download of a service that is 75 ms from its guards; as root
+    /// A visitor's seconds, with a delay on every hop; as root
     Far,
     /// From listeners to backends without Tor, beside HAProxy and nginx
     Plane,
@@ -168,8 +171,7 @@ impl Suite {
             Suite::Memory => memory::steps(level),
             Suite::Flood => flood::steps(level) + flood::far::steps(rounds),
             Suite::Start => start::steps(level),
-            Suite::Scale => rounds,
-            Suite::Far => far::steps(rounds),
+            Suite::Scale => scale::steps(level, &arguments.scale, arguments.rounds),
             Suite::Plane => suite::plane::steps(level),
             Suite::Dashboards => dashboards::steps(rounds),
             Suite::Nodes | Suite::Hydra => nodes::steps(rounds),
@@ -179,7 +181,7 @@ impl Suite {
             Suite::Builds => builds::steps(level, rounds),
             Suite::Users => users::steps(level),
             Suite::Steady => steady::steps(level, &arguments.steady),
-            Suite::Rough => 1,
+            Suite::Far | Suite::Rough => 1,
         }
     }
 }
@@ -222,6 +224,7 @@ fn chosen_suites(arguments: &Arguments, level: Level) -> Vec<Suite> {
         // Each of these takes minutes of a quarter of an hour, and few changes concern it.
         true if level == Level::Quick => {
             let left_out = [
+                Suite::Scale,
                 Suite::Far,
                 Suite::Plane,
                 Suite::Dashboards,
@@ -265,8 +268,9 @@ fn run(arguments: &Arguments) -> Result<bool> {
     let commit = arguments.other_commit.as_deref();
     let second = other.as_deref().map(|path| Binary { name: OTHER, path, commit });
     binaries::write(out, [own].into_iter().chain(second))?;
-    if suites == [Suite::Rough] {
-        let samples = run_rough_alone(out, level, arguments, &absolute(&arguments.rustbalance)?)?;
+    if let [suite @ (Suite::Far | Suite::Rough)] = suites[..] {
+        let binaries = (&*absolute(&arguments.rustbalance)?, other.as_deref());
+        let samples = run_alone(suite, out, level, arguments, binaries)?;
         return Ok(report(out, report::Run { samples: &samples, level })? || !arguments.check);
     }
     // Vanguards full need more relays than the small lab has; the far end brings its own.
@@ -287,16 +291,32 @@ fn run(arguments: &Arguments) -> Result<bool> {
     Ok(!failed && (holds || !arguments.check))
 }
 
-/// Run `rough`, which has its own network, without a second lab that would take CPU time from it.
-fn run_rough_alone(
+/// Run `far` or `rough`, each of which has its own network, and give each sample to `record`.
+fn run_on_rough_network(
+    suite: Suite,
+    level: Level,
+    arguments: &Arguments,
+    binaries: (&Path, Option<&Path>),
+    record: &mut dyn FnMut(Sample) -> Result<()>,
+) -> Result<()> {
+    if suite == Suite::Far {
+        far::run(level, arguments.rounds, binaries, record)
+    } else {
+        rough::run(level, &arguments.steady, binaries.0, record)
+    }
+}
+
+/// Run such a suite without a second lab, which would take CPU time from it.
+fn run_alone(
+    suite: Suite,
     out: &Path,
     level: Level,
     arguments: &Arguments,
-    binary: &Path,
+    binaries: (&Path, Option<&Path>),
 ) -> Result<Vec<Sample>> {
     let mut raw = std::fs::File::create_new(out.join("raw.jsonl"))?;
     let mut samples = Vec::new();
-    rough::run(level, &arguments.steady, binary, &mut |sample| {
+    run_on_rough_network(suite, level, arguments, binaries, &mut |sample| {
         sample.write(&mut raw)?;
         samples.push(sample);
         Ok(())
@@ -338,7 +358,7 @@ fn run_suites(
             Suite::Start => start::run(bench)?,
             Suite::Memory => memory::run(bench)?,
             Suite::Clients => clients::run(bench)?,
-            Suite::Far => far::run(bench, rounds, other.as_ref())?,
+            Suite::Scale => scale::run(bench, &arguments.scale, arguments.rounds)?,
             Suite::Plane => suite::plane::run(bench)?,
             Suite::Dashboards => dashboards::run(bench, rounds)?,
             Suite::Nodes => nodes::run(bench, rounds)?,
@@ -349,16 +369,18 @@ fn run_suites(
             Suite::Builds => builds::run(bench, rounds, other_binary)?,
             Suite::Users => users::run(bench, other_binary)?,
             Suite::Steady => steady::run(bench, &arguments.steady, arguments.rounds)?,
-            Suite::Rough => {
-                let binary = bench.site.rustbalance.clone();
-                rough::run(bench.level, &arguments.steady, &binary, &mut |one| bench.record(one))?;
-                bench.step(rough::NAME);
+            Suite::Far | Suite::Rough => {
+                let binaries = (&*bench.site.rustbalance.clone(), other_binary);
+                run_on_rough_network(*suite, bench.level, arguments, binaries, &mut |one| {
+                    bench.record(one)
+                })?;
+                bench.step(suite.name());
             }
             Suite::Flood => flood::far::run(bench, rounds)?,
-            Suite::Bytes | Suite::Rendezvous | Suite::Scale => {}
+            Suite::Bytes | Suite::Rendezvous => {}
         }
     }
-    let shared = [Suite::Bytes, Suite::Rendezvous, Suite::Scale, Suite::Flood];
+    let shared = [Suite::Bytes, Suite::Rendezvous, Suite::Flood];
     if !suites.iter().any(|suite| shared.contains(suite)) {
         return Ok(());
     }
@@ -366,8 +388,8 @@ fn run_suites(
     let mut subjects: Vec<Subject> = bench.start(&kinds)?;
     bench.measure_idle()?;
     for suite in shared.into_iter().filter(|suite| suites.contains(suite)) {
-        if matches!(suite, Suite::Scale | Suite::Flood) {
-            // One of a kind: the model is of these, and what a flood does depends little on stacks.
+        if suite == Suite::Flood {
+            // One of a kind: what a flood does depends little on stacks.
             let (ours, all) = (Kind::rustbalance(2).name(), Kind::Classic { daemons: 2 }.name());
             let few = [&Kind::DEFAULT.name(), C_TORS[0], C_TORS[1], &ours, &all];
             subjects.retain(|one| bench.level == Level::Smoke || few.contains(&&*one.name));
@@ -375,23 +397,8 @@ fn run_suites(
         match suite {
             Suite::Bytes => bytes::run(bench, &subjects, rounds)?,
             Suite::Rendezvous => rendezvous::run(bench, &subjects, rounds)?,
-            Suite::Scale => scale::run(bench, &subjects, rounds)?,
             Suite::Flood => flood::run(bench, &subjects)?,
-            Suite::Start
-            | Suite::Memory
-            | Suite::Clients
-            | Suite::Nodes
-            | Suite::Hydra
-            | Suite::Moves
-            | Suite::Far
-            | Suite::Plane
-            | Suite::Dashboards
-            | Suite::Tuning
-            | Suite::Wire
-            | Suite::Builds
-            | Suite::Users
-            | Suite::Steady
-            | Suite::Rough => {}
+            _ => unreachable!("{suite:?} shares no subjects"),
         }
     }
     Ok(())

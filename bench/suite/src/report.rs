@@ -13,7 +13,7 @@ use crate::bounds::Verdict;
 use crate::plot::{self, Bar};
 use crate::sample::{Sample, Summary, summary};
 use crate::subject::Kind;
-use crate::suites::{builds, bytes, clients, memory, rendezvous, rough, scale, steady, wire};
+use crate::suites::{builds, bytes, far, memory, rendezvous, rough, scale, steady, wire};
 
 /// What a report is made of.
 #[derive(Clone, Copy, Debug)]
@@ -53,10 +53,8 @@ pub fn write(dir: &Path, run: Run<'_>, verdicts: &[Verdict], command: &str) -> R
     text.push_str(&wire::report(samples));
     text.push_str(&steady::figures::report(dir, samples)?);
     text.push_str(&rough::figures::report(dir, samples)?);
-    text.push_str("\n## What larger machines would carry\n\n");
-    let scale = scale::report(samples, run.level);
-    text.push_str(if scale.is_empty() { "The suites for it were not run.\n" } else { &scale });
-    text.push_str(&claims(run));
+    text.push_str(&far::figures::report(samples));
+    text.push_str(&scale::figures::report(samples));
     text.push_str("\n## Every figure\n\nMedian (least to most) of the rounds that count.\n");
     text.push_str(&tables(samples));
     text.push_str(&void(samples));
@@ -241,53 +239,19 @@ fn cheaper(of: Option<Summary>, to: Option<Summary>) -> String {
 
 /// The bounds.
 fn bounds(verdicts: &[Verdict]) -> String {
-    let mut text =
-        "| bound | measured | at most | holds | A/A |\n|---|---|---|---|---|\n".to_owned();
+    let mut text = "| name | measured | bound | holds | A/A |\n|---|---|---|---|---|\n".to_owned();
     for verdict in verdicts {
-        let Verdict { name, measured, at_most, noise, lacks_other } = verdict;
+        let Verdict { name, measured, bound, noise, lacks_other } = verdict;
         if *lacks_other {
-            let _ =
-                writeln!(text, "| `{name}` | not measured | {at_most:.2} | needs `--other` | - |");
+            let _ = writeln!(text, "| `{name}` | not measured | {bound} | needs `--other` | - |");
             continue;
         }
         let holds = match verdict.holds() {
-            true if measured <= at_most => "yes",
+            true if bound.miss(*measured) <= 0.0 => "yes",
             true => "within the noise",
             false => "**NO**",
         };
-        let _ =
-            writeln!(text, "| `{name}` | {measured:.2} | {at_most:.2} | {holds} | {noise:.2} |");
-    }
-    text
-}
-
-/// Claims of the feature plan, beside what was measured here and what follows from it.
-fn claims(run: Run<'_>) -> String {
-    let samples = run.samples;
-    let ours = Kind::rustbalance(2).name();
-    let model = scale::Model::of(samples, &[&ours], run.level);
-    let Some(model) = model else { return String::new() };
-    let one = Kind::rustbalance(1).name();
-    let case = clients::case_name(run.level);
-    let kb = summary(samples, clients::NAME, &case, &[&one], "memory_kb_per_circuit");
-    let mut text = "\n## The plan's claims\n\nUsers are circuits that are held open; Mbps are \
-        payload through Tor's cryptography (HTTP is the backend's work and is not in it).\n\n\
-        | cores | claimed users | memory they would take, GB | claimed Mbps | Mbps *predicted* by \
-        this machine's cores |\n|---|---|---|---|---|\n"
-        .to_owned();
-    for (cores, users, mbps) in [(1, 2000, 60), (4, 8000, 240), (16, 32_000, 1000)] {
-        let memory =
-            kb.map_or("-".to_owned(), |kb| format!("{:.1}", kb.median * f64::from(users) / 1e6));
-        let predicted = model.gbps(f64::from(cores)) * 1e3;
-        let _ = writeln!(text, "| {cores} | {users} | {memory} | {mbps} | *{predicted:.0}* |");
-    }
-    if let Some(kb) = kb {
-        let held = clients::held(run.level);
-        let _ = writeln!(
-            text,
-            "\nMeasured: {held} circuits on one core at {:.0} kB each, all of them served.",
-            kb.median
-        );
+        let _ = writeln!(text, "| `{name}` | {measured:.2} | {bound} | {holds} | {noise:.2} |");
     }
     text
 }

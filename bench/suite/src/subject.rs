@@ -222,16 +222,11 @@ impl Subject {
         inside::status(&site.rustbalance, config)
     }
 
-    /// What it does inside, where it can be asked: RustBalance says, C tor does not.
-    ///
-    /// # Errors
-    /// When it does not answer.
-    pub fn inside(&self, site: &Site) -> Result<Option<Inside>> {
+    /// The CPU time of its threads, if it is one RustBalance process.
+    pub fn inside(&self) -> Option<Inside> {
         match (&self.again, &self.child) {
-            (Again::RustBalance(config, _), Some(child)) => {
-                Inside::look(&site.rustbalance, config, child.id()).map(Some)
-            }
-            _ => Ok(None),
+            (Again::RustBalance(..), Some(child)) => Some(Inside::look(child.id())),
+            _ => None,
         }
     }
 

@@ -49,6 +49,11 @@ impl Machine {
         lock(&self.host.uplink).drops = drops;
     }
 
+    /// Lets the machine send no more than so many bytes a second, with a queue of 50 ms.
+    pub fn limit_uplink(&self, bytes_per_second: u32) {
+        lock(&self.host.uplink).bytes_per_second = Some(bytes_per_second);
+    }
+
     /// Drops all packets for a time, and returns at its end.
     pub fn drop_for(&self, time: Duration) {
         self.drop_packets(true);

@@ -85,6 +85,14 @@ impl Rough {
     /// # Errors
     /// When the files cannot be written.
     pub fn assign_roles(&self, state_dir: &Path) -> Result<()> {
+        self.assign_roles_with(state_dir, &Vec::from_iter(self.vanguards(2)))
+    }
+
+    /// As [`Rough::assign_roles`], with these relays as the second layer.
+    ///
+    /// # Errors
+    /// When the files cannot be written.
+    pub fn assign_roles_with(&self, state_dir: &Path, second: &[&RoughRelay]) -> Result<()> {
         let dir = state_dir.join("arti/state/state");
         std::fs::DirBuilder::new().recursive(true).mode(0o700).create(&dir)?;
         let id = |relay: &RoughRelay| json!({ "ed25519": relay.ed25519, "rsa": relay.fingerprint });
@@ -103,11 +111,10 @@ impl Rough {
         });
         std::fs::write(dir.join("guards.json"), guards.to_string())?;
         let until = SystemTime::now() + VANGUARD_LIFE;
-        let layer = |layer| -> Vec<Value> {
-            let vanguard = |relay| json!({ "id": id(relay), "when": until });
-            self.vanguards(layer).iter().map(vanguard).collect()
-        };
-        let vanguards = json!({ "l2_vanguards": layer(2), "l3_vanguards": layer(3) });
+        let vanguard = |relay| json!({ "id": id(relay), "when": until });
+        let second = Vec::from_iter(second.iter().copied().map(vanguard));
+        let third = Vec::from_iter(self.vanguards(3).iter().map(vanguard));
+        let vanguards = json!({ "l2_vanguards": second, "l3_vanguards": third });
         Ok(std::fs::write(dir.join("vanguards.json"), vanguards.to_string())?)
     }
 
@@ -117,6 +124,21 @@ impl Rough {
     /// # Errors
     /// When it does not start.
     pub fn c_tor(&self, machine: &Machine, ports: Vec<(u16, String)>) -> Result<OnionService> {
+        self.c_tor_with(machine, ports, &Vec::from_iter(self.vanguards(2)), self.vanguards(3))
+    }
+
+    /// As [`Rough::c_tor`], with these layers of vanguards. Without a third layer, its paths are
+    /// those of vanguards lite.
+    ///
+    /// # Errors
+    /// When it does not start.
+    pub fn c_tor_with(
+        &self,
+        machine: &Machine,
+        ports: Vec<(u16, String)>,
+        second: &[&RoughRelay],
+        third: &[RoughRelay],
+    ) -> Result<OnionService> {
         let since = self.consensus_date()?;
         let mut state = String::new();
         for (index, guard) in self.all_guards().enumerate() {
@@ -127,11 +149,13 @@ impl Rough {
                 guard.fingerprint, guard.nickname
             )?;
         }
-        let extra = format!(
-            "LearnCircuitBuildTimeout 1\nHSLayer2Nodes {}\nHSLayer3Nodes {}",
-            fingerprints(self.vanguards(2)),
-            fingerprints(self.vanguards(3))
+        let mut extra = format!(
+            "LearnCircuitBuildTimeout 1\nHSLayer2Nodes {}",
+            fingerprints(second.iter().copied())
         );
+        if !third.is_empty() {
+            write!(extra, "\nHSLayer3Nodes {}", fingerprints(third))?;
+        }
         let spec = OnionServiceSpec { ports, vanguards_lite: true, extra };
         machine.lab.onion_service_with_state(&spec, Some(&state))
     }

@@ -29,6 +29,8 @@ const HOSTS_MAX: usize = 200;
 const PACKET_BYTES_MAX: usize = 9000;
 /// Packets on their way; a further one is dropped.
 const PACKETS_MAX: usize = 50_000;
+/// A packet that would wait longer for a limited uplink is dropped.
+const QUEUE_TIME_MAX: Duration = Duration::from_millis(50);
 /// The thread ends at most so long after its router.
 const WAIT_MS_MAX: u16 = 200;
 
@@ -60,8 +62,6 @@ pub(super) struct Host {
     pub(super) address: Ipv4Addr,
     /// The host's owner and the router's thread read and write it.
     pub(super) uplink: Mutex<Uplink>,
-    /// An index of [`DELAY_MS`].
-    region: usize,
     /// The only way out.
     device: Tun,
 }
@@ -69,6 +69,14 @@ pub(super) struct Host {
 /// The state of a host's way to the router.
 #[derive(Default)]
 pub(super) struct Uplink {
+    /// An index of [`DELAY_MS`].
+    pub(super) region: usize,
+    /// The rate at which the host's packets leave, if that has a limit.
+    pub(super) bytes_per_second: Option<u32>,
+    /// When all packets that wait for that rate have left.
+    drained_at: Option<Instant>,
+    /// The bytes that were sent to each host.
+    pub(super) sent_bytes: BTreeMap<Ipv4Addr, usize>,
     /// Whether all packets vanish, in both directions.
     pub(super) drops: bool,
     /// The further time that each packet takes, in both directions.
@@ -108,8 +116,8 @@ impl Router {
             let index = u8::try_from(hosts.len())?;
             self.0.devices.add(&device, EpollEvent::new(EpollFlags::EPOLLIN, index.into()))?;
             let address = Ipv4Addr::new(10, FIRST_SUBNET + index, 0, 1);
-            let uplink = Mutex::default();
-            let host = Arc::new(Host { namespace, address, uplink, region, device });
+            let uplink = Mutex::new(Uplink { region, ..Uplink::default() });
+            let host = Arc::new(Host { namespace, address, uplink, device });
             hosts.push(Arc::clone(&host));
             host
         };
@@ -123,19 +131,35 @@ impl Router {
 
 impl Table {
     /// Returns a packet's destination and its time on the way, or `None` if it vanishes.
-    fn route(&self, from: &Host, packet: &[u8]) -> Option<(usize, Duration)> {
+    fn route(&self, from: &Host, packet: &[u8], now: Instant) -> Option<(usize, Duration)> {
         let (address, is_syn) = destination(packet)?;
         let index = usize::from(address.octets()[1].checked_sub(FIRST_SUBNET)?);
         let to = self.hosts.get(index).filter(|host| host.address == address)?;
+        let end = |uplink: &Uplink| (!uplink.drops).then_some((uplink.region, uplink.delay));
+        let mut uplink = lock(&from.uplink);
         if is_syn {
-            lock(&from.uplink).dialled.insert(address);
+            uplink.dialled.insert(address);
         }
-        let delay = |host: &Host| {
-            let uplink = lock(&host.uplink);
-            (!uplink.drops).then_some(uplink.delay)
-        };
-        let distance = if self.has_delay { DELAY_MS[from.region][to.region] } else { 0 };
-        Some((index, delay(from)? + Duration::from_millis(distance) + delay(to)?))
+        *uplink.sent_bytes.entry(address).or_default() += packet.len();
+        let (from_region, from_delay) = end(&uplink)?;
+        let queue_time = uplink.enqueue(packet.len(), now)?;
+        drop(uplink);
+        let (to_region, to_delay) = end(&lock(&to.uplink))?;
+        let distance = if self.has_delay { DELAY_MS[from_region][to_region] } else { 0 };
+        Some((index, queue_time + from_delay + Duration::from_millis(distance) + to_delay))
+    }
+}
+
+impl Uplink {
+    /// Returns the time until a packet has left, or `None` if the queue is full.
+    fn enqueue(&mut self, bytes: usize, now: Instant) -> Option<Duration> {
+        let Some(rate) = self.bytes_per_second else { return Some(Duration::ZERO) };
+        let wait = self.drained_at.map_or(Duration::ZERO, |at| at.saturating_duration_since(now));
+        (wait <= QUEUE_TIME_MAX).then(|| {
+            let time = wait + Duration::from_secs(bytes as u64) / rate;
+            self.drained_at = Some(now + time);
+            time
+        })
     }
 }
 
@@ -157,7 +181,7 @@ fn carry(router: &Weak<Shared>) {
             let from = &table.hosts[event.data() as usize];
             let Ok(length) = from.device.recv(&mut buffer) else { continue };
             let packet = &buffer[..length];
-            if let Some((to, delay)) = table.route(from, packet)
+            if let Some((to, delay)) = table.route(from, packet, now)
                 && on_the_way.len() < PACKETS_MAX
             {
                 sequence += 1;

@@ -23,7 +23,7 @@ use crate::{Lab, LabOptions, Progress, Record, Relay, Size, node, require, wait_
 /// Seconds between two consensuses. A time period is two hours.
 const VOTING_SECONDS: u32 = 300;
 /// The region of each relay in turn.
-const REGIONS: [usize; 10] = [0, 1, 0, 0, 1, 0, 0, 2, 0, 1];
+pub(super) const REGIONS: [usize; 10] = [0, 1, 0, 0, 1, 0, 0, 2, 0, 1];
 /// The weight of a common relay.
 const COMMON_WEIGHT: u32 = 1_000_000;
 /// The weight of any other relay.
@@ -46,7 +46,7 @@ impl Rough {
         crate::set_private(&dir)?;
         let keeper = Keeper::start(&dir, true)?;
         let router = Router::start()?;
-        let relays = configure(&dir, &keeper, &router)?;
+        let relays = configure(&dir, &keeper, &router, options)?;
         progress.tell("starting the relays");
         for group in [&relays[..AUTHORITIES], &relays[AUTHORITIES..]] {
             let children = group.iter().map(RoughRelay::spawn).collect::<Result<Vec<_>>>()?;
@@ -74,7 +74,12 @@ impl Rough {
 }
 
 /// Makes each relay's host, keys and torrc.
-fn configure(dir: &Path, keeper: &Keeper, router: &Router) -> Result<Vec<RoughRelay>> {
+fn configure(
+    dir: &Path,
+    keeper: &Keeper,
+    router: &Router,
+    options: RoughOptions,
+) -> Result<Vec<RoughRelay>> {
     let library = faults::compile(dir)?;
     let mut roles = Vec::new();
     let mut hosts = Vec::new();
@@ -95,7 +100,7 @@ fn configure(dir: &Path, keeper: &Keeper, router: &Router) -> Result<Vec<RoughRe
     }
     network::make_authority_keys(&relays)?;
     let own: Vec<String> =
-        relays.iter().zip(&roles).map(|(relay, role)| torrc(relay, *role)).collect();
+        relays.iter().zip(&roles).map(|(relay, role)| torrc(relay, *role, options)).collect();
     network::learn_identities(&mut relays, &own)?;
     let weight = |at: usize| if roles[at].is_common() { COMMON_WEIGHT } else { ROLE_WEIGHT };
     network::write_bandwidths(&relays, weight)?;
@@ -119,8 +124,11 @@ fn configure(dir: &Path, keeper: &Keeper, router: &Router) -> Result<Vec<RoughRe
 }
 
 /// Returns a relay's own lines. Of two lines with the same option, tor takes the second.
-fn torrc(relay: &Relay, role: Role) -> String {
-    let options = LabOptions { voting_seconds: Some(VOTING_SECONDS), ..LabOptions::default() };
+fn torrc(relay: &Relay, role: Role, options: RoughOptions) -> String {
+    let builds = options.timeout_builds_min.map(|builds| ("cbtmincircs".to_owned(), builds.into()));
+    let extra_params = Vec::from_iter(builds);
+    let options =
+        LabOptions { voting_seconds: Some(VOTING_SECONDS), extra_params, ..LabOptions::default() };
     let of_role = match role {
         Role::Authority => {
             // Each period has eight HSDirs, so with eight in all each one is responsible.

@@ -1,4 +1,4 @@
-//! The file of bounds: a name and a number on each line, `#` before a comment. Its tests hold
+//! The file of bounds: a name and a limit on each line, `#` before a comment. Its tests hold
 //! `docs/performance.md` to this file and to the reports under `perf/runs`.
 
 use std::collections::BTreeMap;
@@ -6,8 +6,36 @@ use std::path::Path;
 
 use anyhow::{Context as _, Result, bail};
 
-/// The most that may be measured, by the name of the bound.
-pub type Bounds = BTreeMap<String, f64>;
+/// The limit of a measured figure.
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub enum Bound {
+    /// Written as a number.
+    AtMost(f64),
+    /// Written as `at least` and a number.
+    AtLeast(f64),
+}
+
+/// Each bound, by its name.
+pub type Bounds = BTreeMap<String, Bound>;
+
+impl Bound {
+    /// Returns by how much a figure misses the bound: 0 or less if the bound holds.
+    pub fn miss(self, measured: f64) -> f64 {
+        match self {
+            Bound::AtMost(limit) => measured - limit,
+            Bound::AtLeast(limit) => limit - measured,
+        }
+    }
+}
+
+impl std::fmt::Display for Bound {
+    fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        match self {
+            Bound::AtMost(limit) => write!(formatter, "{limit:.2}"),
+            Bound::AtLeast(limit) => write!(formatter, "at least {limit:.2}"),
+        }
+    }
+}
 
 /// Read the file.
 ///
@@ -25,15 +53,18 @@ fn parse(text: &str) -> Result<Bounds> {
     for (number, line) in (1..).zip(text.lines()) {
         let line = line.split('#').next().unwrap_or_default();
         let words: Vec<&str> = line.split_whitespace().collect();
-        let (name, at_most) = match words[..] {
+        let limit =
+            |text: &str| text.parse().ok().filter(|limit: &f64| limit.is_finite() && *limit >= 0.0);
+        let (name, bound) = match words[..] {
             [] => continue,
-            [name, at_most] => (name, at_most.parse::<f64>().ok()),
+            [name, text] => (name, limit(text).map(Bound::AtMost)),
+            [name, "at", "least", text] => (name, limit(text).map(Bound::AtLeast)),
             _ => ("", None),
         };
-        let Some(at_most) = at_most.filter(|at_most| at_most.is_finite() && *at_most >= 0.0) else {
+        let Some(bound) = bound else {
             bail!("line {number}: write a name and a number from 0 up, as in `bytes.shared 1.6`");
         };
-        if bounds.insert(name.to_owned(), at_most).is_some() {
+        if bounds.insert(name.to_owned(), bound).is_some() {
             bail!("line {number}: `{name}` has a bound already");
         }
     }
@@ -45,7 +76,7 @@ mod tests {
     use std::collections::BTreeSet;
     use std::path::{Path, PathBuf};
 
-    use super::{Bounds, parse};
+    use super::{Bound, Bounds, parse};
     use crate::bounds::{FILE, measured};
 
     /// The page with the figures.
@@ -80,8 +111,14 @@ mod tests {
 
     #[test]
     fn a_bound_is_read_from_its_line_and_a_wrong_line_is_named() {
-        let bounds = parse("# x 1\n\nx.y  1.45 # why\n").expect("it is right");
-        assert_eq!(bounds, Bounds::from([("x.y".to_owned(), 1.45)]));
+        let bounds = parse("# x 1\n\nx.y  1.45 # why\nz at least 2").expect("it is right");
+        assert_eq!(
+            bounds,
+            Bounds::from([
+                ("x.y".to_owned(), Bound::AtMost(1.45)),
+                ("z".to_owned(), Bound::AtLeast(2.0))
+            ])
+        );
         for wrong in ["x", "x 1 2", "x one", "x -1", "x inf", "x NaN", "a 2"] {
             let error = parse(&format!("a 1\n{wrong}\n")).expect_err(wrong);
             assert!(error.to_string().starts_with("line 2: "), "{wrong}: {error}");
@@ -108,7 +145,7 @@ mod tests {
         let page = text(PAGE);
         let runs = rows(&page, "## Runs");
         for row in rows(&page, "## Bounds") {
-            let [name, _, at_most, figure] = row[..] else { panic!("{PAGE}: {row:?}") };
+            let [name, _, bound, figure] = row[..] else { panic!("{PAGE}: {row:?}") };
             if figure == NOT_MEASURED {
                 continue;
             }
@@ -119,13 +156,13 @@ mod tests {
                 text(link.split_once(')').expect("a link ends with a parenthesis").0)
             });
             let reports: String = reports.collect();
-            let at_most: f64 = at_most.parse().expect("a bound is a number");
+            let bound = parse(&format!("x {bound}")).expect(PAGE)["x"];
             let (figure, holds) = match figure.split_once(", ") {
                 Some((figure, "**missed**")) => (figure, "**NO**"),
                 Some(marked) => marked,
                 None => (figure, "yes"),
             };
-            let reported = format!("| {name} | {figure} | {at_most:.2} | {holds} |");
+            let reported = format!("| {name} | {figure} | {bound} | {holds} |");
             assert!(reports.contains(&reported), "no run of {suite} says {reported}");
         }
     }
@@ -133,9 +170,10 @@ mod tests {
     #[test]
     fn the_figures_of_the_readme_are_those_of_the_page() {
         let (readme, page) = (text("README.md"), text(PAGE));
-        let figures = rows(&page, "## Beside C tor");
-        for row in rows(&readme, "## Figures") {
-            assert!(figures.contains(&row), "{PAGE} does not have {row:?}");
+        let below = readme.split_once("\n## Figures").expect("the README has figures").1;
+        let section = below.split_once("\n## ").expect("another section follows").0;
+        for row in section.lines().filter(|line| line.starts_with('|')) {
+            assert!(page.lines().any(|line| line == row), "{PAGE} does not have {row}");
         }
     }
 

@@ -42,7 +42,7 @@ const SLOW_BYTES_PER_SECOND: usize = 16_000;
 const SLOW_ROUND_TRIP_MS: usize = 300;
 /// Holds each congestion window at two SENDMEs. A download of seconds then goes as a long one does
 /// after slow start: each SENDME releases 31 cells.
-const STEADY_WINDOW: &[(&str, i64)] = &[
+pub const STEADY_WINDOW: &[(&str, i64)] = &[
     ("cc_cwnd_init", 62),
     ("cc_cwnd_min", 62),
     ("cc_vegas_alpha_onion", 0),
@@ -209,11 +209,16 @@ fn slow_circuits(bench: &mut Bench, other: Option<&Path>, rounds: usize) -> Resu
     let (users, bytes) = bench.level.pick((4, 16_000), (2000, 100_000), (2000, 320_000));
     let setup = Setup { parameters: STEADY_WINDOW, ..DEFAULT };
     let group = Group::start(&bench.site, other, setup, users)?;
-    let command = json!({ "fetch_slowly": {
-        "first": 0, "users": users, "bytes": bytes, "per_second": 1000,
-        "path": { "round_trip_ms": SLOW_ROUND_TRIP_MS, "bytes_per_second": SLOW_BYTES_PER_SECOND },
-    } });
+    let command = fetch_slowly(users, bytes, 1000);
     group.interleave(bench, SLOW, rounds, |_, far, subject| {
         far.cost_of_bytes(subject, &command, users * bytes)
     })
+}
+
+/// Returns the far end's command for downloads on slow circuits, of which so many begin a second.
+pub fn fetch_slowly(users: usize, bytes: usize, per_second: usize) -> Value {
+    json!({ "fetch_slowly": {
+        "first": 0, "users": users, "bytes": bytes, "per_second": per_second,
+        "path": { "round_trip_ms": SLOW_ROUND_TRIP_MS, "bytes_per_second": SLOW_BYTES_PER_SECOND },
+    } })
 }

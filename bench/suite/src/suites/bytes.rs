@@ -100,7 +100,7 @@ fn transfer(
     // The circuits are there before the clock starts.
     let users = site.warm_up(&subject.onion, streams)?;
     let body = site.body(bytes)?;
-    let before = subject.inside(site)?;
+    let before = subject.inside();
     let ((), cost) = cost_of(&subject.tree, || {
         all_at_once(streams, streams, |at| match down {
             true => site.download(at, &subject.onion, &users[at], &body),
@@ -108,7 +108,7 @@ fn transfer(
         })
     })?;
     ensure!(cost.cpu_seconds > 0.0, "the subject's CPU time cannot be read");
-    let inside = match (before, subject.inside(site)?) {
+    let inside = match (before, subject.inside()) {
         (Some(before), Some(after)) => after.since(&before),
         _ => Values::new(),
     };

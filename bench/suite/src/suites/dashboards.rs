@@ -54,7 +54,7 @@ pub fn run(bench: &mut Bench, rounds: usize) -> Result<()> {
         let (streams, users) = (4, site.warm_up(&subject.onion, 4)?);
         let bytes = megabytes * 1_000_000 / streams;
         let body = site.body(bytes)?;
-        let seconds = data_cores(site, subject, || {
+        let seconds = data_cores(subject, || {
             all_at_once(streams, streams, |at| site.download(at, &subject.onion, &users[at], &body))
         })?;
         let nanoseconds = seconds * 1e9 / (bytes * streams) as f64;
@@ -65,7 +65,7 @@ pub fn run(bench: &mut Bench, rounds: usize) -> Result<()> {
     })?;
     let clients = bench.level.pick(4, 40, 80);
     bench.interleave(NAME, CLIENTS, rounds, &subjects, |site, subject| {
-        let seconds = data_cores(site, subject, || {
+        let seconds = data_cores(subject, || {
             all_at_once(clients, 4, |at| {
                 site.fetch_page(at, &subject.onion, &fresh_user()).map(|_| ())
             })
@@ -76,8 +76,8 @@ pub fn run(bench: &mut Bench, rounds: usize) -> Result<()> {
 }
 
 /// CPU seconds that the threads of data cores take while something happens.
-fn data_cores(site: &Site, subject: &Subject, what: impl FnOnce() -> Result<()>) -> Result<f64> {
-    let look = || subject.inside(site)?.context("only RustBalance can be asked");
+fn data_cores(subject: &Subject, what: impl FnOnce() -> Result<()>) -> Result<f64> {
+    let look = || subject.inside().context("only RustBalance has data cores");
     let before = look()?;
     what()?;
     Ok((look()?.data_cores().saturating_sub(before.data_cores())).as_secs_f64())

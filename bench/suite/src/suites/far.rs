@@ -1,96 +1,89 @@
-//! `far`: what clients see of a service that is 75 ms from its guards, each way, beside C tor at
-//! the same distance. It needs root, for the service's network namespace.
+//! `far`: the seconds that a visitor waits, beside C tor, with a delay on every hop. It needs root.
+//!
+//! A round is one *draw* of the guards' and vanguards' regions. All subjects start anew for it, and
+//! have the same guards, the same second layer of vanguards, and the same clients.
 
-use std::sync::{Mutex, PoisonError};
-use std::time::Instant;
+pub mod figures;
+mod stage;
+mod visits;
 
-use anyhow::{Context as _, Result};
-use rustbalance_lab::Latency;
-use rustbalance_lab::client::fresh_user;
+use std::path::Path;
 
-use crate::bench::{Bench, Level};
-use crate::sample::{Summary, Values};
-use crate::site::{Site, all_at_once};
-use crate::subject::{Kind, Subject};
+use anyhow::Result;
+
+use self::stage::{Program, Stage};
+use crate::bench::{AGAIN, C_TOR, C_TOR_AGAIN, Level};
+use crate::sample::{Sample, Values};
+use crate::subject::{Kind, OTHER};
 
 /// The suite's name.
 pub const NAME: &str = "far";
-/// New clients, one after another.
-pub const ALONE: &str = "a new client";
+/// New clients at a low, fixed rate.
+pub const VISITS: &str = "visits";
 /// New clients that come together.
-pub const TOGETHER: &str = "24 new clients at once";
-/// One stream on a circuit that is there.
-pub const DOWNLOAD: &str = "one download";
-/// The figure of new clients: the median time to the first byte.
-pub const FIRST_BYTE: &str = "first_byte_ms_p50";
-/// The figure of the download.
-pub const SPEED: &str = "megabits_per_second";
+const TOGETHER: &str = "24 new clients at once";
+/// Pages on open circuits, while downloads fill the service's uplink.
+const FULL_LINK: &str = "a page on a full link";
+/// The median time of a new client's first page.
+pub const FIRST_PAGE: &str = "first_page_ms_p50";
 
-/// Between a subject and the relays.
-const LATENCY: Latency = Latency::ms(75, 0);
+/// The name of RustBalance in [`FULL_LINK`].
+const SIXTEEN: &str = "RustBalance, 16 instances, vanguards full";
 
-/// Steps that it takes.
-pub fn steps(rounds: usize) -> usize {
-    3 * rounds
-}
-
-/// Measure, with an `other` subject besides the usual ones.
+/// Measures so many draws, and gives each sample to `record`.
 ///
 /// # Errors
-/// When a subject does not start, or results cannot be written.
-pub fn run(bench: &mut Bench, rounds: usize, other: Option<&Kind>) -> Result<()> {
+/// When the network or a subject does not start, or `record` fails.
+pub fn run(
+    level: Level,
+    draws: Option<usize>,
+    (binary, other): (&Path, Option<&Path>),
+    record: &mut dyn FnMut(Sample) -> Result<()>,
+) -> Result<()> {
     if !nix::unistd::geteuid().is_root() {
-        bench.say("far is left out: a network namespace needs root");
+        eprintln!("far is left out: a network namespace needs root");
         return Ok(());
     }
-    let (lab, far) = bench.site.lab.far(LATENCY)?;
-    for (_, backend) in bench.site.targets() {
-        far.reach(backend.parse()?)?;
+    let stage = Stage::start(level)?;
+    let ours = |binary, instances| Program::RustBalance { binary, instances };
+    let mut programs = vec![(Kind::DEFAULT.name(), ours(binary, 2))];
+    let mut on_full_link = vec![(SIXTEEN.to_owned(), ours(binary, level.pick(2, 16, 16)))];
+    if level != Level::Smoke {
+        let peers = [C_TOR, C_TOR_AGAIN].map(|name| (name.to_owned(), Program::CTor));
+        programs.extend(peers.clone());
+        on_full_link.extend(peers);
+        programs.extend(other.map(|other| (OTHER.to_owned(), ours(other, 2))));
+        programs.extend(
+            other
+                .filter(|_| level == Level::Full)
+                .map(|other| (format!("{OTHER}{AGAIN}"), ours(other, 2))),
+        );
+        on_full_link.extend(other.map(|other| (OTHER.to_owned(), ours(other, 16))));
     }
-    // Subjects start where the site's lab runs its commands.
-    let near = std::mem::replace(&mut bench.site.lab, lab);
-    let measured = measure(bench, rounds, other);
-    bench.site.lab = near;
-    measured
-}
-
-/// Start the subjects, and measure them in turns.
-fn measure(bench: &mut Bench, rounds: usize, other: Option<&Kind>) -> Result<()> {
-    let mut kinds = vec![Kind::rustbalance(2)];
-    // The small lab of a smoke run has too few relays for full vanguards.
-    if bench.level != Level::Smoke {
-        kinds.insert(0, Kind::DEFAULT);
-        kinds.extend([Kind::CTor, Kind::CTor]);
-        kinds.extend([other, other].into_iter().flatten().cloned());
+    let draws = draws.unwrap_or(level.pick(1, 3, 6));
+    for round in 0..draws {
+        let mut keep = |case: &str, subject: &str, values: Values| {
+            let (case, subject) = (case.to_owned(), subject.to_owned());
+            record(Sample { suite: NAME, case, subject, round, values, void: None })
+        };
+        eprintln!("{NAME}: draw {} of {draws}", round + 1);
+        stage.rough.draw_regions();
+        let (lite, second_layer) = stage.start_lite(&Kind::rustbalance(2).name(), binary)?;
+        let mut services = stage.start_all(&programs, &second_layer)?;
+        services.push(lite);
+        for (service, values) in services.iter().zip(visits::steady(&stage, &services)) {
+            keep(VISITS, &service.name, values)?;
+        }
+        for (service, values) in services.iter().zip(visits::together(&stage, &services)) {
+            keep(TOGETHER, &service.name, values)?;
+        }
+        drop(services);
+        // A quick run has the time for one draw of this case.
+        if level == Level::Full || round == 0 {
+            for service in stage.start_all(&on_full_link, &second_layer)? {
+                keep(FULL_LINK, &service.name, visits::on_full_link(&stage, &service)?)?;
+            }
+        }
     }
-    let subjects = bench.start(&kinds)?;
-    let (alone, together) = bench.level.pick((1, 2), (5, 24), (10, 24));
-    for (case, clients, at_once) in [(ALONE, alone, 1), (TOGETHER, together, together)] {
-        bench.interleave(NAME, case, rounds, &subjects, |site, subject| {
-            first_bytes(site, subject, clients, at_once)
-        })?;
-    }
-    let bytes = bench.level.pick(100_000, 8_000_000, 16_000_000);
-    let body = bench.site.body(bytes)?;
-    bench.interleave(NAME, DOWNLOAD, rounds, &subjects, |site, subject| {
-        let users = site.warm_up(&subject.onion, 1)?;
-        let begun = Instant::now();
-        site.download(0, &subject.onion, &users[0], &body)?;
-        Ok(Values::from([(SPEED, 8e-6 * bytes as f64 / begun.elapsed().as_secs_f64())]))
-    })
-}
-
-/// The times to the first byte of so many new clients.
-fn first_bytes(site: &Site, subject: &Subject, clients: usize, at_once: usize) -> Result<Values> {
-    // Both clients have the descriptor already: what is measured is the rendezvous.
-    site.warm_up(&subject.onion, site.clients.len())?;
-    let times = Mutex::new(Vec::new());
-    all_at_once(clients, at_once, |at| {
-        let time = site.fetch_page(at, &subject.onion, &fresh_user())?;
-        times.lock().unwrap_or_else(PoisonError::into_inner).push(1e3 * time.as_secs_f64());
-        Ok(())
-    })?;
-    let times = times.into_inner().unwrap_or_else(PoisonError::into_inner);
-    let times = Summary::of(&times).context("there was no client")?;
-    Ok(Values::from([(FIRST_BYTE, times.median), ("first_byte_ms_most", times.most)]))
+    Ok(())
 }

@@ -152,6 +152,7 @@ fn one(bench: &Bench, count: usize, daemons: bool) -> Result<Values> {
     Ok(Values::from([
         ("memory_mb_idle", idle / 1e6),
         ("memory_mb_after_work", worked / 1e6),
+        ("anonymous_mb_after_work", tree.anonymous_bytes() as f64 / 1e6),
         ("seconds_until_served", served),
         ("idle_cpu_ms_per_second", at_rest.cpu_seconds * 1e3 / at_rest.seconds),
     ]))

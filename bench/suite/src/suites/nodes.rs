@@ -11,23 +11,28 @@ use rustbalance_lab::measure::thread_cpu_seconds;
 use crate::bench::{Bench, cost_of};
 use crate::cost::Tree;
 use crate::sample::Values;
-use crate::site::all_at_once;
+use crate::site::{Site, all_at_once};
 use crate::subject::{Kind, Subject};
 
 /// The suite's name.
 pub const NAME: &str = "nodes";
 /// There are no requests.
 pub const REST: &str = "at rest";
-/// Bytes to clients.
+/// Bytes to clients of one process.
 pub const BYTES: &str = "down, 4 streams";
+/// The same, on whichever nodes the clients reach. Each node then wakes up for fewer cells.
+const SPREAD_BYTES: &str = "down, 4 streams over all processes";
 /// New clients.
 pub const CLIENTS: &str = "new clients";
 /// What the subjects are called: the cluster first.
 pub const SUBJECTS: [&str; 3] = ["a node of three", "alone", "alone (A/A)"];
 
+/// The downloads at a time.
+const STREAMS: usize = 4;
+
 /// Steps that it takes.
 pub fn steps(rounds: usize) -> usize {
-    3 * rounds
+    4 * rounds
 }
 
 /// Measure.
@@ -67,16 +72,20 @@ pub fn compare(
         ]))
     })?;
     let megabytes = bench.level.pick(1, 12, 16);
-    bench.interleave(suite, BYTES, rounds, &subjects, |site, subject| {
-        let (streams, users) = (4, site.warm_up(&subject.onion, 4)?);
-        let bytes = megabytes * 1_000_000 / streams;
-        let body = site.body(bytes)?;
-        let seconds = data_cores(subject, || {
-            all_at_once(streams, streams, |at| site.download(at, &subject.onion, &users[at], &body))
+    for case in [BYTES, SPREAD_BYTES] {
+        bench.interleave(suite, case, rounds, &subjects, |site, subject| {
+            let users = users(site, subject, case == BYTES)?;
+            let bytes = megabytes * 1_000_000 / STREAMS;
+            let body = site.body(bytes)?;
+            let seconds = data_cores(subject, || {
+                all_at_once(STREAMS, STREAMS, |at| {
+                    site.download(users[at].0, &subject.onion, &users[at].1, &body)
+                })
+            })?;
+            let nanoseconds = seconds * 1e9 / (bytes * STREAMS) as f64;
+            Ok(Values::from([("data_core_ns_per_byte", nanoseconds)]))
         })?;
-        let nanoseconds = seconds * 1e9 / (bytes * streams) as f64;
-        Ok(Values::from([("data_core_ns_per_byte", nanoseconds)]))
-    })?;
+    }
     let clients = bench.level.pick(4, 40, 80);
     bench.interleave(suite, CLIENTS, rounds, &subjects, |site, subject| {
         let seconds = data_cores(subject, || {
@@ -86,6 +95,30 @@ pub fn compare(
         })?;
         Ok(Values::from([("data_core_ms_per_client", seconds * 1e3 / clients as f64)]))
     })
+}
+
+/// Returns [`STREAMS`] users with open circuits, each with the number of its client. With
+/// `shares_process` one process serves them all.
+fn users(site: &Site, subject: &Subject, shares_process: bool) -> Result<Vec<(usize, String)>> {
+    let processes = if shares_process { subject.tree.roots.len() } else { 1 };
+    let served = |process| -> Result<_> {
+        Ok(subject.status(site, process)?["services"][0]["instances"][0]["rendezvous_total"]
+            .as_u64())
+    };
+    let counts = || (1..processes).map(served).collect::<Result<Vec<_>>>();
+    let mut by_process = vec![Vec::new(); processes];
+    for client in 0.. {
+        let before = counts()?;
+        let user = fresh_user();
+        site.fetch_page(client, &subject.onion, &user)?;
+        let changed = counts()?.iter().zip(before).position(|(now, before)| *now != before);
+        let users = &mut by_process[changed.map_or(0, |index| index + 1)];
+        users.push((client, user));
+        if users.len() == STREAMS {
+            return Ok(std::mem::take(users));
+        }
+    }
+    unreachable!("one process has enough users before long")
 }
 
 /// CPU seconds that the data cores of all processes take while something happens.

@@ -7,7 +7,7 @@
 
 pub mod figures;
 mod schedule;
-mod subject;
+pub mod subject;
 mod watch;
 mod weather;
 
@@ -56,7 +56,7 @@ pub fn run(
         if is_smoke { SMOKE_MINUTES } else { options.minutes.unwrap_or(schedule::MINUTES) };
     let second = if is_smoke { SMOKE_SECOND } else { Duration::from_secs(1) };
     let schedule = Schedule::seeded(options.seed, 60 * minutes);
-    let rough = Rough::start(RoughOptions { delay: !is_smoke, quiet: false })?;
+    let rough = Rough::start(RoughOptions { delay: !is_smoke, ..RoughOptions::default() })?;
     let peer = (!is_smoke && !options.no_peers).then_some(Program::CTor);
     let start =
         |program| Subject::start(&rough, program, binary, options.logs.as_deref(), is_smoke);

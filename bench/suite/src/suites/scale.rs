@@ -1,246 +1,173 @@
-//! `scale`: the gain from more cores. A model of measured costs (a byte, a client) is compared with
-//! a mix of both that it was not made from, and predicts what larger machines would carry.
+//! `scale`: what 1, 4 and 16 instances carry at the far end, in each mode, and one instance beside
+//! C tor in the lab.
+//!
+//! By default this is an *emulation*: each data thread has a quota of a few percent of one CPU, so
+//! that sixteen fit on it. That shows how work is spread, and which parts are serial. It hides the
+//! traffic between real cores' caches. With `--quota 0` each data thread has a CPU of its own.
 
-use std::fmt::Write as _;
+mod beside_c_tor;
+pub mod figures;
+mod loads;
 
-use anyhow::{Result, ensure};
-use rustbalance_lab::client::fresh_user;
+use anyhow::Result;
 
-use crate::bench::{Bench, C_TOR, C_TORS, Level, cost_of};
-use crate::sample::{Sample, Values, summary};
-use crate::site::all_at_once;
-use crate::subject::{Kind, Subject};
-use crate::suites::{bytes, flood, memory, rendezvous};
+use self::loads::Loads;
+use super::builds;
+use crate::bench::{AGAIN, Bench, Level};
+use crate::far_end::{FarEnd, Mode, Setup};
+use crate::quota;
 
 /// The suite's name.
 pub const NAME: &str = "scale";
-/// The mix that the model has not seen.
-pub const HELD_OUT: &str = "new clients with 200 kB each";
 
-/// Bytes that each client of the mix fetches.
-const MIX_BYTES: usize = 200_000;
-
-/// What one subject costs.
-#[derive(Clone, Copy, Debug)]
-pub struct Model {
-    /// CPU in ns for a payload byte, whichever core does it.
-    pub byte_ns: f64,
-    /// CPU in ms for a new client.
-    pub client_ms: f64,
-    /// The part of `byte_ns` on the core that carries the link: TLS, and sorting cells to circuits.
-    /// Only where the subject reports the work of its cores.
-    pub link_ns: Option<f64>,
-    /// CPU in ms a second for one more instance without requests.
-    pub instance_ms: Option<f64>,
-    /// CPU in ms for an introduction with the rendezvous that answers it, and nothing sent.
-    pub introduction_ms: Option<f64>,
+/// The options of this suite.
+#[derive(clap::Args)]
+#[group(id = "scale")]
+#[command(next_help_heading = "Options of scale")]
+pub struct Options {
+    /// Each data thread's part of one CPU, from 0.1 to 6; 0 gives each a CPU of its own
+    #[arg(long, value_name = "PERCENT", default_value_t = 4.0, value_parser = parse_quota)]
+    quota: f64,
+    /// The numbers of instances
+    #[arg(long, value_name = "N", value_delimiter = ',', default_value = "1,4,16")]
+    instances: Vec<usize>,
 }
 
-impl Model {
-    /// From what the other suites measured; `None` when `bytes` and `rendezvous` were not run.
-    pub fn of(samples: &[Sample], subjects: &[&str], level: Level) -> Option<Model> {
-        let median = |suite: &str, case: &str, figure: &str| {
-            summary(samples, suite, case, subjects, figure).map(|found| found.median)
-        };
-        let case = bytes::case_name(true, level.pick(2, 4, 4));
-        let rate = flood::rates(level).first().copied().unwrap_or_default();
-        Some(Model {
-            byte_ns: median(bytes::NAME, &case, "cpu_ns_per_byte")?,
-            client_ms: median(rendezvous::NAME, rendezvous::SATURATED, "cpu_ms_per_client")?,
-            link_ns: median(bytes::NAME, &case, "link_ns_per_byte").filter(|link| *link > 0.0),
-            instance_ms: instance_ms(samples, level),
-            introduction_ms: median(flood::NAME, &flood::case_name(rate), "cpu_ms_per_rendezvous"),
-        })
-    }
+/// How the instances reach their clients.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Layout {
+    /// One stack with full vanguards.
+    Default,
+    /// A stack for each instance.
+    Stacks,
+    /// Single onion mode.
+    SingleOnion,
+}
 
-    /// CPU in ms for a new client that fetches so many bytes.
-    pub fn client_with(&self, bytes: f64) -> f64 {
-        // A page is part of what a new client was measured with.
-        self.client_ms + (bytes - crate::site::PAGE_BYTES as f64).max(0.0) * self.byte_ns / 1e6
-    }
+/// What the instances are given to do.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Load {
+    /// New clients, as many as are served.
+    Clients,
+    /// Downloads without a limit.
+    Bytes,
+    /// More slow circuits than the instances can fill.
+    SlowBytes,
+    /// Introductions with a wrong MAC, at one point and without proof of work.
+    Refusals,
+}
 
-    /// Payload in Gbps that so many data cores carry when nothing else is short.
-    pub fn gbps(&self, cores: f64) -> f64 {
-        cores * 8.0 / self.byte_ns
-    }
+impl Layout {
+    const ALL: [Layout; 3] = [Layout::Default, Layout::Stacks, Layout::SingleOnion];
 
-    /// Payload in Gbps that the link of one stack carries: one core does its work.
-    pub fn link_gbps(&self) -> Option<f64> {
-        self.link_ns.map(|link| 8.0 / link)
-    }
-
-    /// Payload in Gbps of so many cores with so many stacks, and what becomes short first.
-    pub fn first_short(&self, cores: u32, stacks: u32) -> (f64, &'static str) {
-        let all = self.gbps(f64::from(cores));
-        match self.link_gbps().map(|link| link * f64::from(stacks)) {
-            Some(links) if links < all => (links, "the core of the link"),
-            _ => (all, "the data cores"),
+    fn name(self) -> &'static str {
+        match self {
+            Layout::Default => "default",
+            Layout::Stacks => "a stack for each",
+            Layout::SingleOnion => "single onion",
         }
     }
 
-    /// New clients a second that so many data cores serve when nothing else is short.
-    pub fn clients_per_second(&self, cores: f64) -> f64 {
-        cores * 1e3 / self.client_ms
+    /// Returns the setup of so many instances. Each of 16 stacks has about 19 possible guards.
+    fn setup(self, instances: usize, quota: Option<f64>) -> Setup {
+        Setup {
+            relays: 300,
+            instances,
+            stacks: if self == Layout::Stacks { instances } else { 1 },
+            mode: if self == Layout::SingleOnion { Mode::SingleOnion } else { Mode::Full },
+            shares_one_cpu: quota.is_some(),
+            ..builds::DEFAULT
+        }
     }
 }
 
-/// The cost of one more instance without requests: from the fewest and the most of `memory`.
-fn instance_ms(samples: &[Sample], level: Level) -> Option<f64> {
-    let counts = memory::counts(level);
-    let (few, many) = (*counts.first()?, *counts.last()?);
-    let of = |count: usize| {
-        let (case, figure) = (memory::case_name(count), "idle_cpu_ms_per_second");
-        Some(summary(samples, memory::NAME, &case, &["RustBalance"], figure)?.median)
-    };
-    (many > few).then_some(())?;
-    Some((of(many)? - of(few)?) / (many - few) as f64)
+impl Load {
+    const ALL: [Load; 4] = [Load::Bytes, Load::SlowBytes, Load::Clients, Load::Refusals];
+
+    fn name(self) -> &'static str {
+        match self {
+            Load::Clients => "new clients",
+            Load::Bytes => "downloads",
+            Load::SlowBytes => "slow circuits",
+            Load::Refusals => "refusals at one point",
+        }
+    }
+
+    /// Returns the figure that says how much was carried.
+    fn rate(self) -> &'static str {
+        match self {
+            Load::Clients => "clients_per_second",
+            Load::Bytes | Load::SlowBytes => "mbps",
+            Load::Refusals => "refusals_per_second",
+        }
+    }
 }
 
-/// Measure the mix.
+fn case_name(layout: Layout, load: Load) -> String {
+    format!("{}, {}", layout.name(), load.name())
+}
+
+fn subject_name(instances: usize) -> String {
+    super::memory::case_name(instances)
+}
+
+fn parse_quota(text: &str) -> Result<f64, &'static str> {
+    let percent =
+        text.parse().ok().filter(|percent| *percent == 0.0 || (0.1..=6.0).contains(percent));
+    percent.ok_or("write 0, or a number from 0.1 to 6")
+}
+
+/// Returns each start's layout, instances and subject. One instance of the default runs twice, for
+/// the noise, and stands for one instance with a stack of its own too.
+fn starts(level: Level, options: &Options) -> Vec<(Layout, usize, String)> {
+    if level == Level::Smoke {
+        return vec![(Layout::Stacks, 2, subject_name(2))];
+    }
+    let mut starts = Vec::new();
+    for &instances in &options.instances {
+        for layout in Layout::ALL {
+            starts.push(match (layout, instances) {
+                (Layout::Stacks, 1) => (Layout::Default, 1, subject_name(1) + AGAIN),
+                _ => (layout, instances, subject_name(instances)),
+            });
+        }
+    }
+    starts
+}
+
+/// Steps that it takes.
+pub fn steps(level: Level, options: &Options, rounds: Option<usize>) -> usize {
+    (starts(level, options).len() + 2) * rounds.unwrap_or(level.pick(1, 1, 3))
+}
+
+/// Measure.
 ///
 /// # Errors
-/// When results cannot be written.
-pub fn run(bench: &mut Bench, subjects: &[Subject], rounds: usize) -> Result<()> {
-    let clients = bench.level.pick(2, 16, 40);
-    bench.interleave(NAME, HELD_OUT, rounds, subjects, |site, subject| {
-        site.warm_up(&subject.onion, site.clients.len())?;
-        let body = site.body(MIX_BYTES)?;
-        let ((), cost) = cost_of(&subject.tree, || {
-            all_at_once(clients, 4, |at| site.download(at, &subject.onion, &fresh_user(), &body))
-        })?;
-        ensure!(cost.cpu_seconds > 0.0, "the subject's CPU time cannot be read");
-        Ok(Values::from([("cpu_ms_per_client", cost.cpu_seconds * 1e3 / clients as f64)]))
-    })
-}
-
-/// Data cores that the report predicts for.
-const CORES: [u32; 6] = [1, 2, 4, 8, 16, 64];
-/// Payload in Gbps that the report plans for.
-const GBPS: [f64; 5] = [1.0, 2.5, 10.0, 40.0, 100.0];
-
-/// The part of the report that predicts; empty when the model's suites were not run.
-pub fn report(samples: &[Sample], level: Level) -> String {
-    let ours = Kind::rustbalance(2).name();
-    let mut text = two_against_one(samples, level);
-    let held_out = |subjects: &[&str]| {
-        let measured = summary(samples, NAME, HELD_OUT, subjects, "cpu_ms_per_client")?;
-        let model = Model::of(samples, subjects, level)?;
-        Some((model.client_with(MIX_BYTES as f64), measured.median))
-    };
-    for (name, subjects) in [(ours.as_str(), vec![ours.as_str()]), (C_TOR, C_TORS.to_vec())] {
-        if let Some((predicted, measured)) = held_out(&subjects) {
-            let _ = writeln!(
-                text,
-                "* {name}: a new client with 200 kB should cost {predicted:.1} ms by the model, \
-                 and cost {measured:.1} ms.",
-            );
+/// When a subject does not start, or results cannot be written.
+pub fn run(bench: &mut Bench, options: &Options, rounds: Option<usize>) -> Result<()> {
+    let level = bench.level;
+    // A smoke run works without root too.
+    let is_wanted = options.quota > 0.0 && (level != Level::Smoke || quota::is_available());
+    let quota = is_wanted.then_some(options.quota);
+    let rounds = rounds.unwrap_or(level.pick(1, 1, 3));
+    for round in 0..rounds {
+        for (layout, instances, name) in starts(level, options) {
+            let setup = layout.setup(instances, quota);
+            let slow = Setup { parameters: builds::STEADY_WINDOW, ..setup };
+            let fast_loads = [Load::Clients, Load::Bytes, Load::Refusals];
+            for (setup, loads) in [(setup, &fast_loads[..]), (slow, &[Load::SlowBytes])] {
+                let (far, subject) =
+                    FarEnd::start(&bench.site, &name, &bench.site.rustbalance, setup)?;
+                for &load in loads {
+                    let site = &bench.site;
+                    let measured =
+                        Loads { site, level, far: &far, subject: &subject, setup, quota }
+                            .measure(load);
+                    bench.record_result(NAME, &case_name(layout, load), &name, round, measured)?;
+                }
+            }
+            bench.step(&format!("{NAME}, {}, {name}", layout.name()));
         }
     }
-    let Some(model) = Model::of(samples, &[&ours], level) else { return text };
-    text.push_str(&costs(&model));
-    text.push_str(&predictions(&model));
-    text
-}
-
-/// What two instances carried on this machine beside one.
-fn two_against_one(samples: &[Sample], level: Level) -> String {
-    let case = bytes::case_name(true, level.pick(2, 4, 4));
-    let of = |instances: usize, figure: &str| {
-        let name = Kind::rustbalance(instances).name();
-        summary(samples, bytes::NAME, &case, &[&name], figure).map(|found| found.median)
-    };
-    let both = |figure: &str| Some((of(1, figure)?, of(2, figure)?));
-    let (Some(mbps), Some(cores)) = (both("mbps"), both("cores")) else { return String::new() };
-    format!(
-        "* Two cores against one, {case}: {:.0} Mbps with {:.2} cores busy against {:.0} Mbps with \
-         {:.2}. Relays and clients share the two cores of this machine, so this shows what a \
-         second core costs and not what it brings.\n",
-        mbps.1, cores.1, mbps.0, cores.0
-    )
-}
-
-/// The measured costs that the model is made of.
-fn costs(model: &Model) -> String {
-    let optional = |value: Option<f64>, digits: usize, unit: &str| {
-        let least = 0.5 * 10_f64.powi(-(digits as i32));
-        match value {
-            None => "not measured".to_owned(),
-            // A difference of two measurements may come out below nothing.
-            Some(value) if value < least => "too little to be measured".to_owned(),
-            Some(value) => format!("{value:.digits$} {unit}"),
-        }
-    };
-    format!(
-        "\nThe model's costs, measured in this run: a payload byte {:.1} ns (the link's part of \
-         it, on the core that carries the link: {}); a new client {:.2} ms; an introduction with \
-         its rendezvous: {}; one more instance without clients: {}.\n",
-        model.byte_ns,
-        optional(model.link_ns, 1, "ns"),
-        model.client_ms,
-        optional(model.introduction_ms, 2, "ms"),
-        optional(model.instance_ms, 2, "ms a second"),
-    )
-}
-
-/// What larger machines would carry.
-fn predictions(model: &Model) -> String {
-    let mut text = "\n**Predicted, not measured**, for cores like this machine's. A guard's own \
-        bandwidth, the network card and the backends are not in it; any of them may be short \
-        earlier.\n\n| data cores | stacks | payload at most, Gbps | short first | new clients a \
-        second at most |\n|---|---|---|---|---|\n"
-        .to_owned();
-    for cores in CORES {
-        let clients = model.clients_per_second(f64::from(cores));
-        for stacks in if cores == 1 { vec![1] } else { vec![1, cores] } {
-            let (gbps, short) = model.first_short(cores, stacks);
-            let _ = writeln!(text, "| {cores} | {stacks} | {gbps:.2} | {short} | {clients:.0} |");
-        }
-    }
-    text.push_str("\n| payload, Gbps | data cores | stacks at least |\n|---|---|---|\n");
-    for gbps in GBPS {
-        let cores = (gbps / model.gbps(1.0)).ceil();
-        let stacks = model.link_gbps().map(|link| (gbps / link).ceil());
-        let stacks = stacks.map_or("not measured".to_owned(), |stacks| format!("{stacks:.0}"));
-        let _ = writeln!(text, "| {gbps} | {cores:.0} | {stacks} |");
-    }
-    if let Some(instance) = model.instance_ms.filter(|instance| *instance > 0.0) {
-        let _ = writeln!(
-            text,
-            "\nAt rest, 64 instances would keep {:.1} % of one core busy.",
-            64.0 * instance / 10.0
-        );
-    }
-    text
-}
-
-#[cfg(test)]
-mod tests {
-    use super::Model;
-
-    const MODEL: Model = Model {
-        byte_ns: 40.0,
-        client_ms: 4.0,
-        link_ns: Some(10.0),
-        instance_ms: None,
-        introduction_ms: None,
-    };
-
-    #[test]
-    fn the_model_adds_up() {
-        assert!((MODEL.client_with(101_000.0) - 8.0).abs() < 1e-9);
-        assert!((MODEL.gbps(2.0) - 0.4).abs() < 1e-9);
-        assert!((MODEL.clients_per_second(2.0) - 500.0).abs() < 1e-9);
-    }
-
-    #[test]
-    fn the_first_bottleneck_is_named() {
-        // A link of 10 ns a byte carries 0.8 Gbps, as much as four cores.
-        assert_eq!(MODEL.first_short(2, 1).1, "the data cores");
-        let (gbps, short) = MODEL.first_short(16, 1);
-        assert!((gbps - 0.8).abs() < 1e-9);
-        assert_eq!(short, "the core of the link");
-        assert_eq!(MODEL.first_short(16, 16).1, "the data cores");
-        let unknown = Model { link_ns: None, ..MODEL };
-        assert_eq!(unknown.first_short(64, 1).1, "the data cores");
-    }
+    quota.map_or(Ok(()), |percent| beside_c_tor::run(bench, percent, rounds))
 }

@@ -67,7 +67,10 @@ impl Subject {
         let machine = rough.machine()?;
         let backend = machine.lab.pattern_backend()?;
         let (process, onion) = if program == Program::RustBalance {
-            start_ours(rough, &machine, binary, &backend, logs.unwrap_or(machine.lab.dir()))?
+            rough.assign_roles(&machine.lab.dir().join("state"))?;
+            let logs = logs.unwrap_or(machine.lab.dir());
+            let (config, onion) = start_ours(&machine, binary, &backend, "", logs)?;
+            (Process::Ours { binary: binary.to_owned(), config }, onion)
         } else {
             let service = rough.c_tor(&machine, vec![(PORT, backend)])?;
             (Process::Tor(service.clone()), service.hostname)
@@ -116,20 +119,20 @@ impl Subject {
     }
 }
 
-/// Starts RustBalance, and returns it with its address once it is ready.
-fn start_ours(
-    rough: &Rough,
+/// Starts RustBalance with further `tables`, and the directory `state` of its machine. Returns its
+/// configuration file and its address once it is ready.
+pub fn start_ours(
     machine: &Machine,
     binary: &Path,
     backend: &str,
+    tables: &str,
     logs: &Path,
-) -> Result<(Process, String)> {
+) -> Result<(PathBuf, String)> {
     let lab = &machine.lab;
-    rough.assign_roles(&lab.dir().join("state"))?;
     let config = lab.dir().join("rustbalance.toml");
     let text = format!(
         "state_dir = \"state\"\n[[service]]\n[[service.port]]\nvirtual = {PORT}\n\
-         backends = [{backend:?}]\n{}",
+         backends = [{backend:?}]\n{tables}{}",
         lab.arti_toml()
     );
     std::fs::write(&config, text)?;
@@ -145,5 +148,5 @@ fn start_ours(
     wait_until("ready", START_SECONDS_MAX, || is_over().then_some(())).with_context(read)?;
     let status = inside::status(binary, &config).with_context(read)?;
     let onion = status["services"][0]["onion"].as_str().context("the status has no address")?;
-    Ok((Process::Ours { binary: binary.to_owned(), config }, onion.to_owned()))
+    Ok((config, onion.to_owned()))
 }

@@ -1,0 +1,130 @@
+//! The visitors of `far`. A request that fails counts as one that took the clients' whole patience.
+
+use std::io::{Read as _, Write as _};
+use std::sync::atomic::Ordering::Relaxed;
+use std::sync::atomic::{AtomicBool, AtomicUsize};
+use std::thread::sleep;
+use std::time::{Duration, Instant};
+
+use anyhow::{Result, ensure};
+use rustbalance_lab::client::fresh_user;
+use rustbalance_lab::open_loop::PORT;
+use rustbalance_lab::rough::PATIENCE;
+
+use super::FIRST_PAGE;
+use super::figures::{FILE_TIME, FIRST_PAGE_P90, PAGE_TIME, SECOND_PAGE};
+use super::stage::{ENDLESS, FILE, PAGE, Service, Stage, side_by_side};
+use crate::sample::Values;
+
+/// The time between two visits, to whichever service. At this rate the machine has CPU to spare.
+const VISIT_INTERVAL: Duration = Duration::from_millis(240);
+/// The time between two visits that only fetch a page.
+const WARM_UP_INTERVAL: Duration = Duration::from_millis(160);
+/// The service's uplink while downloads fill it: 12 Mbit/s.
+const UPLINK_BYTES_PER_SECOND: u32 = 1_500_000;
+
+/// The milliseconds of some requests.
+struct Times(Vec<f64>);
+
+impl Times {
+    fn of(results: impl IntoIterator<Item = Option<f64>>) -> Times {
+        let lost = 1e3 * PATIENCE.as_secs_f64();
+        let mut times = Vec::from_iter(results.into_iter().map(|ms| ms.unwrap_or(lost)));
+        times.sort_by(f64::total_cmp);
+        Times(times)
+    }
+
+    fn percentile(&self, percent: usize) -> f64 {
+        let place = (self.0.len() - 1) * percent;
+        f64::midpoint(self.0[place / 100], self.0[place.div_ceil(100)])
+    }
+}
+
+/// Visitors come to all services in turn. Each fetches a page, a second one, and 300 kB. Some come
+/// before them, from whose circuits the services learn their build times.
+pub(super) fn steady(stage: &Stage, services: &[Service]) -> Vec<Values> {
+    let visit_all = |count: usize, interval: Duration, paths: &[&str]| {
+        side_by_side(&Vec::from_iter(0..count * services.len()), |number| {
+            sleep(interval * *number as u32);
+            let service = &services[number % services.len()];
+            let user = fresh_user();
+            let fetch =
+                |path: &&str| stage.fetch(service, number / services.len(), &user, path).ok();
+            Vec::from_iter(paths.iter().map(fetch))
+        })
+    };
+    visit_all(stage.level.pick(1, 30, 30), WARM_UP_INTERVAL, &[PAGE]);
+    let visits = visit_all(stage.level.pick(2, 45, 45), VISIT_INTERVAL, &[PAGE, PAGE, FILE]);
+    let of_service = |index: usize| {
+        let visits = visits.iter().skip(index).step_by(services.len());
+        let [first, second, file] =
+            [0, 1, 2].map(|step| Times::of(visits.clone().map(|visit| visit[step])));
+        Values::from([
+            (FIRST_PAGE, first.percentile(50)),
+            (FIRST_PAGE_P90, first.percentile(90)),
+            (SECOND_PAGE, second.percentile(50)),
+            (FILE_TIME, file.percentile(50)),
+            ("failed_requests", visits.flatten().filter(|ms| ms.is_none()).count() as f64),
+        ])
+    };
+    (0..services.len()).map(of_service).collect()
+}
+
+/// New clients come at once to one service after another, in two turns.
+pub(super) fn together(stage: &Stage, services: &[Service]) -> Vec<Values> {
+    let visitors = Vec::from_iter(0..stage.level.pick(2, 24, 24));
+    let mut results = vec![Vec::new(); services.len()];
+    for _ in 0..stage.level.pick(1, 2, 2) {
+        for (service, results) in services.iter().zip(&mut results) {
+            let fetch = |visitor: &usize| stage.fetch(service, *visitor, &fresh_user(), PAGE).ok();
+            results.extend(side_by_side(&visitors, fetch));
+        }
+    }
+    let figures = |results| Values::from([(FIRST_PAGE, Times::of(results).percentile(50))]);
+    results.into_iter().map(figures).collect()
+}
+
+/// Visitors whose circuits are open fetch pages: alone, and then beside 24 downloads.
+pub(super) fn on_full_link(stage: &Stage, service: &Service) -> Result<Values> {
+    let (downloads, visitors, pages) = stage.level.pick((2, 1, 1), (24, 16, 4), (24, 16, 8));
+    let users = Vec::from_iter((0..downloads + visitors).map(|visitor| (visitor, fresh_user())));
+    let fetch = |(visitor, user): &(usize, String)| stage.fetch(service, *visitor, user, PAGE).ok();
+    side_by_side(&users, fetch);
+    let (downloaders, readers) = users.split_at(downloads);
+    let read_pages = |count| {
+        let times =
+            side_by_side(readers, |reader| Vec::from_iter((0..count).map(|_| fetch(reader))));
+        Times::of(times.into_iter().flatten()).percentile(50)
+    };
+    let calm_ms = read_pages(1);
+    service.machine.limit_uplink(UPLINK_BYTES_PER_SECOND);
+    let is_over = AtomicBool::new(false);
+    let bytes = AtomicUsize::new(0);
+    let download = |(visitor, user): &(usize, String)| -> Result<()> {
+        let mut stream = stage.client(*visitor).stream(&service.onion, PORT, user)?;
+        stream.write_all(format!("GET {ENDLESS} HTTP/1.0\r\n\r\n").as_bytes())?;
+        let mut piece = vec![0; 64 * 1024];
+        while !is_over.load(Relaxed) {
+            let count = stream.read(&mut piece)?;
+            ensure!(count > 0, "a download has ended");
+            bytes.fetch_add(count, Relaxed);
+        }
+        Ok(())
+    };
+    std::thread::scope(|scope| {
+        let downloading = scope.spawn(|| side_by_side(downloaders, download));
+        // The downloads leave slow start.
+        sleep(Duration::from_secs(stage.level.pick(1, 7, 7)));
+        let begun = Instant::now();
+        bytes.store(0, Relaxed);
+        let full_ms = read_pages(pages);
+        let mbps = bytes.load(Relaxed) as f64 * 8e-6 / begun.elapsed().as_secs_f64();
+        is_over.store(true, Relaxed);
+        downloading.join().expect("no download panics").into_iter().collect::<Result<()>>()?;
+        Ok(Values::from([
+            (PAGE_TIME, full_ms),
+            ("calm_page_ms_p50", calm_ms),
+            ("downloads_mbps", mbps),
+        ]))
+    })
+}

@@ -1,0 +1,175 @@
+//! The loads of `scale` at the far end. Each is more than the instances can carry.
+
+use std::collections::HashMap;
+use std::thread::sleep;
+use std::time::Duration;
+
+use anyhow::{Context as _, Result};
+use rustbalance_lab::measure::thread_cpu_seconds;
+use serde_json::{Value, json};
+
+use super::Load;
+use crate::bench::{Level, cost_of};
+use crate::far_end::{FarEnd, Setup};
+use crate::quota::Quotas;
+use crate::sample::Values;
+use crate::site::Site;
+use crate::subject::Subject;
+use crate::suites::builds;
+
+/// The fewest downloads. A quota lengthens round trips, so fewer would wait for their SENDMEs.
+const DOWNLOADS_MIN: usize = 256;
+/// The most new clients or slow circuits of one measurement; the far end has one thread.
+const USERS_MAX: usize = 12_000;
+
+/// A running service with its far end.
+pub(super) struct Loads<'a> {
+    pub(super) site: &'a Site,
+    pub(super) level: Level,
+    pub(super) far: &'a FarEnd,
+    pub(super) subject: &'a Subject,
+    pub(super) setup: Setup,
+    /// Each data thread's part of a CPU, in percent.
+    pub(super) quota: Option<f64>,
+}
+
+impl Loads<'_> {
+    /// Returns the figures of a load. [`Load::Bytes`] needs the users of [`Load::Clients`].
+    pub(super) fn measure(&self, load: Load) -> Result<Values> {
+        match load {
+            Load::Clients => self.clients(),
+            Load::Bytes => self.bytes(),
+            Load::SlowBytes => self.slow_bytes(),
+            Load::Refusals => self.refusals(),
+        }
+    }
+
+    /// The first clients let the pools of stems grow, and are not counted.
+    fn clients(&self) -> Result<Values> {
+        let _quotas = self.quotas()?;
+        let waiting = 32 * self.setup.instances;
+        self.join(self.users_for(3000), waiting)?;
+        let users = self.users_for(5000);
+        let (answer, mut values, cpu_seconds) = self.watch(|| self.join(users, waiting))?;
+        values.insert(Load::Clients.rate(), number(&answer, "clients_per_second")?);
+        values.insert("cpu_ms_per_client", cpu_seconds * 1e3 / users as f64);
+        Ok(values)
+    }
+
+    /// Counts the bytes of some seconds, in which no download begins or ends.
+    fn bytes(&self) -> Result<Values> {
+        let users = self.level.pick(2, DOWNLOADS_MIN, DOWNLOADS_MIN).min(self.users_for(8000));
+        self.far.leave(self.site, self.subject, users)?;
+        self.far.ask(&json!({ "download": { "users": users } }))?;
+        // The service reads ahead from its backend at first.
+        sleep(self.span() / 4);
+        let quotas = self.quotas()?;
+        sleep(self.span() / 4);
+        let wait = json!({ "wait": { "seconds": self.span().as_secs_f64() } });
+        let (answer, values, cpu_seconds) = self.watch(|| self.far.ask(&wait))?;
+        drop(quotas);
+        self.far.leave(self.site, self.subject, 0)?;
+        with_bytes(values, number(&answer, "received_bytes")?, &answer, cpu_seconds)
+    }
+
+    /// Whole downloads of 100 kB, with the opening of their streams, as in the suite `builds`.
+    fn slow_bytes(&self) -> Result<Values> {
+        let users = self.users_for(12_800);
+        self.join(users, 32 * self.setup.instances)?;
+        let _quotas = self.quotas()?;
+        let fetch = builds::fetch_slowly(
+            users,
+            self.level.pick(16_000, 100_000, 100_000),
+            users.max(100) / 2,
+        );
+        let (answer, values, cpu_seconds) = self.watch(|| self.far.ask(&fetch))?;
+        with_bytes(values, number(&answer, "bytes")?, &answer, cpu_seconds)
+    }
+
+    /// Offers each CPU two introductions in the time of one key agreement.
+    fn refusals(&self) -> Result<Values> {
+        let rate = (2e6 * self.cpus() / self.far.agreement_us()?).min(200_000.0) as u32;
+        let plan = json!({
+            "kind": "invalid", "points": 1, "per_second": self.level.pick(100, rate, rate),
+            "seconds": self.span().as_secs_f64(),
+        });
+        let before = self.refused()?;
+        let _quotas = self.quotas()?;
+        let ((answer, refused), mut values, cpu_seconds) =
+            self.watch(|| Ok((self.far.flood(self.subject, plan)?, self.refused()? - before)))?;
+        values.insert(Load::Refusals.rate(), refused / values["seconds"]);
+        values.insert("offered_per_second", number(&answer, "offered_per_second")?);
+        values.insert("cpu_us_per_refusal", cpu_seconds * 1e6 / refused);
+        Ok(values)
+    }
+
+    /// Runs a command. Returns its result, the CPU that each thread and the far end have used of
+    /// what they may, and the CPU seconds of the service.
+    fn watch<T>(&self, command: impl FnOnce() -> Result<T>) -> Result<(T, Values, f64)> {
+        let threads = || thread_cpu_seconds(self.subject.tree.roots[0]);
+        let before: HashMap<String, f64> = threads();
+        let ((result, cost), far) =
+            cost_of(&self.far.tree, || cost_of(&self.subject.tree, command))?;
+        let allowed_seconds = cost.seconds * self.quota.unwrap_or(100.0) / 100.0;
+        let mut values = Values::from([
+            ("seconds", cost.seconds),
+            ("far_end_percent", 100.0 * far.cpu_seconds / far.seconds),
+        ]);
+        for (name, seconds) in threads() {
+            let Some(Ok(core)) = name.strip_prefix("data-").map(str::parse::<u16>) else {
+                continue;
+            };
+            let used = seconds - before.get(&name).copied().unwrap_or_default();
+            // Names of figures live as long as the program.
+            values
+                .insert(format!("thread_{core:02}_percent").leak(), 100.0 * used / allowed_seconds);
+        }
+        Ok((result, values, cost.cpu_seconds))
+    }
+
+    fn quotas(&self) -> Result<Option<Quotas>> {
+        let pid = self.subject.tree.roots[0];
+        self.quota.map(|percent| Quotas::for_data_threads(pid, percent)).transpose()
+    }
+
+    fn join(&self, users: usize, waiting: usize) -> Result<Value> {
+        let answer = self.far.ask(&json!({ "join": {
+            "onion": self.subject.onion, "users": users, "waiting": waiting,
+        } }))?;
+        Ok(answer)
+    }
+
+    /// Returns the introductions that the service has decrypted and found wrong.
+    fn refused(&self) -> Result<f64> {
+        let status = self.subject.status(self.site, 0)?;
+        let instances = status["services"][0]["instances"].as_array().context("no instances")?;
+        instances.iter().map(|instance| number(instance, "introductions_invalid_total")).sum()
+    }
+
+    /// Returns the CPUs that all data threads have together.
+    fn cpus(&self) -> f64 {
+        self.setup.instances as f64 * self.quota.unwrap_or(100.0) / 100.0
+    }
+
+    /// Returns the number of users, at so many for each whole CPU.
+    fn users_for(&self, per_cpu: u32) -> usize {
+        let users = ((self.cpus() * f64::from(per_cpu)) as usize).min(USERS_MAX);
+        self.level.pick(4, users, users)
+    }
+
+    /// Returns the length of a measurement.
+    fn span(&self) -> Duration {
+        Duration::from_millis(self.level.pick(400, 4000, 10_000))
+    }
+}
+
+/// Adds the figures of so many bytes, which a command with this `answer` has moved.
+fn with_bytes(mut values: Values, bytes: f64, answer: &Value, cpu_seconds: f64) -> Result<Values> {
+    values.insert(Load::Bytes.rate(), bytes * 8e-6 / number(answer, "seconds")?);
+    values.insert("cpu_ns_per_byte", cpu_seconds * 1e9 / bytes);
+    Ok(values)
+}
+
+fn number(answer: &Value, name: &str) -> Result<f64> {
+    answer[name].as_f64().with_context(|| format!("the answer has no {name}"))
+}
