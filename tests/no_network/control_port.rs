@@ -70,7 +70,7 @@ fn replies(place: &Place, script: &str, key: &MasterKey) -> String {
     let (key, service) = spelled(key);
     let commands = script.trim_start_matches('>').replace('|', "\r\n").replace("{CLIENT}", CLIENT);
     controller.send(&(commands.replace("{KEY}", &key).replace("{ID}", &service) + "\r\nQUIT\r\n"));
-    let text = controller.rest().replace(&service, "{ID}");
+    let text = controller.rest().replace(&service, "{ID}").replace(" (rustbalance)", "");
     let text = text.replace(&place.path("").display().to_string(), "");
     let masked = text.split_inclusive([' ', '\r', '\n']).map(|word| {
         let random =
@@ -118,6 +118,51 @@ fn the_same_scripts_get_the_same_replies_from_c_tor() {
         &format!("{COOKIE}[single_onion]\nenabled = true\nlocation_is_public = true\n"),
         |script| script.starts_with('>'),
     );
+}
+
+/// Core Lightning's static address takes a hash for the scalar, which is neither clamped nor
+/// reduced.
+#[test]
+fn any_scalar_gives_tors_address_and_a_key_that_anyone_has_is_refused_with_the_reason() {
+    let places = [Place::new(), Place::new()];
+    let _tor = start_tor(&places[0], "CookieAuthentication 1");
+    configure(&places[1], COOKIE);
+    let _ours = Process::start(&places[1]);
+    let [mut tor, mut ours] = places.each_ref().map(|place| {
+        let mut controller =
+            Controller::connect(&format!("unix:{}", place.path("control").display()));
+        assert!(controller.ask("PROTOCOLINFO").contains("COOKIEFILE"));
+        assert_eq!(controller.ask(&cookie_login(&place.path("cookie"))), "250 OK\r\n");
+        controller
+    });
+    let command = |key: [u8; 64]| format!("ED25519-V3:{} Port=80", STANDARD.encode(key));
+    for last_byte in (0..=255).step_by(15) {
+        let mut key: [u8; 64] = std::array::from_fn(|at| (at as u8).wrapping_mul(37) ^ last_byte);
+        key[31] = last_byte;
+        assert_eq!(ours.add(&command(key)), tor.add(&command(key)), "{key:?}");
+    }
+    let zero_scalar = std::array::from_fn(|at| at.saturating_sub(31) as u8);
+    for (key, reason) in [(zero_scalar, "a scalar of zero"), ([7; 64], "nonce prefix")] {
+        let refusal = ours.ask(&format!("ADD_ONION {}", command(key)));
+        assert!(refusal.starts_with("512 ") && refusal.contains(reason), "{refusal}");
+    }
+}
+
+#[test]
+fn a_controller_is_told_of_the_socks_port_the_start_and_the_log() {
+    let place = Place::new();
+    let address = configure(&place, &format!("{}socks_address = \"[::1]:9050\"", password_line()));
+    let process = Process::start(&place);
+    let mut controller = Controller::logged_in(&address, LOGIN);
+    assert_eq!(
+        controller.ask("GETINFO version net/listeners/socks status/circuit-established"),
+        "250-version=0.4.9.11 (rustbalance)\r\n250-net/listeners/socks=\"[::1]:9050\"\r\n\
+         250-status/circuit-established=0\r\n250 OK\r\n"
+    );
+    assert!(!controller.ask("GETINFO status/bootstrap-phase").contains("PROGRESS=100"));
+    assert_eq!(controller.ask("SETEVENTS NOTICE WARN ERR"), "250 OK\r\n");
+    process.signal(nix::sys::signal::Signal::SIGHUP);
+    assert!((0..100).any(|_| controller.reply().contains("SIGHUP")));
 }
 
 /// The addresses in the status, without `.onion`.
@@ -203,10 +248,11 @@ fn a_failed_upgrade_costs_no_connection_and_the_port_returns() {
         BufReader::new(&socket).read_line(&mut answer).expect("the process answers");
         assert!(answer.contains(word), "{answer}");
     }
-    let refusal = controller.ask("ADD_ONION NEW:BEST Port=80");
-    assert!(refusal.starts_with("551 ") && refusal.contains("upgrade"), "{refusal}");
+    controller.send("ADD_ONION NEW:BEST Port=80 Flags=Detach\r\n");
     process.wait_for("the port is free", |_| TcpStream::connect(&address).err());
     drop(socket);
+    let reply = controller.reply();
+    assert!(reply.starts_with("250-ServiceID="), "the command has waited: {reply}");
     Controller::logged_in(&address, &login).add("NEW:BEST Port=80");
     let listed = controller.ask("GETINFO onions/current");
     assert_eq!(listed, format!("250-onions/current={service}\r\n250 OK\r\n"));

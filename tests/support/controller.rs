@@ -63,6 +63,11 @@ impl Controller {
     /// Send a command, and return its reply.
     pub fn ask(&mut self, command: &str) -> String {
         self.send(&format!("{command}\r\n"));
+        self.reply()
+    }
+
+    /// Return the next reply or event.
+    pub fn reply(&mut self) -> String {
         let mut reply = String::new();
         loop {
             let start = reply.len();

@@ -90,6 +90,8 @@ pub struct ControlKeys {
     pub cookie_file: Option<PathBuf>,
     /// The hash of the password.
     pub password: Option<HashedPassword>,
+    /// The SOCKS port of a tor beside this process, which the control port reports.
+    pub socks_address: Option<SocketAddr>,
 }
 
 /// The address of the control port.

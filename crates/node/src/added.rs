@@ -287,6 +287,11 @@ impl AddedServices {
         }
     }
 
+    /// Whether an upgrade forbids changes now; see [`Self::lock_changes`].
+    pub(crate) fn is_upgrading(&self) -> bool {
+        self.change_lock.is_handing_over() || !self.registry.owns_points()
+    }
+
     /// Take the lock for changing services. Fails in both processes during an upgrade, since a
     /// change would be lost if the upgrade failed. In the new process, the upgrade counts as over
     /// once the old process can no longer take the services back. `owns_points` is true from then

@@ -2,6 +2,7 @@
 //! first download of the Tor directory. The control thread writes this state; the status report and
 //! [`crate::Progress`] read it.
 
+use std::sync::atomic::{AtomicU8, Ordering};
 use std::sync::{Mutex, PoisonError};
 use std::time::SystemTime;
 
@@ -14,6 +15,8 @@ use crate::limits;
 pub(crate) struct Bootstrap {
     /// A text for the operator about the current step; `None` once services can be published.
     waiting_for: watch::Sender<Option<String>>,
+    /// How far the directory download has come.
+    download_percent: AtomicU8,
     /// Why the directory download is failing, and the time of the next attempt.
     trouble: Mutex<Option<(String, SystemTime)>>,
 }
@@ -21,13 +24,14 @@ pub(crate) struct Bootstrap {
 impl Bootstrap {
     pub(crate) fn new() -> Bootstrap {
         let waiting_for = watch::channel(Some("waiting for the Tor directory".to_owned())).0;
-        Bootstrap { waiting_for, trouble: Mutex::default() }
+        Bootstrap { waiting_for, download_percent: AtomicU8::new(0), trouble: Mutex::default() }
     }
 
     /// Record the progress of the download.
     pub(crate) fn note_progress(&self, progress: BootstrapProgress) {
         let BootstrapProgress { fraction, text, trouble, next_try } = progress;
-        let percent = (fraction * 100.0) as u32;
+        let percent = (fraction * 100.0) as u8;
+        self.download_percent.store(percent, Ordering::Relaxed);
         let step = format!("{percent} %: {text}");
         let seconds = limits::NETWORK_RETRY_SECONDS;
         let text = match &trouble {
@@ -54,6 +58,14 @@ impl Bootstrap {
 
     pub(crate) fn waiting_for(&self) -> Option<String> {
         self.waiting_for.borrow().clone()
+    }
+
+    /// Returns how far the start has come; 100 only once services can be published.
+    pub(crate) fn percent(&self) -> u8 {
+        match *self.waiting_for.borrow() {
+            Some(_) => self.download_percent.load(Ordering::Relaxed).min(99),
+            None => 100,
+        }
     }
 
     /// Watch for changes of [`Self::waiting_for`].

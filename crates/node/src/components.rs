@@ -14,7 +14,7 @@
 //! | [`ConfigExtension`] | the settings for which `Options` has no field | `start`, `reload` |
 //! | [`HostnameFiles`] | which `hostname_file` cannot be written | control core |
 //! | [`RecentCounts`] | samples of the counters from the last five minutes | control core |
-//! | [`ControlPort`] | upload events; whether the port is handed over | publishers; admin handler |
+//! | [`ControlPort`] | its events; whether the port is handed over | publishers; admin handler |
 //! | [`Hydra`] | which instances are flooded or standby | `reload`; admin handler; control core |
 //! | [`Turbo`] | how many instances should run | `reload`; admin handler |
 //! | [`Stacks`] | arti's managers, and their circuit rate limit | their own core; admin handler |

@@ -34,6 +34,7 @@ use rustbalance_proxy::config::ListenConfig;
 use rustbalance_runtime::{self as runtime, CoreId, Driver, pinning};
 use rustbalance_tor::stack::CircuitPool;
 use rustbalance_tor::{ArtiSettings, OnionClient, TorStack};
+use rustbalance_types::log_book::LogBook;
 use rustbalance_types::state_dir::StateDir;
 use rustbalance_vault::ServiceKeys;
 use tokio::sync::watch;
@@ -74,6 +75,8 @@ pub(crate) struct ControlCore {
     pub(crate) control_keys: ControlKeys,
     /// Takes the reload requests that arrive on the control port.
     pub(crate) reloads: ReloadQueue,
+    /// The log's newest lines, for the control port's events.
+    pub(crate) log_book: Option<Arc<dyn LogBook>>,
 }
 
 impl ControlCore {
@@ -193,8 +196,15 @@ impl ControlCore {
             components: self.components.clone(),
             admin_handler: Arc::clone(&self.admin_handler),
             reloads: self.reloads.clone(),
+            socks_address: self.control_keys.socks_address,
         };
         let settings = self.control_keys.clone();
+        if settings.listen.is_some() {
+            runtime::spawn(control_port::send_events(
+                self.components.clone(),
+                self.log_book.clone(),
+            ));
+        }
         let is_upgrade = self.predecessor.is_some();
         let owns_state_dir = self.owns_state_dir.subscribe();
         runtime::spawn(control_port::serve(process, settings, owns_state_dir, is_upgrade));

@@ -128,6 +128,9 @@ pub const HTTP_RETRY_MS: u64 = 1_000;
 /// Pause between two attempts to open the control port.
 pub(crate) const CONTROL_RETRY_MS: u64 = 1_000;
 
+/// Pause between two looks of the control port at the log, the network, and a running upgrade.
+pub(crate) const CONTROL_POLL_MS: u64 = 250;
+
 /// How long the old process of an upgrade still accepts connections at the control port after it
 /// has released the state directory. The new process opens the port within this time.
 pub(crate) const CONTROL_OVERLAP_MS: u64 = 1_000;

@@ -249,6 +249,7 @@ impl PreparedProcess {
             is_node: options.cluster.0.enabled,
             listens: options.listens,
             drain_timeout: options.drain,
+            log_book: options.log_book.clone(),
             progress: progress_writer,
             command: command.clone(),
             state_dir,

@@ -5,7 +5,8 @@
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::str::FromStr;
 
-use rustbalance_vault::{MasterKey, control_port};
+use rustbalance_vault::control_port::{self, ControlKeyError};
+use rustbalance_vault::{KeyFormatError, MasterKey};
 
 use crate::arguments::{UNPARSABLE, at_least_one, bad_arguments};
 use crate::controlled::{AddedOnion, OnionRequest, OnionTarget};
@@ -214,6 +215,14 @@ fn parse_secret_key(word: &str) -> Result<Option<MasterKey>, ControlReply> {
     if !is_our_type(kind) {
         return Err(ControlReply::line(513, "Invalid key type"));
     }
-    let key = control_port::parse(word.as_bytes());
-    key.map(Some).map_err(|_| ControlReply::line(512, "Failed to decode ED25519-V3 key"))
+    const FAILED: &str = "Failed to decode ED25519-V3 key";
+    control_port::parse(word.as_bytes()).map(Some).map_err(|error| match error {
+        // tor takes these keys, so the controller's author needs the reason.
+        ControlKeyError::Key(KeyFormatError::Scalar) => ControlReply::line(
+            512,
+            format_args!("{FAILED}: with a scalar of zero, anyone can sign"),
+        ),
+        ControlKeyError::Key(reason) => ControlReply::line(512, format_args!("{FAILED}: {reason}")),
+        _ => ControlReply::line(512, FAILED),
+    })
 }

@@ -9,7 +9,8 @@ use rustbalance_vault::client_keys::ClientKey;
 use rustbalance_vault::{MasterKey, OnionAddress};
 use tokio::sync::broadcast;
 
-use crate::event::UploadEvent;
+use crate::event::ControlEvent;
+use crate::network::NetworkState;
 
 /// The process behind a control port. The text of an error is sent to the controller, so it must
 /// hold no secret.
@@ -20,7 +21,7 @@ pub trait Controlled: Send + Sync {
     /// Whether the process is in single onion mode.
     fn is_single_onion(&self) -> bool;
 
-    /// Add a service and start serving it.
+    /// Add a service and start serving it. During an upgrade, this waits for the outcome.
     fn add(
         &self,
         request: OnionRequest,
@@ -44,8 +45,14 @@ pub trait Controlled: Send + Sync {
     /// Read and apply the configuration file.
     fn reload(&self) -> impl Future<Output = Result<(), Self::Error>> + Send;
 
-    /// Subscribe to the upload events of all services' descriptors.
-    fn uploads(&self) -> broadcast::Receiver<UploadEvent>;
+    /// How far the start has come, and whether the network is reachable.
+    fn network(&self) -> NetworkState;
+
+    /// The SOCKS port of a tor beside this process, if the operator has named one.
+    fn socks_address(&self) -> Option<SocketAddr>;
+
+    /// Subscribe to all events.
+    fn events(&self) -> broadcast::Receiver<ControlEvent>;
 }
 
 /// The arguments of `ADD_ONION`.

@@ -1,12 +1,58 @@
-//! The `HS_DESC` event, which reports descriptor uploads to a controller (control-spec, section
-//! 4.1.25). The process produces [`UploadEvent`]s, and `server` sends them.
+//! The asynchronous events (control-spec, section 4.1). The process produces [`ControlEvent`]s, and
+//! `server` sends each to the controllers that have subscribed to its name.
+
+use std::sync::Arc;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD_NO_PAD;
 use data_encoding::HEXUPPER;
+use rustbalance_types::log_book::Entry;
 use rustbalance_vault::OnionAddress;
+use tracing::Level;
 
+use crate::network::bootstrap_phase;
 use crate::reply::ControlReply;
+
+/// The events that are sent.
+const SENT_EVENTS: [&str; 6] =
+    ["HS_DESC", "STATUS_CLIENT", "NETWORK_LIVENESS", "NOTICE", "WARN", "ERR"];
+
+/// Events that controllers subscribe to at their start, and that are never sent. Most are about
+/// circuits, streams and relays, which a controller is not told of.
+const SILENT_EVENTS: [&str; 17] = [
+    "ADDRMAP",
+    "BW",
+    "CIRC",
+    "CIRC_MINOR",
+    "CONF_CHANGED",
+    "DEBUG",
+    "GUARD",
+    "HS_DESC_CONTENT",
+    "INFO",
+    "NEWCONSENSUS",
+    "NEWDESC",
+    "NS",
+    "ORCONN",
+    "SIGNAL",
+    "STATUS_GENERAL",
+    "STATUS_SERVER",
+    "STREAM",
+];
+
+/// Something that has happened in the process.
+#[derive(Clone, Debug)]
+pub enum ControlEvent {
+    /// The upload of a descriptor has reached a stage.
+    Upload(UploadEvent),
+    /// The start has come so far, in percent.
+    Bootstrap(u8),
+    /// Whether circuits can be built from now on.
+    Circuits(bool),
+    /// Whether the network is reachable from now on.
+    Liveness(bool),
+    /// A line of the log, which is redacted already.
+    Log(Arc<Entry>),
+}
 
 /// Reports that the upload of a descriptor to one HSDir has reached a stage.
 #[derive(Clone, Copy, Debug)]
@@ -39,8 +85,43 @@ pub(crate) fn service_id(address: OnionAddress) -> String {
     address.to_string().replace(".onion", "")
 }
 
+/// Returns the names of all events that a controller can subscribe to.
+pub(crate) fn event_names() -> impl Iterator<Item = &'static str> {
+    SENT_EVENTS.into_iter().chain(SILENT_EVENTS)
+}
+
+impl ControlEvent {
+    /// Returns the name by which a controller subscribes to this event.
+    pub(crate) fn name(&self) -> &'static str {
+        match self {
+            ControlEvent::Upload(_) => "HS_DESC",
+            ControlEvent::Bootstrap(_) | ControlEvent::Circuits(_) => "STATUS_CLIENT",
+            ControlEvent::Liveness(_) => "NETWORK_LIVENESS",
+            ControlEvent::Log(entry) if entry.level == Level::ERROR => "ERR",
+            ControlEvent::Log(entry) if entry.level == Level::WARN => "WARN",
+            // `notice` is the default level of tor's log, as `info` is of ours.
+            ControlEvent::Log(_) => "NOTICE",
+        }
+    }
+
+    pub(crate) fn to_reply(&self) -> ControlReply {
+        let text = match self {
+            ControlEvent::Upload(upload) => upload.text(),
+            ControlEvent::Bootstrap(percent) => bootstrap_phase(*percent),
+            ControlEvent::Circuits(true) => "NOTICE CIRCUIT_ESTABLISHED".to_owned(),
+            ControlEvent::Circuits(false) => {
+                "NOTICE CIRCUIT_NOT_ESTABLISHED REASON=DIR_ALL_UNREACHABLE".to_owned()
+            }
+            ControlEvent::Liveness(is_live) => if *is_live { "UP" } else { "DOWN" }.to_owned(),
+            ControlEvent::Log(entry) => entry.text.clone(),
+        };
+        ControlReply::line(650, format_args!("{} {text}", self.name()))
+    }
+}
+
 impl UploadEvent {
-    pub(crate) fn to_reply(self) -> ControlReply {
+    /// Returns the text after `HS_DESC` (control-spec, section 4.1.25).
+    fn text(self) -> String {
         let (action, detail) = match self.stage {
             UploadStage::Begun => {
                 ("UPLOAD", format!(" {}", STANDARD_NO_PAD.encode(self.blinded_key)))
@@ -51,6 +132,6 @@ impl UploadEvent {
         };
         let service = service_id(self.address);
         let hsdir = HEXUPPER.encode(&self.hsdir);
-        ControlReply::line(650, format_args!("HS_DESC {action} {service} UNKNOWN ${hsdir}{detail}"))
+        format!("{action} {service} UNKNOWN ${hsdir}{detail}")
     }
 }

@@ -5,6 +5,7 @@
 //! invariant is broken, and returns whether a login has succeeded. It opens no socket and no file.
 
 use std::io;
+use std::net::SocketAddr;
 use std::sync::{Mutex, MutexGuard};
 use std::task::{Context, Poll, Waker};
 
@@ -13,10 +14,11 @@ use rustbalance_vault::{MasterKey, OnionAddress, control_port};
 use tokio::sync::broadcast;
 
 use crate::controlled::{AddOnionError, AddedOnion, Controlled, ListedOnion, OnionRequest};
-use crate::event::UploadEvent;
+use crate::event::ControlEvent;
 use crate::limits::CONTROL_EVENTS_MAX;
 use crate::lines::LineBuffer;
 use crate::login::{COOKIE_BYTES, ControlCookie, ControlSecrets};
+use crate::network::NetworkState;
 use crate::session::{ControlSession, OnionOwners};
 
 /// The output of `tor --hash-password pw`.
@@ -37,13 +39,14 @@ const LINES_MAX: usize = 64;
 
 /// A mock process with room for two services, and one open circuit, number 7.
 pub(crate) struct MockProcess {
-    pub(crate) events: broadcast::Sender<UploadEvent>,
+    pub(crate) events: broadcast::Sender<ControlEvent>,
     state: Mutex<MockProcessState>,
 }
 
 #[derive(Default)]
 pub(crate) struct MockProcessState {
     pub(crate) is_single_onion: bool,
+    pub(crate) network: NetworkState,
     /// How many further calls of `remove` fail.
     pub(crate) removals_to_refuse: usize,
     pub(crate) services: Vec<ListedOnion>,
@@ -110,7 +113,15 @@ impl Controlled for &MockProcess {
         Ok(())
     }
 
-    fn uploads(&self) -> broadcast::Receiver<UploadEvent> {
+    fn network(&self) -> NetworkState {
+        self.state().network
+    }
+
+    fn socks_address(&self) -> Option<SocketAddr> {
+        None
+    }
+
+    fn events(&self) -> broadcast::Receiver<ControlEvent> {
         self.events.subscribe()
     }
 }
@@ -159,7 +170,7 @@ fn run_session(mut data: &[u8], piece_bytes: usize) -> (bool, Vec<String>) {
         lines.remove_first_line();
         assert_single_reply(&reply.text);
         assert!(
-            session.is_logged_in() || process.state().calls.is_empty() && session.uploads.is_none()
+            session.is_logged_in() || process.state().calls.is_empty() && session.events.is_none()
         );
         // Cut off the random part of the reply to `AUTHCHALLENGE`, so that two runs can be
         // compared.

@@ -7,7 +7,7 @@
 //! | `lines`, `arguments` | split the bytes into lines, and a line into arguments |
 //! | `session` | carries out each command, using `login`, `password`, `add_onion` and `info` |
 //! | `controlled` | the trait through which commands act on the process |
-//! | `reply`, `event` | format what is sent to the controller |
+//! | `reply`, `event`, `network` | format what is sent to the controller |
 //!
 //! The crate `node` accepts connections and implements [`Controlled`]. Nothing here opens a socket
 //! or a file, or logs any part of a controller's input. `ctor::control` is the client's side of the
@@ -25,6 +25,7 @@ mod info;
 pub mod limits;
 mod lines;
 mod login;
+mod network;
 mod password;
 mod reply;
 mod server;
@@ -35,7 +36,8 @@ mod tests;
 pub use self::controlled::{
     AddOnionError, AddedOnion, Controlled, ListedOnion, OnionRequest, OnionTarget,
 };
-pub use self::event::{UploadEvent, UploadStage};
+pub use self::event::{ControlEvent, UploadEvent, UploadStage};
 pub use self::login::{COOKIE_BYTES, ControlCookie, ControlSecrets};
+pub use self::network::NetworkState;
 pub use self::password::{HashedPassword, HashedPasswordError};
 pub use self::server::{ConnectionSlot, ControlServer};

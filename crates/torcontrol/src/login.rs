@@ -19,7 +19,7 @@ use sha2::Sha256;
 use subtle::ConstantTimeEq as _;
 
 use crate::arguments::{LoginArgument, bad_arguments, first_word, login_arguments};
-use crate::info::VERSION;
+use crate::info::TOR_VERSION;
 use crate::password::HashedPassword;
 use crate::reply::ControlReply;
 
@@ -122,7 +122,8 @@ impl LoginState {
         let mut reply = ControlReply::empty();
         reply.add("PROTOCOLINFO 1");
         reply.add(format_args!("AUTH METHODS={}{}", methods.join(","), file.unwrap_or_default()));
-        reply.add(format_args!("VERSION Tor=\"{VERSION}\""));
+        // lnd cannot parse parentheses here, and other controllers split the text at dots.
+        reply.add(format_args!("VERSION Tor=\"{TOR_VERSION}-rustbalance\""));
         reply.end(250, "OK")
     }
 

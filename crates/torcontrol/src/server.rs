@@ -9,11 +9,11 @@ use std::time::Duration;
 use rustbalance_types::repeats::Repeats;
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
 use tokio::sync::broadcast::error::RecvError;
-use tokio::sync::{OwnedSemaphorePermit, Semaphore, broadcast, watch};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
 use tokio::time::{Instant, sleep, sleep_until};
 
 use crate::controlled::Controlled;
-use crate::event::UploadEvent;
+use crate::event::ControlEvent;
 use crate::limits::{
     CONTROL_CONNECTIONS_MAX, CONTROL_FAILED_LOGIN_MS, CONTROL_LOGIN_SECONDS_MAX,
     CONTROL_REMOVE_RETRY_MS,
@@ -21,7 +21,7 @@ use crate::limits::{
 use crate::lines::LineBuffer;
 use crate::login::ControlSecrets;
 use crate::reply::ControlReply;
-use crate::session::{ControlSession, OnionOwners};
+use crate::session::{ControlSession, OnionOwners, Subscription};
 
 /// The state that the connections of a control port share.
 pub struct ControlServer<P> {
@@ -121,7 +121,7 @@ impl<P: Controlled> ControlServer<P> {
             } else {
                 tokio::select! {
                     () = self.until_closed(deadline) => return None,
-                    event = self.next_event(session.uploads.as_mut()) => event.to_reply(),
+                    event = self.next_event(session.events.as_mut()) => event.to_reply(),
                     read = stream.read(lines.free_space()) => {
                         lines.mark_filled(read.ok().filter(|count| *count > 0)?);
                         continue;
@@ -150,14 +150,12 @@ impl<P: Controlled> ControlServer<P> {
         }
     }
 
-    /// Wait for the next upload event; never resolves if the controller has not subscribed.
-    async fn next_event(
-        &self,
-        mut uploads: Option<&mut broadcast::Receiver<UploadEvent>>,
-    ) -> UploadEvent {
-        while let Some(uploads) = &mut uploads {
-            match uploads.recv().await {
-                Ok(event) => return event,
+    /// Wait for the next event that the controller wants; never resolves if it wants none.
+    async fn next_event(&self, mut subscription: Option<&mut Subscription>) -> ControlEvent {
+        while let Some(Subscription { names, receiver }) = &mut subscription {
+            match receiver.recv().await {
+                Ok(event) if names.contains(&event.name()) => return event,
+                Ok(_) => {}
                 Err(RecvError::Lagged(lost)) => {
                     if let Some(repeats) = self.lost_events_warning.say() {
                         tracing::warn!("a slow controller has lost {lost} events{repeats}");

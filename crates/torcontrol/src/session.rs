@@ -11,8 +11,8 @@ use tokio::sync::broadcast;
 use crate::add_onion::AddOnion;
 use crate::arguments::{at_least_one, bad_arguments, exactly_one, first_word};
 use crate::controlled::{AddOnionError, Controlled, ListedOnion, OnionTarget};
-use crate::event::UploadEvent;
-use crate::info::{self, RELOAD_SIGNALS, UPLOADS_EVENT};
+use crate::event::{ControlEvent, event_names};
+use crate::info::{self, RELOAD_SIGNALS};
 use crate::login::{ControlSecrets, LoginMethod, LoginState};
 use crate::reply::ControlReply;
 
@@ -34,11 +34,18 @@ pub(crate) struct ControlSession<'a, P> {
     /// Identifies this connection in `owners`.
     id: u64,
     login: LoginState,
-    /// The subscription to descriptor uploads; `Some` while the controller wants `HS_DESC` events.
-    pub(crate) uploads: Option<broadcast::Receiver<UploadEvent>>,
+    /// `Some` while the controller wants any event.
+    pub(crate) events: Option<Subscription>,
     /// No multi-line command (`+NAME`) is supported. While the body of one is being skipped, this
     /// holds the refusal to send at the end of the body.
     held_reply: Option<ControlReply>,
+}
+
+/// The events that a controller wants.
+pub(crate) struct Subscription {
+    pub(crate) names: Vec<&'static str>,
+    /// Gets all events of the process, also those with other names.
+    pub(crate) receiver: broadcast::Receiver<ControlEvent>,
 }
 
 impl OnionOwners {
@@ -55,7 +62,7 @@ impl<'a, P: Controlled> ControlSession<'a, P> {
         id: u64,
     ) -> Self {
         let login = LoginState::default();
-        ControlSession { process, secrets, owners, id, login, uploads: None, held_reply: None }
+        ControlSession { process, secrets, owners, id, login, events: None, held_reply: None }
     }
 
     pub(crate) fn is_logged_in(&self) -> bool {
@@ -134,13 +141,21 @@ impl<'a, P: Controlled> ControlSession<'a, P> {
     }
 
     fn set_events(&mut self, words: &[&str]) -> ControlReply {
-        let mut events = words.iter().filter(|word| !word.eq_ignore_ascii_case("EXTENDED"));
-        let wants_uploads = events.clone().next().is_some();
-        if let Some(unknown) = events.find(|event| !event.eq_ignore_ascii_case(UPLOADS_EVENT)) {
-            return ControlReply::line(552, format_args!("Unrecognized event \"{unknown}\""));
+        let mut names = Vec::new();
+        for word in words.iter().filter(|word| !word.eq_ignore_ascii_case("EXTENDED")) {
+            match event_names().find(|name| name.eq_ignore_ascii_case(word)) {
+                Some(name) => names.push(name),
+                None => {
+                    return ControlReply::line(552, format_args!("Unrecognized event \"{word}\""));
+                }
+            }
         }
-        let existing = self.uploads.take();
-        self.uploads = wants_uploads.then(|| existing.unwrap_or_else(|| self.process.uploads()));
+        // A new receiver would lose the events that wait in the old one.
+        let receiver = self.events.take().map(|events| events.receiver);
+        self.events = (!names.is_empty()).then(|| Subscription {
+            names,
+            receiver: receiver.unwrap_or_else(|| self.process.events()),
+        });
         ControlReply::ok()
     }
 

@@ -4,12 +4,13 @@
 use std::pin::pin;
 use std::task::{Context, Waker};
 
+use rustbalance_types::log_book::Entries;
 use tokio::io::{AsyncBufReadExt as _, AsyncReadExt as _, AsyncWriteExt as _, BufReader};
 
 use crate::fuzzing::{MockProcess, SERVICE_IDS, address, secrets};
 use crate::limits::{CONTROL_CONNECTIONS_MAX, CONTROL_EVENTS_MAX, CONTROL_LINE_BYTES_MAX};
 use crate::session::{ControlSession, OnionOwners};
-use crate::{ControlServer, UploadEvent, UploadStage};
+use crate::{ControlEvent, ControlServer, NetworkState, UploadEvent, UploadStage};
 
 const LOGIN: &str = "AUTHENTICATE \"pw\"\n";
 
@@ -58,7 +59,8 @@ async fn what_the_process_would_not_do_as_asked_is_refused() {
         ("CLOSECIRCUIT 7 IfUnused", "552 Unrecognized flag"),
         ("SETCONF HiddenServiceDir=/a", "510 Unrecognized command \"SETCONF\""),
         ("+LOADCONF\nCLOSECIRCUIT 7\n.", "510 Unrecognized command \"+LOADCONF\""),
-        ("SETEVENTS HS_DESC CIRC", "552 Unrecognized event \"CIRC\""),
+        ("SETEVENTS HS_DESC CIRC_BW", "552 Unrecognized event \"CIRC_BW\""),
+        ("GETCONF DataDirectory", "552 Unrecognized configuration key"),
         ("SIGNAL SHUTDOWN", "552 Unrecognized signal code"),
         (&format!("GETINFO{}", " version".repeat(65)), "512 Bad arguments to GETINFO"),
         (&"x".repeat(CONTROL_LINE_BYTES_MAX), "500 Line too long."),
@@ -127,7 +129,7 @@ async fn a_slow_controller_gets_the_newest_events_until_the_server_closes() {
         for stage in [UploadStage::Begun; CONTROL_EVENTS_MAX].into_iter().chain(ends) {
             let address = address(SERVICE_IDS[0]);
             let event = UploadEvent { address, hsdir: [0xab; 20], blinded_key: [0; 32], stage };
-            process.events.send(event).expect("the session has subscribed");
+            process.events.send(ControlEvent::Upload(event)).expect("the session has subscribed");
         }
         let mut lines = controller.lines();
         let mut events = Vec::new();
@@ -149,6 +151,58 @@ async fn a_slow_controller_gets_the_newest_events_until_the_server_closes() {
         format!("650 HS_DESC FAILED {place} REASON=UNEXPECTED"),
     ];
     assert_eq!(events[CONTROL_EVENTS_MAX - 4..], newest);
+}
+
+#[tokio::test]
+async fn the_state_of_the_network_is_told_in_tors_words() {
+    let process = MockProcess::new();
+    let keys = "status/bootstrap-phase status/circuit-established network-liveness";
+    for (bootstrap_percent, is_live, phase, has_circuits, liveness) in [
+        (40, true, "40 TAG=loading_descriptors SUMMARY=\"Loading relay descriptors\"", 0, "up"),
+        (100, true, "100 TAG=done SUMMARY=\"Done\"", 1, "up"),
+        (100, false, "100 TAG=done SUMMARY=\"Done\"", 0, "down"),
+    ] {
+        process.state().network = NetworkState { bootstrap_percent, is_live };
+        let expected = format!(
+            "250 OK\r\n250-status/bootstrap-phase=NOTICE BOOTSTRAP PROGRESS={phase}\r\n\
+             250-status/circuit-established={has_circuits}\r\n\
+             250-network-liveness={liveness}\r\n250 OK\r\n"
+        );
+        assert_eq!(replies(&process, &format!("{LOGIN}GETINFO {keys}\n")).await, expected);
+    }
+}
+
+#[tokio::test]
+async fn a_controller_gets_only_its_events_and_a_line_of_the_log_stays_one_line() {
+    let process = MockProcess::new();
+    let server = ControlServer::new(&process);
+    let secrets = secrets();
+    let (mut controller, stream) = tokio::io::duplex(1024);
+    let controller = async {
+        let script = format!("{LOGIN}SETEVENTS circ STATUS_CLIENT WARN\n");
+        controller.write_all(script.as_bytes()).await.expect("there is room");
+        controller.read_exact(&mut [0; 2 * "250 OK\r\n".len()]).await.expect("two replies");
+        let log = Entries::new();
+        log.add(tracing::Level::INFO, None, "not wanted");
+        log.add(tracing::Level::WARN, None, &format!("{}.onion\r\n250 OK", SERVICE_IDS[0]));
+        let ready = NetworkState { bootstrap_percent: 100, is_live: true };
+        let log = log.after(0).into_iter().map(ControlEvent::Log);
+        for event in ready.events_since(NetworkState::default()).into_iter().chain(log) {
+            process.events.send(event).expect("the session has subscribed");
+        }
+        let mut lines = BufReader::new(controller).lines();
+        for expected in [
+            "650 STATUS_CLIENT NOTICE BOOTSTRAP PROGRESS=100 TAG=done SUMMARY=\"Done\"",
+            "650 STATUS_CLIENT NOTICE CIRCUIT_ESTABLISHED",
+            "650 WARN [redacted].onion  250 OK",
+        ] {
+            assert_eq!(
+                lines.next_line().await.expect("it is in memory").as_deref(),
+                Some(expected)
+            );
+        }
+    };
+    tokio::join!(server.serve(server.slot().await, stream, &secrets), controller);
 }
 
 #[tokio::test]

@@ -8,7 +8,7 @@ use rustbalance_types::secret::SecretText;
 use zeroize::Zeroizing;
 
 use crate::error::KeyFormatError;
-use crate::format::{TOR_FILE_BYTES, TOR_HEADER};
+use crate::format::{TOR_FILE_BYTES, TOR_HEADER, reduce_scalar};
 use crate::{MasterKey, stack};
 
 /// The text before the key, accepted in any letter case.
@@ -54,7 +54,7 @@ pub fn print(key: &MasterKey) -> SecretText {
 }
 
 /// Parse the key in a text, which may be a whole reply (`250-PrivateKey=ED25519-V3:...`) or
-/// command.
+/// command. As in tor, the scalar may be any number: Core Lightning takes a hash for it.
 pub fn parse(text: &[u8]) -> Result<MasterKey, ControlKeyError> {
     let mut found = after_labels(text);
     let rest = found.next().ok_or(ControlKeyError::Damaged)?;
@@ -70,5 +70,6 @@ pub fn parse(text: &[u8]) -> Result<MasterKey, ControlKeyError> {
     header.copy_from_slice(TOR_HEADER);
     stack::wiped(|| STANDARD_NO_PAD.decode_slice(&rest[..KEY_CHARS], key))
         .map_err(|_| ControlKeyError::Damaged)?;
+    stack::wiped(|| reduce_scalar(key.try_into().expect("the file ends with 64 bytes")));
     MasterKey::from_tor_file_bytes(&file).map_err(ControlKeyError::Key)
 }

@@ -10,6 +10,7 @@ use base64::engine::general_purpose::STANDARD;
 use digest::Digest;
 use pkcs8::PrivateKeyInfo;
 use tor_llcrypto::d::Sha512;
+use tor_llcrypto::pk::ed25519::ExpandedKeypair;
 use zeroize::Zeroizing;
 
 use crate::error::KeyFormatError;
@@ -173,6 +174,19 @@ const GROUP_ORDER: [u8; 32] = [
     0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0x10,
 ];
 
+fn is_clamped(scalar: &[u8]) -> bool {
+    scalar[0] & 0b111 == 0 && scalar[31] & 0b1100_0000 == 0b0100_0000
+}
+
+/// Reduce the scalar of an expanded key by the group's order, unless the scalar is clamped. The
+/// public key stays the same. Call this inside [`crate::stack::wiped`].
+pub(crate) fn reduce_scalar(expanded: &mut [u8; 64]) {
+    if !is_clamped(&expanded[..32]) {
+        let pair = ExpandedKeypair::from_secret_key_bytes(*expanded);
+        *expanded = pair.expect("every 64 bytes are an expanded key").to_secret_key_bytes();
+    }
+}
+
 /// Refuse an expanded key that is damaged, or that would leak when it signs.
 ///
 /// A scalar is either clamped (as tor and vanity generators write it) or reduced by the group's
@@ -180,10 +194,9 @@ const GROUP_ORDER: [u8; 32] = [
 /// signature is public, and so is the key.
 fn check_expanded_key(expanded: &[u8; 64]) -> Result<(), KeyFormatError> {
     let (scalar, prefix) = expanded.split_at(32);
-    let clamped = scalar[0] & 0b111 == 0 && scalar[31] & 0b1100_0000 == 0b0100_0000;
     let reduced = scalar.iter().rev().lt(GROUP_ORDER.iter().rev());
     let zero = scalar.iter().all(|byte| *byte == 0);
-    if zero || !(clamped || reduced) {
+    if zero || !(is_clamped(scalar) || reduced) {
         return Err(KeyFormatError::Scalar);
     }
     if prefix.iter().all(|byte| *byte == prefix[0]) {

@@ -3,10 +3,14 @@ published, and removes the service at the next line of input."""
 
 import sys
 
-from stem.control import Controller
+from stem.connection import connect
+from stem.version import Version
 
-with Controller.from_port(port=int(sys.argv[1])) as controller:
-    controller.authenticate()
+with connect(control_port=("127.0.0.1", int(sys.argv[1])), control_socket=None) as controller:
+    assert controller.get_version() >= Version("0.4.9")
+    assert "PROGRESS=100" in controller.get_info("status/bootstrap-phase")
+    assert controller.get_info("status/circuit-established") == "1"
+    assert controller.get_circuits() == []
     service = controller.create_ephemeral_hidden_service(
         {80: sys.argv[2]}, await_publication=True, max_streams=10
     )

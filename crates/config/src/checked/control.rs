@@ -45,7 +45,11 @@ pub(super) fn check_control(
         let fix = "give the control port an address of its own";
         checker.problems.push(entry.problem("[admin] has this address", fix));
     }
-    ControlKeys { listen, cookie_file, password }
+    let socks_address = raw.socks_address.as_ref().and_then(|entry| {
+        let problem = || entry.problem("this is no IP:PORT", "write \"127.0.0.1:9050\"");
+        entry.value.parse().map_err(|_| checker.problems.push(problem())).ok()
+    });
+    ControlKeys { listen, cookie_file, password, socks_address }
 }
 
 /// Checks `listen`. Returns `None` if the address is invalid, or is empty (no control port).

@@ -17,7 +17,7 @@ table! {
     /// The part of tor's control protocol that adds services and closes circuits.
     RawControl "[control]", Uncommented, of FullConfig {
         /// A loopback address, as in `"127.0.0.1:9051"`, or `unix:/path`, a file that is made with
-        /// mode 0600. Empty: off. Needs one of the other two keys, or both.
+        /// mode 0600. Empty: off. Needs `cookie_file`, `hashed_password`, or both.
         ///
         /// A file with a control port needs no `[[service]]`. See
         /// [Control port](docs/reference/control-port.md).
@@ -34,5 +34,11 @@ table! {
             "none",
             "\"16:E600ADC1B52C80BB6022A0E999A7734571A451EB6AE50FED489B72E3DF\"",
         ), Restart, |config| config.extension.control.password.as_ref().map(|_| REDACTED);
+
+        /// The SOCKS port of a tor beside RustBalance, as `IP:PORT`. It is only reported, to
+        /// programs that ask the control port where to make their own connections.
+        socks_address: Text = unset("none", "\"127.0.0.1:9050\""), Restart, |config| {
+            config.extension.control.socks_address.as_ref().map(ToString::to_string)
+        };
     }
 }

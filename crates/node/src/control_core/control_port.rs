@@ -13,11 +13,13 @@ use rustbalance_components::command::RunCommand;
 use rustbalance_config::full::{ControlAddress, ControlKeys};
 use rustbalance_runtime as runtime;
 use rustbalance_runtime::net::next_connection;
-use rustbalance_torcontrol::{ControlSecrets, ControlServer};
+use rustbalance_torcontrol::{ControlEvent, ControlSecrets, ControlServer};
+use rustbalance_types::log_book::LogBook;
 use rustbalance_types::repeats::Repeats;
 use tokio::sync::watch;
 
-use super::controlled_process::ControlledProcess;
+use super::controlled_process::{ControlledProcess, network_state};
+use crate::components::Components;
 use crate::control_socket::ControlListener;
 use crate::limits;
 
@@ -57,6 +59,24 @@ pub(super) async fn serve(
     }
     server.close();
     std::future::pending().await
+}
+
+/// Send the changes of the network's state and the new lines of the log to the controllers. Never
+/// returns.
+pub(super) async fn send_events(components: Components, log_book: Option<Arc<dyn LogBook>>) {
+    let mut network = network_state(&components);
+    let mut last_entry = 0;
+    loop {
+        tokio::time::sleep(Duration::from_millis(limits::CONTROL_POLL_MS)).await;
+        let before = std::mem::replace(&mut network, network_state(&components));
+        let entries = log_book.as_ref().map(|log| log.entries(last_entry)).unwrap_or_default();
+        last_entry = entries.last().map_or(last_entry, |entry| entry.number);
+        let log = entries.into_iter().map(ControlEvent::Log);
+        for event in network.events_since(before).into_iter().chain(log) {
+            // Fails if no controller listens.
+            let _ = components.control_port.events.send(event);
+        }
+    }
 }
 
 /// Open the port, and serve each connection in a task of its own, while the future is polled.

@@ -3,15 +3,19 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
+use std::net::SocketAddr;
 use std::path::Path;
 use std::sync::Arc;
+use std::time::Duration;
 
+use rustbalance_components::command::RunCommand;
 use rustbalance_components::keys::vault::on_own_thread;
 use rustbalance_config::builder::{PortBuilder, ServiceBuilder};
 use rustbalance_config::tor_pow::queue_rate_and_burst;
 use rustbalance_proxy::config::BackendAddress;
 use rustbalance_torcontrol::{
-    AddOnionError, AddedOnion, Controlled, ListedOnion, OnionRequest, OnionTarget, UploadEvent,
+    AddOnionError, AddedOnion, ControlEvent, Controlled, ListedOnion, NetworkState, OnionRequest,
+    OnionTarget,
 };
 use rustbalance_types::circuit_number;
 use rustbalance_vault::OnionAddress;
@@ -21,6 +25,7 @@ use crate::added::{NewService, ServiceError};
 use crate::admin_handler::AdminHandler;
 use crate::components::Components;
 use crate::control_port::ReloadQueue;
+use crate::limits;
 
 /// Why a command of the control port was not carried out.
 #[derive(Debug, thiserror::Error)]
@@ -41,6 +46,26 @@ pub(super) struct ControlledProcess {
     pub(super) components: Components,
     pub(super) admin_handler: Arc<AdminHandler>,
     pub(super) reloads: ReloadQueue,
+    /// The value of `[control] socks_address`.
+    pub(super) socks_address: Option<SocketAddr>,
+}
+
+impl ControlledProcess {
+    /// Wait while an upgrade forbids changes of the services, since few controllers repeat a
+    /// refused command. The upgrade's own time limits bound the wait.
+    async fn wait_for_upgrade(&self) {
+        let Components { added, command, .. } = &self.components;
+        while added.is_upgrading() && *command.borrow() == RunCommand::Serve {
+            tokio::time::sleep(Duration::from_millis(limits::CONTROL_POLL_MS)).await;
+        }
+    }
+}
+
+/// Returns the state of the network, as the control core's Tor stack sees it.
+pub(super) fn network_state(components: &Components) -> NetworkState {
+    let bootstrap_percent = components.bootstrap.percent();
+    let has_guard = components.stacks.get(0).is_some_and(|stack| stack.guard_fault().is_none());
+    NetworkState { bootstrap_percent, is_live: bootstrap_percent == 100 && has_guard }
 }
 
 impl Controlled for ControlledProcess {
@@ -52,6 +77,7 @@ impl Controlled for ControlledProcess {
 
     async fn add(&self, request: OnionRequest) -> Result<AddedOnion, AddOnionError> {
         let refused = |error: &dyn std::error::Error| AddOnionError::Refused(error.to_string());
+        self.wait_for_upgrade().await;
         let service = new_service(request);
         let added_services = Arc::clone(&self.components.added);
         let result = on_own_thread(move || added_services.add(service)).await;
@@ -78,6 +104,10 @@ impl Controlled for ControlledProcess {
     }
 
     async fn remove(&self, address: OnionAddress) -> Result<(), ControlCommandError> {
+        // A service that ends with the process can be removed during an upgrade too.
+        if self.components.added.addresses().contains(&(address, false)) {
+            self.wait_for_upgrade().await;
+        }
         let added_services = Arc::clone(&self.components.added);
         Ok(on_own_thread(move || added_services.remove(&address.to_string())).await??)
     }
@@ -107,8 +137,16 @@ impl Controlled for ControlledProcess {
         }
     }
 
-    fn uploads(&self) -> broadcast::Receiver<UploadEvent> {
-        self.components.control_port.uploads.subscribe()
+    fn network(&self) -> NetworkState {
+        network_state(&self.components)
+    }
+
+    fn socks_address(&self) -> Option<SocketAddr> {
+        self.socks_address
+    }
+
+    fn events(&self) -> broadcast::Receiver<ControlEvent> {
+        self.components.control_port.events.subscribe()
     }
 }
 

@@ -1,0 +1,48 @@
+//! The state of the process's start and of its network, in the words of control-spec, section 5.5.
+//! `info` answers questions with it, and its changes are events.
+
+use crate::event::ControlEvent;
+
+/// What the process knows of its connection to the Tor network.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct NetworkState {
+    /// How far the start has come; 100 once services can be published.
+    pub bootstrap_percent: u8,
+    /// Whether there is a Tor directory, and a guard that builds circuits.
+    pub is_live: bool,
+}
+
+impl NetworkState {
+    /// Returns the events that tell a controller of the change from `before`.
+    pub fn events_since(self, before: NetworkState) -> Vec<ControlEvent> {
+        let mut events = Vec::new();
+        if self.is_live != before.is_live {
+            events.push(ControlEvent::Liveness(self.is_live));
+        }
+        if self.bootstrap_percent != before.bootstrap_percent {
+            events.push(ControlEvent::Bootstrap(self.bootstrap_percent));
+        }
+        if self.builds_circuits() != before.builds_circuits() {
+            events.push(ControlEvent::Circuits(self.builds_circuits()));
+        }
+        events
+    }
+
+    pub(crate) fn is_bootstrapped(self) -> bool {
+        self.bootstrap_percent == 100
+    }
+
+    pub(crate) fn builds_circuits(self) -> bool {
+        self.is_bootstrapped() && self.is_live
+    }
+}
+
+/// Returns tor's text for this progress of the start.
+pub(crate) fn bootstrap_phase(percent: u8) -> String {
+    let (tag, summary) = match percent {
+        0 => ("starting", "Starting"),
+        100 => ("done", "Done"),
+        _ => ("loading_descriptors", "Loading relay descriptors"),
+    };
+    format!("NOTICE BOOTSTRAP PROGRESS={percent} TAG={tag} SUMMARY=\"{summary}\"")
+}
