@@ -56,6 +56,29 @@ fn a_required_subprotocol_that_is_missing_ends_the_process_and_its_next_start() 
 }
 
 #[test]
+fn a_damaged_cache_is_thrown_away_and_a_whole_one_is_not() {
+    type Damage = fn(&mut Vec<u8>);
+    let damages: [(Damage, bool); 3] = [
+        (|_| {}, false),
+        (|bytes| bytes.truncate(bytes.len() / 2), true),
+        (|bytes| bytes[..100].fill(b'x'), true),
+    ];
+    let directory = Directory::generate(100, SystemTime::now(), PROTOCOLS);
+    for (damage, is_thrown_away) in damages {
+        let place = place(&directory, 1);
+        let file = place.path("state/arti/cache/dir.sqlite3");
+        let mut bytes = std::fs::read(&file).expect("the place has a cache");
+        damage(&mut bytes);
+        std::fs::write(&file, bytes).expect("the place is writable");
+        let mut process = Process::start(&place);
+        process.wait_for("it goes on", |process| process.status());
+        let has_warned = |process: &Process<'_>| process.read("err").contains("fetched again");
+        process
+            .wait_for("it warns", |process| (has_warned(process) == is_thrown_away).then_some(()));
+    }
+}
+
+#[test]
 fn a_recommended_subprotocol_that_is_missing_is_a_warning() {
     let protocols = PROTOCOLS.replace("Link=4-5 ", "Link=4-5,60 ");
     let place = place(&Directory::generate(100, SystemTime::now(), &protocols), 1);

@@ -73,6 +73,9 @@ impl Directory {
         circmgr: Arc<CircMgr<CoreRuntime>>,
         state: StateFiles,
     ) -> Result<Arc<Directory>, StackError> {
+        if state.holds_own_lock() {
+            Cache::discard_if_unreadable(&config);
+        }
         let cache = Arc::new(Cache::permanent(config)?);
         if state.holds_own_lock() {
             cache.remove_temporaries();

@@ -58,6 +58,22 @@ impl Cache {
         Cache::open(CacheKind::Permanent, config, None)
     }
 
+    /// Remove the permanent cache's documents if its database is damaged, or has a format that arti
+    /// does not read. Call only while no other process uses the state directory.
+    pub(super) fn discard_if_unreadable(config: &DirMgrConfig) {
+        let has_other_format = || {
+            let opened = DirMgrStore::new(config, CoreRuntime, false);
+            matches!(opened, Err(tor_dirmgr::Error::UnrecognizedSchema { .. }))
+        };
+        if database::is_damaged(&config.cache_dir) || has_other_format() {
+            let path = config.cache_dir.display();
+            match database::remove(&config.cache_dir) {
+                Ok(()) => tracing::warn!("cannot read the cache in {path}, so it is fetched again"),
+                Err(error) => tracing::warn!("cannot remove the unreadable cache {path}: {error}"),
+            }
+        }
+    }
+
     /// Make an empty cache beside this one, or in memory if the disk has no room for the documents
     /// of `relays` relays.
     pub(super) fn temporary(&self, relays: usize) -> Result<Cache, StackError> {

@@ -14,7 +14,7 @@ use std::collections::HashSet;
 use std::io;
 use std::path::Path;
 
-use rusqlite::{Connection, OpenFlags, OptionalExtension as _};
+use rusqlite::{Connection, ErrorCode, OpenFlags, OptionalExtension as _};
 use rustbalance_types::{bounded_file, whole_file};
 
 use crate::limits;
@@ -126,6 +126,33 @@ pub(super) fn copy(from: &Path, to: &Path) -> Result<(), DatabaseError> {
         }
     }
     Ok(transaction.commit()?)
+}
+
+/// Whether SQLite finds the database in the folder `cache` damaged. A missing one is not.
+pub(super) fn is_damaged(cache: &Path) -> bool {
+    let check = |database: Connection| {
+        database.query_row("PRAGMA quick_check(1)", [], |row| row.get::<_, String>(0))
+    };
+    match open(cache).and_then(check) {
+        Ok(verdict) => verdict != "ok",
+        Err(error) => matches!(
+            error.sqlite_error_code(),
+            Some(ErrorCode::DatabaseCorrupt | ErrorCode::NotADatabase)
+        ),
+    }
+}
+
+/// Remove the database in the folder `cache`, with its journal and its consensuses.
+pub(super) fn remove(cache: &Path) -> io::Result<()> {
+    let unless_missing = |result: io::Result<()>| match result {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
+        result => result,
+    };
+    unless_missing(std::fs::remove_dir_all(cache.join(BLOBS)))?;
+    // The database goes last, so that the next start repeats a removal that was cut short.
+    ["-journal", "-wal", "-shm", ""].into_iter().try_for_each(|suffix| {
+        unless_missing(std::fs::remove_file(cache.join(format!("{FILE_NAME}{suffix}"))))
+    })
 }
 
 /// Open the database that arti has made in the folder `cache`.
