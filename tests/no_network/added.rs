@@ -1,7 +1,7 @@
 //! Services that are added at run time: what is refused, and what becomes of keys and files.
 
 use std::io::{Read as _, Write as _};
-use std::os::unix::fs::OpenOptionsExt as _;
+use std::os::unix::fs::{OpenOptionsExt as _, PermissionsExt as _};
 use std::os::unix::net::UnixStream;
 
 use nix::sys::signal::Signal;
@@ -29,6 +29,26 @@ fn service(place: &Place, words: &[&[&str]]) -> Answer {
 
 fn assert_refused(answer: &Answer, reason: &str) {
     assert!(answer.code == 1 && answer.err.contains(reason), "{reason}: {answer:?}");
+}
+
+#[test]
+fn a_file_that_gets_a_private_key_becomes_private() {
+    let place = Place::new();
+    configure(&place, &(configured("main") + "[service.clients]\ndirectory = \"clients\""));
+    let _process = Process::start(&place);
+    for (words, key) in [
+        (&["service", "add", PORT[0], PORT[1]][..], "ED25519-V3:"),
+        (&["client", "add", "a", "--service", "main"], "x25519:"),
+    ] {
+        let file = std::fs::File::create(place.path("saved")).expect("the place is writable");
+        file.set_permissions(std::fs::Permissions::from_mode(0o644)).expect("the file is ours");
+        let mut command = place.command(&[words, &["--config", "rustbalance.toml"]].concat());
+        let output = command.stdout(file).output().expect("the binary was built");
+        let saved = std::fs::read_to_string(place.path("saved")).expect("it is text");
+        assert!(saved.contains(key), "{output:?}");
+        let mode = place.path("saved").metadata().expect("it is there").permissions().mode();
+        assert_eq!(mode & 0o777, 0o600, "{words:?}");
+    }
 }
 
 #[test]

@@ -7,6 +7,7 @@ use rustbalance_admin::{ClientsAnswer, ClientsCommand, client};
 use rustbalance_vault::client_keys::generate;
 
 use crate::args::{ClientArgs, ClientSubcommand, ClientTarget};
+use crate::secret_output;
 use crate::status::{json, row, show, table};
 
 pub(crate) fn run(args: ClientArgs) -> ExitCode {
@@ -24,6 +25,7 @@ pub(crate) fn run(args: ClientArgs) -> ExitCode {
             send(&target, &ClientsCommand::Add { service, name, key }, |answer| match private_key {
                 None => Ok(format!("{client_name} is authorized\n")),
                 Some(private_key) => {
+                    secret_output::make_private();
                     eprintln!(
                         "{client_name} is authorized. This private key is printed once: save it on \
                          the client as {client_name}.auth_private in tor's ClientOnionAuthDir."

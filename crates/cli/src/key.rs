@@ -21,13 +21,14 @@ use rustbalance_types::clock::rfc3339;
 use rustbalance_types::secret;
 use rustbalance_vault::authorized_clients::AuthorizedClients;
 use rustbalance_vault::config::Unlock;
-use rustbalance_vault::sealed::{self, SealTo};
+use rustbalance_vault::sealed::{self, Opener, SealTo};
 use rustbalance_vault::service::days_left;
 use rustbalance_vault::unlock::Unlocker;
 use rustbalance_vault::{
     Credentials, FileProtection, KeyError, KeyFormat, KeyFormatError, MasterKey, OnionAddress,
     Window, control_port, file,
 };
+use zeroize::Zeroizing;
 
 use self::error::one_line;
 use self::service_directory::{KEY_FILE, ServiceDirectory};
@@ -76,7 +77,10 @@ fn execute(
             warn_of_leak(*published_by, format, err)
         }
         KeySubcommand::Seal { source, file, recipient } => {
-            seal(source, file, &seal_to(recipient, opening.passphrase_fd)?)
+            let to = seal_to(recipient, opening.passphrase_fd)?;
+            let contents = seal(source, file, &to)?;
+            let keep = || format!("{} does not open, so keep {}", file.display(), source.display());
+            prove_seal(file, &contents, to, opening, err).with_context(keep)
         }
         KeySubcommand::Unseal { file, out } => {
             let (bytes, _) =
@@ -261,7 +265,8 @@ fn seal_to(recipients: &[String], fd: Option<RawFd>) -> anyhow::Result<SealTo> {
 }
 
 /// Runs `key seal`: writes an encrypted copy of the key or the credentials in `source` to `file`.
-fn seal(source: &Path, file: &Path, to: &SealTo) -> anyhow::Result<()> {
+/// Returns the plain contents.
+fn seal(source: &Path, file: &Path, to: &SealTo) -> anyhow::Result<Zeroizing<Vec<u8>>> {
     let (bytes, protection) = file::read(source, CREDENTIALS_FILE_BYTES_MAX).map_err(one_line)?;
     // Parse the contents first, so that an unusable file is refused before it is sealed.
     let address = match Credentials::is_one(&bytes) {
@@ -269,7 +274,37 @@ fn seal(source: &Path, file: &Path, to: &SealTo) -> anyhow::Result<()> {
             .map(|credentials| credentials.onion_address()),
         false => MasterKey::parse(source, &bytes, protection).map(|(key, _)| key.onion_address()),
     };
-    create_sealed(file, &bytes, to, address.map_err(one_line)?)
+    create_sealed(file, &bytes, to, address.map_err(one_line)?)?;
+    Ok(bytes)
+}
+
+/// Checks that the sealed `file` opens to `contents`, because the operator removes the plain key
+/// next. A file for recipients can be opened only with `--identity`.
+fn prove_seal(
+    file: &Path,
+    contents: &[u8],
+    to: SealTo,
+    opening: &OpeningArgs,
+    err: &mut impl Write,
+) -> anyhow::Result<()> {
+    let opened = match to {
+        SealTo::Passphrase(passphrase) => {
+            let (sealed, _) = file::read(file, CREDENTIALS_FILE_BYTES_MAX).map_err(one_line)?;
+            Opener::Passphrase(passphrase).open(&sealed)?
+        }
+        SealTo::Recipients(_) if opening.identity.is_some() => {
+            make_unlocker(opening)?.read(file, CREDENTIALS_FILE_BYTES_MAX).map_err(one_line)?.0
+        }
+        SealTo::Recipients(_) => {
+            let proof = format!("`rustbalance key show --identity FILE {}`", file.display());
+            // The file is sealed, whether or not the note can be printed.
+            let _ =
+                writeln!(err, "note: keep the plain key until {proof} has opened the sealed one");
+            return Ok(());
+        }
+    };
+    anyhow::ensure!(**opened == *contents, "it has other contents");
+    Ok(())
 }
 
 /// Writes a sealed file, and next to it a plain file with the onion address. The service reads the

@@ -49,6 +49,7 @@ mod probe;
 mod process;
 mod procfs;
 pub mod run;
+mod secret_output;
 mod service;
 mod signals;
 mod speed;

@@ -14,7 +14,7 @@ use serde_json::{Value, json};
 use crate::args::{AddServiceArgs, EXIT_FAILED, ServiceArgs, ServiceSubcommand};
 use crate::status::{json, row, show, table};
 use crate::target::socket;
-use crate::{key, limits};
+use crate::{key, limits, secret_output};
 
 pub(crate) fn run(args: ServiceArgs) -> ExitCode {
     match args.command {
@@ -75,6 +75,9 @@ fn service_table(args: &AddServiceArgs) -> Value {
 
 /// Prints the onion address of the added service, and its key if the answer contains one.
 fn print_added(added: &ListedService, as_json: bool) -> Result<()> {
+    if added.key.is_some() {
+        secret_output::make_private();
+    }
     let mut out = std::io::stdout().lock();
     if as_json {
         write!(out, "{}", json(added)?)?;

@@ -138,3 +138,30 @@ fn a_key_that_gobalance_gave_away_is_told_of_and_no_other() {
     let (out, err) = run_both(&import).expect("imported");
     assert!(out.lines().count() == 1 && err.contains("can compute the key"), "{out}{err}");
 }
+
+#[test]
+fn a_seal_to_a_recipient_is_proved_with_its_identity_and_fails_with_another() {
+    let directory = directory();
+    let source = directory.path().join("plain.key");
+    run(&KeySubcommand::New { file: source.clone() }).expect("a new key");
+    let identity_file = directory.path().join("identity");
+    let stored = "tests/no_network/released/stored/17311ff/keys/identity";
+    let identity = std::fs::read_to_string(rustbalance_types::testing::repository().join(stored));
+    let identity = identity.expect("it is in the repository");
+    rustbalance_vault::file::create_new(&identity_file, identity.as_bytes()).expect("it is new");
+    let own =
+        identity.split_whitespace().find(|word| word.starts_with("age1")).expect("its comment");
+    let other = "age1ql3z7hjy54pw3hyww5ayyfg7zqgvc7w3j2elw8zmrj2kg5sfn9aqmcac8p";
+    let seal = |name: &str, recipient: &str| KeySubcommand::Seal {
+        source: source.clone(),
+        file: directory.path().join(name),
+        recipient: vec![recipient.to_owned()],
+    };
+    let opening = OpeningArgs { identity: Some(identity_file), ..OpeningArgs::default() };
+    let prove = |command| execute(&command, &opening, &mut Vec::new(), &mut Vec::new());
+    prove(seal("own", own)).expect("the identity opens it");
+    let error = prove(seal("other", other)).expect_err("the identity is another's").to_string();
+    assert!(error.ends_with(&format!("does not open, so keep {}", source.display())), "{error}");
+    let (_, note) = run_both(&seal("unproved", other)).expect("it is sealed");
+    assert!(note.starts_with("note: keep the plain key"), "{note}");
+}
