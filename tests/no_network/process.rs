@@ -273,9 +273,11 @@ fn sigterm_ends_it_with_0_and_leaves_neither_socket_nor_lock() {
 }
 
 #[test]
-fn sighup_does_not_end_it() {
+fn sighup_sigusr1_and_sigxfsz_do_not_end_it() {
     let place = place("instances = 1");
     let mut process = Process::start(&place);
+    process.signal(Signal::SIGUSR1);
+    process.signal(Signal::SIGXFSZ);
     process.signal(Signal::SIGHUP);
     process.wait_for("it says what SIGHUP does", |process| {
         process.read("err").contains("SIGHUP").then_some(())

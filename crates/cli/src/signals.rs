@@ -1,8 +1,9 @@
 //! Turns signals into commands for the main loop of `rustbalance run`: stop, reload or upgrade.
 //!
-//! SIGHUP, SIGTERM and SIGUSR2 end a process by default, so `main` blocks them in its first line.
-//! The handlers are installed before any slow step, and pending signals are handled as soon as the
-//! main loop runs. So a SIGHUP that arrives during a restart does not kill the new process.
+//! SIGHUP, SIGTERM, SIGUSR1 and SIGUSR2 end a process by default, so `main` blocks them in its
+//! first line. The handlers are installed before any slow step, and pending signals are handled as
+//! soon as the main loop runs. So a SIGHUP that arrives during a restart does not kill the new
+//! process.
 
 use std::io;
 
@@ -14,11 +15,11 @@ use tokio::sync::mpsc;
 /// Keeps signals blocked until it is dropped.
 pub struct BlockedSignals(SigSet);
 
-/// Blocks SIGHUP, SIGTERM and SIGUSR2. Call this before a second thread exists. A thread that
-/// starts while the signals are blocked inherits the mask, and never receives them.
+/// Blocks SIGHUP, SIGTERM, SIGUSR1 and SIGUSR2. Call this before a second thread exists. A thread
+/// that starts while the signals are blocked inherits the mask, and never receives them.
 pub(crate) fn block() -> BlockedSignals {
-    let set: SigSet =
-        [SignalNumber::SIGHUP, SignalNumber::SIGTERM, SignalNumber::SIGUSR2].into_iter().collect();
+    use SignalNumber::{SIGHUP, SIGTERM, SIGUSR1, SIGUSR2};
+    let set = SigSet::from_iter([SIGHUP, SIGTERM, SIGUSR1, SIGUSR2]);
     // If blocking fails, the signals keep their default actions.
     let _ = set.thread_block();
     BlockedSignals(set)
@@ -56,6 +57,12 @@ impl Signals {
     /// # Errors
     /// The error of `sigaction(2)`.
     pub(crate) fn new() -> io::Result<Signals> {
+        // These have no effect: scripts for tor and for logrotate send SIGUSR1, and the kernel
+        // sends SIGXFSZ when a file reaches `RLIMIT_FSIZE`. tokio keeps a handler for the life of
+        // the process. Unlike `SIG_IGN`, a handler does not pass to the programs that we start.
+        for ignored in [SignalNumber::SIGUSR1, SignalNumber::SIGXFSZ] {
+            drop(signal(SignalKind::from_raw(ignored as i32))?);
+        }
         Ok(Signals {
             terminate: signal(SignalKind::terminate())?,
             hangup: signal(SignalKind::hangup())?,

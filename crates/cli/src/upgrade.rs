@@ -84,10 +84,13 @@ impl Upgrade {
         }
         let events = socket.as_ref().and_then(|socket| client::events(socket, 0).ok());
         let last_event = events.unwrap_or_default().last().map_or(0, |event| event.number);
+        let status = socket.as_ref().and_then(|socket| client::status_of_any_version(socket).ok());
+        let version = status.as_ref().and_then(|status| status["version"].as_str());
+        let version = version.unwrap_or("unknown").escape_debug();
         let reports = ReportReceiver::listen(old);
         kill(Pid::from_raw(old.0), Signal::SIGUSR2)
             .with_context(|| format!("cannot signal process {old}"))?;
-        print(&format!("process {old} starts the new program"));
+        print(&format!("process {old}, version {version}, starts the new program"));
         Ok(Upgrade { old, new: None, socket, last_event, reports, started: Instant::now() })
     }
 

@@ -41,7 +41,8 @@ pub(crate) struct ReportSender {
 }
 
 impl ReportSender {
-    /// Connects to the command, if the command runs as root or as the user of this process.
+    /// Connects to the command, if the command runs as root or as the user of this process, and
+    /// reports which program this is.
     pub(crate) fn connect() -> ReportSender {
         let open = || -> nix::Result<Option<UnixStream>> {
             let flags = SockFlag::SOCK_CLOEXEC | SockFlag::SOCK_NONBLOCK;
@@ -52,7 +53,12 @@ impl ReportSender {
             let uid = getsockopt(&fd, PeerCredentials)?.uid();
             Ok([0, nix::unistd::geteuid().as_raw()].contains(&uid).then(|| fd.into()))
         };
-        ReportSender { stream: open().ok().flatten(), last_text: String::new() }
+        let mut sender = ReportSender { stream: open().ok().flatten(), last_text: String::new() };
+        // An operator who has installed the program at another path sees the mistake here.
+        let path = std::env::current_exe().unwrap_or_default();
+        let program = format!("version {} from {}", env!("CARGO_PKG_VERSION"), path.display());
+        sender.send(&UpgradeReport::Progress(program));
+        sender
     }
 
     /// Reports the progress of this process's start. `TookOver` is the last report.
