@@ -44,6 +44,10 @@ pub(crate) const BUDGET_MS: u64 = 10;
 /// The budget of the slowest link: two batches of 16 cells.
 pub(crate) const BUDGET_BYTES_MIN: usize = 2 * 16 * CELL_BYTES;
 
+/// With so many unsent bytes the kernel counts as full, whatever the budget is. The send buffer of
+/// a slow link may have no room for more.
+pub(crate) const KERNEL_FULL_BYTES_MAX: usize = 32 * 1024;
+
 /// The budget of a link that takes all that the cores send.
 pub(crate) const BUDGET_BYTES_MAX: usize = 4 << 20;
 

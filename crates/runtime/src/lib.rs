@@ -50,6 +50,7 @@ pub mod spare;
 pub mod testing;
 pub mod time;
 mod timers;
+mod unsent;
 
 pub use self::attempts::{Attempts, Failures};
 pub use self::core::{

@@ -23,7 +23,6 @@ use std::time::Duration;
 
 use futures::channel::oneshot;
 use futures::io::{AsyncRead, AsyncWrite};
-use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 use nix::sys::socket::setsockopt;
 use nix::sys::socket::sockopt::IpBindAddressNoPort;
 use tokio::io::ReadBuf;
@@ -219,11 +218,10 @@ impl LinkStream {
         }
     }
 
-    /// Whether the kernel has so many unsent bytes that it would take no more. Takes a system call.
+    /// Returns the bytes that the kernel has taken and not sent yet. Takes a system call.
     #[doc(hidden)]
-    pub fn is_kernel_full(&self) -> bool {
-        let socket = self.socket.options();
-        poll(&mut [PollFd::new(socket.as_fd(), PollFlags::POLLOUT)], PollTimeout::ZERO) == Ok(0)
+    pub fn kernel_unsent_bytes(&self) -> usize {
+        crate::unsent::unsent_bytes(self.socket.options().as_fd())
     }
 
     /// Lets the ring and the kernel each hold no more than about `bytes` unsent, where that is

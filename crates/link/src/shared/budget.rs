@@ -40,7 +40,7 @@ pub(super) struct RateSample {
     pub(super) at: Instant,
     /// All bytes that the socket has taken so far.
     pub(super) sent_bytes: u64,
-    /// Whether the kernel had so many unsent bytes that it would take no more.
+    /// Whether the kernel had [`SendBudget::kernel_full_bytes`] unsent.
     pub(super) is_kernel_full: bool,
 }
 
@@ -58,6 +58,12 @@ impl SendBudget {
     /// Returns the bytes that a batch may have, and that the ring and the kernel may each hold.
     pub(super) fn half_bytes(&self) -> usize {
         self.bytes.load(Relaxed) / 2
+    }
+
+    /// Returns the unsent bytes from which the kernel counts as full. The kernel takes further
+    /// bytes when half of its part of the budget has left.
+    pub(super) fn kernel_full_bytes(&self) -> usize {
+        (self.half_bytes() / 2).min(limits::KERNEL_FULL_BYTES_MAX)
     }
 
     pub(super) fn batch_cells_max(&self) -> usize {

@@ -150,7 +150,8 @@ impl LinkTask {
         let budget = &self.link.budget;
         poll_timer(&mut self.rate_timer, cx, || {
             std::mem::take(&mut self.was_socket_full).then(|| {
-                let is_kernel_full = connection.stream.is_kernel_full();
+                let is_kernel_full =
+                    connection.stream.kernel_unsent_bytes() >= budget.kernel_full_bytes();
                 let sample = RateSample {
                     at: time::now(),
                     sent_bytes: connection.sent_bytes,
