@@ -21,7 +21,7 @@ use rustbalance_types::clock::rfc3339;
 use rustbalance_types::secret;
 use rustbalance_vault::authorized_clients::AuthorizedClients;
 use rustbalance_vault::config::Unlock;
-use rustbalance_vault::sealed::{self, Opener, SealTo};
+use rustbalance_vault::sealed::{self, Opener, Passphrase, SealTo};
 use rustbalance_vault::service::days_left;
 use rustbalance_vault::unlock::Unlocker;
 use rustbalance_vault::{
@@ -77,10 +77,14 @@ fn execute(
             warn_of_leak(*published_by, format, err)
         }
         KeySubcommand::Seal { source, file, recipient } => {
-            let to = seal_to(recipient, opening.passphrase_fd)?;
+            let passphrase = new_passphrase(recipient, opening.passphrase_fd)?;
+            let to = match &passphrase {
+                Some(passphrase) => SealTo::Passphrase(passphrase.clone()),
+                None => SealTo::recipients(recipient)?,
+            };
             let contents = seal(source, file, &to)?;
             let keep = || format!("{} does not open, so keep {}", file.display(), source.display());
-            prove_seal(file, &contents, to, opening, err).with_context(keep)
+            prove_seal(file, &contents, passphrase, opening, err).with_context(keep)
         }
         KeySubcommand::Unseal { file, out } => {
             let (bytes, _) =
@@ -253,13 +257,13 @@ fn derive(
     print_credentials(out, &credentials)
 }
 
-/// Chooses how to encrypt a file: to the age `recipients`, or with a passphrase if there are none.
-/// The passphrase is read from `fd`, or else asked for.
-fn seal_to(recipients: &[String], fd: Option<RawFd>) -> anyhow::Result<SealTo> {
+/// Returns the passphrase for a new sealed file; `None` if there are age `recipients` instead. The
+/// passphrase is read from `fd`, or else asked for.
+fn new_passphrase(recipients: &[String], fd: Option<RawFd>) -> anyhow::Result<Option<Passphrase>> {
     Ok(match (recipients, fd) {
-        ([], None) => SealTo::Passphrase(passphrase::ask_new()?),
-        ([], Some(fd)) => SealTo::Passphrase(passphrase::from_fd(fd)?),
-        (_, None) => SealTo::recipients(recipients)?,
+        ([], None) => Some(passphrase::ask_new()?),
+        ([], Some(fd)) => Some(passphrase::from_fd(fd)?),
+        (_, None) => None,
         (_, Some(_)) => anyhow::bail!("give recipients or a passphrase, and not both"),
     })
 }
@@ -279,23 +283,23 @@ fn seal(source: &Path, file: &Path, to: &SealTo) -> anyhow::Result<Zeroizing<Vec
 }
 
 /// Checks that the sealed `file` opens to `contents`, because the operator removes the plain key
-/// next. A file for recipients can be opened only with `--identity`.
+/// next. A file without a `passphrase` can be opened only with `--identity`.
 fn prove_seal(
     file: &Path,
     contents: &[u8],
-    to: SealTo,
+    passphrase: Option<Passphrase>,
     opening: &OpeningArgs,
     err: &mut impl Write,
 ) -> anyhow::Result<()> {
-    let opened = match to {
-        SealTo::Passphrase(passphrase) => {
+    let opened = match passphrase {
+        Some(passphrase) => {
             let (sealed, _) = file::read(file, CREDENTIALS_FILE_BYTES_MAX).map_err(one_line)?;
             Opener::Passphrase(passphrase).open(&sealed)?
         }
-        SealTo::Recipients(_) if opening.identity.is_some() => {
+        None if opening.identity.is_some() => {
             make_unlocker(opening)?.read(file, CREDENTIALS_FILE_BYTES_MAX).map_err(one_line)?.0
         }
-        SealTo::Recipients(_) => {
+        None => {
             let proof = format!("`rustbalance key show --identity FILE {}`", file.display());
             // The file is sealed, whether or not the note can be printed.
             let _ =
