@@ -1,15 +1,24 @@
-//! Reads how many bytes wait in a TCP socket of the kernel. A link's rate is measured only while
-//! some do.
+//! Reads how many written bytes wait in a socket of the kernel (tcp(7)).
 
-#![expect(unsafe_code, reason = "neither nix nor socket2 reads SIOCOUTQNSD")]
+#![expect(unsafe_code, reason = "neither nix nor socket2 reads SIOCOUTQ or SIOCOUTQNSD")]
 
 use std::os::fd::{AsRawFd as _, BorrowedFd};
 
 /// Returns the bytes that the kernel has not sent yet (`SIOCOUTQNSD`); 0 for other sockets than
 /// TCP.
 pub(crate) fn unsent_bytes(socket: BorrowedFd<'_>) -> usize {
+    read_count(socket, libc::SIOCOUTQNSD)
+}
+
+/// Returns the bytes that have not reached the peer (`SIOCOUTQ`).
+pub(crate) fn undelivered_bytes(socket: BorrowedFd<'_>) -> usize {
+    read_count(socket, libc::TIOCOUTQ)
+}
+
+/// Returns 0 if the request fails.
+fn read_count(socket: BorrowedFd<'_>, request: libc::Ioctl) -> usize {
     let mut bytes: libc::c_int = 0;
-    // SAFETY: the request writes one `int` to the pointer, or fails and writes nothing.
-    unsafe { libc::ioctl(socket.as_raw_fd(), libc::SIOCOUTQNSD, std::ptr::from_mut(&mut bytes)) };
+    // SAFETY: both requests write one `int` to the pointer, or fail and write nothing.
+    unsafe { libc::ioctl(socket.as_raw_fd(), request, std::ptr::from_mut(&mut bytes)) };
     usize::try_from(bytes).unwrap_or(0)
 }

@@ -113,13 +113,7 @@ impl Watched {
     /// ioctl fails. For TCP these are the unacknowledged bytes. For a unix socket the result is the
     /// kernel memory that the unread bytes occupy, which is more than their number.
     pub fn unsent(&self) -> usize {
-        let mut bytes: libc::c_int = 0;
-        // SAFETY: the descriptor is open for as long as `self` lives; this request writes one `int`
-        // to the address that it is given, which is that of `bytes`, before the call is over.
-        let result = unsafe {
-            libc::ioctl(self.shared.fd.as_raw_fd(), libc::TIOCOUTQ, std::ptr::from_mut(&mut bytes))
-        };
-        if result == 0 { usize::try_from(bytes).unwrap_or_default() } else { 0 }
+        crate::unsent::undelivered_bytes(self.as_fd())
     }
 
     /// Mark the socket as not ready for `interest`, after a system call has returned `EAGAIN`.
