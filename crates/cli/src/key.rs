@@ -297,7 +297,18 @@ fn prove_seal(
             Opener::Passphrase(passphrase).open(&sealed)?
         }
         None if opening.identity.is_some() => {
-            make_unlocker(opening)?.read(file, CREDENTIALS_FILE_BYTES_MAX).map_err(one_line)?.0
+            let read = |unlocker: Unlocker| {
+                unlocker.read(file, CREDENTIALS_FILE_BYTES_MAX).map_err(one_line)
+            };
+            match make_unlocker(opening).and_then(read) {
+                Ok((opened, _)) => opened,
+                // The file may be meant for another machine, whose identity is not here.
+                Err(error) => {
+                    let advice = "keep the plain key, since the sealed one does not open here";
+                    let _ = writeln!(err, "warning: {advice}: {error:#}");
+                    return Ok(());
+                }
+            }
         }
         None => {
             let proof = format!("`rustbalance key show --identity FILE {}`", file.display());

@@ -140,7 +140,7 @@ fn a_key_that_gobalance_gave_away_is_told_of_and_no_other() {
 }
 
 #[test]
-fn a_seal_to_a_recipient_is_proved_with_its_identity_and_fails_with_another() {
+fn a_seal_to_a_recipient_is_proved_with_its_identity_and_warns_with_another() {
     let directory = directory();
     let source = directory.path().join("plain.key");
     run(&KeySubcommand::New { file: source.clone() }).expect("a new key");
@@ -158,10 +158,14 @@ fn a_seal_to_a_recipient_is_proved_with_its_identity_and_fails_with_another() {
         recipient: vec![recipient.to_owned()],
     };
     let opening = OpeningArgs { identity: Some(identity_file), ..OpeningArgs::default() };
-    let prove = |command| execute(&command, &opening, &mut Vec::new(), &mut Vec::new());
-    prove(seal("own", own)).expect("the identity opens it");
-    let error = prove(seal("other", other)).expect_err("the identity is another's").to_string();
-    assert!(error.ends_with(&format!("does not open, so keep {}", source.display())), "{error}");
+    let prove = |command| {
+        let mut err = Vec::new();
+        execute(&command, &opening, &mut Vec::new(), &mut err).expect("it is sealed");
+        String::from_utf8(err).expect("it prints text")
+    };
+    assert_eq!(prove(seal("own", own)), "");
+    let warning = prove(seal("other", other));
+    assert!(warning.starts_with("warning: keep the plain key"), "{warning}");
     let (_, note) = run_both(&seal("unproved", other)).expect("it is sealed");
     assert!(note.starts_with("note: keep the plain key"), "{note}");
 }
