@@ -19,7 +19,7 @@ use crate::upgrading::{process, serving};
 pub const PRIVATE: &str = "[service.clients]\ndirectory = \"clients\"";
 
 /// Run a command on a service.
-fn try_run(service: &Service, arguments: &[&str]) -> Output {
+pub fn try_run(service: &Service, arguments: &[&str]) -> Output {
     let socket = state_dir(service).join("admin.sock");
     let done = Command::new(support::binary()).args(arguments).arg("--socket").arg(socket).output();
     done.expect("the binary was built")

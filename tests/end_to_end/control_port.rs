@@ -1,15 +1,18 @@
 //! The control port with the libraries and scripts that operators use, and through an upgrade.
 
+use std::collections::BTreeSet;
 use std::io::{BufRead as _, BufReader, Write as _};
+use std::path::Path;
 use std::process::{Child, Stdio};
+use std::time::Duration;
 
 use rustbalance_lab::client::{Stream, fresh_user};
 use rustbalance_lab::{Client, Lab, free_port, wait_until};
 use support::controller::{Controller, LOGIN, cookie_login, hashed_password};
 
-use crate::clients::wait_until_cut;
+use crate::clients::{try_run, wait_until_cut};
 use crate::service::{Service, Spec, echo, echoes, reaches, state_dir};
-use crate::upgrading::{process, take_over};
+use crate::upgrading::{process, serving, take_over};
 
 const LIBRARIES: [&str; 2] =
     [include_str!("control_port/with_stem.py"), include_str!("control_port/with_txtorcon.py")];
@@ -26,7 +29,11 @@ impl Drop for Script {
 
 /// A service whose echo gets tor's PROXY line, with a control port.
 fn start(lab: &Lab, port: u16) -> Service {
-    let spec = Spec {
+    Service::start(lab, &spec(port))
+}
+
+fn spec(port: u16) -> Spec {
+    Spec {
         backends: vec![echo()],
         top_lines: "drain_s = 120".to_owned(),
         port_lines: format!(
@@ -35,8 +42,7 @@ fn start(lab: &Lab, port: u16) -> Service {
             hashed_password()
         ),
         ..Spec::default()
-    };
-    Service::start(lab, &spec)
+    }
 }
 
 fn wait_until_reached(client: &Client, service: &Service, onion: &str) {
@@ -81,7 +87,7 @@ fn stem_and_txtorcon_each_publish_serve_and_remove_a_service() {
 }
 
 #[test]
-fn closecircuit_closes_one_circuit_and_the_port_passes_to_a_new_process() {
+fn closecircuit_closes_one_circuit_and_the_port_passes_to_a_new_process_with_its_connections() {
     let (lab, client) = crate::lab();
     let port = free_port().expect("loopback has room");
     let address = format!("127.0.0.1:{port}");
@@ -89,7 +95,9 @@ fn closecircuit_closes_one_circuit_and_the_port_passes_to_a_new_process() {
     let login = cookie_login(&state_dir(&service).join("cookie"));
     let mut before = Controller::logged_in(&address, &login);
     let detached = before.add(&format!("NEW:BEST Port=80,{} Flags=Detach", echo()));
-    let bound = before.add("NEW:BEST Port=80");
+    let bound = before.add(&format!("NEW:BEST Port=80,{}", echo()));
+    let [mut waiting, mut leaving] = [(); 2].map(|()| Controller::logged_in(&address, LOGIN));
+    let left = leaving.add("NEW:BEST Port=80");
     let [mut first, mut second, mut third] = [(); 3].map(|()| circuit(client, &service));
 
     // As front ends do: lower case, bare LF, both commands at once, and no reply is read.
@@ -99,17 +107,93 @@ fn closecircuit_closes_one_circuit_and_the_port_passes_to_a_new_process() {
     let unknown = format!("552 Unknown circuit \"{}\"\r\n", first.1);
     assert_eq!(before.ask(&format!("CLOSECIRCUIT {}", first.1)), unknown);
 
-    let new = take_over(lab, &service);
-    assert_eq!(before.rest(), "", "the old process closes its connections");
+    let new = std::thread::scope(|scope| {
+        let upgrade = scope.spawn(|| take_over(lab, &service));
+        let has_begun = || service.log().contains("a new process starts").then_some(());
+        wait_until("the upgrade begins", 60, has_begun).expect("the new process runs");
+        waiting.send("ADD_ONION NEW:BEST Port=80\r\nGETINFO process/pid\r\n");
+        drop(leaving);
+        upgrade.join().expect("the upgrade succeeds")
+    });
+    assert!(waiting.reply().starts_with("250-ServiceID="), "{}", service.log());
+    let new_pid = format!("250-process/pid={new}\r\n250 OK\r\n");
+    assert_eq!(waiting.reply(), new_pid);
+    let has_passed = || (before.ask("GETINFO process/pid") == new_pid).then_some(());
+    wait_until("the connection passes", 60, has_passed).expect("the old process passes it");
+    let listed = before.ask("GETINFO onions/current");
+    assert_eq!(listed, format!("250-onions/current={bound}\r\n250 OK\r\n"));
+    wait_until_reached(client, &service, &format!("{bound}.onion"));
+    drop(before);
     let mut after = Controller::logged_in(&address, &login);
     let listed = after.ask("GETINFO onions/detached");
     assert_eq!(listed, format!("250-onions/detached={detached}\r\n250 OK\r\n"));
-    assert!(!service.status()["services"].to_string().contains(&bound));
+    for ended in [bound, left] {
+        let has_ended =
+            || (!service.status()["services"].to_string().contains(&ended)).then_some(());
+        wait_until("a service ends with its connection", 60, has_ended).expect("it is removed");
+    }
     // The old process still has this circuit.
     assert_eq!(after.ask(&format!("CLOSECIRCUIT {}", second.1)), "250 OK\r\n");
     wait_until_cut(&service, client, &mut second.0);
     assert!(echoes(&mut third.0, 5));
     wait_until_reached(client, &service, &format!("{detached}.onion"));
     assert_eq!(Controller::logged_in(&address, LOGIN).ask("SIGNAL RELOAD"), "250 OK\r\n");
+    nix::sys::signal::kill(process(new), nix::sys::signal::Signal::SIGKILL).expect("it runs");
+}
+
+/// Returns the hexadecimal words of at least 16 digits in the names and texts of all files.
+fn long_words(path: &Path) -> BTreeSet<String> {
+    let text = format!("{} {}", path.display(), std::fs::read_to_string(path).unwrap_or_default());
+    let words = text.split(|letter: char| !letter.is_ascii_hexdigit());
+    let words = words.filter(|word| word.len() >= 16).map(str::to_owned);
+    let entries = std::fs::read_dir(path).into_iter().flatten().flatten();
+    let entries = entries.filter(|entry| entry.file_name() != "CACHEDIR.TAG");
+    words.chain(entries.flat_map(|entry| long_words(&entry.path()))).collect()
+}
+
+/// The same key is added twice. A value that follows from the address would be in both directories.
+#[test]
+fn a_stream_outlives_its_service_whose_files_do_not_show_the_address() {
+    let (lab, client) = crate::lab();
+    let port = free_port().expect("loopback has room");
+    let spec = Spec { top_lines: "drain_s = 1".to_owned(), ..spec(port) };
+    let service = Service::start(lab, &spec);
+    let mut controller = Controller::logged_in(&format!("127.0.0.1:{port}"), LOGIN);
+    let key = rustbalance_vault::control_port::print(&rustbalance_vault::MasterKey::generate());
+    let arguments = format!("{} Port=80,{} PoWDefensesEnabled=1", key.expose(), echo());
+    let id = controller.add(&arguments);
+    let (onion, user) = (format!("{id}.onion"), fresh_user());
+    let open = || client.stream(&onion, 80, &user).ok();
+    let mut stream = wait_until("a stream opens", 90, open).expect("the service is published");
+    let added = state_dir(&service).join("added");
+    let directories = || {
+        let entries = std::fs::read_dir(&added).expect("a service has its directory there");
+        Vec::from_iter(entries.flatten().map(|entry| entry.path()))
+    };
+    let first_words = long_words(&directories()[0]);
+
+    assert_eq!(controller.ask(&format!("DEL_ONION {id}")), "250 OK\r\n");
+    assert!(open().is_none(), "the open circuit takes no new stream");
+    std::thread::sleep(Duration::from_secs(4));
+    assert!(echoes(&mut stream, 5000), "{}", service.log());
+    drop(stream);
+    let is_erased = || directories().is_empty().then_some(());
+    wait_until("the service ends with its stream", 60, is_erased).expect("it has drained");
+
+    assert_eq!(controller.ask("SETEVENTS HS_DESC"), "250 OK\r\n");
+    controller.add(&arguments);
+    while !controller.reply().starts_with(&format!("650 HS_DESC UPLOADED {id}")) {}
+    let words = long_words(&directories()[0]);
+    assert!(words.len() > 5 && words.is_disjoint(&first_words), "{words:?}\n{first_words:?}");
+
+    // A new process without a control port cannot take the service.
+    service.configure(lab, &Spec { port_lines: String::new(), ..spec });
+    let upgraded = try_run(&service, &["upgrade"]);
+    let new = serving(&service).expect("a process answers");
+    lab.keep(new.try_into().expect("pids are small")).expect("it runs");
+    let complaint = String::from_utf8_lossy(&upgraded.stderr);
+    assert!(upgraded.status.success(), "{upgraded:?}");
+    assert!(complaint.contains("the added service \"added-"), "{upgraded:?}");
+    assert!(!controller.rest().contains("250"), "the old process closes the connection");
     nix::sys::signal::kill(process(new), nix::sys::signal::Signal::SIGKILL).expect("it runs");
 }

@@ -40,6 +40,8 @@ struct Upgrade {
     socket: Option<PathBuf>,
     /// The sequence number of the last entry in the old process's event log before the signal.
     last_event: u64,
+    /// The names of the services that were added to the old process at run time.
+    added: Vec<String>,
     reports: ReportReceiver,
     started: Instant,
 }
@@ -91,7 +93,8 @@ impl Upgrade {
         kill(Pid::from_raw(old.0), Signal::SIGUSR2)
             .with_context(|| format!("cannot signal process {old}"))?;
         print(&format!("process {old}, version {version}, starts the new program"));
-        Ok(Upgrade { old, new: None, socket, last_event, reports, started: Instant::now() })
+        let added = status.as_ref().map(added_services).unwrap_or_default();
+        Ok(Upgrade { old, new: None, socket, last_event, added, reports, started: Instant::now() })
     }
 
     /// Polls until the new process has taken over or failed, or until the timeout has passed.
@@ -106,6 +109,7 @@ impl Upgrade {
                         "process {new} has taken over after {seconds:.1} s; process {old} drains \
                          and ends"
                     ));
+                    self.name_lost_services();
                     return Ok(());
                 }
                 Ok(None) => ensure!(
@@ -121,6 +125,21 @@ impl Upgrade {
                     bail!("the upgrade has failed, and process {old} {old_state}: {reason}");
                 }
             }
+        }
+    }
+
+    /// Names each added service of the old process that the new process does not serve.
+    fn name_lost_services(&self) {
+        let Some(socket) = self.socket.as_ref().filter(|_| !self.added.is_empty()) else { return };
+        let Ok(status) = client::status_of_any_version(socket) else {
+            return logging::print_stderr(&"cannot tell whether the added services have passed");
+        };
+        let passed = added_services(&status);
+        for name in self.added.iter().filter(|name| !passed.contains(name)) {
+            logging::print_stderr(&format_args!(
+                "the added service {name:?} has not passed to the new process, and ends; restart \
+                 the program that has added it, or add it again"
+            ));
         }
     }
 
@@ -187,6 +206,13 @@ impl Upgrade {
         let has_socket = |socket: &PathBuf| ProcessId::listening_on(socket).ok() == Some(self.old);
         !self.new.is_some_and(ProcessId::is_alive) && self.socket.as_ref().is_none_or(has_socket)
     }
+}
+
+/// Returns the names of the services in a status that were added at run time.
+fn added_services(status: &Value) -> Vec<String> {
+    let services = status["services"].as_array().into_iter().flatten();
+    let added = services.filter(|service| service["added"] == true);
+    added.filter_map(|service| Some(service["name"].as_str()?.to_owned())).collect()
 }
 
 /// Finds the admin socket of a process from its command line.

@@ -22,7 +22,9 @@ use rustbalance_onion::publish::permit::Reason;
 pub use rustbalance_onion::publish::revision::revisions_file;
 use rustbalance_onion::publish::revision::{RevisionError, Revisions};
 use rustbalance_onion::status::{Engine, PublisherStatus};
-use rustbalance_onion::{ExternalConfig, ExternalInstance, Instances, Service, ServiceSettings};
+use rustbalance_onion::{
+    ExternalConfig, ExternalInstance, FileMask, Instances, Service, ServiceSettings,
+};
 use rustbalance_policy::hydra::peers::PeerState;
 use rustbalance_policy::serving::ServingState;
 use rustbalance_proxy::Plane;
@@ -84,8 +86,8 @@ impl Common {
 enum ServiceSource {
     /// The service is in the configuration. Holds the earlier forms that the service replaces.
     Configured(Vec<Arc<ServiceShared>>),
-    /// The service was added at run time. Holds the directory of the service's files.
-    Added(PathBuf),
+    /// The service was added at run time. Holds the directory and the mask of the service's files.
+    Added(PathBuf, FileMask),
 }
 
 /// The part of a service that only the control core uses.
@@ -110,6 +112,10 @@ pub struct ServiceShared {
     /// The directory of the service's files: the state directory, unless the service was added at
     /// run time.
     pub directory: PathBuf,
+    mask: FileMask,
+    /// Set when a controller removes the service. It then refuses new streams, and its open streams
+    /// have no time limit.
+    pub finishes_streams: Arc<AtomicBool>,
     /// At most this many instances keep introduction points for the service; `None` for no limit.
     pub intro_instances: Option<u16>,
     /// A warning for the status, if single onion mode may have revealed this address's location.
@@ -135,11 +141,13 @@ impl ServiceShared {
         source: ServiceSource,
     ) -> Result<Arc<ServiceShared>, RevisionError> {
         let ServiceOptions { mut settings, ports, circuit_limits, keys } = options;
-        let (is_added, directory, replaces) = match source {
-            ServiceSource::Configured(replaces) => (false, common.state_dir.clone(), replaces),
-            ServiceSource::Added(directory) => (true, directory, Vec::new()),
+        let (is_added, directory, mask, replaces) = match source {
+            ServiceSource::Configured(replaces) => {
+                (false, common.state_dir.clone(), FileMask::default(), replaces)
+            }
+            ServiceSource::Added(directory, mask) => (true, directory, mask, Vec::new()),
         };
-        let revisions = Revisions::load(&revisions_file(&directory, &settings.name))?;
+        let revisions = Revisions::load_masked(&revisions_file(&directory, &settings.name), mask)?;
         let onion = keys.onion_address().to_string();
         // The process's mode overrides the service's setting. A process in single onion mode has no
         // vanguards, so it cannot serve an anonymous service.
@@ -180,6 +188,8 @@ impl ServiceShared {
             onion,
             is_added,
             directory,
+            mask,
+            finishes_streams: Arc::default(),
             intro_instances,
             warning,
             keys: watch::channel(keys).0,
@@ -326,8 +336,9 @@ impl ServiceRegistry {
         options: ServiceOptions,
         extension: &ServiceExtension,
         directory: PathBuf,
+        mask: FileMask,
     ) -> Result<Arc<ServiceShared>, RevisionError> {
-        ServiceShared::new(options, extension, &self.common, ServiceSource::Added(directory))
+        ServiceShared::new(options, extension, &self.common, ServiceSource::Added(directory, mask))
     }
 
     /// All services, including older forms and those that drain.
@@ -422,7 +433,7 @@ impl ServiceRegistry {
             self.configure_clients(form);
             let older = self.newest_form_of(form).map(|older| Arc::clone(&older.service));
             let keys = Arc::clone(&form.keys.borrow());
-            form.service.inherit_points(older.as_deref(), &form.directory, &keys);
+            form.service.inherit_points(older.as_deref(), &form.directory, form.mask, &keys);
         }
         if !services.is_empty() {
             self.current.send_modify(|current| current.extend(services));

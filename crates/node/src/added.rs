@@ -16,6 +16,7 @@ mod request;
 
 use std::hash::{BuildHasher as _, RandomState};
 use std::path::PathBuf;
+use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use rustbalance_components::change_lock::ChangeLock;
@@ -24,6 +25,7 @@ use rustbalance_components::registry::{ServiceOptions, ServiceRegistry, ServiceS
 use rustbalance_components::single_onion;
 use rustbalance_config::FullConfig;
 use rustbalance_config::full::ServiceExtension;
+use rustbalance_onion::FileMask;
 use rustbalance_proxy::handler::Handlers;
 use rustbalance_vault::limits::CLIENTS_MAX;
 use rustbalance_vault::{MasterKey, OnionAddress, Protection, ServiceKeys};
@@ -53,8 +55,6 @@ struct AddedEntry {
     /// The running service, as the registry holds it.
     shared: Arc<ServiceShared>,
     definition: ServiceDefinition,
-    /// If set, an upgrade does not hand the service over.
-    ends_with_process: bool,
 }
 
 /// Everything but the key that the new process of an upgrade needs to serve an added service.
@@ -68,6 +68,12 @@ pub(crate) struct ServiceDefinition {
     base: PathBuf,
     /// Whether the service was added in single onion mode. It keeps that mode.
     is_single_onion: bool,
+    /// The mask of the service's files. A service that release ac3aea46 has added has none.
+    #[serde(default)]
+    mask: FileMask,
+    /// Whether the service ends with a controller's connection.
+    #[serde(default)]
+    is_bound: bool,
 }
 
 /// A definition that was checked against this process's configuration, with its key.
@@ -153,13 +159,13 @@ impl AddedServices {
     pub(crate) fn inherit(&self, services: Vec<CheckedService>) -> Result<(), ServiceError> {
         services.into_iter().try_for_each(|service| {
             self.check_can_serve(&service)?;
-            self.serve(service, false).map(drop)
+            self.serve(service).map(drop)
         })
     }
 
     /// Add a service. Blocks while it makes the service's directory.
     pub(crate) fn add(&self, service: NewService) -> Result<AddedService, ServiceError> {
-        let NewService { mut table, key, clients, ends_with_process } = service;
+        let NewService { mut table, key, clients, is_bound } = service;
         let _one_at_a_time = self.lock_changes()?;
         let config = lock(&self.config).clone().ok_or(ServiceError::NoInstance)?;
         let common = self.registry.common();
@@ -174,7 +180,8 @@ impl AddedServices {
         let new_key = is_new_key.then(|| copy_key(&key));
         let base = std::env::current_dir().unwrap_or_else(|_| PathBuf::from("/"));
         let is_single_onion = common.is_single_onion;
-        let definition = ServiceDefinition { id, table, base, is_single_onion };
+        let mask = FileMask::random();
+        let definition = ServiceDefinition { id, table, base, is_single_onion, mask, is_bound };
         let checked = definition.check(key, &config, &common.handlers)?;
         self.check_can_serve(&checked)?;
         self.check_count(config.extension.added_services_max())?;
@@ -189,7 +196,7 @@ impl AddedServices {
         let created = files::create(&directory, &clients);
         let created =
             created.map_err(|source| ServiceError::Io { path: directory.clone(), source });
-        let served = created.and_then(|()| self.serve(checked, ends_with_process));
+        let served = created.and_then(|()| self.serve(checked));
         let mut added = served.inspect_err(|_| files::erase(&directory))?;
         tracing::info!(service = added.name(), "the service is added");
         added.new_key = new_key;
@@ -199,19 +206,43 @@ impl AddedServices {
     /// Remove the service with this name or address. Its open streams may continue until the time
     /// limit for draining is reached.
     pub(crate) fn remove(&self, service: &str) -> Result<(), ServiceError> {
+        let _one_at_a_time = self.lock_changes()?;
+        drain(&*self.take_out(service)?);
+        Ok(())
+    }
+
+    /// Remove a service as tor does: it refuses new streams, and its open streams run to their end.
+    /// If more than `added_services_max` such services wait, the oldest loses its streams.
+    pub(crate) fn remove_after_streams(&self, service: &str) -> Result<(), ServiceError> {
+        // A controller may also end its service while the process ends.
+        let _one_at_a_time = self.change_lock.lock();
+        if self.is_upgrading() {
+            return Err(ServiceError::Upgrading);
+        }
+        let removed = self.take_out(service)?;
+        removed.finishes_streams.store(true, Ordering::Relaxed);
+        drain(&removed);
+        let config = lock(&self.config).clone();
+        let count_max = config.map_or(0, |config| config.extension.added_services_max());
+        let services = self.registry.all();
+        let waiting =
+            services.iter().filter(|shared| shared.finishes_streams.load(Ordering::Relaxed));
+        for oldest in waiting.rev().skip(count_max) {
+            tracing::warn!(service = oldest.name(), "too many removed services have open streams");
+            oldest.service.close_circuits();
+        }
+        Ok(())
+    }
+
+    /// Take the service with this name or address out of `entries`. The caller holds `change_lock`.
+    fn take_out(&self, service: &str) -> Result<Arc<ServiceShared>, ServiceError> {
         let is_target = |shared: &ServiceShared| {
             shared.name() == service
                 || shared.onion == service
                 || shared.onion.strip_suffix(".onion") == Some(service)
         };
-        let find = || lock(&self.entries).iter().find(|entry| is_target(&entry.shared)).cloned();
-        // A service that ends with this process is never handed over, so it can be removed even
-        // during an upgrade.
-        let _one_at_a_time = match find() {
-            Some(entry) if entry.ends_with_process => self.change_lock.lock(),
-            _ => self.lock_changes()?,
-        };
-        let Some(AddedEntry { shared, .. }) = find() else {
+        let found = lock(&self.entries).iter().find(|entry| is_target(&entry.shared)).cloned();
+        let Some(AddedEntry { shared, .. }) = found else {
             let is_configured = self.registry.configured().iter().any(|shared| is_target(shared));
             return Err(if is_configured {
                 ServiceError::Configured
@@ -220,14 +251,7 @@ impl AddedServices {
             });
         };
         lock(&self.entries).retain(|entry| !Arc::ptr_eq(&entry.shared, &shared));
-        shared.advance_to(RunCommand::Drain);
-        if let Err(error) = shared.service.end_points() {
-            tracing::warn!(
-                service = shared.name(),
-                "cannot erase its introduction points: {error}"
-            );
-        }
-        Ok(())
+        Ok(shared)
     }
 
     /// Returns the added services, the oldest first.
@@ -236,17 +260,25 @@ impl AddedServices {
         entries.iter().map(|entry| AddedService::new(&entry.shared, &self.command)).collect()
     }
 
-    /// Returns the address of each added service, and whether the service ends with the process.
+    /// Returns the address of each added service, and whether it ends with a controller's
+    /// connection.
     pub(crate) fn addresses(&self) -> Vec<(OnionAddress, bool)> {
         let address = |entry: &AddedEntry| entry.shared.keys.borrow().onion_address();
-        lock(&self.entries).iter().map(|entry| (address(entry), entry.ends_with_process)).collect()
+        lock(&self.entries)
+            .iter()
+            .map(|entry| (address(entry), entry.definition.is_bound))
+            .collect()
     }
 
-    /// Returns the services that the new process of an upgrade shall serve, with their keys.
+    /// Returns, for the new process of an upgrade, the services that end with a controller's
+    /// connection if `is_bound`, and otherwise the other services. Each comes with its key.
     #[cfg_attr(not(feature = "admin"), expect(dead_code, reason = "there is no upgrade"))]
-    pub(crate) fn for_new_process(&self) -> Vec<(ServiceDefinition, Arc<ServiceKeys>)> {
+    pub(crate) fn for_new_process(
+        &self,
+        is_bound: bool,
+    ) -> Vec<(ServiceDefinition, Arc<ServiceKeys>)> {
         let entries = lock(&self.entries);
-        let handed_over = entries.iter().filter(|entry| !entry.ends_with_process);
+        let handed_over = entries.iter().filter(|entry| entry.definition.is_bound == is_bound);
         let keys = |entry: &AddedEntry| Arc::clone(&entry.shared.keys.borrow());
         handed_over.map(|entry| (entry.definition.clone(), keys(entry))).collect()
     }
@@ -287,18 +319,17 @@ impl AddedServices {
         }
     }
 
-    /// Whether an upgrade forbids changes now; see [`Self::lock_changes`].
+    /// Whether an upgrade forbids changes now. It does so in both processes, since a change would
+    /// be lost if the upgrade failed. In the new process, the upgrade counts as over once the old
+    /// process can no longer take the services back. `owns_points` is true from then on.
     pub(crate) fn is_upgrading(&self) -> bool {
         self.change_lock.is_handing_over() || !self.registry.owns_points()
     }
 
-    /// Take the lock for changing services. Fails in both processes during an upgrade, since a
-    /// change would be lost if the upgrade failed. In the new process, the upgrade counts as over
-    /// once the old process can no longer take the services back. `owns_points` is true from then
-    /// on.
+    /// Take the lock for changing services. Fails during an upgrade.
     fn lock_changes(&self) -> Result<MutexGuard<'_, ()>, ServiceError> {
         let guard = self.change_lock.begin().map_err(change_refused)?;
-        self.registry.owns_points().then_some(guard).ok_or(ServiceError::Upgrading)
+        (!self.is_upgrading()).then_some(guard).ok_or(ServiceError::Upgrading)
     }
 
     /// Check that this process has an instance (a set of introduction points and circuits) to run
@@ -336,18 +367,26 @@ impl AddedServices {
     fn serve(
         &self,
         CheckedService { definition, options, extension }: CheckedService,
-        ends_with_process: bool,
     ) -> Result<AddedService, ServiceError> {
         let directory = files::directory(&self.registry.common().state_dir, definition.id);
-        let shared = self.registry.make_added(options, &extension, directory.clone());
+        let shared =
+            self.registry.make_added(options, &extension, directory.clone(), definition.mask);
         let shared = shared.map_err(|error| ServiceError::Io {
             path: directory,
             source: std::io::Error::other(error),
         })?;
         self.registry.add(vec![Arc::clone(&shared)]);
         let added = AddedService::new(&shared, &self.command);
-        lock(&self.entries).push(AddedEntry { shared, definition, ends_with_process });
+        lock(&self.entries).push(AddedEntry { shared, definition });
         Ok(added)
+    }
+}
+
+/// Make a removed service drain, and erase its introduction points.
+fn drain(shared: &ServiceShared) {
+    shared.advance_to(RunCommand::Drain);
+    if let Err(error) = shared.service.end_points() {
+        tracing::warn!(service = shared.name(), "cannot erase its introduction points: {error}");
     }
 }
 

@@ -87,8 +87,8 @@ pub(crate) struct AdminHandler {
     /// The probes that the admin socket has asked for.
     probes: ProbeQueue,
     /// Whether the new process of the current upgrade has fetched the services that were added at
-    /// run time.
-    has_sent_services: AtomicBool,
+    /// run time: first the detached ones, then those that end with a controller's connection.
+    has_sent_services: [AtomicBool; 2],
     /// Signals that an upgrade has failed and this process continues. The sockets are then bound
     /// again if the new process has replaced or removed their files.
     upgrade_failed: watch::Sender<()>,
@@ -113,7 +113,7 @@ impl AdminHandler {
             old_process: OnceLock::new(),
             links: UpgradeLinks::new(options),
             probes: ProbeQueue::default(),
-            has_sent_services: AtomicBool::new(false),
+            has_sent_services: Default::default(),
             upgrade_failed: watch::Sender::new(()),
         })
     }

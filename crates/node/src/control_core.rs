@@ -11,8 +11,10 @@
 mod control_port;
 mod controlled_process;
 mod drain;
+mod passed_connections;
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::sync::atomic::Ordering;
 use std::sync::{Arc, Weak};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
@@ -369,6 +371,9 @@ impl ControlCore {
                 // Open streams are not cut while a newer form of the service (started by a reload)
                 // serves the address.
                 self.components.registry.address_removed(&service.onion).await;
+            }
+            while service.finishes_streams.load(Ordering::Relaxed) && service.service.is_busy() {
+                tokio::time::sleep(Duration::from_millis(100)).await;
             }
             tokio::time::sleep(self.drain_timeout).await;
         };

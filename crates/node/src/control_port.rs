@@ -1,7 +1,8 @@
 //! The channels that notify the control port of events and of the steps of an upgrade.
 //! `control_core::control_port` serves the port.
 
-use std::sync::Arc;
+use std::os::unix::net::UnixStream;
+use std::sync::{Arc, Mutex, PoisonError};
 
 use rustbalance_onion::publish::notice::{UploadNotice, UploadObserver, UploadStep};
 use rustbalance_torcontrol::limits::CONTROL_EVENTS_MAX;
@@ -24,16 +25,44 @@ pub(crate) struct ControlPort {
     /// Whether this process has released the control port to the new process of an upgrade. The
     /// port is released together with the state directory.
     pub(crate) is_released: watch::Sender<bool>,
+    /// Whether this process may have connections that it has yet to pass to a new process.
+    pub(crate) has_connections: watch::Sender<bool>,
+    /// In the new process of an upgrade: the stream on which the old process's connections arrive.
+    pub(crate) old_process: StreamSlot,
+    /// In the old process: the other end of that stream.
+    pub(crate) new_process: StreamSlot,
+}
+
+/// Holds a stream from the moment when it opens until the control port uses it.
+#[derive(Default)]
+pub(crate) struct StreamSlot(Mutex<Option<UnixStream>>);
+
+impl StreamSlot {
+    pub(crate) fn replace(&self, stream: Option<UnixStream>) -> Option<UnixStream> {
+        std::mem::replace(&mut *self.0.lock().unwrap_or_else(PoisonError::into_inner), stream)
+    }
 }
 
 impl Default for ControlPort {
     fn default() -> ControlPort {
-        let events = broadcast::Sender::new(CONTROL_EVENTS_MAX);
-        ControlPort { events, is_released: watch::Sender::new(false) }
+        ControlPort {
+            events: broadcast::Sender::new(CONTROL_EVENTS_MAX),
+            is_released: watch::Sender::new(false),
+            has_connections: watch::Sender::new(false),
+            old_process: StreamSlot::default(),
+            new_process: StreamSlot::default(),
+        }
     }
 }
 
 impl ControlPort {
+    /// If this process has released the port, wait until it has passed its connections on.
+    pub(crate) async fn wait_until_passed(&self) {
+        let is_released = *self.is_released.borrow();
+        // Cannot fail: `self` holds the sender.
+        let _ = self.has_connections.subscribe().wait_for(|has| !(*has && is_released)).await;
+    }
+
     /// Returns an observer that passes the upload events of this address to subscribed controllers.
     pub(crate) fn observer(&self, address: OnionAddress) -> UploadObserver {
         let events = self.events.clone();

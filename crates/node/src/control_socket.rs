@@ -4,6 +4,7 @@
 
 use std::io::{self, Read as _};
 use std::net::SocketAddr;
+use std::os::fd::{AsFd, OwnedFd};
 use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
 
@@ -21,9 +22,20 @@ use tokio::net::{TcpListener, TcpSocket, UnixListener};
 const BACKLOG: u16 = CONTROL_CONNECTIONS_MAX as u16;
 
 /// A controller's connection.
-pub(crate) trait ControllerStream: AsyncRead + AsyncWrite + Send + Unpin {}
+pub(crate) trait ControllerStream: AsyncRead + AsyncWrite + AsFd + Send + Unpin {}
 
-impl<T: AsyncRead + AsyncWrite + Send + Unpin> ControllerStream for T {}
+impl<T: AsyncRead + AsyncWrite + AsFd + Send + Unpin> ControllerStream for T {}
+
+/// Register a connection that the old process of an upgrade has passed. The socket is non-blocking
+/// already.
+pub(crate) fn from_socket(socket: OwnedFd) -> io::Result<Box<dyn ControllerStream>> {
+    let stream = std::os::unix::net::UnixStream::from(socket);
+    // `local_addr` fails for a socket of another family.
+    Ok(match stream.local_addr() {
+        Ok(_) => Box::new(tokio::net::UnixStream::from_std(stream)?),
+        Err(_) => Box::new(tokio::net::TcpStream::from_std(OwnedFd::from(stream).into())?),
+    })
+}
 
 /// The control port's listening socket.
 pub(crate) enum ControlListener {

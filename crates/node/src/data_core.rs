@@ -10,6 +10,7 @@
 
 use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::JoinHandle;
 use std::time::Duration;
 
@@ -101,6 +102,8 @@ struct StreamProxy {
     local: Arc<LocalInstance>,
     /// Counts this core's streams, so that listeners can choose the least busy core.
     handoff: Arc<Handoff>,
+    /// Whether the service takes no further stream.
+    finishes_streams: Arc<AtomicBool>,
     core: usize,
 }
 
@@ -121,7 +124,11 @@ impl ServeStream for SharedStreamProxy {
         async move {
             // The stream counts towards this core's load until the guard is dropped.
             let _count_guard = count_guard;
-            let StreamProxy { plane, service, local, .. } = &*proxy;
+            let StreamProxy { plane, service, local, finishes_streams, .. } = &*proxy;
+            if finishes_streams.load(Ordering::Relaxed) {
+                // Rejecting a stream fails only when the circuit has failed.
+                return drop(stream.reject(EndReason::Done).await);
+            }
             let outcome = Arc::clone(plane).serve(stream, &local.counters, instance).await;
             // C tor's client keeps a circuit whose streams are refused. Without the circuit, the
             // visitor's next request finds a machine that has a backend.
@@ -334,6 +341,7 @@ impl DataCore {
             service: Arc::clone(&service.service),
             local: Arc::clone(&local),
             handoff: Arc::clone(&self.listeners.handoff),
+            finishes_streams: Arc::clone(&service.finishes_streams),
             core: usize::from(self.number),
         }));
         let mut command = self.command.clone();

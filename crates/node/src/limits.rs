@@ -128,12 +128,16 @@ pub const HTTP_RETRY_MS: u64 = 1_000;
 /// Pause between two attempts to open the control port.
 pub(crate) const CONTROL_RETRY_MS: u64 = 1_000;
 
-/// Pause between two looks of the control port at the log, the network, and a running upgrade.
+/// Pause between two looks of the control port at the log and the network.
 pub(crate) const CONTROL_POLL_MS: u64 = 250;
 
 /// How long the old process of an upgrade still accepts connections at the control port after it
 /// has released the state directory. The new process opens the port within this time.
 pub(crate) const CONTROL_OVERLAP_MS: u64 = 1_000;
+
+/// How long the old process of an upgrade may take to pass the control port's connections on. That
+/// is longer than a login may take. A connection that has not passed by then ends with the process.
+pub(crate) const CONTROL_PASS_SECONDS_MAX: u64 = 15;
 
 /// The percentage of the memory budget that circuits' queues may hold. Above it, arti closes the
 /// circuit whose data has waited longest. This is the last resort: RustBalance itself begins to

@@ -36,6 +36,7 @@ pub mod config;
 pub mod defence;
 pub mod descriptor;
 pub mod external;
+mod file_mask;
 #[cfg(any(test, fuzzing))]
 pub mod fuzzing;
 pub mod instance;
@@ -58,6 +59,8 @@ pub use rustbalance_types::role::Role;
 
 pub use self::config::ServiceSettings;
 pub use self::external::managed::{ManagedError, ManagedPoints, ManagedReader};
+#[doc(hidden)]
+pub use self::file_mask::FileMask;
 pub use self::instance::Instance;
 pub use self::instances::{Instances, InstancesError};
 pub use self::intro_point::store::erase_unused_points;

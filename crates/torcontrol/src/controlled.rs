@@ -21,7 +21,10 @@ pub trait Controlled: Send + Sync {
     /// Whether the process is in single onion mode.
     fn is_single_onion(&self) -> bool;
 
-    /// Add a service and start serving it. During an upgrade, this waits for the outcome.
+    /// Whether an upgrade is under way, during which the services cannot be changed.
+    fn is_upgrading(&self) -> bool;
+
+    /// Add a service and start serving it.
     fn add(
         &self,
         request: OnionRequest,
@@ -31,7 +34,7 @@ pub trait Controlled: Send + Sync {
     /// first.
     fn added(&self) -> Vec<ListedOnion>;
 
-    /// Remove a service that [`Controlled::added`] lists.
+    /// Remove a service that [`Controlled::added`] lists. Its open streams run to their end.
     fn remove(&self, address: OnionAddress)
     -> impl Future<Output = Result<(), Self::Error>> + Send;
 

@@ -46,6 +46,7 @@ pub(crate) struct MockProcess {
 #[derive(Default)]
 pub(crate) struct MockProcessState {
     pub(crate) is_single_onion: bool,
+    pub(crate) is_upgrading: bool,
     pub(crate) network: NetworkState,
     /// How many further calls of `remove` fail.
     pub(crate) removals_to_refuse: usize,
@@ -69,6 +70,10 @@ impl Controlled for &MockProcess {
 
     fn is_single_onion(&self) -> bool {
         self.state().is_single_onion
+    }
+
+    fn is_upgrading(&self) -> bool {
+        self.state().is_upgrading
     }
 
     async fn add(&self, request: OnionRequest) -> Result<AddedOnion, AddOnionError> {
@@ -166,7 +171,7 @@ fn run_session(mut data: &[u8], piece_bytes: usize) -> (bool, Vec<String>) {
             lines.mark_filled(count);
             continue;
         };
-        let reply = expect_ready(session.answer(line));
+        let reply = expect_ready(session.answer(line)).expect("no upgrade is under way");
         lines.remove_first_line();
         assert_single_reply(&reply.text);
         assert!(

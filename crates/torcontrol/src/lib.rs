@@ -6,6 +6,7 @@
 //! | `server` | limits the connections and the time for a login; reads and writes each connection |
 //! | `lines`, `arguments` | split the bytes into lines, and a line into arguments |
 //! | `session` | carries out each command, using `login`, `password`, `add_onion` and `info` |
+//! | `paused` | the state with which another process continues a connection |
 //! | `controlled` | the trait through which commands act on the process |
 //! | `reply`, `event`, `network` | format what is sent to the controller |
 //!
@@ -27,6 +28,7 @@ mod lines;
 mod login;
 mod network;
 mod password;
+mod paused;
 mod reply;
 mod server;
 mod session;
@@ -40,4 +42,4 @@ pub use self::event::{ControlEvent, UploadEvent, UploadStage};
 pub use self::login::{COOKIE_BYTES, ControlCookie, ControlSecrets};
 pub use self::network::NetworkState;
 pub use self::password::{HashedPassword, HashedPasswordError};
-pub use self::server::{ConnectionSlot, ControlServer};
+pub use self::server::{AdoptedConnection, ConnectionSlot, ControlServer};

@@ -50,6 +50,11 @@ impl LineBuffer {
         (self.searched_to < self.end).then(|| line.strip_suffix(b"\r").unwrap_or(line))
     }
 
+    /// Returns all bytes that were received and not answered yet.
+    pub(crate) fn unanswered(&self) -> &[u8] {
+        &self.bytes[self.start..self.end]
+    }
+
     /// Wipe the line that [`LineBuffer::first_line`] has returned.
     pub(crate) fn remove_first_line(&mut self) {
         self.bytes[self.start..self.searched_to].zeroize();

@@ -50,7 +50,8 @@ pub struct ControlSecrets {
 }
 
 /// The secret with which a controller has logged in.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
+#[serde(rename_all = "lowercase")]
 pub(crate) enum LoginMethod {
     Cookie,
     Password,

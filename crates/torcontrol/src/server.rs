@@ -1,6 +1,9 @@
 //! Serves the control port's connections, which the crate `node` accepts. Limits their number and
 //! the time for a login, passes each line to the connection's [`ControlSession`], and writes
 //! replies and events. Runs on the control core, the thread that carries no client traffic.
+//!
+//! In an upgrade the old process *pauses* its connections, and the new process *adopts* and resumes
+//! them.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -11,17 +14,22 @@ use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
 use tokio::sync::broadcast::error::RecvError;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
 use tokio::time::{Instant, sleep, sleep_until};
+use zeroize::Zeroizing;
 
 use crate::controlled::Controlled;
-use crate::event::ControlEvent;
+use crate::event::{ControlEvent, event_names};
 use crate::limits::{
-    CONTROL_CONNECTIONS_MAX, CONTROL_FAILED_LOGIN_MS, CONTROL_LOGIN_SECONDS_MAX,
-    CONTROL_REMOVE_RETRY_MS,
+    CONTROL_CONNECTIONS_MAX, CONTROL_FAILED_LOGIN_MS, CONTROL_LOGIN_SECONDS_MAX, CONTROL_RETRY_MS,
+    CONTROL_UNSENT_BYTES_MAX,
 };
 use crate::lines::LineBuffer;
-use crate::login::ControlSecrets;
+use crate::login::{ControlSecrets, LoginMethod};
+use crate::paused::PausedSession;
 use crate::reply::ControlReply;
 use crate::session::{ControlSession, OnionOwners, Subscription};
+
+/// The number of the owner of an inherited service, until the service's connection is adopted.
+const UNCLAIMED: u64 = u64::MAX;
 
 /// The state that the connections of a control port share.
 pub struct ControlServer<P> {
@@ -31,7 +39,7 @@ pub struct ControlServer<P> {
     slots: Arc<Semaphore>,
     /// Connections so far; gives each connection its number.
     connections_total: AtomicU64,
-    is_closed: watch::Sender<bool>,
+    is_paused: watch::Sender<bool>,
     /// Rate limits for three warnings in the log; `say` returns `None` while one is suppressed.
     no_slot_warning: Repeats,
     failed_login_warning: Repeats,
@@ -43,15 +51,52 @@ pub struct ConnectionSlot {
     _permit: OwnedSemaphorePermit,
 }
 
+/// A connection of another process, for [`ControlServer::resume`].
+pub struct AdoptedConnection {
+    number: u64,
+    method: LoginMethod,
+    events: Option<Subscription>,
+    buffers: Buffers,
+}
+
+/// The bytes of a connection that were not answered or not sent yet.
+struct Buffers {
+    lines: LineBuffer,
+    /// The reply that is being sent.
+    reply: Zeroizing<Vec<u8>>,
+    sent_bytes: usize,
+}
+
+/// Why the server has stopped answering a connection.
+enum Ending {
+    Closed,
+    FailedLogin,
+    Paused,
+}
+
+impl Buffers {
+    fn new() -> Buffers {
+        Buffers { lines: LineBuffer::new(), reply: Zeroizing::default(), sent_bytes: 0 }
+    }
+
+    fn unsent(&self) -> &[u8] {
+        &self.reply[self.sent_bytes..]
+    }
+}
+
 impl<P: Controlled> ControlServer<P> {
-    /// A server without a connection.
+    /// A server without a connection. A service of `process` that ends with a connection has come
+    /// from the old process of an upgrade, and waits for [`ControlServer::adopt`].
     pub fn new(process: P) -> ControlServer<P> {
+        let owners = OnionOwners::default();
+        let inherited = process.added().into_iter().filter(|service| !service.is_detached);
+        owners.lock().extend(inherited.map(|service| (service.address, UNCLAIMED)));
         ControlServer {
             process,
-            owners: OnionOwners::default(),
+            owners,
             slots: Arc::new(Semaphore::new(CONTROL_CONNECTIONS_MAX)),
             connections_total: AtomicU64::new(0),
-            is_closed: watch::Sender::new(false),
+            is_paused: watch::Sender::new(false),
             no_slot_warning: Repeats::new(),
             failed_login_warning: Repeats::new(),
             lost_events_warning: Repeats::new(),
@@ -72,45 +117,150 @@ impl<P: Controlled> ControlServer<P> {
     }
 
     /// Serve a connection until it ends. Then remove the services that it added without `Detach`.
+    /// If the connection pauses instead, returns its state for [`ControlServer::adopt`].
     pub async fn serve(
         &self,
         slot: ConnectionSlot,
         stream: impl AsyncRead + AsyncWrite + Unpin,
         secrets: &ControlSecrets,
-    ) {
+    ) -> Option<Zeroizing<Vec<u8>>> {
         let number = self.connections_total.fetch_add(1, Ordering::Relaxed);
-        let mut session = ControlSession::new(&self.process, secrets, &self.owners, number);
-        let last_reply = self.answer_lines(&mut session, stream).await;
-        while !session.remove_owned_services().await {
-            sleep(Duration::from_millis(CONTROL_REMOVE_RETRY_MS)).await;
+        let session = ControlSession::new(&self.process, secrets, &self.owners, number);
+        self.run(slot, stream, session, Buffers::new()).await
+    }
+
+    /// Pause every connection once it has logged in, and has finished the command that it is
+    /// carrying out.
+    pub fn pause(&self) {
+        self.is_paused.send_replace(true);
+    }
+
+    /// Take over a connection that another process has paused, with its services. The controller
+    /// first gets those of the `missed` events that it wants. Returns `None` for a malformed state.
+    pub fn adopt(&self, state: &[u8], missed: &[ControlEvent]) -> Option<AdoptedConnection> {
+        let (session, unanswered, unsent) = PausedSession::decode(state)?;
+        let mut buffers = Buffers::new();
+        buffers.lines.free_space().get_mut(..unanswered.len())?.copy_from_slice(unanswered);
+        buffers.lines.mark_filled(unanswered.len());
+        let is_wanted = |name: &&str| session.events.iter().any(|wanted| wanted == name);
+        let missed = missed.iter().filter(|event| is_wanted(&event.name()));
+        let missed = String::from_iter(missed.map(|event| event.to_reply().text.to_string()));
+        buffers.reply = Zeroizing::new([unsent, missed.as_bytes()].concat());
+        let names = Vec::from_iter(event_names().filter(is_wanted));
+        let events =
+            (!names.is_empty()).then(|| Subscription { names, receiver: self.process.events() });
+        let number = self.connections_total.fetch_add(1, Ordering::Relaxed);
+        for (address, owner) in self.owners.lock().iter_mut() {
+            if *owner == UNCLAIMED && session.services.contains(&address.to_string()) {
+                *owner = number;
+            }
         }
-        // 515 is the code of a failed login.
-        if last_reply.is_some_and(|reply| reply.text.starts_with("515")) {
+        Some(AdoptedConnection { number, method: session.method, events, buffers })
+    }
+
+    /// As [`ControlServer::serve`], for an adopted connection.
+    pub async fn resume(
+        &self,
+        slot: ConnectionSlot,
+        stream: impl AsyncRead + AsyncWrite + Unpin,
+        secrets: &ControlSecrets,
+        AdoptedConnection { number, method, events, buffers }: AdoptedConnection,
+    ) -> Option<Zeroizing<Vec<u8>>> {
+        let mut session = ControlSession::new(&self.process, secrets, &self.owners, number);
+        session.resume(method, events);
+        self.run(slot, stream, session, buffers).await
+    }
+
+    /// Remove the inherited services whose connections were not adopted.
+    pub async fn remove_unclaimed_services(&self, secrets: &ControlSecrets) {
+        let session = ControlSession::new(&self.process, secrets, &self.owners, UNCLAIMED);
+        let count = session.owned_services().len();
+        if count > 0 {
+            tracing::warn!("{count} added services end: their controllers' connections are gone");
+        }
+        self.remove_services(&session).await;
+    }
+
+    async fn run(
+        &self,
+        slot: ConnectionSlot,
+        mut stream: impl AsyncRead + AsyncWrite + Unpin,
+        mut session: ControlSession<'_, P>,
+        mut buffers: Buffers,
+    ) -> Option<Zeroizing<Vec<u8>>> {
+        let ending = self.answer_lines(&mut session, &mut stream, &mut buffers).await;
+        if matches!(ending, Ending::Paused) {
+            let paused = session.to_paused()?;
+            return Some(paused.encode(buffers.lines.unanswered(), buffers.unsent()));
+        }
+        // Fails if the controller has closed the connection.
+        let _ = stream.shutdown().await;
+        self.remove_services(&session).await;
+        if matches!(ending, Ending::FailedLogin) {
             if let Some(repeats) = self.failed_login_warning.say() {
                 tracing::warn!("a login at the control port has failed{repeats}");
             }
             sleep(Duration::from_millis(CONTROL_FAILED_LOGIN_MS)).await;
         }
         drop(slot);
+        None
     }
 
-    /// Close every connection. A connection first finishes the command that it is carrying out.
-    pub fn close(&self) {
-        self.is_closed.send_replace(true);
+    /// Remove the services that end with `session`. During an upgrade this waits for the outcome.
+    /// After a pause the new process removes them, since no connection claims them there.
+    async fn remove_services(&self, session: &ControlSession<'_, P>) {
+        while !*self.is_paused.borrow() && !session.remove_owned_services().await {
+            sleep(Duration::from_millis(CONTROL_RETRY_MS)).await;
+        }
     }
 
-    /// Answer lines until the connection ends. If we close it after a reply, returns that reply.
+    /// Answer lines until the connection ends or pauses.
     async fn answer_lines(
         &self,
         session: &mut ControlSession<'_, P>,
-        mut stream: impl AsyncRead + AsyncWrite + Unpin,
-    ) -> Option<ControlReply> {
+        stream: &mut (impl AsyncRead + AsyncWrite + Unpin),
+        buffers: &mut Buffers,
+    ) -> Ending {
         let login_deadline = Instant::now() + Duration::from_secs(CONTROL_LOGIN_SECONDS_MAX);
-        let mut lines = LineBuffer::new();
+        // `Some` while the last reply is being sent.
+        let mut ending = None;
         loop {
-            let deadline = Some(login_deadline).filter(|_| !session.is_logged_in());
-            let reply = if let Some(line) = lines.first_line() {
-                let reply = session.answer(line).await;
+            let is_logged_in = session.is_logged_in();
+            let can_pause = session.can_pause()
+                && ending.is_none()
+                && buffers.unsent().len() <= CONTROL_UNSENT_BYTES_MAX;
+            let interrupted = async {
+                tokio::select! {
+                    () = sleep_until(login_deadline), if !is_logged_in => Ending::Closed,
+                    () = self.until_paused(), if can_pause => Ending::Paused,
+                    else => std::future::pending().await,
+                }
+            };
+            if !buffers.unsent().is_empty() {
+                let sent = tokio::select! {
+                    biased;
+                    sent = stream.write(buffers.unsent()) => sent.ok().filter(|count| *count > 0),
+                    ending = interrupted => return ending,
+                };
+                // A script may send its commands and close without reading. The commands are still
+                // carried out.
+                buffers.sent_bytes += sent.unwrap_or(buffers.unsent().len());
+                continue;
+            }
+            buffers.reply = Zeroizing::default();
+            buffers.sent_bytes = 0;
+            if let Some(ending) = ending {
+                return ending;
+            }
+            if can_pause && *self.is_paused.borrow() {
+                return Ending::Paused;
+            }
+            let lines = &mut buffers.lines;
+            let mut reply = if let Some(line) = lines.first_line() {
+                let Some(reply) = session.answer(line).await else {
+                    sleep(Duration::from_millis(CONTROL_RETRY_MS)).await;
+                    continue;
+                };
                 lines.remove_first_line();
                 // One read may have brought thousands of commands: let other tasks run between
                 // them.
@@ -120,34 +270,27 @@ impl<P: Controlled> ControlServer<P> {
                 ControlReply::line(500, "Line too long.").and_close()
             } else {
                 tokio::select! {
-                    () = self.until_closed(deadline) => return None,
+                    ending = interrupted => return ending,
                     event = self.next_event(session.events.as_mut()) => event.to_reply(),
                     read = stream.read(lines.free_space()) => {
-                        lines.mark_filled(read.ok().filter(|count| *count > 0)?);
+                        let Ok(count @ 1..) = read else { return Ending::Closed };
+                        lines.mark_filled(count);
                         continue;
                     }
                 }
             };
-            tokio::select! {
-                biased;
-                // A script may send its commands and close without reading. The commands are still
-                // carried out.
-                _ = stream.write_all(reply.text.as_bytes()) => {}
-                () = self.until_closed(deadline) => return None,
-            }
-            if reply.closes_connection {
-                return Some(reply);
-            }
+            // 515 is the code of a failed login.
+            ending = reply.closes_connection.then(|| match reply.text.starts_with("515") {
+                true => Ending::FailedLogin,
+                false => Ending::Closed,
+            });
+            buffers.reply = Zeroizing::new(std::mem::take(&mut *reply.text).into_bytes());
         }
     }
 
-    /// Resolves when the server is closed, or at the deadline.
-    async fn until_closed(&self, deadline: Option<Instant>) {
-        let mut is_closed = self.is_closed.subscribe();
-        tokio::select! {
-            _ = is_closed.wait_for(|is_closed| *is_closed) => {}
-            () = sleep_until(deadline.unwrap_or_else(Instant::now)), if deadline.is_some() => {}
-        }
+    async fn until_paused(&self) {
+        // Cannot fail: `self` holds the sender.
+        let _ = self.is_paused.subscribe().wait_for(|is_paused| *is_paused).await;
     }
 
     /// Wait for the next event that the controller wants; never resolves if it wants none.

@@ -14,11 +14,16 @@ use crate::controlled::{AddOnionError, Controlled, ListedOnion, OnionTarget};
 use crate::event::{ControlEvent, event_names};
 use crate::info::{self, RELOAD_SIGNALS};
 use crate::login::{ControlSecrets, LoginMethod, LoginState};
+use crate::paused::PausedSession;
 use crate::reply::ControlReply;
 
 /// Only this many bytes of a line's first word are copied, and quoted in an error. Every command's
 /// name is shorter.
 const NAME_BYTES_MAX: usize = 32;
+
+/// The commands that wait while an upgrade is under way, since few controllers repeat a refused
+/// command.
+const CHANGING_COMMANDS: [&str; 3] = ["ADD_ONION", "DEL_ONION", "SIGNAL"];
 
 /// Maps each service to the ID of the connection that owns it; the service ends with that
 /// connection. All sessions share one map, because an address can change owner: the operator may
@@ -49,7 +54,7 @@ pub(crate) struct Subscription {
 }
 
 impl OnionOwners {
-    fn lock(&self) -> MutexGuard<'_, HashMap<OnionAddress, u64>> {
+    pub(crate) fn lock(&self) -> MutexGuard<'_, HashMap<OnionAddress, u64>> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
@@ -69,23 +74,58 @@ impl<'a, P: Controlled> ControlSession<'a, P> {
         self.login.method.is_some()
     }
 
+    /// Whether another process could continue the session from here.
+    pub(crate) fn can_pause(&self) -> bool {
+        self.is_logged_in() && self.held_reply.is_none()
+    }
+
+    /// Returns the state for another process; `None` before the login.
+    pub(crate) fn to_paused(&self) -> Option<PausedSession> {
+        let events = self.events.iter().flat_map(|events| &events.names);
+        Some(PausedSession {
+            method: self.login.method?,
+            events: events.map(|name| (*name).to_owned()).collect(),
+            services: self.owned_services().iter().map(ToString::to_string).collect(),
+        })
+    }
+
+    /// Continue a session that another process has paused.
+    pub(crate) fn resume(&mut self, method: LoginMethod, events: Option<Subscription>) {
+        self.login.method = Some(method);
+        self.events = events;
+    }
+
     /// Carry out the command in `line`. A line of a multi-line command gets an empty reply, unless
-    /// it is the last.
-    pub(crate) async fn answer(&mut self, line: &[u8]) -> ControlReply {
+    /// it is the last. Returns `None` if the command has to wait for an upgrade. The caller then
+    /// repeats the line later, or leaves it to the new process.
+    pub(crate) async fn answer(&mut self, line: &[u8]) -> Option<ControlReply> {
         if self.held_reply.is_some() {
-            return self.held_reply.take_if(|_| line == b".").unwrap_or_else(ControlReply::empty);
+            return self
+                .held_reply
+                .take_if(|_| line == b".")
+                .or_else(|| Some(ControlReply::empty()));
         }
         let (name, text) = first_word(line);
         let name = String::from_utf8_lossy(&name[..name.len().min(NAME_BYTES_MAX)]);
-        if !self.login.allows(&name.to_ascii_uppercase()) {
-            return ControlReply::line(514, "Authentication required.").and_close();
+        let command = name.to_ascii_uppercase();
+        if !self.login.allows(&command) {
+            return Some(ControlReply::line(514, "Authentication required.").and_close());
+        }
+        let process = self.process;
+        let must_wait = || CHANGING_COMMANDS.contains(&&*command) && process.is_upgrading();
+        if must_wait() {
+            return None;
         }
         let reply = self.carry_out(&name, text).await.unwrap_or_else(|refusal| refusal);
+        // An upgrade may have begun just before the process came to the command, and refused it.
+        if reply.text.starts_with("551") && must_wait() {
+            return None;
+        }
         if name.starts_with('+') {
             self.held_reply = Some(reply);
-            return ControlReply::empty();
+            return Some(ControlReply::empty());
         }
-        reply
+        Some(reply)
     }
 
     /// Remove the services that end with the connection; returns whether all are gone.
@@ -126,7 +166,7 @@ impl<'a, P: Controlled> ControlSession<'a, P> {
     }
 
     /// The services that end with this connection.
-    fn owned_services(&self) -> Vec<OnionAddress> {
+    pub(crate) fn owned_services(&self) -> Vec<OnionAddress> {
         // Listing all services is skipped for a connection that owns none. That is the usual case:
         // most controllers connect only to send `CLOSECIRCUIT`.
         if !self.owners.lock().values().any(|owner| *owner == self.id) {

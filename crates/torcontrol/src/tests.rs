@@ -10,7 +10,7 @@ use tokio::io::{AsyncBufReadExt as _, AsyncReadExt as _, AsyncWriteExt as _, Buf
 use crate::fuzzing::{MockProcess, SERVICE_IDS, address, secrets};
 use crate::limits::{CONTROL_CONNECTIONS_MAX, CONTROL_EVENTS_MAX, CONTROL_LINE_BYTES_MAX};
 use crate::session::{ControlSession, OnionOwners};
-use crate::{ControlEvent, ControlServer, NetworkState, UploadEvent, UploadStage};
+use crate::{ControlEvent, ControlServer, ListedOnion, NetworkState, UploadEvent, UploadStage};
 
 const LOGIN: &str = "AUTHENTICATE \"pw\"\n";
 
@@ -107,15 +107,81 @@ async fn an_address_belongs_to_the_connection_that_has_added_it_last() {
         session.answer(b"ADD_ONION NEW:BEST Port=80").await;
     }
     let refusal = sessions[0].answer(format!("DEL_ONION {}", SERVICE_IDS[0]).as_bytes()).await;
-    assert_eq!(*refusal.text, "552 Unknown Onion Service id\r\n");
+    assert_eq!(*refusal.expect("it is answered").text, "552 Unknown Onion Service id\r\n");
     for (session, left) in sessions.iter().zip([1, 0]) {
         assert!(session.remove_owned_services().await);
         assert_eq!(process.state().services.len(), left);
     }
 }
 
+/// The pipe is so small that the old server pauses in the middle of a reply, with commands unread.
 #[tokio::test]
-async fn a_slow_controller_gets_the_newest_events_until_the_server_closes() {
+async fn a_paused_connection_goes_on_in_another_process_with_its_bytes_events_and_services() {
+    let [old, new] = [(); 2].map(|()| MockProcess::new());
+    let secrets = secrets();
+    let old_server = ControlServer::new(&old);
+    let (mut commands, commands_end) = tokio::io::duplex(1024);
+    let (replies, replies_end) = tokio::io::duplex(16);
+    let mut stream = tokio::io::join(commands_end, replies_end);
+    let mut replies = BufReader::new(replies).lines();
+    let script = format!(
+        "{LOGIN}SETEVENTS HS_DESC\nADD_ONION NEW:BEST Port=80 Flags=DiscardPK\nCLOSECIRCUIT 7\nGET"
+    );
+    commands.write_all(script.as_bytes()).await.expect("there is room");
+    let mut next = async || replies.next_line().await.expect("it is in memory").expect("a line");
+    let slot = old_server.slot().await;
+    let (state, ()) = tokio::join!(old_server.serve(slot, &mut stream, &secrets), async {
+        assert_eq!([next().await, next().await], ["250 OK"; 2]);
+        while old.state().services.is_empty() {
+            tokio::task::yield_now().await;
+        }
+        old_server.pause();
+    });
+    assert_eq!(old.state().calls.len(), 1, "the service stays, and no circuit is closed");
+
+    let bound = |id| ListedOnion { address: address(id), is_detached: false };
+    new.state().services = SERVICE_IDS.map(bound).to_vec();
+    let server = ControlServer::new(&new);
+    let (address, stage) = (address(SERVICE_IDS[0]), UploadStage::Accepted);
+    let upload = UploadEvent { address, hsdir: [0xab; 20], blinded_key: [0; 32], stage };
+    let missed = [ControlEvent::Liveness(true), ControlEvent::Upload(upload)];
+    let adopted = server.adopt(&state.expect("it has paused"), &missed).expect("a state");
+    server.remove_unclaimed_services(&secrets).await;
+    assert_eq!(new.state().calls, [format!("remove {}.onion", SERVICE_IDS[1])]);
+    commands.write_all(b"INFO onions/current\nQUIT\n").await.expect("there is room");
+    let id = SERVICE_IDS[0];
+    let expected = format!(
+        "250-ServiceID={id}\n250 OK\n650 HS_DESC UPLOADED {id} UNKNOWN ${}\n250 OK\n\
+         250-onions/current={id}\n250 OK\n250 closing connection",
+        "AB".repeat(20)
+    );
+    let slot = server.slot().await;
+    tokio::join!(server.resume(slot, &mut stream, &secrets, adopted), async {
+        for line in expected.lines() {
+            assert_eq!(next().await, line);
+        }
+    });
+    assert_eq!(new.state().calls[1..], ["close 7".to_owned(), format!("remove {id}.onion")]);
+}
+
+#[tokio::test]
+async fn a_change_waits_for_an_upgrade_and_other_commands_do_not() {
+    let process = &MockProcess::new();
+    let (secrets, owners) = (secrets(), OnionOwners::default());
+    let mut session = ControlSession::new(&process, &secrets, &owners, 0);
+    process.state().is_upgrading = true;
+    for line in [LOGIN, "GETINFO version"] {
+        assert!(session.answer(line.as_bytes()).await.is_some(), "{line}");
+    }
+    let delete = format!("DEL_ONION {}", SERVICE_IDS[0]);
+    for line in ["add_onion NEW:BEST Port=80", "SIGNAL RELOAD", &delete] {
+        assert!(session.answer(line.as_bytes()).await.is_none(), "{line}");
+    }
+    assert_eq!(process.state().calls, [""; 0]);
+}
+
+#[tokio::test]
+async fn a_slow_controller_gets_the_newest_events_until_the_server_pauses() {
     let process = MockProcess::new();
     let server = ControlServer::new(&process);
     let secrets = secrets();
@@ -135,14 +201,13 @@ async fn a_slow_controller_gets_the_newest_events_until_the_server_closes() {
         let mut events = Vec::new();
         while let Some(line) = lines.next_line().await.expect("the stream is in memory") {
             if line.ends_with("UNEXPECTED") {
-                server.close();
+                server.pause();
             }
             events.push(line);
         }
         events
     };
-    let ((), events) =
-        tokio::join!(server.serve(server.slot().await, stream, &secrets), controller);
+    let (_, events) = tokio::join!(server.serve(server.slot().await, stream, &secrets), controller);
     let place = format!("{} UNKNOWN ${}", SERVICE_IDS[0], "AB".repeat(20));
     let newest = [
         format!("650 HS_DESC UPLOAD {place} {}", "A".repeat(43)),
@@ -221,7 +286,7 @@ async fn a_further_connection_waits_for_a_slot_and_a_failed_login_keeps_its_slot
     tokio::select! {
         biased;
         read = controller.read_to_string(&mut refusal) => read.expect("the stream is in memory"),
-        () = &mut served => panic!("the slot was given back at once"),
+        _ = &mut served => panic!("the slot was given back at once"),
     };
     assert!(refusal.starts_with("515 "), "{refusal}");
     let mut next = pin!(server.slot());

@@ -75,6 +75,8 @@ enum RequestLine {
     },
     /// Send this process's links to the new process of an upgrade.
     Links,
+    /// Send the control port's connections to the new process, at the end of an upgrade.
+    Controllers,
     /// Accept the commands that the new process forwards; see [`revocations`].
     Revocations,
     /// Visit an onion service as a client; see [`super::probe`].
@@ -333,6 +335,14 @@ async fn answer_line(stream: UnixStream, source: &dyn StatusSource) -> io::Resul
                 return links.send_links(stream.into_std()?).await;
             }
             None => error_json("this process does not pass its links on")?,
+        },
+        Ok(RequestLine::Controllers) => match source.succession() {
+            Some(old) => {
+                let stream = read.reunite(write).map_err(io::Error::other)?;
+                old.keep_controllers_stream(stream.into_std()?);
+                return Ok(());
+            }
+            None => error_json("this process does not support upgrades")?,
         },
         Ok(RequestLine::Revocations) => {
             return revocations::serve(BufReader::new(read), write, source).await;

@@ -7,10 +7,12 @@
 //!   {"command":"remove_service","service":"NAME or ADDRESS"}    <-  {}
 //!   {"command":"list_services"}                <-  [{"name":"...","onion":"...","reachable":true}]
 //!   {"command":"inherit_services"}             <-  {"bytes":N}, and N bytes of JSON
+//!   {"command":"inherit_bound_services"}       <-  the same
 //! ```
 //!
 //! The new process of an upgrade sends `inherit_services` to the old process, to get the added
-//! services and their keys.
+//! services and their keys. The *bound* services, which end with a controller's connection, have a
+//! request of their own: an earlier release takes no connections, and would serve them for ever.
 //!
 //! These requests are not part of the HTTP API, because they carry master keys. An HTTP server
 //! would leave copies of the keys in its buffers, and the dashboard's token must give no access to
@@ -85,9 +87,9 @@ pub trait ServiceCommands: Send + Sync {
     /// List the services.
     fn list(&self) -> Vec<ListedService>;
 
-    /// Return the added services with their keys, for the new process of an upgrade. Fails unless
-    /// an upgrade has begun.
-    fn hand_over(&self) -> Result<Vec<InheritedService>, ServiceRefused>;
+    /// Return the bound services if `is_bound`, and otherwise the other added services, with their
+    /// keys, for the new process of an upgrade. Fails unless an upgrade has begun.
+    fn hand_over(&self, is_bound: bool) -> Result<Vec<InheritedService>, ServiceRefused>;
 }
 
 /// A request line.
@@ -107,6 +109,8 @@ enum ServiceLine {
     List,
     #[serde(rename = "inherit_services")]
     Inherit,
+    #[serde(rename = "inherit_bound_services")]
+    InheritBound,
 }
 
 /// The fields that tell what kind of request or answer a line is. The line may also contain a
@@ -130,6 +134,11 @@ pub(super) async fn answer(
     if !command.ends_with("_service") && !command.ends_with("_services") {
         return None;
     }
+    let with_length = |services: Vec<InheritedService>| {
+        let body = encode(&services);
+        let head = format!("{}\n", json!({ "bytes": body.len() }));
+        Zeroizing::new([head.as_bytes(), &body].concat())
+    };
     let answer = match serde_json::from_slice(line) {
         Ok(ServiceLine::Add { service, key, clients }) => {
             commands.add(AddRequest { service, key, clients }).await.map(|added| encode(&added))
@@ -138,11 +147,8 @@ pub(super) async fn answer(
             commands.remove(service).await.map(|()| encode(&json!({})))
         }
         Ok(ServiceLine::List) => Ok(encode(&commands.list())),
-        Ok(ServiceLine::Inherit) => commands.hand_over().map(|services| {
-            let body = encode(&services);
-            let head = format!("{}\n", json!({ "bytes": body.len() }));
-            Zeroizing::new([head.as_bytes(), &body].concat())
-        }),
+        Ok(ServiceLine::Inherit) => commands.hand_over(false).map(with_length),
+        Ok(ServiceLine::InheritBound) => commands.hand_over(true).map(with_length),
         Err(error) => Err(ServiceRefused(error.to_string())),
     };
     Some(answer.unwrap_or_else(|error| encode(&json!({ "error": error.0 }))))
@@ -185,13 +191,15 @@ pub fn list(path: &Path) -> Result<Vec<ListedService>, AskError> {
 }
 
 /// In an upgrade, get the added services and their keys from the old process, whose admin socket is
-/// at `path`. The old process refuses unless the upgrade has begun. Blocks.
-pub fn inherit(path: &Path) -> Result<Vec<InheritedService>, AskError> {
+/// at `path`: the bound ones if `is_bound`, and otherwise the others. The old process refuses
+/// unless the upgrade has begun. Blocks.
+pub fn inherit(path: &Path, is_bound: bool) -> Result<Vec<InheritedService>, AskError> {
+    let request = if is_bound { ServiceLine::InheritBound } else { ServiceLine::Inherit };
     let timeout = Duration::from_secs(limits::ADMIN_SECONDS_MAX);
     let fetch = || -> io::Result<Vec<InheritedService>> {
         let mut stream = UnixStream::connect(path)?;
         stream.set_read_timeout(Some(timeout))?;
-        stream.write_all(b"{\"command\":\"inherit_services\"}\n")?;
+        stream.write_all(&[&encode(&request)[..], b"\n"].concat())?;
         let mut head = Vec::new();
         let mut byte = [0];
         while byte != *b"\n" && head.len() < limits::ADMIN_REQUEST_BYTES_MAX {
@@ -208,7 +216,7 @@ pub fn inherit(path: &Path) -> Result<Vec<InheritedService>, AskError> {
             // The old process knows the request and has refused it. Its refusals contain these
             // words.
             (_, Some(error)) if error.contains("added service") => Err(io::Error::other(error)),
-            // An earlier release does not know the request, and has no added services.
+            // An earlier release does not know the request, and passes no such services.
             (_, Some(_)) => Ok(Vec::new()),
             _ => Err(io::ErrorKind::InvalidData.into()),
         }

@@ -6,12 +6,14 @@
 //!   {"command":"handover","links":"..."}  ->   keeps serving and publishing
 //!                                         <-   {"handover":"offered", ...}, with HandoverTerms
 //!   {"command":"links"}                   ->   sends its links (on a second connection)
+//!   {"command":"controllers"}             ->   keeps this third connection
 //!   (loads the Tor directory, establishes introduction points)
 //!   {"handover":"take"}                   ->   stops publishing, unlocks the state directory
 //!                                         <-   {"handover":"yours"}
 //!   (publishes its descriptors, and takes over the links)
 //!   {"handover":"published"}              ->   serves the clients that still come, then exits
 //!                                         <-   {"handover":"leaving","links":true}
+//!                                         <-   (the control port's connections, on the third)
 //!                                         <-   {"handover":"draining"}, once its points close
 //!                                         <-   (the connection ends when the process exits)
 //! ```
@@ -105,6 +107,11 @@ pub trait Succession: Send + Sync + 'static {
     fn links(&self) -> Option<&dyn LinkSuccession> {
         None
     }
+
+    /// Keep the stream on which the successor takes the control port's connections after
+    /// [`Succession::leave`]. Dropping the stream tells the successor that there are none.
+    #[doc(hidden)]
+    fn keep_controllers_stream(&self, _: UnixStream) {}
 }
 
 /// A process that can pass its links to its successor.
@@ -368,6 +375,15 @@ impl Predecessor {
         let mut stream = UnixStream::connect(&self.path)?;
         stream.write_all(b"{\"command\":\"links\"}\n")?;
         Ok(Some(stream))
+    }
+
+    /// Open a connection on which the old process sends its control port's connections, once the
+    /// upgrade has succeeded. An earlier release answers with a line of error instead.
+    #[doc(hidden)]
+    pub fn ask_for_controllers(&self) -> io::Result<UnixStream> {
+        let mut stream = UnixStream::connect(&self.path)?;
+        stream.write_all(b"{\"command\":\"controllers\"}\n")?;
+        Ok(stream)
     }
 
     /// Register the connection with the current tokio runtime, to continue the dialogue there.

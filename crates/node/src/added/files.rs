@@ -3,8 +3,9 @@
 //!
 //! A service's directory holds the same data as the state directory holds for a configured service:
 //! revision counters, encrypted introduction points, nonces and authorized clients. It holds
-//! neither the service's key nor its address. Each addition gets a new ID. So if a service is
-//! removed and added again, it shares no file with the removed copy, which may still be draining.
+//! neither the service's key nor its address, and a `FileMask` hides what descriptors show. Each
+//! addition gets a new ID. So if a service is removed and added again, it shares no file with the
+//! removed copy, which may still be draining.
 
 use std::fs::DirBuilder;
 use std::io;

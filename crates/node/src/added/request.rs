@@ -19,7 +19,8 @@ pub struct NewService {
     pub(super) table: toml::Table,
     pub(super) key: Option<MasterKey>,
     pub(super) clients: Vec<ClientKey>,
-    pub(super) ends_with_process: bool,
+    /// Whether the service ends with a controller's connection.
+    pub(super) is_bound: bool,
 }
 
 /// A service that was added at run time. Dropping this value does not remove the service.
@@ -98,7 +99,7 @@ impl NewService {
     /// chooses a name.
     #[doc(hidden)]
     pub fn from_table(table: toml::Table) -> NewService {
-        NewService { table, key: None, clients: Vec::new(), ends_with_process: false }
+        NewService { table, key: None, clients: Vec::new(), is_bound: false }
     }
 
     /// Use this master key, and so its onion address, instead of generating a key.
@@ -114,11 +115,12 @@ impl NewService {
         self
     }
 
-    /// End the service with this process: an upgrade does not hand it over.
+    /// End the service with this process, unless an upgrade passes a controller's connection that
+    /// owns the service.
     #[doc(hidden)]
     #[must_use]
     pub fn ends_with_process(self) -> NewService {
-        NewService { ends_with_process: true, ..self }
+        NewService { is_bound: true, ..self }
     }
 }
 

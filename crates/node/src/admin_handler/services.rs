@@ -44,7 +44,7 @@ impl ServiceCommands for AdminHandler {
         self.components.added.list().iter().map(listed).collect()
     }
 
-    fn hand_over(&self) -> Result<Vec<InheritedService>, ServiceRefused> {
+    fn hand_over(&self, is_bound: bool) -> Result<Vec<InheritedService>, ServiceRefused> {
         if !self.components.change_lock.is_handing_over() {
             return Err(refused("only the new process of an upgrade gets the added services"));
         }
@@ -53,24 +53,25 @@ impl ServiceCommands for AdminHandler {
             let definition = serde_json::to_value(definition).ok()?;
             Some(InheritedService { definition, key: control_port::print(key) })
         };
-        let services = self.components.added.for_new_process().into_iter().map(inherited);
-        let services = services
+        let services = self.components.added.for_new_process(is_bound).into_iter().map(inherited);
+        services
             .collect::<Option<_>>()
-            .ok_or_else(|| refused("an added service cannot be sent"))?;
-        self.has_sent_services.store(true, Ordering::Relaxed);
-        Ok(services)
+            .ok_or_else(|| refused("an added service cannot be sent"))
+            .inspect(|_| {
+                self.has_sent_services[usize::from(is_bound)].store(true, Ordering::Relaxed);
+            })
     }
 }
 
 impl AdminHandler {
-    /// Warn if the new process has not asked for the added services. A process of an earlier
-    /// release does not ask.
+    /// Warn of the added services that the new process has not asked for. A process of an earlier
+    /// release does not ask, and one without a control port does not ask for controllers' services.
     pub(super) fn warn_of_unsent_services(&self) {
-        let count = self.components.added.for_new_process().len();
-        if count > 0 && !self.has_sent_services.load(Ordering::Relaxed) {
-            tracing::warn!(
-                "{count} added services end: the new process does not know such services"
-            );
+        for (is_bound, is_sent) in [false, true].into_iter().zip(&self.has_sent_services) {
+            let count = self.components.added.for_new_process(is_bound).len();
+            if count > 0 && !is_sent.load(Ordering::Relaxed) {
+                tracing::warn!("{count} added services end: the new process has not taken them");
+            }
         }
     }
 
@@ -100,7 +101,11 @@ pub(crate) fn inherited_services(
         Ok(definition.check(key, config, handlers)?)
     };
     let inherit = || -> Result<Vec<_>, Box<dyn std::error::Error>> {
-        services::inherit(&config.admin_socket())?.into_iter().map(check).collect()
+        let mut services = services::inherit(&config.admin_socket(), false)?;
+        if config.extension.control.listen.is_some() {
+            services.extend(services::inherit(&config.admin_socket(), true)?);
+        }
+        services.into_iter().map(check).collect()
     };
     let inherited = inherit().map_err(|error| {
         format!("cannot take over a service that was added at run time: {error}")

@@ -68,7 +68,7 @@ impl LinkSuccession for AdminHandler {
         // Store the guards now: the new process reads them from the disk, and arti on its own
         // writes them only once a minute.
         running_stacks(&self.components.stacks).for_each(|stack| stack.store_state());
-        self.has_sent_services.store(false, Ordering::Relaxed);
+        self.has_sent_services.iter().for_each(|is_sent| is_sent.store(false, Ordering::Relaxed));
         let services = self.components.registry.configured();
         let services = services.iter().map(|shared| shared.name());
         // Leave out the dashboard's onion service, which has its own key on each machine.
@@ -99,6 +99,12 @@ impl Succession for AdminHandler {
 
     fn links(&self) -> Option<&dyn LinkSuccession> {
         Some(self)
+    }
+
+    fn keep_controllers_stream(&self, stream: UnixStream) {
+        if self.components.change_lock.is_handing_over() {
+            self.components.control_port.new_process.replace(Some(stream));
+        }
     }
 
     /// Release the state directory, and stop publishing.
@@ -141,6 +147,7 @@ impl Succession for AdminHandler {
         // Lock the state directory again, in case `yield_state` has released it.
         self.state_dir.lock()?;
         self.links.withdraw();
+        self.components.control_port.new_process.replace(None);
         // The new process may have changed the authorized clients: read them before the next
         // descriptor is built.
         clients::read_all(&self.components.registry);
@@ -199,7 +206,12 @@ impl AdminHandler {
 
     /// Connect to the old process, before this process accepts a command or a client. Until the old
     /// process has ended, `vault lock` is refused. Blocks.
-    pub(crate) fn connect_to_old_process(&self, _: &Predecessor) {
+    pub(crate) fn connect_to_old_process(&self, predecessor: &Predecessor) {
+        if self.components.extension.borrow().control.listen.is_some() {
+            // Without the stream, the controllers lose their connections and services.
+            let stream = predecessor.ask_for_controllers().ok();
+            self.components.control_port.old_process.replace(stream);
+        }
         self.components.change_lock.predecessor_runs.store(true, Ordering::Relaxed);
         if let Some(path) = &self.admin_socket {
             let old_process = self.old_process.get_or_init(|| OldProcess::connect(path));

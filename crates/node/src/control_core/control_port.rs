@@ -3,9 +3,10 @@
 //!
 //! In an upgrade the new process opens the port when it gets the state directory, and the old
 //! process stops accepting a moment later. The old process keeps its open connections until the new
-//! process has published its descriptors, so a failed upgrade disconnects no controller. A
-//! disconnect would end the controller's services from `ADD_ONION`, except the detached ones.
+//! process has published its descriptors, so a failed upgrade disconnects no controller. Then the
+//! connections [pass](super::passed_connections) to the new process.
 
+use std::os::unix::net::UnixStream;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -16,14 +17,24 @@ use rustbalance_runtime::net::next_connection;
 use rustbalance_torcontrol::{ControlEvent, ControlSecrets, ControlServer};
 use rustbalance_types::log_book::LogBook;
 use rustbalance_types::repeats::Repeats;
-use tokio::sync::watch;
+use tokio::sync::{broadcast, mpsc, watch};
+use zeroize::Zeroizing;
 
 use super::controlled_process::{ControlledProcess, network_state};
+use super::passed_connections::{self, PassedConnection};
 use crate::components::Components;
-use crate::control_socket::ControlListener;
+use crate::control_socket::{self, ControlListener, ControllerStream};
 use crate::limits;
 
-type Server = Arc<ControlServer<ControlledProcess>>;
+/// The state that the tasks of the connections share. Each task holds a copy.
+#[derive(Clone)]
+struct Connections {
+    server: Arc<ControlServer<ControlledProcess>>,
+    secrets: Arc<ControlSecrets>,
+    /// Takes the paused connections. It has at most one message for each open connection, and
+    /// closes when the last connection has ended or paused.
+    paused: mpsc::UnboundedSender<PassedConnection>,
+}
 
 /// Serve the control port, if one is configured, once `holds_state_dir` is true. `keys` is the
 /// `[control]` table of the configuration. `is_upgrade` says that another process may still listen
@@ -34,20 +45,34 @@ pub(super) async fn serve(
     mut holds_state_dir: watch::Receiver<bool>,
     mut is_upgrade: bool,
 ) {
-    let mut is_released = process.components.control_port.is_released.subscribe();
+    let port = Arc::clone(&process.components.control_port);
+    let mut is_released = port.is_released.subscribe();
     let mut command = process.components.command.clone();
     let Some(address) = &keys.listen else { return std::future::pending().await };
     let server = Arc::new(ControlServer::new(process));
+    let (paused, paused_connections) = mpsc::unbounded_channel();
+    let mut events_since_start = is_upgrade.then(|| port.events.subscribe());
     // The waits in this function cannot fail: the control core holds the channels' senders.
     let _ = holds_state_dir.wait_for(|holds| *holds).await;
+    port.has_connections.send_replace(true);
     loop {
+        let open_and_accept = async {
+            let (listener, secrets) = open(address, &keys, is_upgrade).await;
+            tracing::info!("the control port is at {address}");
+            let (server, secrets) = (Arc::clone(&server), Arc::new(secrets));
+            let connections = Connections { server, secrets, paused: paused.clone() };
+            if let Some(events) = events_since_start.take() {
+                runtime::spawn(connections.clone().inherit(port.old_process.replace(None), events));
+            }
+            connections.accept(listener).await;
+        };
         // Completes a moment after this process has released the port to a new process.
         let overlap_ended = async {
             let _ = is_released.wait_for(|is_released| *is_released).await;
             tokio::time::sleep(Duration::from_millis(limits::CONTROL_OVERLAP_MS)).await;
         };
         tokio::select! {
-            () = accept(&server, address, &keys, is_upgrade) => {}
+            () = open_and_accept => {}
             () = overlap_ended => {}
         }
         // The new process has the port now. Open it again if the upgrade fails.
@@ -57,7 +82,19 @@ pub(super) async fn serve(
             _ = command.wait_for(|command| *command >= RunCommand::HandedOver) => break,
         }
     }
-    server.close();
+    server.pause();
+    drop(paused);
+    match port.new_process.replace(None) {
+        Some(new_process) => {
+            if let Err(error) = passed_connections::send_all(new_process, paused_connections).await
+            {
+                tracing::warn!("not all connections of the control port have passed: {error}");
+            }
+        }
+        // The new process takes no connection, so each closes when it pauses.
+        None => drop(paused_connections),
+    }
+    port.has_connections.send_replace(false);
     std::future::pending().await
 }
 
@@ -79,19 +116,59 @@ pub(super) async fn send_events(components: Components, log_book: Option<Arc<dyn
     }
 }
 
-/// Open the port, and serve each connection in a task of its own, while the future is polled.
-async fn accept(server: &Server, address: &ControlAddress, keys: &ControlKeys, is_upgrade: bool) {
-    let (listener, secrets) = open(address, keys, is_upgrade).await;
-    tracing::info!("the control port is at {address}");
-    let secrets = Arc::new(secrets);
-    let repeats = Repeats::new();
-    loop {
-        // Wait until the limit of connections allows one more.
-        let slot = server.slot().await;
-        let stream = next_connection(|| listener.accept(), "the control port", &repeats).await;
-        let server = Arc::clone(server);
-        let secrets = Arc::clone(&secrets);
-        runtime::spawn(async move { server.serve(slot, stream, &secrets).await });
+impl Connections {
+    /// Serve each new connection in a task of its own, while the future is polled.
+    async fn accept(self, listener: ControlListener) {
+        let repeats = Repeats::new();
+        loop {
+            // Wait until the limit of connections allows one more.
+            let slot = self.server.slot().await;
+            let mut stream =
+                next_connection(|| listener.accept(), "the control port", &repeats).await;
+            let shared = self.clone();
+            runtime::spawn(async move {
+                let state = shared.server.serve(slot, &mut stream, &shared.secrets).await;
+                shared.pass_on(&*stream, state);
+            });
+        }
+    }
+
+    /// Continue the connections of the old process, and then remove the services whose connections
+    /// have not come. `events` has what has happened in this process before the connections came.
+    async fn inherit(
+        self,
+        old_process: Option<UnixStream>,
+        mut events: broadcast::Receiver<ControlEvent>,
+    ) {
+        let old_process = old_process.map(Arc::new);
+        // A controller may be waiting for the first upload of its service.
+        let mut uploads = Vec::new();
+        while let Some(old_process) = &old_process
+            && let Some(passed) = passed_connections::receive(old_process).await
+        {
+            let queued = (0..events.len()).filter_map(|_| events.try_recv().ok());
+            uploads.extend(queued.filter(|event| matches!(event, ControlEvent::Upload(_))));
+            let Ok(mut stream) = control_socket::from_socket(passed.socket) else { continue };
+            let Some(adopted) = self.server.adopt(&passed.state, &uploads) else { continue };
+            let shared = self.clone();
+            runtime::spawn(async move {
+                let slot = shared.server.slot().await;
+                let state = shared.server.resume(slot, &mut stream, &shared.secrets, adopted).await;
+                shared.pass_on(&*stream, state);
+            });
+        }
+        drop(events);
+        self.server.remove_unclaimed_services(&self.secrets).await;
+    }
+
+    /// Queue a connection for the new process, if it has paused with this `state`.
+    fn pass_on(&self, stream: &dyn ControllerStream, state: Option<Zeroizing<Vec<u8>>>) {
+        let Some(state) = state else { return };
+        match stream.as_fd().try_clone_to_owned() {
+            // Fails if the new process takes no connection.
+            Ok(socket) => drop(self.paused.send(PassedConnection { socket, state })),
+            Err(error) => tracing::warn!("a connection of the control port cannot pass: {error}"),
+        }
     }
 }
 

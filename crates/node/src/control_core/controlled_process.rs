@@ -6,9 +6,7 @@ use std::io;
 use std::net::SocketAddr;
 use std::path::Path;
 use std::sync::Arc;
-use std::time::Duration;
 
-use rustbalance_components::command::RunCommand;
 use rustbalance_components::keys::vault::on_own_thread;
 use rustbalance_config::builder::{PortBuilder, ServiceBuilder};
 use rustbalance_config::tor_pow::queue_rate_and_burst;
@@ -25,7 +23,6 @@ use crate::added::{NewService, ServiceError};
 use crate::admin_handler::AdminHandler;
 use crate::components::Components;
 use crate::control_port::ReloadQueue;
-use crate::limits;
 
 /// Why a command of the control port was not carried out.
 #[derive(Debug, thiserror::Error)]
@@ -50,17 +47,6 @@ pub(super) struct ControlledProcess {
     pub(super) socks_address: Option<SocketAddr>,
 }
 
-impl ControlledProcess {
-    /// Wait while an upgrade forbids changes of the services, since few controllers repeat a
-    /// refused command. The upgrade's own time limits bound the wait.
-    async fn wait_for_upgrade(&self) {
-        let Components { added, command, .. } = &self.components;
-        while added.is_upgrading() && *command.borrow() == RunCommand::Serve {
-            tokio::time::sleep(Duration::from_millis(limits::CONTROL_POLL_MS)).await;
-        }
-    }
-}
-
 /// Returns the state of the network, as the control core's Tor stack sees it.
 pub(super) fn network_state(components: &Components) -> NetworkState {
     let bootstrap_percent = components.bootstrap.percent();
@@ -75,9 +61,12 @@ impl Controlled for ControlledProcess {
         self.components.registry.common().is_single_onion
     }
 
+    fn is_upgrading(&self) -> bool {
+        self.components.added.is_upgrading()
+    }
+
     async fn add(&self, request: OnionRequest) -> Result<AddedOnion, AddOnionError> {
         let refused = |error: &dyn std::error::Error| AddOnionError::Refused(error.to_string());
-        self.wait_for_upgrade().await;
         let service = new_service(request);
         let added_services = Arc::clone(&self.components.added);
         let result = on_own_thread(move || added_services.add(service)).await;
@@ -96,20 +85,17 @@ impl Controlled for ControlledProcess {
 
     /// Lists the services that were added at run time.
     fn added(&self) -> Vec<ListedOnion> {
-        let listed = |(address, ends_with_process): (OnionAddress, bool)| ListedOnion {
+        let listed = |(address, is_bound): (OnionAddress, bool)| ListedOnion {
             address,
-            is_detached: !ends_with_process,
+            is_detached: !is_bound,
         };
         self.components.added.addresses().into_iter().map(listed).collect()
     }
 
     async fn remove(&self, address: OnionAddress) -> Result<(), ControlCommandError> {
-        // A service that ends with the process can be removed during an upgrade too.
-        if self.components.added.addresses().contains(&(address, false)) {
-            self.wait_for_upgrade().await;
-        }
         let added_services = Arc::clone(&self.components.added);
-        Ok(on_own_thread(move || added_services.remove(&address.to_string())).await??)
+        Ok(on_own_thread(move || added_services.remove_after_streams(&address.to_string()))
+            .await??)
     }
 
     async fn close_circuit(&self, number: u32) -> Result<bool, ControlCommandError> {

@@ -80,6 +80,7 @@ impl ControlCore {
             // queues.
             sleep(QUIET_TIME).await;
         }
+        self.components.control_port.wait_until_passed().await;
     }
 
     /// Whether each service of this node has another machine that serves every port.

@@ -141,7 +141,7 @@ impl PowDefence {
     ) -> Option<PowDefence> {
         let defence = PowDefence::new(PowSettings { enabled: true, ..PowSettings::default() })?;
         let [_, slot, _] = seeds::SlotSeed::around(keys.credentials.as_ref().ok()?, 0);
-        let mut seed = LiveSeed::new(keys.public.blinded.id(), &slot);
+        let mut seed = LiveSeed::new(keys.public.blinded.id(), &slot, crate::FileMask::default());
         seed.head = head;
         Some(PowDefence { seeds: RwLock::new(vec![Arc::new(seed)]), ..defence })
     }
@@ -299,7 +299,7 @@ impl PowDefence {
             return Err(IntroductionError::WrongSolution);
         }
         let effort = proof.effort().min(POW_EFFORT_MAX);
-        if !seed.nonces().spend(NonceKey::new(proof.nonce(), effort)) {
+        if !seed.nonces().spend(NonceKey::new(seed.mask.bytes(proof.nonce()), effort)) {
             self.replayed_total.fetch_add(1, Relaxed);
             return Err(IntroductionError::Replay);
         }

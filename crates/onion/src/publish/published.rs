@@ -24,7 +24,7 @@ use digest::Digest as _;
 use rustbalance_types::{file_version, no_follow, whole_file};
 use tor_llcrypto::d::Sha3_256;
 
-use crate::limits;
+use crate::{FileMask, limits};
 
 /// Why the list of published descriptors may be incomplete. Publishing continues regardless.
 #[derive(Debug, thiserror::Error)]
@@ -91,7 +91,8 @@ type PublishTimes = BTreeMap<Digest, u64>;
 #[derive(Clone, Debug)]
 pub(crate) struct Published {
     path: PathBuf,
-    /// The descriptors that are remembered.
+    mask: FileMask,
+    /// The descriptors that are remembered, by their masked digests.
     known: PublishTimes,
     /// The entries of `known` that are not in the file yet.
     unwritten: PublishTimes,
@@ -119,6 +120,7 @@ impl Published {
     pub(crate) fn load(path: &Path) -> Published {
         let mut published = Published {
             path: path.to_owned(),
+            mask: FileMask::default(),
             known: PublishTimes::new(),
             unwritten: PublishTimes::new(),
             in_file: 0,
@@ -127,6 +129,11 @@ impl Published {
         };
         published.reload();
         published
+    }
+
+    /// Sets the mask of the file's digests. Call it before the list is used.
+    pub(crate) fn masked(self, mask: FileMask) -> Published {
+        Published { mask, ..self }
     }
 
     /// Read the list again: another process may have published.
@@ -152,7 +159,8 @@ impl Published {
     /// Remembers descriptors that are about to be uploaded, and writes their digests to disk. If
     /// the write fails, the next call tries again. A run of failures logs one warning.
     pub(crate) fn record(&mut self, digests: impl Iterator<Item = Digest>, now_seconds: u64) {
-        self.unwritten.extend(digests.map(|digest| (digest, now_seconds)));
+        self.unwritten
+            .extend(digests.map(|digest| (Digest(self.mask.bytes(digest.0)), now_seconds)));
         self.known.extend(&self.unwritten);
         self.forget_old(now_seconds);
         self.unwritten.retain(|digest, _| self.known.contains_key(digest));
@@ -175,7 +183,7 @@ impl Published {
     }
 
     pub(crate) fn contains(&self, digest: &Digest) -> bool {
-        self.known.contains_key(digest)
+        self.known.contains_key(&Digest(self.mask.bytes(digest.0)))
     }
 
     /// Forgets expired digests, and then the oldest ones until the list is within its size limit.

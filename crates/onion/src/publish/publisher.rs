@@ -169,8 +169,9 @@ impl Publisher {
         let (status, reader) = watch::channel(PublisherStatus::default());
         let settings = &service.settings;
         let verifier = Verifier::new(settings.verify_interval, settings.theft_check_interval);
+        let pow_directory = revisions.sibling_path("pow").with_extension("");
         let publisher = Publisher {
-            pow: PowControl::new(&settings.name, revisions.sibling_path("pow").with_extension("")),
+            pow: PowControl::new(&settings.name, pow_directory, revisions.mask),
             seed_ends_at: None,
             protections: None,
             service,
@@ -179,7 +180,7 @@ impl Publisher {
             spare_pool: None,
             keys,
             keys_warning: None,
-            published: Published::load(&revisions.sibling_path("published")),
+            published: Published::load(&revisions.sibling_path("published")).masked(revisions.mask),
             revisions,
             periods: Periods::default(),
             first_point_at: None,

@@ -19,6 +19,7 @@ use rustbalance_types::file_version;
 use tor_hscrypto::pk::HsBlindId;
 
 use super::published;
+use crate::FileMask;
 
 /// The maximum number of blinded keys whose counters are kept. Each time period has one key, and
 /// its counter is not needed after two periods.
@@ -62,7 +63,9 @@ pub enum RevisionError {
 #[derive(Clone, Debug)]
 pub struct Revisions {
     path: PathBuf,
-    /// Highest counters, by blinded key in hexadecimal.
+    /// The mask of this file, and of the service's other files.
+    pub(crate) mask: FileMask,
+    /// Highest counters, by blinded key in hexadecimal, masked.
     highest: BTreeMap<String, Highest>,
 }
 
@@ -79,7 +82,18 @@ pub fn revisions_file(state_dir: &Path, service: &str) -> PathBuf {
     state_dir.join(format!("revisions-{service}.json"))
 }
 
-/// Returns a blinded key in hexadecimal, as it appears in the file.
+/// Masks the counters for the file, or unmasks those that were read from it.
+fn toggle_mask(
+    mut highest: BTreeMap<String, Highest>,
+    mask: FileMask,
+) -> BTreeMap<String, Highest> {
+    for (name, entry) in &mut highest {
+        entry.counter ^= mask.pad(&format!("{name} {}", entry.used_at_seconds));
+    }
+    highest
+}
+
+/// Returns a blinded key in hexadecimal.
 fn hex_name(key: HsBlindId) -> String {
     let bytes: [u8; 32] = *key.as_ref();
     bytes.iter().map(|byte| format!("{byte:02x}")).collect()
@@ -91,6 +105,12 @@ impl Revisions {
     /// # Errors
     /// [`RevisionError::Read`], [`RevisionError::Damaged`].
     pub fn load(path: &Path) -> Result<Revisions, RevisionError> {
+        Revisions::load_masked(path, FileMask::default())
+    }
+
+    /// As [`Revisions::load`], for a service whose files have this mask.
+    #[doc(hidden)]
+    pub fn load_masked(path: &Path, mask: FileMask) -> Result<Revisions, RevisionError> {
         let path = path.to_owned();
         let highest = match file_version::read(&path) {
             Ok(bytes) => serde_json::from_slice(&bytes)
@@ -98,7 +118,7 @@ impl Revisions {
             Err(error) if error.kind() == std::io::ErrorKind::NotFound => BTreeMap::new(),
             Err(source) => return Err(RevisionError::Read { path, source }),
         };
-        Ok(Revisions { path, highest })
+        Ok(Revisions { path, mask, highest: toggle_mask(highest, mask) })
     }
 
     /// Reads the counters again, because another process may have published meanwhile.
@@ -106,7 +126,7 @@ impl Revisions {
     /// # Errors
     /// As [`Revisions::load`]; nothing has changed then.
     pub fn reload(&mut self) -> Result<(), RevisionError> {
-        for (name, on_disk) in Revisions::load(&self.path)?.highest {
+        for (name, on_disk) in Revisions::load_masked(&self.path, self.mask)?.highest {
             let in_memory = self.highest.entry(name).or_insert(on_disk);
             // The counter in memory may be the higher one: a counter seen at an HSDir is written
             // only with the next descriptor.
@@ -137,7 +157,7 @@ impl Revisions {
     /// Returns the counter for a new descriptor: the time-based counter `by_time`, or the last
     /// counter plus one if that is higher. Call [`Self::store`] before publishing the descriptor.
     pub(crate) fn next(&mut self, key: HsBlindId, by_time: u64, now_seconds: u64) -> u64 {
-        let name = hex_name(key);
+        let name = self.mask.name(hex_name(key));
         // At `u64::MAX` the counter repeats. HSDirs then refuse the descriptor, which is reported.
         let after_last = self.highest.get(&name).map_or(0, |last| last.counter.saturating_add(1));
         let counter = by_time.max(after_last);
@@ -154,7 +174,8 @@ impl Revisions {
     /// Returns whether `counter` is higher than every counter known for `key` so far.
     pub(crate) fn note_seen(&mut self, key: HsBlindId, counter: u64, now_seconds: u64) -> bool {
         let seen = Highest { counter, used_at_seconds: now_seconds };
-        let highest = self.highest.entry(hex_name(key)).or_insert(Highest { counter: 0, ..seen });
+        let name = self.mask.name(hex_name(key));
+        let highest = self.highest.entry(name).or_insert(Highest { counter: 0, ..seen });
         let is_higher = highest.counter < counter;
         highest.counter = highest.counter.max(counter);
         is_higher
@@ -165,7 +186,8 @@ impl Revisions {
     /// # Errors
     /// [`RevisionError::Write`].
     pub(crate) fn store(&self) -> Result<(), RevisionError> {
-        let text = serde_json::to_vec_pretty(&self.highest).map_err(std::io::Error::from);
+        let masked = toggle_mask(self.highest.clone(), self.mask);
+        let text = serde_json::to_vec_pretty(&masked).map_err(std::io::Error::from);
         let written = text.and_then(|text| file_version::replace(&self.path, &text));
         written.map_err(|source| RevisionError::Write { path: self.path.clone(), source })
     }
@@ -176,7 +198,21 @@ mod tests {
     use tor_hscrypto::ope::AesOpeKey;
     use tor_hscrypto::pk::HsBlindId;
 
-    use super::Revisions;
+    use super::{FileMask, Revisions};
+
+    #[test]
+    fn a_masked_file_has_neither_key_nor_counter_and_opens_with_its_mask() {
+        let directory = tempfile::tempdir().expect("a temporary directory can be made");
+        let path = directory.path().join("revisions.json");
+        let (key, mask) = (HsBlindId::from([7; 32]), FileMask::random());
+        let mut revisions = Revisions::load_masked(&path, mask).expect("no file is an empty file");
+        revisions.next(key, 123_456_789_012, 1);
+        revisions.store().expect("the directory is writable");
+        let text = std::fs::read_to_string(&path).expect("the file is written");
+        assert!(!text.contains("070707070707") && !text.contains("123456789012"), "{text}");
+        let mut revisions = Revisions::load_masked(&path, mask).expect("the file is ours");
+        assert_eq!(revisions.next(key, 5, 2), 123_456_789_013);
+    }
 
     #[test]
     fn a_counter_is_never_used_twice_not_even_across_a_restart() {

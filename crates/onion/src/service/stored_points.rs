@@ -16,6 +16,7 @@ use tokio::sync::watch;
 
 use super::Service;
 use super::permit::Reason;
+use crate::FileMask;
 use crate::intro_point::store::{PointFiles, PointOwner, PointWriter, points_directory};
 
 #[doc(hidden)]
@@ -23,11 +24,18 @@ impl Service {
     /// Takes over the points of `older`, the service before a reload. Without `older`, takes over
     /// the points stored in `state_dir`. Call it after the authorized clients were read, and before
     /// a core runs the service. Writes nothing. Blocks.
-    pub fn inherit_points(&self, older: Option<&Service>, state_dir: &Path, keys: &ServiceKeys) {
+    pub fn inherit_points(
+        &self,
+        older: Option<&Service>,
+        state_dir: &Path,
+        mask: FileMask,
+        keys: &ServiceKeys,
+    ) {
         if let Some(older) = older.map(|older| older.form_points()) {
             self.form_points.lock().unwrap_or_else(PoisonError::into_inner).join(&older);
         } else {
-            let directory = points_directory(state_dir, &keys.onion_address().to_string());
+            let directory =
+                points_directory(state_dir, &mask.name(keys.onion_address().to_string()));
             let files = PointFiles::new(directory, self.settings.single_onion.is_some());
             self.form_points().open(files, keys, self.clients.digest());
         }

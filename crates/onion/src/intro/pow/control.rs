@@ -20,6 +20,7 @@ use super::flood::FloodControl;
 use super::nonces::NonceFile;
 use super::seeds::{LiveSeed, SlotSeed};
 use super::stored_effort::StoredEffort;
+use crate::FileMask;
 use crate::config::ServiceSettings;
 use crate::descriptor::period::PeriodKeys;
 use crate::intro_point::store::FormPhase;
@@ -32,6 +33,8 @@ pub(crate) struct PowControl {
     service_name: String,
     /// The directory of the nonce files and of the stored effort.
     directory: PathBuf,
+    /// The mask of the nonces, and of their files' names.
+    mask: FileMask,
     /// The seeds that the cores accept, each with its nonce file.
     seeds: Vec<(Arc<LiveSeed>, NonceFile)>,
     /// For each time period, its blinded key and the seed of the current slot.
@@ -48,10 +51,11 @@ pub(crate) struct PowControl {
 
 impl PowControl {
     /// Creates the control for one service, whose nonces and effort are stored in `directory`.
-    pub(crate) fn new(service_name: &str, directory: PathBuf) -> PowControl {
+    pub(crate) fn new(service_name: &str, directory: PathBuf, mask: FileMask) -> PowControl {
         PowControl {
             service_name: service_name.to_owned(),
             directory,
+            mask,
             seeds: Vec::new(),
             current_seeds: Vec::new(),
             poll_at: None,
@@ -153,8 +157,12 @@ impl PowControl {
     /// Adds the seed of `slot` to the accepted seeds, unless it is among them.
     fn add_seed(&mut self, period: &PeriodKeys, slot: &SlotSeed) {
         if self.seeds.iter().all(|(seed, _)| seed.head != slot.head()) {
-            let seed = LiveSeed::new(period.public.blinded.id(), slot);
-            let name = format!("{}-{:08x}", seed.until_seconds, u32::from_be_bytes(seed.head));
+            let seed = LiveSeed::new(period.public.blinded.id(), slot, self.mask);
+            // A name begins with the time from which the file may be removed. Descriptors show when
+            // the seed ends, so the mask delays that time.
+            let head = format!("{:08x}", u32::from_be_bytes(seed.head));
+            let until = seed.until_seconds + self.mask.pad(&head) % crate::limits::POW_SEED_SECONDS;
+            let name = format!("{until}-{}", self.mask.name(head));
             self.seeds.push((Arc::new(seed), NonceFile::new(self.directory.join(name))));
         }
     }

@@ -16,6 +16,7 @@ use rustbalance_vault::PeriodCredentials;
 use tor_hscrypto::pk::HsBlindId;
 
 use super::nonces::SpentNonces;
+use crate::FileMask;
 use crate::descriptor::period::PeriodKeys;
 use crate::limits::{POW_EFFORT_MAX, POW_SEED_OVERLAP_SECONDS, POW_SEED_SECONDS};
 use crate::puzzle::Puzzle;
@@ -79,17 +80,20 @@ pub(super) struct LiveSeed {
     /// Until when solutions are accepted, in seconds since the epoch.
     pub(super) until_seconds: u64,
     pub(super) verifier: SeedVerifier,
+    /// A nonce is masked before it is remembered.
+    pub(super) mask: FileMask,
     nonces: Mutex<SpentNonces>,
 }
 
 impl LiveSeed {
     /// Creates the seed of `slot`, for the period whose blinded key is `blinded`. No nonce is spent
     /// yet.
-    pub(super) fn new(blinded: HsBlindId, slot: &SlotSeed) -> LiveSeed {
+    pub(super) fn new(blinded: HsBlindId, slot: &SlotSeed, mask: FileMask) -> LiveSeed {
         LiveSeed {
             head: slot.head(),
             until_seconds: slot.ends_seconds + POW_SEED_SECONDS,
             verifier: SeedVerifier::new(blinded, slot.seed),
+            mask,
             nonces: Mutex::default(),
         }
     }

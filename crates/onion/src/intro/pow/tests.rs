@@ -63,7 +63,7 @@ impl<'a> PowProcess<'a> {
         let netdir = construct_netdir().unwrap_if_sufficient();
         let netdir = netdir.unwrap_or_else(|_| panic!("it has all it needs"));
         let relay = OwnedCircTarget::from_circ_target(&netdir.relays().next().expect("a relay"));
-        let control = PowControl::new("main", state.join("pow-main"));
+        let control = PowControl::new("main", state.join("pow-main"), crate::FileMask::default());
         PowProcess {
             service,
             control,
