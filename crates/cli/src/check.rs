@@ -1,5 +1,6 @@
 //! `rustbalance check`: validates a configuration. Reads the file and the keys, and makes the
-//! checks that `run` makes before it starts ([`preflight`]); writes and starts nothing.
+//! checks that `run` makes before it starts ([`preflight`]); writes and starts nothing. If the
+//! configuration is right, it also tries the [`local_backends`].
 
 use std::io::Write;
 use std::path::Path;
@@ -15,7 +16,7 @@ use rustbalance_node::state_files::FileProblems;
 use rustbalance_vault::unlock::Unlocker;
 
 use crate::args::{CheckArgs, EXIT_CONFIG, EXIT_FAILED};
-use crate::configuration;
+use crate::{configuration, local_backends};
 
 /// Runs `rustbalance check`.
 ///
@@ -54,6 +55,9 @@ fn check(args: &CheckArgs, out: &mut impl Write, err: &mut impl Write) -> std::i
             // A service that is already running is not a configuration error.
             Lasts::Running => {}
         }
+    }
+    if problems.is_empty() {
+        warnings.extend(local_backends::try_each(&config).into_iter().filter_map(Result::err));
     }
     let cpus = rustbalance_runtime::pinning::available_cores().len();
     for warning in warnings.iter().chain(&with_auto_counted(&config).machine_warnings(cpus)) {

@@ -7,6 +7,7 @@
 //! | `passed` | file descriptors inherited from systemd, or from the old process of an upgrade |
 //! | `logging`, `log_*`, `journal`, `event_log` | the log |
 //! | `configuration`, `onionbalance` | load the configuration that the arguments name |
+//! | `local_backends` | try the backends on this machine, for `check` and `doctor` |
 //! | `target`, `procfs` | find the running process that a command addresses |
 //! | [`status`], [`turbo`], `top` and others | one subcommand each; most call the admin socket |
 //! | [`compat`] | argument types of earlier releases, for the library's public API only |
@@ -35,6 +36,7 @@ mod import;
 mod journal;
 mod key;
 pub mod limits;
+mod local_backends;
 pub mod log;
 mod log_book;
 mod log_repeats;

@@ -68,6 +68,10 @@ pub const LOG_FIELD_BYTES_MAX: usize = 32 * 1024;
 /// How long an exiting process waits for its last log lines to be written.
 pub const LOG_FLUSH_MS_MAX: u64 = 1000;
 
+/// How long `check` and `doctor` wait for a backend on loopback. It accepts or refuses at once,
+/// unless its backlog is full or a packet filter drops the connection.
+pub(crate) const LOCAL_BACKEND_CONNECT_MS_MAX: u64 = 1_000;
+
 // A core counts as hung after `CORE_HUNG_POLLS` missed checks in a row; one miss must not suffice.
 // `30 / 4` is how many seconds a check for systemd's watchdog waits, with `WatchdogSec=30`.
 const _: () = assert!(CORE_HUNG_POLLS > 1 && CORE_HUNG_SECONDS_MAX > 2 * 30 / 4);

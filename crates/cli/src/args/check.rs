@@ -8,7 +8,8 @@ use clap::{ArgGroup, Args};
 pub(super) const LONG: &str = "Check a configuration and the keys it names; start and write \
     nothing.\n\n\
     Exits with 0, or with 78 and one line on stderr for each mistake: file, line, key, reason and \
-    what to do.";
+    what to do. Connects once to each backend on loopback or a unix socket, and warns if that \
+    fails.";
 
 /// Arguments of `check`.
 #[derive(Debug, Args)]

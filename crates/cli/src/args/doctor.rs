@@ -11,7 +11,7 @@ pub(super) const LONG: &str = "Look for what would go wrong on this machine: clo
 /// Arguments of `doctor`.
 #[derive(Debug, Args)]
 pub(crate) struct DoctorArgs {
-    /// Check this configuration's directories and keys too
+    /// Check this configuration's directories, keys and local backends too
     #[arg(long, value_name = "FILE")]
     pub config: Option<PathBuf>,
     /// The config.yaml of OnionBalance or GoBalance, as `run --onionbalance` takes it

@@ -47,7 +47,7 @@ fn tree(directory: &Path) -> Vec<PathBuf> {
 }
 
 const SERVICE: &str = "state_dir = \"state\"\n[[service]]\nkey = \"master.key\"\n\
-                       [[service.port]]\nvirtual = 80\nbackends = [\"127.0.0.1:8080\"]\n";
+                       [[service.port]]\nvirtual = 80\nhello = true\n";
 
 #[test]
 fn a_right_configuration_is_0_and_nothing_is_written() {

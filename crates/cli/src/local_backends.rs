@@ -1,0 +1,88 @@
+//! Connects once to each backend on loopback or on a unix socket, for `check` and `doctor`. The
+//! connection has the rights of this process, and is closed without a byte. No name is resolved,
+//! and no other machine is contacted.
+
+use std::io;
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, TcpStream};
+use std::path::Path;
+use std::time::Duration;
+
+use rustbalance_config::{Config, DASHBOARD_SERVICE};
+use rustbalance_proxy::config::{BackendAddress, PortTarget};
+use rustbalance_types::socket_file;
+
+use crate::limits;
+
+/// Tries each local backend. Returns a sentence for each; an error if it did not accept.
+pub(crate) fn try_each(config: &Config) -> Vec<Result<String, String>> {
+    let uid = nix::unistd::geteuid();
+    let result = |address: &BackendAddress| {
+        Some(match connect(address)? {
+            Ok(()) => Ok(format!("{address} accepts a connection of uid {uid}")),
+            Err(error) => Err(format!(
+                "cannot connect to the backend {address} as uid {uid}: {error}; {}",
+                advice(&error)
+            )),
+        })
+    };
+    addresses(config).into_iter().filter_map(result).collect()
+}
+
+/// Returns each backend's address once. The dashboard's backend is the process itself.
+fn addresses(config: &Config) -> Vec<&BackendAddress> {
+    let services = config.services.iter();
+    let has_dashboard = config.admin.listen.is_some();
+    let sites =
+        services.filter(|service| !has_dashboard || service.settings.name != DASHBOARD_SERVICE);
+    let mut addresses = Vec::new();
+    for port in sites.flat_map(|service| &service.ports) {
+        let PortTarget::Backends(backends) = &port.target else { continue };
+        for backend in backends {
+            if !addresses.contains(&&backend.address) {
+                addresses.push(&backend.address);
+            }
+        }
+    }
+    addresses
+}
+
+/// Connects to a backend; `None` if it is not local.
+fn connect(address: &BackendAddress) -> Option<io::Result<()>> {
+    match address {
+        BackendAddress::Tcp(address) => {
+            address.ip().to_canonical().is_loopback().then(|| connect_tcp(*address))
+        }
+        BackendAddress::Localhost { port } => {
+            let connect = |ip: IpAddr| connect_tcp(SocketAddr::new(ip, *port));
+            // The second error may only say that the machine has no IPv6.
+            let or_ipv6 = |first| connect(Ipv6Addr::LOCALHOST.into()).or(Err(first));
+            Some(connect(Ipv4Addr::LOCALHOST.into()).or_else(or_ipv6))
+        }
+        BackendAddress::Unix(path) => Some(connect_unix(path)),
+        BackendAddress::UnixAbstract(name) => Some(connect_unix(Path::new(&format!("\0{name}")))),
+        BackendAddress::Handler(_) | BackendAddress::Onion { .. } | BackendAddress::Name { .. } => {
+            None
+        }
+    }
+}
+
+fn connect_tcp(address: SocketAddr) -> io::Result<()> {
+    let wait_max = Duration::from_millis(limits::LOCAL_BACKEND_CONNECT_MS_MAX);
+    TcpStream::connect_timeout(&address, wait_max).map(drop)
+}
+
+fn connect_unix(path: &Path) -> io::Result<()> {
+    if socket_file::is_in_use(path)? {
+        Ok(())
+    } else {
+        Err(io::ErrorKind::ConnectionRefused.into())
+    }
+}
+
+fn advice(error: &io::Error) -> &'static str {
+    if error.kind() == io::ErrorKind::PermissionDenied {
+        "let this user write to the socket, and search the directories above it"
+    } else {
+        "start the backend, or correct its address"
+    }
+}
