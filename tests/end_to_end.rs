@@ -42,6 +42,8 @@ mod faults;
 mod filter;
 #[path = "end_to_end/front_ends.rs"]
 mod front_ends;
+#[path = "end_to_end/full_disk.rs"]
+mod full_disk;
 #[path = "end_to_end/guards.rs"]
 mod guards;
 #[path = "end_to_end/hydra.rs"]

@@ -41,6 +41,7 @@ tests:
       - {series: 'rustbalance_core_cpu_seconds_total{core="0"}', values: '0+20x60'}
       - {series: 'rustbalance_core_cpu_seconds_total{core="control"}', values: '0+60x60'}
       - {series: 'rustbalance_log_lines_lost_total', values: '0x60'}
+      - {series: 'rustbalance_disk_full', values: '0x60'}
     promql_expr_test:
       - expr: count(ALERTS) or vector(0)
         eval_time: 50m
@@ -380,6 +381,20 @@ tests:
             exp_annotations:
               summary: The log of a has lost lines
               runbook: docs/monitoring.md#rustbalanceloglineslost
+
+  - name: a disk that fills up
+    interval: 1m
+    input_series:
+      - {series: 'rustbalance_disk_full{instance="a"}', values: '0x3 1x6'}
+    alert_rule_test:
+      - {alertname: RustBalanceDiskFull, eval_time: 5m}
+      - alertname: RustBalanceDiskFull
+        eval_time: 7m
+        exp_alerts:
+          - exp_labels: {severity: warning, instance: a}
+            exp_annotations:
+              summary: The disk of the state directory on a is full
+              runbook: docs/monitoring.md#rustbalancediskfull
 
   - name: credentials while no node has the master key open
     interval: 1m

@@ -207,6 +207,14 @@ groups:
           summary: "RustBalance on {{ $labels.instance }} refuses new clients: memory is short"
           runbook: docs/monitoring.md#rustbalancerefusesclients
 
+      - alert: RustBalanceDiskFull
+        expr: rustbalance_disk_full == 1
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: "The disk of the state directory on {{ $labels.instance }} is full"
+          runbook: docs/monitoring.md#rustbalancediskfull
+
       # Against the day before, so that a busy service is no flood; nothing is said on the first day.
       - alert: RustBalanceIntroductionFlood
         expr: |

@@ -103,7 +103,9 @@ fn both_refuse_more(more: &str, words: &[&str]) {
 #[test]
 fn the_configuration_that_these_tests_spoil_is_right() {
     let place = place();
-    place.configure(&format!("{SERVICE}{NO_NETWORK}"));
+    let backend = std::net::TcpListener::bind("127.0.0.1:0").expect("loopback has ports");
+    let address = backend.local_addr().expect("it is bound").to_string();
+    place.configure(&format!("{}{NO_NETWORK}", SERVICE.replace("127.0.0.1:8080", &address)));
     let before = listing(&place.path(""));
     let check = place.rustbalance(&["check", "--config", "rustbalance.toml"]);
     assert_eq!((check.code, check.err.as_str()), (0, ""), "{}", check.out);
@@ -328,25 +330,14 @@ fn one_key_for_two_services_is_refused_even_as_two_files() {
 }
 
 /// `run` refuses [`SERVICE`] with its state directory made like this.
-fn run_refuses_state<T>(spoil: impl FnOnce(&Path) -> T, words: &[&str]) {
+fn run_refuses_state(spoil: impl FnOnce(&Path), words: &[&str]) {
     let place = place();
     place.configure(&format!("{SERVICE}{NO_NETWORK}"));
     let state = place.path("state");
     std::fs::create_dir(&state).expect("it is not there");
     chmod(&state, 0o700);
-    let held = spoil(&state);
+    spoil(&state);
     run_refuses(&place, &[&["state_dir", "state"], words].concat());
-    drop(held);
-}
-
-#[test]
-fn a_state_directory_that_is_in_use_is_refused() {
-    let lock = |state: &Path| {
-        let file = std::fs::File::create(state.join("lock")).expect("it is ours");
-        file.lock().expect("nobody has it");
-        file
-    };
-    run_refuses_state(lock, &["in use by another RustBalance", "name another state_dir"]);
 }
 
 #[test]

@@ -277,17 +277,17 @@ fn a_start_takes_no_address_in_use_and_replaces_no_other_file() {
     let taken = std::net::TcpListener::bind("127.0.0.1:0").expect("loopback has room");
     let taken_address = taken.local_addr().expect("it is bound").to_string();
     std::fs::write(place.path("kept"), "a key").expect("the place is writable");
-    for (address, cookie, words) in [
-        (&*taken_address, "cookie", "[control] listen: cannot listen at 127.0.0.1"),
-        ("unix:kept", "cookie", "the file is no socket"),
-        ("unix:control", "kept", "the file is no cookie"),
-        ("unix:control", "missing/cookie", "[control] cookie_file: cannot write"),
+    for (address, cookie, code, words) in [
+        (&*taken_address, "cookie", 1, "[control] listen: cannot listen at 127.0.0.1"),
+        ("unix:kept", "cookie", 78, "the file is no socket"),
+        ("unix:control", "kept", 78, "the file is no cookie"),
+        ("unix:control", "missing/cookie", 1, "[control] cookie_file: cannot write"),
     ] {
         configure_at(&place, address, &format!("cookie_file = \"{cookie}\""));
         let [check, run] =
             ["check", "run"].map(|name| place.rustbalance(&[name, "--config", "rustbalance.toml"]));
         assert!(check.err.contains(words), "{check:?}");
-        assert!(run.code == 1 && run.err.contains(words), "{run:?}");
+        assert!(run.code == code && run.err.contains(words), "{run:?}");
     }
     assert_eq!(std::fs::read(place.path("kept")).expect("the file stays"), b"a key");
     assert!(!place.path("cookie").exists());

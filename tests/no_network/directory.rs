@@ -6,7 +6,7 @@ use std::time::{Duration, Instant, SystemTime};
 use arti_client::config::dir::NetworkConfig;
 use rustbalance_tor::ArtiSettings;
 use support::cpu_time;
-use support::directory::{Directory, PROTOCOLS, folder_of_2019};
+use support::directory::{Directory, PROTOCOLS, database, folder_of_2019};
 use support::program::Place;
 use support::running::Process;
 
@@ -75,6 +75,34 @@ fn a_damaged_cache_is_thrown_away_and_a_whole_one_is_not() {
         let has_warned = |process: &Process<'_>| process.read("err").contains("fetched again");
         process
             .wait_for("it warns", |process| (has_warned(process) == is_thrown_away).then_some(()));
+    }
+}
+
+#[test]
+fn a_cache_that_arti_cannot_open_or_load_is_thrown_away() {
+    type Spoil = fn(&Place);
+    fn execute(place: &Place, statement: &str) {
+        database(&place.path("state")).execute_batch(statement).expect("these are arti's tables");
+    }
+    let spoils: [Spoil; 4] = [
+        |place| execute(place, "UPDATE TorSchemaMeta SET version = 99, readable_by = 99"),
+        |place| execute(place, "DROP TABLE TorSchemaMeta"),
+        |place| execute(place, "DROP TABLE Microdescs"),
+        |place| execute(place, "UPDATE Microdescs SET contents = CAST(x'ff' AS TEXT)"),
+    ];
+    let directory = Directory::generate(100, SystemTime::now(), PROTOCOLS);
+    for spoil in spoils {
+        let place = place(&directory, 1);
+        spoil(&place);
+        assert_eq!(place.rustbalance(&["check", "--config", "rustbalance.toml"]).code, 0);
+        let mut process = Process::start(&place);
+        process.wait_for("it warns", |process| {
+            process.read("err").contains("fetched again").then_some(())
+        });
+        process.wait_for("it asks a relay for the directory", |process| {
+            (process.status()?["network"]["failed_total"].as_u64() > Some(0)).then_some(())
+        });
+        assert!(!place.path("state/arti/cache/dir_blobs/consensus").exists());
     }
 }
 

@@ -4,8 +4,11 @@
 //! The real binary; the only relay that it knows is a closed port of loopback.
 
 mod addresses;
+mod backends;
+mod full_disk;
 mod name_service;
 mod packaging;
+mod refusals;
 mod sealed;
 mod seccomp;
 mod targets;

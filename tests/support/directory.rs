@@ -193,7 +193,8 @@ pub fn add_to_cache(state_dir: &Path, microdescs: &[String]) {
 }
 
 /// The database of arti's cache.
-fn database(state_dir: &Path) -> rusqlite::Connection {
+/// Opens the database of a state directory's cache.
+pub fn database(state_dir: &Path) -> rusqlite::Connection {
     rusqlite::Connection::open(state_dir.join("arti/cache/dir.sqlite3")).expect("arti has made it")
 }
 

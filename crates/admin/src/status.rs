@@ -33,7 +33,8 @@ use serde::{Deserialize, Serialize};
 
 pub use self::cluster::{ClusterDescriptor, ClusterStatus, NodeRole, NodeState, NodeStatus};
 pub use self::full::{
-    FullStatus, LinkStatusExtension, RecentStatus, ServiceStatusExtension, StatusExtension,
+    DiskStatus, FullStatus, LinkStatusExtension, RecentStatus, ServiceStatusExtension,
+    StatusExtension,
 };
 pub use self::hydra::{
     HydraMode, HydraState, HydraStatus, InstanceRole, NodesHydraStatus, RouletteLevel,

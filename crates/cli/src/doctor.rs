@@ -12,13 +12,14 @@ use rustbalance_config::{Config, ConfigError, Service};
 use rustbalance_host::doctor::{Finding, Grade, capacity, finding, guards, machine};
 use rustbalance_host::{sizing, tune};
 use rustbalance_node::preflight::{self, Lasts, StartProblem};
+use rustbalance_node::state_files::FileProblems;
 use rustbalance_proxy::config::{BackendAddress, ListenConfig};
 use rustbalance_types::clock::rfc3339;
 use rustbalance_vault::Ending;
 use rustbalance_vault::unlock::{Found, Unlocker};
 
 use crate::args::{DoctorArgs, EXIT_FAILED};
-use crate::configuration;
+use crate::{configuration, local_backends};
 
 /// Runs `rustbalance doctor`.
 pub(crate) fn run(args: &DoctorArgs) -> ExitCode {
@@ -61,6 +62,8 @@ fn configuration_findings(loaded: Option<Result<Config, ConfigError>>) -> Vec<Fi
         let usability = if config.state_dir.exists() { "can be used" } else { "can be made" };
         let text = format!("{} {usability}", config.state_dir.display());
         findings.push(finding(Grade::Ok, "state_dir", text));
+        let warnings = FileProblems::find(&config).warnings.into_iter();
+        findings.extend(warnings.map(|text| finding(Grade::Warn, "state_dir", text)));
     }
     if has_no_problem("admin socket") {
         let text = format!("{} can be made", config.admin_socket().display());
@@ -71,6 +74,10 @@ fn configuration_findings(loaded: Option<Result<Config, ConfigError>>) -> Vec<Fi
             finding(Grade::Ok, "listener", format!("no other process has {}", listen.address))
         }));
     }
+    findings.extend(local_backends::try_each(&config).into_iter().map(|tried| match tried {
+        Ok(text) => finding(Grade::Ok, "backend", text),
+        Err(text) => finding(Grade::Warn, "backend", text),
+    }));
     let cluster = preflight::cluster_warning(&config, &problems);
     findings.extend(cluster.map(|text| finding(Grade::Fail, "cluster", text)));
     findings.extend(key_findings(&config));

@@ -143,6 +143,9 @@ fn format_status(status: &FullStatus) -> String {
         text.push('\n');
         text.push_str(&table(&daemon_rows(status)));
     }
+    if let Some(disk) = status.extension.disk.as_ref().filter(|disk| disk.full) {
+        text.push_str(&format!("\nthe disk of {} is full; make room\n", disk.path));
+    }
     let skew = clock_skew(status.clock_skew_ms);
     let memory = &status.memory;
     text.push_str(&format!(

@@ -23,7 +23,7 @@ use rustbalance_proxy::passed::{PassedSocket, PassedSockets};
 use rustbalance_runtime::{IoChoice, driver, memory, pinning};
 use rustbalance_tor::ArtiSettings;
 use rustbalance_types::log_book::LogBook;
-use rustbalance_types::state_dir::StateDir;
+use rustbalance_types::state_dir::{StateDir, StateDirError};
 use rustbalance_vault::unlock::{Found, Unlocker};
 use rustbalance_vault::{FileProtection, MasterKey};
 use tokio::sync::mpsc;
@@ -36,6 +36,7 @@ pub use crate::preflight::existing_keys;
 use crate::preflight::{self, CheckedInputs, Lasts, StartKind, StartProblem};
 use crate::running::Running;
 use crate::start::{StartError, prepare};
+use crate::state_files::full_disk_warning;
 
 /// Why [`Launch::start`] or [`Running::apply`] has failed. `Display` gives text for an operator.
 #[derive(Debug, thiserror::Error)]
@@ -190,11 +191,11 @@ impl Launch {
         let in_process = config.turbo.instance_count(cpus) > 0;
         let plan = plan(&config);
         let turbo = turbo_options(&config);
-        let socket_warnings = unused_socket_warnings(&sockets, &config);
-        let machine_warnings = with_auto_counted(&config).machine_warnings(cpus);
-        for warning in machine_warnings.iter().chain(&plan.warnings).chain(&socket_warnings) {
-            notify(Notice::Warning(warning.clone()));
-        }
+        let mut warnings = with_auto_counted(&config).machine_warnings(cpus);
+        warnings.extend_from_slice(&plan.warnings);
+        warnings.extend(unused_socket_warnings(&sockets, &config));
+        warnings.extend(full_disk_warning(&config.state_dir));
+        warnings.into_iter().map(Notice::Warning).for_each(&mut notify);
         let daemons = daemon_options(&config, &plan, turbo).map_err(LaunchError::Config)?;
         let io_falls_back = io != IoChoice::Uring;
         let io = driver::choose(io, plan.data.len()).map_err(|error| {
@@ -210,7 +211,7 @@ impl Launch {
             Some(_) => (StateDir::beside(&config.state_dir), arti.sharing_state()),
             None => (StateDir::take(&config.state_dir), arti),
         };
-        let state_dir = state_dir.map_err(|error| LaunchError::Config(vec![error.to_string()]))?;
+        let state_dir = state_dir.map_err(|error| state_dir_error(&error))?;
         if predecessor.is_none() {
             // `rustbalance turbo` stores the operator's choice of the number of instances in a
             // file. Log that choice if it still applies; otherwise remove the file.
@@ -331,6 +332,17 @@ fn launch_error(problems: Vec<StartProblem>) -> LaunchError {
             let texts: Vec<String> = transient.into_iter().map(|problem| problem.text).collect();
             LaunchError::Failed(texts.join("\n"))
         }
+    }
+}
+
+/// Returns the error for a state directory that has passed the checks, and cannot be taken.
+fn state_dir_error(error: &StateDirError) -> LaunchError {
+    match error {
+        // The lock's holder does not listen on the admin socket: it may be about to end.
+        StateDirError::InUse { .. } | StateDirError::Full { .. } => {
+            LaunchError::Failed(error.to_string())
+        }
+        _ => LaunchError::Config(vec![error.to_string()]),
     }
 }
 

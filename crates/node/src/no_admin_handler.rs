@@ -106,11 +106,11 @@ pub(crate) fn check_socket(_: &Config) -> Result<(), String> {
     Ok(())
 }
 
-/// Returns an error message if the configuration asks for a dashboard, which this build lacks.
-pub(crate) fn dashboard_problem(config: &Config) -> Option<String> {
+/// Returns an error if the configuration asks for a dashboard, which this build lacks.
+pub(crate) fn dashboard_problem(config: &Config) -> Option<impl std::error::Error> {
     let text = "this program was built without a dashboard: take [admin] listen out, or build it \
                 with the feature `admin`";
-    config.admin.listen.map(|_| text.to_owned())
+    config.admin.listen.map(|_| std::io::Error::other(text))
 }
 
 /// Returns `None`: there is no admin socket whose path could be unusable.

@@ -15,6 +15,7 @@
 //! 6. the source addresses of links to relays, and the addresses of `[[listen]]` sockets
 
 use std::collections::HashMap;
+use std::io;
 use std::path::Path;
 
 use rustbalance_components::keys::vault::{address_file, source};
@@ -28,7 +29,7 @@ use rustbalance_proxy::handler::Handlers;
 use rustbalance_proxy::listener::ClientListener;
 use rustbalance_proxy::passed::PassedSockets;
 use rustbalance_runtime::link_stream::check_source;
-use rustbalance_tor::ArtiSettings;
+use rustbalance_tor::{ArtiSettings, stored_files};
 use rustbalance_types::state_dir::{StateDir, StateDirError};
 use rustbalance_vault::authorized_clients::AuthorizedClients;
 use rustbalance_vault::config::Unlock;
@@ -36,7 +37,7 @@ use rustbalance_vault::unlock::{Found, KeySource, Unlocker, is_in_memory, opener
 use rustbalance_vault::{KeyError, Protection, memory};
 
 use crate::handlers::missing_handlers;
-use crate::state_files::FileProblems;
+use crate::state_files::{FileProblems, full_disk_warning};
 use crate::{admin_handler, control_socket};
 
 /// How long a problem lasts.
@@ -69,20 +70,30 @@ pub(crate) struct CheckedInputs {
     pub(crate) keys: Vec<Option<Found>>,
 }
 
-/// Whether an old process runs during the start.
+/// The start that the checks are for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum StartKind {
     /// No other process is expected.
     Normal,
     /// An old process runs, and may hold the addresses.
     Upgrade,
+    /// No start follows. The process that starts later may have other capabilities and limits than
+    /// this one, and sockets from systemd.
+    Trial,
+}
+
+impl StartKind {
+    /// How long a lack of rights or resources lasts that the process's supervisor could grant.
+    fn lack_lasts(self) -> Lasts {
+        if self == StartKind::Trial { Lasts::ForNow } else { Lasts::Always }
+    }
 }
 
 /// As [`problems`], without the problems of the control port, whose settings a `Config` lacks.
 pub fn problems_without_control_port(config: &Config) -> Vec<StartProblem> {
     let (handlers, sockets) = (Handlers::default(), PassedSockets::default());
     let (mut problems, _) =
-        check(&config.clone().into(), &handlers, &sockets, StartKind::Normal, &Unlocker::closed());
+        check(&config.clone().into(), &handlers, &sockets, StartKind::Trial, &Unlocker::closed());
     if problems.iter().any(|problem| problem.lasts == Lasts::Running) {
         // The running process most likely holds the listeners' and the dashboard's addresses, so do
         // not report these addresses as separate problems.
@@ -97,15 +108,35 @@ pub fn problems_without_control_port(config: &Config) -> Vec<StartProblem> {
 pub fn problems(config: &FullConfig) -> Vec<StartProblem> {
     let mut problems = problems_without_control_port(config);
     let is_running = problems.iter().any(|problem| problem.lasts == Lasts::Running);
-    let start_kind = if is_running { StartKind::Upgrade } else { StartKind::Normal };
-    problems.extend(control_problem(config, start_kind));
+    let error = control_socket::check(config, is_running).err();
+    problems.extend(error.map(|error| address_problem(CONTROL_PORT, &error, StartKind::Trial)));
     problems
 }
 
 /// Returns the problem that prevents opening the control port, if any.
 pub(crate) fn control_problem(config: &FullConfig, start_kind: StartKind) -> Option<StartProblem> {
     let error = control_socket::check(config, start_kind == StartKind::Upgrade).err()?;
-    Some(StartProblem { what: "control port", text: error.to_string(), lasts: Lasts::ForNow })
+    Some(address_problem(CONTROL_PORT, &error, start_kind))
+}
+
+/// Returns the problem of an address that cannot be listened at. The system's error is the source
+/// of `error`; an error without one is a mistake in the configuration.
+fn address_problem(
+    what: &'static str,
+    error: &dyn std::error::Error,
+    start_kind: StartKind,
+) -> StartProblem {
+    use io::ErrorKind::{
+        InvalidInput, NotADirectory, Other, PermissionDenied, ReadOnlyFilesystem, Unsupported,
+    };
+    let source = error.source().and_then(|source| source.downcast_ref::<io::Error>());
+    let lasts = match source.map(io::Error::kind) {
+        Some(PermissionDenied | ReadOnlyFilesystem) => start_kind.lack_lasts(),
+        None | Some(InvalidInput | NotADirectory | Other | Unsupported) => Lasts::Always,
+        // An address may become free or be assigned, and another unit may make a directory.
+        Some(_) => Lasts::ForNow,
+    };
+    StartProblem { what, text: error.to_string(), lasts }
 }
 
 /// Returns a warning if the other nodes of the cluster could not reach this node now. Skips the
@@ -137,6 +168,7 @@ const KEY: &str = "key";
 const SOCKET: &str = "admin socket";
 const LISTENER: &str = "listener";
 const DASHBOARD: &str = "dashboard";
+const CONTROL_PORT: &str = "control port";
 
 /// Make the checks that the module's documentation lists. Returns the problems, and the settings
 /// and keys that were read.
@@ -154,14 +186,13 @@ pub(crate) fn check(
     if config.vault.requires_memory && memory::protection() == Protection::Plain {
         let text = "[vault] memory = \"require\", but this process cannot lock memory: raise \
                     the limit (LimitMEMLOCK= of the unit, `ulimit -l`), or write \"auto\"";
-        problems.add(KEY, text.to_owned(), Lasts::ForNow);
+        problems.add(KEY, text.to_owned(), start_kind.lack_lasts());
     }
     let checked = StateDir::check(&config.state_dir);
     let keys = match checked {
         Ok(()) => {
             if let Some(arti) = &arti {
-                let result = arti.check_state_dir(&config.state_dir);
-                problems.add_all("state_dir", result.map_err(|error| vec![error.to_string()]));
+                problems.add_all("state_dir", check_arti_files(arti, &config.state_dir));
             }
             problems.add_all::<()>("state_dir", Err(FileProblems::find(config).refusals));
             existing_keys(config, unlocker).map_err(|errors| problems.0.extend(errors)).ok()
@@ -177,7 +208,7 @@ pub(crate) fn check(
         problems.add("cluster", text, Lasts::Always);
     }
     problems.add_all::<()>("daemons", Err(daemons::check(config)));
-    if start_kind == StartKind::Normal
+    if start_kind != StartKind::Upgrade
         && let Some((error, is_running)) = admin_handler::socket_problem(config)
     {
         let lasts = if is_running { Lasts::Running } else { Lasts::Always };
@@ -186,14 +217,14 @@ pub(crate) fn check(
     if let Err(error) = check_sources(config) {
         problems.add("guards", error, Lasts::ForNow);
     }
-    let listens = config.listens.iter().filter(|_| start_kind == StartKind::Normal);
+    let listens = config.listens.iter().filter(|_| start_kind != StartKind::Upgrade);
     for error in listens.filter_map(|listen| ClientListener::check(listen, sockets).err()) {
-        problems.add(LISTENER, error.to_string(), Lasts::ForNow);
+        problems.0.push(address_problem(LISTENER, &error, start_kind));
     }
-    if start_kind == StartKind::Normal
+    if start_kind != StartKind::Upgrade
         && let Some(error) = admin_handler::dashboard_problem(config)
     {
-        problems.add(DASHBOARD, error, Lasts::ForNow);
+        problems.0.push(address_problem(DASHBOARD, &error, start_kind));
     }
     let inputs = arti.zip(keys).map(|(arti, keys)| CheckedInputs { arti, keys });
     (problems.0, inputs)
@@ -235,6 +266,12 @@ fn check_arti(config: &FullConfig) -> Result<ArtiSettings, Vec<String>> {
         let file: String = config.file.iter().map(|file| format!("{}: ", file.display())).collect();
         errors.iter().map(|error| format!("{file}{error}")).collect()
     })
+}
+
+/// Check the directories above arti's files, and then those files.
+pub(crate) fn check_arti_files(arti: &ArtiSettings, state_dir: &Path) -> Result<(), Vec<String>> {
+    arti.check_state_dir(state_dir).map_err(|error| vec![error.to_string()])?;
+    stored_files::check(arti, state_dir).map_err(|error| vec![error.to_string()])
 }
 
 /// Check that at least one instance (a set of introduction points and circuits) would serve.
@@ -347,6 +384,11 @@ pub fn existing_keys(
             Err(KeyError::Missing { .. }) if service.key_path.is_none() => {
                 match lost_key_problem(config, service) {
                     Some(text) => fail(Lasts::Always, text),
+                    None if needs_room(config, service) => {
+                        let path = source.path().display();
+                        let text = format!("the disk is full, so {path} cannot be made; make room");
+                        fail(Lasts::ForNow, text);
+                    }
                     None => keys.push(None),
                 }
             }
@@ -355,6 +397,11 @@ pub fn existing_keys(
         }
     }
     if errors.is_empty() { Ok(keys) } else { Err(errors) }
+}
+
+/// Whether a service without a key needs a new one, for which the disk has no room.
+fn needs_room(config: &Config, service: &Service) -> bool {
+    !service.has_clusters_key && full_disk_warning(&config.state_dir).is_some()
 }
 
 /// Returns an error message if a service that had authorized clients would become public, although

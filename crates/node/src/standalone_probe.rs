@@ -37,9 +37,7 @@ pub fn run(
     tables.entry("vanguards").or_insert_with(|| toml::toml! { mode = "lite" }.into());
     let settings = ArtiSettings::check(&tables, &directory)
         .map_err(|errors| LaunchError::Config(errors.iter().map(ToString::to_string).collect()))?;
-    settings
-        .check_state_dir(&directory)
-        .map_err(|error| LaunchError::Config(vec![error.to_string()]))?;
+    crate::preflight::check_arti_files(&settings, &directory).map_err(LaunchError::Config)?;
     let _locked = lock(&directory, target.time_limit())?;
     let driver = Driver::new()
         .map_err(|error| LaunchError::Failed(format!("cannot start the probe: {error}")))?;

@@ -13,6 +13,7 @@ use rustbalance_components::registry::revisions_file;
 use rustbalance_config::Config;
 use rustbalance_host::sizing::choice;
 use rustbalance_onion::publish::revision::{RevisionError, Revisions};
+use rustbalance_types::disk_space::DiskSpace;
 use rustbalance_types::{bounded_file, file_version};
 use rustbalance_vault::OnionAddress;
 
@@ -28,15 +29,14 @@ pub struct FileProblems {
 }
 
 impl FileProblems {
-    /// Read every file that a process with this configuration reads, except the services' keys.
+    /// Read every file that a process with this configuration reads, except the services' keys
+    /// and arti's files.
     pub fn find(config: &Config) -> FileProblems {
         let mut problems = FileProblems::default();
         let state_dir = &config.state_dir;
         // This file stores the number of instances that was chosen with `rustbalance turbo`.
         problems.record_optional(&choice::path(state_dir), choice::check(state_dir));
-        for name in ["guards.json", "vanguards.json"] {
-            problems.check_guards(&state_dir.join("arti/state/state").join(name));
-        }
+        problems.warnings.extend(full_disk_warning(state_dir));
         for service in &config.services {
             problems.check_service(config, &service.settings.name);
         }
@@ -51,18 +51,6 @@ impl FileProblems {
         problems
     }
 
-    /// Check that a file of guards or vanguards is valid JSON, since arti does not start otherwise.
-    fn check_guards(&mut self, path: &Path) {
-        let Ok(text) = bounded_file::read(path, STATE_FILE_BYTES_MAX) else { return };
-        if let Err(error) = serde_json::from_slice::<serde::de::IgnoredAny>(&text) {
-            self.refusals.push(format!(
-                "the guards in {} are damaged ({error}); put a copy of the file back, or remove it \
-                 to choose new guards",
-                path.display()
-            ));
-        }
-    }
-
     /// Check a service's files: its revision counters, its onion address and its stored
     /// credentials.
     fn check_service(&mut self, config: &Config, name: &str) {
@@ -74,6 +62,9 @@ impl FileProblems {
             }
             Err(RevisionError::Read { source, .. }) if file_version::is_later(&source) => {
                 self.record_optional(&path, Err(source));
+            }
+            Err(error @ RevisionError::Read { .. }) => {
+                self.refusals.push(format!("{error}; let this user read the file, or remove it"));
             }
             Err(error) => self.refusals.push(error.to_string()),
         }
@@ -136,4 +127,15 @@ impl FileProblems {
             _ => {}
         }
     }
+}
+
+/// Returns a warning if the disk of `state_dir` is full.
+pub(crate) fn full_disk_warning(state_dir: &Path) -> Option<String> {
+    DiskSpace::of(state_dir).is_ok_and(DiskSpace::is_full).then(|| {
+        format!(
+            "state_dir {}: the disk is full, so a start has new introduction points, and \
+             descriptors are replaced late; make room",
+            state_dir.display()
+        )
+    })
 }

@@ -9,14 +9,15 @@ mod activity;
 mod serving;
 
 use std::collections::BTreeSet;
+use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::{Duration, Instant, SystemTime};
 
 use rustbalance_admin::status::{
-    ClientsStatus, ClusterStatus, CoreStatus, DescriptorStatus, FullStatus, InstanceRole,
-    InstanceState, InstanceStatus, LookUpsStatus, ProcessStatus, RouletteStatus, ServiceStatus,
-    ServingStatus, VaultStatus, VerificationStatus,
+    ClientsStatus, ClusterStatus, CoreStatus, DescriptorStatus, DiskStatus, FullStatus,
+    InstanceRole, InstanceState, InstanceStatus, LookUpsStatus, ProcessStatus, RouletteStatus,
+    ServiceStatus, ServingStatus, VaultStatus, VerificationStatus,
 };
 use rustbalance_components::cores::Cores;
 use rustbalance_components::registry::ServiceShared;
@@ -35,6 +36,7 @@ use rustbalance_tor::network::unreachable;
 use rustbalance_tor::stack::native;
 use rustbalance_tor::status::{LinkStatus, NetworkStatus};
 use rustbalance_types::clock::rfc3339;
+use rustbalance_types::disk_space::DiskSpace;
 use rustbalance_types::lost_lines;
 use rustbalance_types::role::Role;
 use rustbalance_types::stage::Stage;
@@ -52,6 +54,7 @@ pub(crate) fn full_status(components: &Components) -> FullStatus {
     let mut status = FullStatus::from(process_status(components, &served, &answers));
     activity::add_activity(&mut status, components, &served);
     status.extension.config_file = components.config_file.get().cloned();
+    status.extension.disk = disk_status(&components.registry.common().state_dir);
     for (service, shared) in status.extension.services.iter_mut().zip(&served) {
         service.added = shared.is_added;
         service.needs_unlock = components.cluster.needs_unlock(shared);
@@ -60,6 +63,16 @@ pub(crate) fn full_status(components: &Components) -> FullStatus {
     }
     serving::add_answers(&mut status, components, answers);
     status
+}
+
+fn disk_status(state_dir: &Path) -> Option<DiskStatus> {
+    let space = DiskSpace::of(state_dir).ok()?;
+    let mut disk = DiskStatus::default();
+    disk.path = std::path::absolute(state_dir).ok()?.display().to_string();
+    disk.free_bytes = space.free_bytes;
+    disk.free_files = space.free_files;
+    disk.full = space.is_full();
+    Some(disk)
 }
 
 fn process_status(

@@ -73,17 +73,20 @@ impl Directory {
         circmgr: Arc<CircMgr<CoreRuntime>>,
         state: StateFiles,
     ) -> Result<Arc<Directory>, StackError> {
+        let permanent_cache = Arc::new(Cache::permanent(config));
         if state.holds_own_lock() {
-            Cache::discard_if_unreadable(&config);
+            permanent_cache.remove_temporaries();
+            permanent_cache.discard_if_unreadable();
         }
-        let cache = Arc::new(Cache::permanent(config)?);
-        if state.holds_own_lock() {
-            cache.remove_temporaries();
-        }
+        let cache = if permanent_cache.store().is_ok() || permanent_cache.is_writable(0) {
+            Arc::clone(&permanent_cache)
+        } else {
+            Arc::new(permanent_cache.in_memory(0)?)
+        };
         let directory = Arc::new(Directory {
             manager: watch::Sender::new(new_manager(&cache, &circmgr)?),
             completed: CompletedDirectory::default(),
-            permanent_cache: Arc::clone(&cache),
+            permanent_cache,
             cache: Mutex::new(cache),
             has_lost_microdescs: AtomicBool::new(false),
             state,
@@ -131,6 +134,30 @@ impl Directory {
     pub(crate) fn use_permanent_cache(&self) -> Result<(), StackError> {
         let cache = Arc::clone(&self.permanent_cache);
         self.install(new_manager(&cache, &self.circmgr)?, cache);
+        Ok(())
+    }
+
+    /// Discard the permanent cache, if the manager uses it and no other process does. The manager
+    /// could not load it for this `reason`. Returns whether it was discarded.
+    pub(crate) fn discard_permanent_cache(&self, reason: &str) -> bool {
+        let is_ours = self.cache().kind == CacheKind::Permanent && self.state.holds_own_lock();
+        if is_ours {
+            self.permanent_cache.discard(reason);
+        }
+        is_ours
+    }
+
+    /// Replace the manager by one with an empty cache, in memory if the disk has no room. The
+    /// caller has to bootstrap it.
+    ///
+    /// # Errors
+    /// When no cache can be made.
+    pub(crate) fn use_empty_cache(&self) -> Result<(), StackError> {
+        let cache = match self.cache().kind {
+            CacheKind::Permanent => self.permanent_cache.temporary(self.relays())?,
+            _ => self.permanent_cache.in_memory(self.relays())?,
+        };
+        self.install(new_manager(&cache, &self.circmgr)?, Arc::new(cache));
         Ok(())
     }
 
@@ -229,7 +256,7 @@ fn new_manager(
     circmgr: &Arc<CircMgr<CoreRuntime>>,
 ) -> Result<Arc<Manager>, StackError> {
     let config = cache.config.clone();
-    DirMgr::create_unbootstrapped(config, CoreRuntime, cache.store.clone(), Arc::clone(circmgr))
+    DirMgr::create_unbootstrapped(config, CoreRuntime, cache.store()?, Arc::clone(circmgr))
         .map_err(cannot("start the directory manager"))
 }
 

@@ -17,7 +17,7 @@ pub enum StackError {
         problem: String,
     },
     /// Another process holds the lock on arti's state.
-    #[error("another process uses the Tor state in {path}")]
+    #[error("another process uses the Tor state in {path}; stop it, or wait for its end")]
     Locked {
         /// The path of arti's state directory.
         path: PathBuf,

@@ -33,6 +33,7 @@ mod skew;
 pub mod stack;
 mod state;
 pub mod status;
+pub mod stored_files;
 pub mod turns;
 
 pub use self::config::{ArtiSettings, ArtiSettingsError};

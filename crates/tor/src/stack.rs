@@ -277,11 +277,22 @@ impl TorStack {
         loop {
             match fetcher.manager().bootstrap().await {
                 Ok(()) if self.directory.netdir(Timeliness::Unchecked).is_ok() => return Ok(()),
-                // arti gives up when the network is down for long enough: try again.
-                Ok(()) | Err(tor_dirmgr::Error::CantAdvanceState) => {}
-                Err(error) => return Err(StackError::Bootstrap { problem: report(&error) }),
+                // arti gives up at the first document that it cannot store.
+                Err(tor_dirmgr::Error::CantAdvanceState) if fetcher.has_unwritable_cache() => {
+                    fetcher.use_empty_cache()?;
+                }
+                // It also gives up when the network is down for long enough: try again.
+                Ok(()) | Err(tor_dirmgr::Error::CantAdvanceState) => {
+                    runtime::sleep(NETWORK_RETRY).await;
+                }
+                Err(error) => {
+                    let problem = report(&error);
+                    if !fetcher.discard_permanent_cache(&problem) {
+                        return Err(StackError::Bootstrap { problem });
+                    }
+                    fetcher.use_empty_cache()?;
+                }
             }
-            runtime::sleep(NETWORK_RETRY).await;
         }
     }
 

@@ -7,7 +7,7 @@
 //! | counting and limiting | [`counters`], [`histogram`], [`overload`], [`allowance`], [`limits`] |
 //! | whether clients are served | [`serving`] |
 //! | the log | [`log_book`], [`redact`], [`repeats`], [`lost_lines`] |
-//! | stored state | [`state_dir`], [`whole_file`], [`file_version`] |
+//! | stored state | [`state_dir`], [`whole_file`], [`file_version`], [`disk_space`] |
 //! | other files, secrets | [`bounded_file`], [`no_follow`], [`socket_file`], [`secret`] |
 //! | time | [`clock`], [`timers`] |
 
@@ -16,6 +16,7 @@ pub mod bounded_file;
 pub mod circuit_number;
 pub mod clock;
 pub mod counters;
+pub mod disk_space;
 pub mod file_version;
 pub mod histogram;
 pub mod limits;

@@ -70,8 +70,8 @@ pub const SERVICES_MAX: usize = 64;
 /// Maximum number of in-process instances. Each has a thread of its own, pinned to a CPU.
 pub const INSTANCES_MAX: u16 = 256;
 
-/// Free bytes and inodes that the state directory's file system must have at start: enough for
-/// revision counters and keys, with a margin.
+/// The state directory's file system counts as full with fewer free bytes or inodes. They are
+/// enough for revision counters and keys, with a margin.
 pub const STATE_BYTES_MIN: u64 = 1 << 20;
 /// See [`STATE_BYTES_MIN`].
 pub const STATE_FILES_MIN: u64 = 16;

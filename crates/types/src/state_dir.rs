@@ -17,10 +17,10 @@ use std::os::unix::fs::{DirBuilderExt as _, MetadataExt as _};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
-use nix::sys::statvfs::statvfs;
 use nix::unistd::{AccessFlags, access};
 
-use crate::{limits, no_follow, whole_file};
+use crate::disk_space::{DiskSpace, is_lack_of_room};
+use crate::{no_follow, whole_file};
 
 /// The pause between two attempts to take a lock that another process is releasing.
 const LOCK_POLL: Duration = Duration::from_millis(20);
@@ -74,7 +74,7 @@ pub enum StateDirError {
         /// The user that this process runs as.
         us: u32,
     },
-    /// There is no room for state.
+    /// There is no room for a first start. A directory that was used before needs none.
     #[error(
         "state_dir {path}: the disk is full ({free} bytes and {files} files are left); make room, \
          or name another state_dir"
@@ -95,10 +95,8 @@ pub enum StateDirError {
         /// The path.
         path: PathBuf,
     },
-    /// A newer version wrote it.
-    #[error(
-        "state_dir {path} has format {found}, this version knows {FORMAT}; use the newer version"
-    )]
+    /// A newer version wrote it, or its file `format` is damaged.
+    #[error("{}", format_problem(.path, .found))]
     Newer {
         /// The path.
         path: PathBuf,
@@ -116,6 +114,19 @@ fn owner_fix(path: &Path, owner: u32, our_uid: u32) -> String {
              state_dir"
         ),
         _ => format!("run: chown {our_uid} {}; or name another state_dir", path.display()),
+    }
+}
+
+/// Returns the message for a directory whose file `format` has the text `found`.
+fn format_problem(path: &Path, found: &str) -> String {
+    let path = path.display();
+    if found.parse::<u64>().is_ok_and(|version| version > u64::from(FORMAT)) {
+        format!(
+            "state_dir {path} has format {found}, this version knows {FORMAT}; use the newer \
+             version"
+        )
+    } else {
+        format!("state_dir {path}: the file `format` has no version; run: rm {path}/format")
     }
 }
 
@@ -157,18 +168,7 @@ impl StateDir {
         if mode & 0o077 != 0 {
             return Err(StateDirError::Open { path: path.to_owned(), mode });
         }
-        let format = path.join("format");
-        match crate::bounded_file::read_text(&format, 4096) {
-            Ok(found) if found.trim().parse() == Ok(FORMAT) => check_writable(path, path),
-            Ok(found) => {
-                let found = found.trim().to_owned();
-                Err(StateDirError::Newer { path: path.to_owned(), found })
-            }
-            Err(error) if error.kind() == std::io::ErrorKind::NotFound => {
-                check_writable(path, path)
-            }
-            Err(error) => Err(io("read", &format)(error)),
-        }
+        check_files(path)
     }
 
     /// Create the directory if it is missing, and lock it.
@@ -190,9 +190,12 @@ impl StateDir {
         let state_dir = StateDir { path: path.to_owned(), lock: open_lock(path)? };
         state_dir.lock()?;
         let format = path.join("format");
-        if !format.exists() {
-            whole_file::replace(&format, format!("{FORMAT}\n").as_bytes())
-                .map_err(io("write", &format))?;
+        if !format.metadata().is_ok_and(|file| file.len() > 0) {
+            match whole_file::replace(&format, format!("{FORMAT}\n").as_bytes()) {
+                // An empty file counts as this format, so it may stay.
+                Err(error) if is_lack_of_room(&error) && format.exists() => {}
+                written => written.map_err(io("write", &format))?,
+            }
         }
         Ok(state_dir)
     }
@@ -256,34 +259,62 @@ impl StateDir {
     }
 }
 
+/// Check the files `format` and `lock` of an existing directory, and that it can be written to.
+fn check_files(directory: &Path) -> Result<(), StateDirError> {
+    let path = directory.join("format");
+    let is_new = match crate::bounded_file::read(&path, 4096) {
+        Ok(found) => {
+            let found = String::from_utf8_lossy(&found).trim().to_owned();
+            // A copy to a full disk leaves an empty file. Each other file states its own version.
+            if !found.is_empty() && found.parse() != Ok(FORMAT) {
+                return Err(StateDirError::Newer { path: directory.to_owned(), found });
+            }
+            false
+        }
+        Err(error) if error.kind() == std::io::ErrorKind::NotFound => true,
+        Err(source) => return Err(StateDirError::Io { action: "read", path, source }),
+    };
+    check_writable(directory, directory)?;
+    let path = directory.join("lock");
+    match no_follow::options().write(true).open(&path) {
+        Err(source) if source.kind() != std::io::ErrorKind::NotFound => {
+            Err(StateDirError::Io { action: "open", path, source })
+        }
+        _ if is_new => check_room(directory, directory),
+        _ => Ok(()),
+    }
+}
+
 /// Check that the missing directory `path` can be created.
 fn check_can_be_made(path: &Path) -> Result<(), StateDirError> {
     let absolute = std::path::absolute(path).unwrap_or_else(|_| path.to_owned());
     let above = absolute.ancestors().skip(1).find(|above| above.exists());
-    check_writable(path, above.unwrap_or(Path::new("/")))
+    let above = above.unwrap_or(Path::new("/"));
+    check_writable(path, above)?;
+    check_room(path, above)
 }
 
-/// Check write access and free space for `path`. `existing` is `path` itself or, if that is
-/// missing, its nearest existing ancestor.
+/// Check write access for `path`. `existing` is `path` itself or, if that is missing, its nearest
+/// existing ancestor.
 fn check_writable(path: &Path, existing: &Path) -> Result<(), StateDirError> {
     let action = if path == existing { "write to" } else { "make" };
-    let failed = |error: nix::Error| StateDirError::Io {
+    access(existing, AccessFlags::W_OK | AccessFlags::X_OK).map_err(|error| StateDirError::Io {
         action,
         path: path.to_owned(),
         source: error.into(),
-    };
-    access(existing, AccessFlags::W_OK | AccessFlags::X_OK).map_err(failed)?;
-    let disk = statvfs(existing).map_err(failed)?;
-    // Some file systems have no size limit, and report 0 blocks.
-    let free = match disk.blocks() {
-        0 => u64::MAX,
-        _ => disk.blocks_available().saturating_mul(disk.fragment_size()),
-    };
-    let files = if disk.files() == 0 { u64::MAX } else { disk.files_available() };
-    if free < limits::STATE_BYTES_MIN || files < limits::STATE_FILES_MIN {
-        return Err(StateDirError::Full { path: path.to_owned(), free, files });
+    })
+}
+
+/// Check that there is room for a first start. The arguments are those of [`check_writable`].
+fn check_room(path: &Path, existing: &Path) -> Result<(), StateDirError> {
+    match DiskSpace::of(existing) {
+        Ok(space) if space.is_full() => Err(StateDirError::Full {
+            path: path.to_owned(),
+            free: space.free_bytes.unwrap_or(u64::MAX),
+            files: space.free_files.unwrap_or(u64::MAX),
+        }),
+        _ => Ok(()),
     }
-    Ok(())
 }
 
 /// Open the lock file of `directory`, creating it if it is missing.

@@ -10,9 +10,11 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
+use nix::unistd::{AccessFlags, access};
 use rustbalance_onion::probe::ProbeTarget;
 use rustbalance_runtime as runtime;
 use rustbalance_runtime::net::next_connection;
+use rustbalance_types::disk_space::is_lack_of_room;
 use rustbalance_types::repeats::Repeats;
 use rustbalance_types::secret::SecretBytes;
 use rustbalance_types::socket_file::{self, SocketFile};
@@ -43,7 +45,9 @@ pub enum AdminError {
         path: PathBuf,
     },
     /// A system call failed.
-    #[error("cannot {action} the admin socket {path}: {source}")]
+    #[error(
+        "cannot {action} the admin socket {path}: {source}; set [admin] socket to another path"
+    )]
     Io {
         /// The action that failed.
         action: &'static str,
@@ -117,11 +121,14 @@ pub fn check(path: &Path, in_state_dir: bool) -> Result<(), AdminError> {
             Err(AdminError::InUse { path: path.to_owned() })
         }
         // A dead process has probably left this socket. If it is in use, `serve` reports that.
-        Some(true) => Ok(()),
-        None => {
+        Some(true) | None => {
             let directory = path.parent().filter(|parent| !parent.as_os_str().is_empty());
-            match std::fs::metadata(directory.unwrap_or(Path::new("."))) {
-                Ok(found) if found.is_dir() => Ok(()),
+            let directory = directory.unwrap_or(Path::new("."));
+            match std::fs::metadata(directory) {
+                Ok(found) if found.is_dir() => {
+                    access(directory, AccessFlags::W_OK | AccessFlags::X_OK)
+                        .map_err(|error| io_error("make", error.into()))
+                }
                 Ok(_) => Err(io_error("make", io::ErrorKind::NotADirectory.into())),
                 Err(source) => Err(io_error("make", source)),
             }
@@ -188,7 +195,7 @@ pub(super) async fn serve_socket<Answered: Future<Output = ()> + Send + 'static>
     name: &str,
     answer: impl Fn(UnixStream) -> Answered,
 ) -> Result<(), AdminError> {
-    let (mut listener, mut file) = listen(path, path_state)?;
+    let (mut listener, mut file) = listen_when_there_is_room(path, path_state).await?;
     let permits = Arc::new(Semaphore::new(limits::ADMIN_CONNECTIONS_MAX));
     // Keeps repeated errors of `accept` from flooding the log.
     let repeats = Repeats::new();
@@ -249,6 +256,25 @@ async fn wait_until_lost(path: &Path, file: &SocketFile) {
         tokio::time::sleep(POLL_INTERVAL).await;
         let is_reachable = file.is_there() || socket_file::is_in_use(path).unwrap_or(false);
         misses = if is_reachable { 0 } else { misses + 1 };
+    }
+}
+
+/// As [`listen`], but waits while the disk has no room for the socket's file.
+async fn listen_when_there_is_room(
+    path: &Path,
+    path_state: PathState,
+) -> Result<(UnixListener, SocketFile), AdminError> {
+    let repeats = Repeats::new();
+    loop {
+        match listen(path, path_state) {
+            Err(AdminError::Io { source, .. }) if is_lack_of_room(&source) => {
+                if let Some(more) = repeats.say() {
+                    tracing::error!("cannot make {}: {source}; make room{more}", path.display());
+                }
+            }
+            bound => return bound,
+        }
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
 }
 

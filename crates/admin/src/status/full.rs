@@ -46,6 +46,9 @@ pub struct StatusExtension {
     /// How clients have fared in the last five minutes. `None` if the status comes from an earlier
     /// release.
     pub recent: Option<RecentStatus>,
+    /// The disk of the state directory. `None` if it cannot be measured, or if the status comes
+    /// from an earlier release.
+    pub disk: Option<DiskStatus>,
     /// One entry for each of [`ProcessStatus::links`], in the same order.
     pub links: Vec<LinkStatusExtension>,
     /// One entry for each of [`ProcessStatus::services`], in the same order.
@@ -114,6 +117,21 @@ pub struct RecentStatus {
     pub lag: Option<Percentiles>,
     /// Circuits that guards have refused.
     pub creates_refused: u64,
+}
+
+/// The room on the disk of the state directory.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+#[non_exhaustive]
+pub struct DiskStatus {
+    /// The absolute path of the state directory.
+    pub path: String,
+    /// Free bytes; `None` if the file system has no limit.
+    pub free_bytes: Option<u64>,
+    /// Free inodes; `None` if the file system has no limit.
+    pub free_files: Option<u64>,
+    /// Whether less than 1 MiB or fewer than 16 inodes are free.
+    pub full: bool,
 }
 
 impl FullStatus {

@@ -86,6 +86,6 @@ impl AdminHandler {
 }
 
 /// Returns the reason why the dashboard cannot bind its address, if there is one.
-pub(crate) fn dashboard_problem(config: &Config) -> Option<String> {
-    http::check(config.admin.listen?).err().map(|error| error.to_string())
+pub(crate) fn dashboard_problem(config: &Config) -> Option<impl std::error::Error> {
+    http::check(config.admin.listen?).err()
 }

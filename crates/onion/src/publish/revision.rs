@@ -8,14 +8,17 @@
 //! counter. See rend-spec-v3, section F.2.
 //!
 //! A counter is written to disk *before* the upload, so a crash cannot lead to two descriptors with
-//! one counter. There is one exception: if the write fails and the HSDirs would soon have no
-//! descriptor, the descriptor is uploaded anyway. If the process then crashes, its next counter is
-//! still higher, because the counter also grows with time.
+//! one counter. If the disk has no room for a new file and the HSDirs would soon have no
+//! descriptor, the old file is overwritten in place. If that fails too, the descriptor is uploaded
+//! anyway: the counter also grows with time.
 
 use std::collections::BTreeMap;
+use std::io;
+use std::os::unix::fs::FileExt as _;
 use std::path::{Path, PathBuf};
 
-use rustbalance_types::file_version;
+use rustbalance_types::disk_space::is_lack_of_room;
+use rustbalance_types::{file_version, no_follow};
 use tor_hscrypto::pk::HsBlindId;
 
 use super::published;
@@ -191,10 +194,39 @@ impl Revisions {
         let written = text.and_then(|text| file_version::replace(&self.path, &text));
         written.map_err(|source| RevisionError::Write { path: self.path.clone(), source })
     }
+
+    /// As [`Self::store`], but overwrites the file in place if there is no room for a new one. That
+    /// needs no new block, unless the file system copies on write. A loss of power in that moment
+    /// can damage the file.
+    ///
+    /// # Errors
+    /// [`RevisionError::Write`].
+    pub(crate) fn store_urgently(&self) -> Result<(), RevisionError> {
+        match self.store() {
+            Err(RevisionError::Write { path, source }) if is_lack_of_room(&source) => {
+                self.overwrite().map_err(|_| RevisionError::Write { path, source })
+            }
+            stored => stored,
+        }
+    }
+
+    fn overwrite(&self) -> io::Result<()> {
+        let mut text = serde_json::to_vec(&self.highest)?;
+        let file = no_follow::options().write(true).open(&self.path)?;
+        let old_length = file.metadata()?.len();
+        let old_bytes = usize::try_from(old_length).map_err(io::Error::other)?;
+        text.resize(text.len().max(old_bytes), b' ');
+        // Grow the file first, by spaces, so that it stays valid if there is no room for that.
+        file.write_all_at(&vec![b' '; text.len() - old_bytes], old_length)?;
+        file.sync_data()?;
+        file.write_all_at(&text, 0)?;
+        file.sync_data()
+    }
 }
 
 #[cfg(test)]
 mod tests {
+    use support::disk::SmallDisk;
     use tor_hscrypto::ope::AesOpeKey;
     use tor_hscrypto::pk::HsBlindId;
 
@@ -263,6 +295,28 @@ mod tests {
         revisions.store().expect("there is room again");
         let on_disk = Revisions::load(&path).expect("the file is ours");
         assert_eq!(on_disk.highest.values().map(|one| one.counter).max(), Some(101));
+    }
+
+    #[test]
+    fn on_a_full_disk_an_urgent_counter_outlasts_a_restart_with_an_earlier_clock() {
+        if !nix::unistd::geteuid().is_root() {
+            return rustbalance_types::testing::skipped("only root can mount a small disk");
+        }
+        let disk = SmallDisk::mount(1);
+        let path = disk.path().join("revisions.json");
+        let keys = [7, 8].map(|byte| HsBlindId::from([byte; 32]));
+        let mut revisions = Revisions::load(&path).expect("no file is an empty file");
+        revisions.next(keys[0], 100, 1);
+        revisions.store().expect("there is room");
+        disk.fill();
+        // The first text is shorter than the file, and the second is longer.
+        for key in keys {
+            assert_eq!(revisions.next(key, 900, 2), 900);
+            revisions.store().expect_err("the disk is full");
+            revisions.store_urgently().expect("the file's block has room");
+            let mut restarted = Revisions::load(&path).expect("the file is whole");
+            assert_eq!(restarted.next(key, 5, 3), 901);
+        }
     }
 
     #[test]

@@ -65,7 +65,9 @@ pub(super) fn check_unix_path(
     is_taken: impl FnOnce(&Path) -> io::Result<bool>,
 ) -> io::Result<()> {
     match socket_file::is_socket(path)? {
-        Some(false) => Err(io::Error::other("the path is a file that is not a socket")),
+        Some(false) => Err(io::Error::other(
+            "the path is a file that is not a socket; remove it, or write another address",
+        )),
         Some(true) if is_taken(path)? => Err(io::ErrorKind::AddrInUse.into()),
         _ => Ok(()),
     }
@@ -75,7 +77,11 @@ pub(super) fn check_unix_path(
 pub(super) fn check_creatable(path: &Path) -> io::Result<()> {
     let directory = path.parent().unwrap_or(Path::new("/"));
     let access = AccessFlags::W_OK | AccessFlags::X_OK;
-    Ok(nix::unistd::access(directory, access)?)
+    nix::unistd::access(directory, access).map_err(|errno| {
+        let error = io::Error::from(errno);
+        let advice = "give it a directory that this user may write to, or write another address";
+        io::Error::new(error.kind(), format!("{error}; {advice}"))
+    })
 }
 
 /// The action when a process already listens on the address.

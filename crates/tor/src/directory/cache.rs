@@ -4,7 +4,7 @@
 //! | [`CacheKind`] | where | used |
 //! |---|---|---|
 //! | `Permanent` | `arti/cache` | whenever possible: the next process starts from it |
-//! | `Temporary` | beside it | in an upgrade, while the old process locks an incomplete cache |
+//! | `Temporary` | beside it | while an old process locks an incomplete cache, or after damage |
 //! | `InMemory` | a memory file system | while the disk cannot be written |
 //!
 //! Everything here blocks, and runs on the control core.
@@ -15,6 +15,7 @@ use std::fs::Permissions;
 use std::io;
 use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _};
 use std::path::{Path, PathBuf};
+use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use nix::fcntl::posix_fallocate;
 use nix::sys::statvfs::statvfs;
@@ -43,42 +44,68 @@ pub(super) struct Cache {
     pub(super) kind: CacheKind,
     /// The configuration of a manager that uses this cache.
     pub(super) config: DirMgrConfig,
-    /// arti's handle. It is read-only while another process holds the cache's lock.
-    pub(super) store: DirMgrStore<CoreRuntime>,
-    /// The device and inode that the database file had when it was opened. SQLite keeps writing to
-    /// that inode, even if the file is deleted or replaced.
-    database_id: Option<(u64, u64)>,
+    /// `None` before the first use, after [`Cache::discard`], and while the disk has no room for a
+    /// new database.
+    database: Mutex<Option<OpenDatabase>>,
     /// Removes the folder when dropped; `None` for the permanent cache.
     _folder: Option<TempDir>,
 }
 
+struct OpenDatabase {
+    /// arti's handle. It is read-only while another process holds the cache's lock.
+    store: DirMgrStore<CoreRuntime>,
+    /// The device and inode that the database file had when it was opened. SQLite keeps writing to
+    /// that inode, even if the file is deleted or replaced.
+    id: Option<(u64, u64)>,
+}
+
 impl Cache {
-    /// Open the permanent cache.
-    pub(super) fn permanent(config: DirMgrConfig) -> Result<Cache, StackError> {
-        Cache::open(CacheKind::Permanent, config, None)
+    /// Returns the permanent cache. Opens no file.
+    pub(super) fn permanent(config: DirMgrConfig) -> Cache {
+        Cache { kind: CacheKind::Permanent, config, database: Mutex::default(), _folder: None }
     }
 
-    /// Remove the permanent cache's documents if its database is damaged, or has a format that arti
-    /// does not read. Call only while no other process uses the state directory.
-    pub(super) fn discard_if_unreadable(config: &DirMgrConfig) {
-        let has_other_format = || {
-            let opened = DirMgrStore::new(config, CoreRuntime, false);
-            matches!(opened, Err(tor_dirmgr::Error::UnrecognizedSchema { .. }))
-        };
-        if database::is_damaged(&config.cache_dir) || has_other_format() {
-            let path = config.cache_dir.display();
-            match database::remove(&config.cache_dir) {
-                Ok(()) => tracing::warn!("cannot read the cache in {path}, so it is fetched again"),
-                Err(error) => tracing::warn!("cannot remove the unreadable cache {path}: {error}"),
-            }
+    /// [Discard](Self::discard) the documents if the database is damaged, or if arti cannot open
+    /// it, as when it has another format.
+    pub(super) fn discard_if_unreadable(&self) {
+        if database::is_damaged(&self.config.cache_dir) {
+            self.discard("its database is damaged");
+        } else if let Err(error) = self.store() {
+            self.discard(&error.to_string());
         }
+    }
+
+    /// Remove the documents, because they cannot be read for this `reason`. Call only while no
+    /// other process uses the state directory.
+    pub(super) fn discard(&self, reason: &str) {
+        *self.database() = None;
+        let path = self.config.cache_dir.display();
+        match database::remove(&self.config.cache_dir) {
+            Ok(()) => {
+                tracing::warn!("cannot read the cache in {path}, so it is fetched again: {reason}");
+            }
+            Err(error) => tracing::warn!("cannot remove the unreadable cache {path}: {error}"),
+        }
+    }
+
+    /// Returns arti's handle; opens the database first if that is necessary.
+    pub(super) fn store(&self) -> Result<DirMgrStore<CoreRuntime>, StackError> {
+        let mut database = self.database();
+        if let Some(open) = &*database {
+            return Ok(open.store.clone());
+        }
+        let store = DirMgrStore::new(&self.config, CoreRuntime, false).map_err(|error| {
+            StackError::State { path: self.config.cache_dir.clone(), problem: report(&error) }
+        })?;
+        *database = Some(OpenDatabase { store: store.clone(), id: database_id(&self.config) });
+        Ok(store)
     }
 
     /// Make an empty cache beside this one, or in memory if the disk has no room for the documents
     /// of `relays` relays.
     pub(super) fn temporary(&self, relays: usize) -> Result<Cache, StackError> {
         match self.has_room(relays).and_then(|()| temp_dir(self.parent())) {
-            Ok(folder) => self.open_other(CacheKind::Temporary, folder),
+            Ok(folder) => Ok(self.other(CacheKind::Temporary, folder)),
             Err(_) => self.in_memory(relays),
         }
     }
@@ -97,7 +124,7 @@ impl Cache {
         let folder = folder.map_err(cannot("make a directory in memory"))?;
         let path = self.config.cache_dir.display();
         tracing::warn!("cannot write to {path}: the Tor directory is kept in memory");
-        self.open_other(CacheKind::InMemory, folder)
+        Ok(self.other(CacheKind::InMemory, folder))
     }
 
     /// Remove the temporary caches beside this one, which killed processes have left behind. Call
@@ -113,12 +140,15 @@ impl Cache {
 
     /// Whether the database file was neither deleted nor replaced.
     pub(super) fn is_intact(&self) -> bool {
-        self.database_id == database_id(&self.config)
+        self.database().as_ref().is_none_or(|open| open.id == database_id(&self.config))
     }
 
     /// Add the documents of another cache. After a failure, arti downloads them.
     pub(super) fn copy_from(&self, other: &Cache) {
-        if let Err(error) = database::copy(&other.config.cache_dir, &self.config.cache_dir) {
+        // arti makes the tables. The caller meets the error when it makes a manager.
+        if self.store().is_ok()
+            && let Err(error) = database::copy(&other.config.cache_dir, &self.config.cache_dir)
+        {
             tracing::warn!("cannot copy the cached Tor directory, so it is fetched again: {error}");
         }
     }
@@ -139,20 +169,13 @@ impl Cache {
         absent.unwrap_or_default().difference(&missing).count()
     }
 
-    fn open(
-        kind: CacheKind,
-        config: DirMgrConfig,
-        folder: Option<TempDir>,
-    ) -> Result<Cache, StackError> {
-        let store = DirMgrStore::new(&config, CoreRuntime, false).map_err(|error| {
-            StackError::State { path: config.cache_dir.clone(), problem: report(&error) }
-        })?;
-        Ok(Cache { kind, database_id: database_id(&config), config, store, _folder: folder })
+    fn other(&self, kind: CacheKind, folder: TempDir) -> Cache {
+        let config = DirMgrConfig { cache_dir: folder.path().to_owned(), ..self.config.clone() };
+        Cache { kind, config, database: Mutex::default(), _folder: Some(folder) }
     }
 
-    fn open_other(&self, kind: CacheKind, folder: TempDir) -> Result<Cache, StackError> {
-        let config = DirMgrConfig { cache_dir: folder.path().to_owned(), ..self.config.clone() };
-        Cache::open(kind, config, Some(folder))
+    fn database(&self) -> MutexGuard<'_, Option<OpenDatabase>> {
+        self.database.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     fn parent(&self) -> &Path {
@@ -160,7 +183,8 @@ impl Cache {
     }
 
     fn has_room(&self, relays: usize) -> io::Result<()> {
-        let file = tempfile::tempfile_in(&self.config.cache_dir)?;
+        let folder = self.config.cache_dir.as_path();
+        let file = tempfile::tempfile_in(if folder.exists() { folder } else { self.parent() })?;
         Ok(posix_fallocate(file, 0, cache_bytes(relays))?)
     }
 }

@@ -1,5 +1,5 @@
 //! Metrics of the process as a whole: the number of in-process instances (Turbo), the connections
-//! to the Tor network, name look-ups and memory.
+//! to the Tor network, name look-ups, the disk and memory.
 //!
 //! A *link* is a TLS connection to a relay. A *stack* is one set of arti's link, guard and circuit
 //! managers. The *native engine* is RustBalance's own code for circuits, an alternative to arti's.
@@ -170,6 +170,21 @@ pub(super) static FAMILIES: &[Family] = &[
             out.add(&[&"refused"], status.look_ups.refused_total);
         },
     ),
+    gauge(
+        "disk_free",
+        Bytes,
+        &[],
+        "Free space on the disk of the state directory.",
+        |status, out| {
+            out.add_if_known(&[], status.extension.disk.as_ref().and_then(|disk| disk.free_bytes));
+        },
+    ),
+    gauge("disk_free_files", Unitless, &[], "Free inodes on that disk.", |status, out| {
+        out.add_if_known(&[], status.extension.disk.as_ref().and_then(|disk| disk.free_files));
+    }),
+    gauge("disk_full", Unitless, &[], "Whether that disk is full.", |status, out| {
+        out.add_if_known(&[], status.extension.disk.as_ref().map(|disk| disk.full));
+    }),
     gauge("memory_limit", Bytes, &[], "Memory that the process may hold.", |status, out| {
         out.add_if_known(&[], status.memory.max_bytes);
     }),

@@ -28,6 +28,7 @@ use std::sync::atomic::AtomicBool;
 use std::time::SystemTime;
 
 use digest::Digest as _;
+use rustbalance_types::disk_space::DiskSpace;
 use rustbalance_types::{bounded_file, no_follow, whole_file};
 use rustbalance_vault::ServiceKeys;
 use rustbalance_vault::point_record::{self, ENCRYPTED_BYTES};
@@ -131,6 +132,11 @@ impl PointFiles {
         let points: Vec<_> = paths.iter().filter_map(read).collect();
         let unusable = paths.len() - points.len();
         (points, unusable)
+    }
+
+    /// Whether the disk is too full for the replay logs to grow.
+    pub(super) fn is_disk_full(&self) -> bool {
+        DiskSpace::of(&self.directory).is_ok_and(DiskSpace::is_full)
     }
 
     /// Removes the file `synced` durably. Call it before anything is appended to a log.

@@ -442,7 +442,7 @@ fn on_a_full_disk_a_point_serves_on_and_is_stored_again_when_there_is_room() {
     if !nix::unistd::geteuid().is_root() {
         return rustbalance_types::testing::skipped("only root can mount a small disk");
     }
-    let disk = SmallDisk::mount(1);
+    let disk = SmallDisk::mount(4);
     let machine = TestMachine { state_dir: disk.path().to_owned(), ..machine().0 };
     let old = machine.start();
     let there = old.publish(1);
@@ -458,4 +458,21 @@ fn on_a_full_disk_a_point_serves_on_and_is_stored_again_when_there_is_room() {
     let next = machine.start();
     let again = &next.claim_all()[0];
     assert!(!accepts(again, 4999) && accepts(again, 5000));
+}
+
+#[test]
+fn on_a_full_disk_an_upgrade_keeps_a_point_and_a_start_does_not() {
+    if !nix::unistd::geteuid().is_root() {
+        return rustbalance_types::testing::skipped("only root can mount a small disk");
+    }
+    let disk = SmallDisk::mount(4);
+    let machine = TestMachine { state_dir: disk.path().to_owned(), ..machine().0 };
+    let old = machine.start();
+    let there = old.publish(1);
+    disk.fill();
+    let new = machine.take_over(&old);
+    assert_eq!(new.claim_all().len(), 1);
+    drop((there, old, new));
+    assert_eq!(machine.files().len(), 1);
+    assert_eq!((machine.inherited(), machine.files().len()), (0, 0));
 }

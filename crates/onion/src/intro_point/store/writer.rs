@@ -161,7 +161,9 @@ impl PointWriter {
         let is_cleared = files.clear_synced().inspect_err(|error| self.warn(error)).is_ok();
         // While this node was down, other nodes may have removed an authorized client that knows
         // the points. So a private service in a cluster ends the points that were down.
-        let may_survive_outage = !self.is_in_cluster || !self.service.is_private();
+        let may_be_known = self.is_in_cluster && self.service.is_private();
+        // No point returns whose replay log cannot grow.
+        let may_survive_outage = !may_be_known && !files.is_disk_full();
         let is_upgrade = self.points.store.is_deferred.load(Ordering::Relaxed);
         let mut down_instances = BTreeSet::new();
         for point in self.points.all().iter().filter(|point| point.keys.is_published()) {

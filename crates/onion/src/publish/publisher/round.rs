@@ -217,7 +217,8 @@ pub(super) fn next_revision(
     let by_time = period.counter_at(now.wall.max(at_least), credentials);
     let by_time = by_time.ok_or(RoundError::ClockBehind)?;
     let revision = revisions.next(period.blinded_id(), by_time, now.seconds());
-    match revisions.store() {
+    let stored = if is_urgent { revisions.store_urgently() } else { revisions.store() };
+    match stored {
         // Using the unwritten counter is safe. After a restart, either the time-based counter has
         // passed it, or the publisher learns it from an HSDir.
         Err(error) if is_urgent => tracing::warn!("{error}; publishing anyway"),
