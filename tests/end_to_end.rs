@@ -16,6 +16,8 @@ mod classic;
 mod clients;
 #[path = "end_to_end/cluster.rs"]
 mod cluster;
+#[path = "end_to_end/control_keys.rs"]
+mod control_keys;
 #[path = "end_to_end/control_port.rs"]
 mod control_port;
 #[path = "end_to_end/cores.rs"]

@@ -1,5 +1,7 @@
 //! The control port: its replies beside those of C tor, and what it does to the process.
 
+mod other_users;
+
 use std::io::{BufRead as _, BufReader, Write as _};
 use std::net::TcpStream;
 use std::os::unix::fs::PermissionsExt as _;

@@ -16,7 +16,9 @@ use std::ops::{Deref, DerefMut};
 use std::path::PathBuf;
 
 use rustbalance_onion::config::{DefenceSettings, SingleOnion};
-use rustbalance_proxy::config::{BackendAddress, CheckConfig, CheckExtension, PortConfig};
+use rustbalance_proxy::config::{
+    BackendAddress, CheckConfig, CheckExtension, OverLimit, PortConfig,
+};
 use rustbalance_torcontrol::HashedPassword;
 
 use crate::limits::ADDED_SERVICES_DEFAULT;
@@ -92,12 +94,41 @@ pub struct ControlKeys {
     pub password: Option<HashedPassword>,
     /// The SOCKS port of a tor beside this process, which the control port reports.
     pub socks_address: Option<SocketAddr>,
+    /// Whether `listen` may be an address that other machines reach.
+    pub may_listen_beyond_loopback: bool,
+    /// The ID of the group that may read the cookie and connect to the socket.
+    pub group: Option<u32>,
+    /// The host names that `ADD_ONION` may give as targets, in lower case.
+    pub host_names: Vec<String>,
+    /// The keys that begin with `default_`.
+    pub defaults: AddOnionDefaults,
+}
+
+/// The settings of a service from `ADD_ONION` where the command has none. `None` leaves the default
+/// of the service's own key.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct AddOnionDefaults {
+    /// `[service.pow] enabled`.
+    pub has_pow: bool,
+    /// `[service.pow] queue_rate`, if it is a number.
+    pub pow_queue_rate: Option<u32>,
+    /// Whether `[service.pow] queue_rate` is `"auto"`.
+    pub is_queue_rate_auto: bool,
+    /// `streams_per_circuit_max`.
+    pub streams_max: Option<u32>,
+    /// `streams_per_circuit_per_second`.
+    pub streams_per_second: Option<u64>,
+    /// `bytes_per_circuit_per_second`.
+    pub bytes_per_second: Option<u64>,
+    /// `over_limit`.
+    pub over_limit: OverLimit,
 }
 
 /// The address of the control port.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ControlAddress {
-    /// A loopback address.
+    /// An IP address and a port.
     Tcp(SocketAddr),
     /// A socket file.
     Unix(PathBuf),

@@ -43,6 +43,9 @@ pub(crate) struct NumberOrAuto;
 /// A whole number, or `"per-instance"`.
 pub(crate) struct NumberOrPerInstance;
 
+/// A group of users, by its name or number, or `"auto"`.
+pub(crate) struct GroupOrAuto;
+
 /// A top-level table that is passed unchecked to another crate, such as `[arti]`.
 pub(crate) struct OpaqueTable;
 
@@ -118,6 +121,14 @@ impl KeyType for NumberOrPerInstance {
 
     fn read<'i>(table: &TableReader<'_, 'i>, name: &str, doc: &mut Document<'i>) -> Self::Raw {
         scalar(table, name, "a whole number or \"per-instance\"", doc)
+    }
+}
+
+impl KeyType for GroupOrAuto {
+    type Raw = Option<At<Scalar>>;
+
+    fn read<'i>(table: &TableReader<'_, 'i>, name: &str, doc: &mut Document<'i>) -> Self::Raw {
+        scalar(table, name, "a group's name or number, or \"auto\"", doc)
     }
 }
 

@@ -13,8 +13,8 @@
 //! crate that it concerns. The crates that this one depends on never see the whole configuration.
 //! Each of them defines a type for its own settings, and this crate fills that type in.
 //!
-//! Only [`generate`] writes files. This crate never resolves a host name. It may look up the index
-//! of a network interface, for the zone of an IPv6 address.
+//! Only [`generate`] writes files. This crate never resolves a host name. It may look up a group of
+//! users, and the index of a network interface for the zone of an IPv6 address.
 
 pub mod address;
 pub mod builder;

@@ -8,6 +8,7 @@
 //! A *form* is a service with one set of settings. After a reload has changed the settings, the old
 //! form runs beside the new form until its clients have left.
 
+mod add_onion;
 mod control_port;
 mod controlled_process;
 mod drain;
@@ -198,7 +199,7 @@ impl ControlCore {
             components: self.components.clone(),
             admin_handler: Arc::clone(&self.admin_handler),
             reloads: self.reloads.clone(),
-            socks_address: self.control_keys.socks_address,
+            keys: self.control_keys.clone(),
         };
         let settings = self.control_keys.clone();
         if settings.listen.is_some() {

@@ -1,30 +1,47 @@
 //! Opens the control port's socket and writes its authentication cookie file, at a normal start or
 //! in an upgrade. An upgrade never leaves the address unbound, so no other local user can bind it
-//! and collect controllers' passwords.
+//! and collect controllers' passwords. Both files get `[control] group` each time.
 
-use std::io::{self, Read as _};
+use std::io::{self, Read as _, Write as _};
 use std::net::SocketAddr;
 use std::os::fd::{AsFd, OwnedFd};
-use std::os::unix::fs::MetadataExt as _;
+use std::os::unix::fs::{MetadataExt as _, fchown, lchown};
+use std::os::unix::net::UnixDatagram;
 use std::path::Path;
 
+use nix::fcntl::AT_FDCWD;
+use nix::sys::stat::{FchmodatFlags, Mode, fchmodat};
+use nix::unistd::{AccessFlags, access, getegid, geteuid};
 use rustbalance_config::FullConfig;
 use rustbalance_config::full::{ControlAddress, ControlKeys};
 use rustbalance_torcontrol::limits::CONTROL_CONNECTIONS_MAX;
 use rustbalance_torcontrol::{COOKIE_BYTES, ControlCookie, ControlSecrets};
+use rustbalance_types::no_follow;
 use rustbalance_types::secret::SecretBytes;
 use rustbalance_types::socket_file::{self, SocketFile};
-use rustbalance_types::{no_follow, whole_file};
 use tokio::io::{AsyncRead, AsyncWrite};
-use tokio::net::{TcpListener, TcpSocket, UnixListener};
+use tokio::net::{TcpListener, TcpSocket, TcpStream, UnixListener, UnixStream};
 
 /// The `listen` backlog.
 const BACKLOG: u16 = CONTROL_CONNECTIONS_MAX as u16;
 
 /// A controller's connection.
-pub(crate) trait ControllerStream: AsyncRead + AsyncWrite + AsFd + Send + Unpin {}
+pub(crate) trait ControllerStream: AsyncRead + AsyncWrite + AsFd + Send + Unpin {
+    /// Whether the kernel says that the controller runs as this process's user.
+    fn is_own_user(&self) -> bool;
+}
 
-impl<T: AsyncRead + AsyncWrite + AsFd + Send + Unpin> ControllerStream for T {}
+impl ControllerStream for TcpStream {
+    fn is_own_user(&self) -> bool {
+        false
+    }
+}
+
+impl ControllerStream for UnixStream {
+    fn is_own_user(&self) -> bool {
+        self.peer_cred().is_ok_and(|peer| peer.uid() == geteuid().as_raw())
+    }
+}
 
 /// Register a connection that the old process of an upgrade has passed. The socket is non-blocking
 /// already.
@@ -32,8 +49,8 @@ pub(crate) fn from_socket(socket: OwnedFd) -> io::Result<Box<dyn ControllerStrea
     let stream = std::os::unix::net::UnixStream::from(socket);
     // `local_addr` fails for a socket of another family.
     Ok(match stream.local_addr() {
-        Ok(_) => Box::new(tokio::net::UnixStream::from_std(stream)?),
-        Err(_) => Box::new(tokio::net::TcpStream::from_std(OwnedFd::from(stream).into())?),
+        Ok(_) => Box::new(UnixStream::from_std(stream)?),
+        Err(_) => Box::new(TcpStream::from_std(OwnedFd::from(stream).into())?),
     })
 }
 
@@ -50,6 +67,11 @@ pub(crate) enum ControlPortError {
     Listen(ControlAddress, #[source] io::Error),
     #[error("[control] cookie_file: cannot write {0}: {1}; write another path")]
     Cookie(String, #[source] io::Error),
+    #[error(
+        "[control] group: cannot give a file to the group {0}: {1}; add RustBalance's user to the \
+         group, allow `SystemCallFilter=@chown` in its systemd unit, and restart; or write \"auto\""
+    )]
+    Group(u32, io::Error),
 }
 
 impl ControlListener {
@@ -63,16 +85,19 @@ impl ControlListener {
     ) -> Result<(ControlListener, ControlSecrets), ControlPortError> {
         let listener = match address {
             ControlAddress::Tcp(address) => listen_tcp(*address, is_upgrade),
-            ControlAddress::Unix(path) => listen_unix(path, is_upgrade),
+            ControlAddress::Unix(path) => listen_unix(path, keys.group, is_upgrade),
         };
         let listener =
             listener.map_err(|error| ControlPortError::Listen(address.clone(), error))?;
         // Write the cookie only after the bind: if the address is in use, the cookie file may
         // belong to the program that listens there.
-        let cookie = keys
-            .cookie_file
-            .as_deref()
-            .map(|file| ensure_cookie(file, is_upgrade).map_err(|error| cookie_error(file, error)));
+        let is_shared = keys.group.is_some()
+            || matches!(address, ControlAddress::Tcp(address) if !address.ip().is_loopback());
+        let cookie = keys.cookie_file.as_deref().map(|file| {
+            let cookie = ensure_cookie(file, keys.group, is_upgrade);
+            let cookie = cookie.map_err(|error| cookie_error(file, error));
+            cookie.map(|cookie| ControlCookie { is_shared, ..cookie })
+        });
         Ok((
             listener,
             ControlSecrets { cookie: cookie.transpose()?, password: keys.password.clone() },
@@ -97,9 +122,14 @@ impl ControlListener {
 pub(crate) fn check(config: &FullConfig, is_upgrade: bool) -> Result<(), ControlPortError> {
     let keys = &config.extension.control;
     let Some(address) = &keys.listen else { return Ok(()) };
+    if let Some(group) = keys.group.filter(|group| *group != getegid().as_raw()) {
+        // A socket without a name has a group too, which changes under the same conditions.
+        let tried = UnixDatagram::unbound().and_then(|socket| fchown(socket, None, Some(group)));
+        tried.map_err(|error| ControlPortError::Group(group, error))?;
+    }
     // The state directory need not exist yet: the start creates it.
     let check_parent = |path: &Path| match path.parent() {
-        Some(parent) if parent != config.state_dir => parent.metadata().map(drop),
+        Some(parent) if parent != config.state_dir => Ok(access(parent, AccessFlags::W_OK)?),
         _ => Ok(()),
     };
     let checked = match address {
@@ -131,9 +161,10 @@ fn listen_tcp(address: SocketAddr, is_upgrade: bool) -> io::Result<ControlListen
     socket.listen(BACKLOG.into()).map(ControlListener::Tcp)
 }
 
-fn listen_unix(path: &Path, is_upgrade: bool) -> io::Result<ControlListener> {
+fn listen_unix(path: &Path, group: Option<u32>, is_upgrade: bool) -> io::Result<ControlListener> {
     let listen_at = |path: &Path| {
         let (socket, file) = SocketFile::bind(path)?;
+        share(path, group, 0o660)?;
         socket.listen(BACKLOG.into())?;
         socket.set_nonblocking(true)?;
         io::Result::Ok((UnixListener::from_std(socket.into())?, file))
@@ -161,23 +192,43 @@ fn has_socket(path: &Path) -> io::Result<bool> {
     }
 }
 
-/// Write a new cookie, or in an upgrade keep the other process's cookie.
-fn ensure_cookie(file: &Path, is_upgrade: bool) -> io::Result<ControlCookie> {
-    check_cookie_file(file)?;
-    if is_upgrade && let Some(bytes) = read_private_cookie(file) {
-        return Ok(ControlCookie { file: file.to_owned(), bytes });
+/// If there is a group, give it a file that this process has just made, with this mode. Follows no
+/// symbolic link, since the group may be able to write to the directory.
+fn share(path: &Path, group: Option<u32>, mode: u32) -> io::Result<()> {
+    let Some(group) = group else { return Ok(()) };
+    // The systemd unit forbids chown(2), which the process's own group does not need.
+    if path.symlink_metadata()?.gid() != group {
+        lchown(path, None, Some(group))?;
     }
-    let cookie = ControlCookie::random(file.to_owned());
-    whole_file::replace(file, cookie.bytes.expose())?;
+    Ok(fchmodat(AT_FDCWD, path, Mode::from_bits_truncate(mode), FchmodatFlags::NoFollowSymlink)?)
+}
+
+/// Write a new cookie, or in an upgrade keep the other process's cookie.
+fn ensure_cookie(file: &Path, group: Option<u32>, is_upgrade: bool) -> io::Result<ControlCookie> {
+    check_cookie_file(file)?;
+    let mut cookie = ControlCookie::random(file.to_owned());
+    if is_upgrade && let Some(bytes) = read_private_cookie(file, group) {
+        cookie.bytes = bytes;
+        return share(file, group, 0o640).map(|()| cookie);
+    }
+    // The file gets its name last, so a controller that waits for it can read it at once.
+    let new = file.with_added_extension("new");
+    let written = no_follow::create(&new, 0o600)?.write_all(cookie.bytes.expose());
+    let shared = written.and_then(|()| share(&new, group, 0o640));
+    shared.and_then(|()| std::fs::rename(&new, file)).inspect_err(|_| {
+        // The first error is the one to report.
+        let _ = std::fs::remove_file(&new);
+    })?;
     Ok(cookie)
 }
 
-/// Read the cookie from a file; `None` if another user could have written or read the file.
-fn read_private_cookie(path: &Path) -> Option<SecretBytes<COOKIE_BYTES>> {
+/// Read the cookie from a file; `None` if another user could have written the file, or a user
+/// outside `group` could have read it.
+fn read_private_cookie(path: &Path, group: Option<u32>) -> Option<SecretBytes<COOKIE_BYTES>> {
     let mut file = no_follow::options().read(true).open(path).ok()?;
     let metadata = file.metadata().ok()?;
-    let is_private =
-        metadata.uid() == nix::unistd::geteuid().as_raw() && metadata.mode() & 0o077 == 0;
+    let forbidden = if group == Some(metadata.gid()) { 0o037 } else { 0o077 };
+    let is_private = metadata.uid() == geteuid().as_raw() && metadata.mode() & forbidden == 0;
     let mut bytes = SecretBytes::zeroed();
     (is_private && file.read_exact(bytes.expose_mut()).is_ok()).then_some(bytes)
 }
@@ -240,5 +291,30 @@ mod tests {
             std::fs::set_permissions(&file, readable).expect("the file is ours");
             assert_ne!(open(true).expect("an upgrade shares the address").1, cookie);
         }
+    }
+
+    #[tokio::test]
+    async fn an_upgrade_gives_both_files_to_the_group_and_replaces_a_cookie_of_a_former_group() {
+        let directory = tempfile::tempdir().expect("a temporary directory");
+        let [socket, file] = ["control", "cookie"].map(|name| directory.path().join(name));
+        let address = ControlAddress::Unix(socket.clone());
+        let upgrade = |group: Option<u32>| {
+            let mut keys = ControlKeys::default();
+            keys.cookie_file = Some(file.clone());
+            keys.group = group;
+            let opened = ControlListener::open(&address, &keys, true);
+            let (_listener, secrets) = opened.expect("an upgrade shares the address");
+            assert_eq!(secrets.cookie.expect("the keys name a file").is_shared, group.is_some());
+            let mode = |path: &std::path::PathBuf| {
+                path.metadata().expect("the file is made").permissions().mode() & 0o777
+            };
+            let expected = if group.is_some() { [0o660, 0o640] } else { [0o600; 2] };
+            assert_eq!([&socket, &file].map(mode), expected);
+            std::fs::read(&file).expect("the cookie is written")
+        };
+        let group = Some(nix::unistd::getegid().as_raw());
+        let cookie = upgrade(None);
+        assert_eq!([upgrade(group), upgrade(group)], [cookie.clone(), cookie.clone()]);
+        assert_ne!(upgrade(None), cookie);
     }
 }

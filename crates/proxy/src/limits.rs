@@ -94,6 +94,10 @@ pub const RESOLVE_SECONDS_DEFAULT: u64 = 60;
 /// pause doubles each time, up to the configured interval.
 pub const RESOLVE_RETRY_SECONDS_MIN: u64 = 1;
 
+/// The longest interval between look-ups that a backend which is down does not shorten. With such
+/// an interval the queries are the same whether or not clients come.
+pub const RESOLVE_STEADY_SECONDS_MAX: u64 = 5;
+
 /// The most addresses of one host name that are tried.
 pub const NAME_ADDRESSES_MAX: usize = 16;
 

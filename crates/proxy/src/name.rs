@@ -5,7 +5,8 @@
 //! A failed look-up keeps the known addresses.
 //!
 //! Streams do not trigger look-ups, so an observer of DNS queries cannot see when clients arrive.
-//! The one exception is a stream that finds the backend down: look-ups then become more frequent.
+//! The one exception is a stream that finds the backend down: look-ups then become more frequent,
+//! unless the interval is short already ([`limits::RESOLVE_STEADY_SECONDS_MAX`]).
 
 use std::io;
 use std::net::SocketAddr;
@@ -62,15 +63,22 @@ impl HostName {
     /// cases it retries sooner, with pauses that double:
     ///
     /// * No address is known yet. At boot, the resolver or the named machine may come up late.
-    /// * `is_down` reports that the backend is down. A restarted container has a new address.
+    /// * `is_down` reports that the backend is down, and the interval is long. A restarted
+    ///   container has a new address.
     pub(crate) async fn look_up(&self, interval: Duration, is_down: impl Fn() -> bool) {
         let mut failing = false;
         let mut retry = PAUSE_MIN;
         loop {
             let answer = net::look_up(self.host.clone(), self.port).await;
             self.record_answer(answer, &mut failing);
-            pause(interval, &mut retry, || self.addresses().is_empty() || is_down()).await;
+            pause(interval, &mut retry, || self.is_urgent(interval, is_down())).await;
         }
+    }
+
+    /// Whether the next look-up is due before `interval` has passed.
+    fn is_urgent(&self, interval: Duration, is_down: bool) -> bool {
+        let is_steady = interval <= Duration::from_secs(limits::RESOLVE_STEADY_SECONDS_MAX);
+        self.addresses().is_empty() || is_down && !is_steady
     }
 
     /// Stores the resolver's answer. `failing` tracks whether the last look-up failed, so that only
@@ -109,7 +117,7 @@ impl HostName {
 mod tests {
     use std::io;
 
-    use super::{Duration, HostName, PAUSE_MIN, pause};
+    use super::{Duration, HostName, PAUSE_MIN, limits, pause};
 
     #[tokio::test]
     async fn the_next_query_comes_early_only_while_the_backend_is_down() {
@@ -118,6 +126,16 @@ mod tests {
         assert!(is_down.await.is_ok() && retry == 2 * PAUSE_MIN);
         let is_up = tokio::time::timeout(3 * PAUSE_MIN, pause(hour, &mut retry, || false));
         assert!(is_up.await.is_err() && retry == PAUSE_MIN);
+    }
+
+    #[test]
+    fn a_refused_client_brings_no_query_forward_at_a_short_interval() {
+        let name = HostName::new("app.internal".to_owned(), 80);
+        let short = Duration::from_secs(limits::RESOLVE_STEADY_SECONDS_MAX);
+        assert!(name.is_urgent(short, false), "there is no address yet");
+        name.record_answer(Ok(vec![([192, 0, 2, 1], 80).into()]), &mut false);
+        assert!(!name.is_urgent(short, true));
+        assert!(name.is_urgent(short + PAUSE_MIN, true));
     }
 
     #[test]

@@ -9,7 +9,7 @@ use rustbalance_vault::control_port::{self, ControlKeyError};
 use rustbalance_vault::{KeyFormatError, MasterKey};
 
 use crate::arguments::{UNPARSABLE, at_least_one, bad_arguments};
-use crate::controlled::{AddedOnion, OnionRequest, OnionTarget};
+use crate::controlled::{AddedOnion, Controlled, OnionRequest, OnionTarget};
 use crate::event::service_id;
 use crate::reply::ControlReply;
 
@@ -62,12 +62,16 @@ pub(crate) struct AddOnionEcho<'line> {
 }
 
 impl<'line> AddOnion<'line> {
-    pub(crate) fn parse(words: &[&'line str], is_single_onion: bool) -> Result<Self, ControlReply> {
+    pub(crate) fn parse(
+        words: &[&'line str],
+        process: &impl Controlled,
+    ) -> Result<Self, ControlReply> {
+        let is_single_onion = process.is_single_onion();
         let (key, others) = at_least_one(COMMAND, words)?;
         let arguments = others.iter().copied().map(parse_keyword).collect::<Result<Vec<_>, _>>()?;
         let mut command = AddOnion::default();
         for (name, keyword, value) in arguments {
-            command.set_argument(name, keyword, value)?;
+            command.set_argument(name, keyword, value, process.host_names())?;
         }
         let has_clients = !command.request.clients.is_empty();
         let problem = match () {
@@ -90,12 +94,18 @@ impl<'line> AddOnion<'line> {
         name: &str,
         keyword: OnionKeyword,
         value: &'line str,
+        host_names: &[String],
     ) -> Result<(), ControlReply> {
         let invalid = |what: &str| ControlReply::line(512, format_args!("Invalid {what}"));
         let request = &mut self.request;
         match keyword {
             OnionKeyword::Port => {
-                request.ports.push(parse_port(value).ok_or_else(|| invalid("VIRTPORT/TARGET"))?);
+                let (port, target) = parse_port(value).ok_or_else(|| invalid("VIRTPORT/TARGET"))?;
+                if matches!(&target, OnionTarget::Name(host, _) if !host_names.contains(host)) {
+                    let reason = "VIRTPORT/TARGET: [control] allow_hostnames lacks this host name";
+                    return Err(invalid(reason));
+                }
+                request.ports.push((port, target));
             }
             OnionKeyword::Flags => {
                 let mut flags = value.split(',').filter(|flag| !flag.is_empty()).peekable();
@@ -115,7 +125,7 @@ impl<'line> AddOnion<'line> {
             }
             OnionKeyword::Pow => {
                 let number = value.parse::<u8>().ok().filter(|number| *number <= 1);
-                request.has_pow = number.ok_or_else(|| invalid(name))? == 1;
+                request.has_pow = Some(number.ok_or_else(|| invalid(name))? == 1);
             }
             OnionKeyword::PowRate => {
                 request.pow_queue_rate = Some(value.parse().map_err(|_| invalid(name))?);
@@ -136,7 +146,7 @@ impl<'line> AddOnion<'line> {
             "v3auth" => &mut self.has_v3auth_flag,
             // tor has no such flag, but Fortify, a third-party controller, sends it. If we refused
             // the flag, Fortify would run its service without proof of work.
-            "powdefensesenabled" => &mut self.request.has_pow,
+            "powdefensesenabled" => self.request.has_pow.insert(true),
             _ => {
                 return Err(ControlReply::line(
                     512,
@@ -185,11 +195,25 @@ fn parse_port(value: &str) -> Option<(u16, OnionTarget)> {
         (_, Some(port)) => (Ipv4Addr::LOCALHOST, port).into(),
         (Some(ip), None) => SocketAddr::new(ip, virtual_port),
         (None, None) => {
-            let (ip, port) = target.rsplit_once(':')?;
-            SocketAddr::new(parse_host(ip)?, number(port)?)
+            let (host, port) = match target.rsplit_once(':') {
+                Some((host, port)) => (host, number(port)?),
+                // As in tor, a target with neither a colon nor a dot has to be a port.
+                None => (target.contains('.').then_some(target)?, virtual_port),
+            };
+            let Some(ip) = parse_host(host) else {
+                let name = OnionTarget::Name(host.to_ascii_lowercase(), port);
+                return is_host_name(host).then_some((virtual_port, name));
+            };
+            SocketAddr::new(ip, port)
         }
     };
     Some((virtual_port, OnionTarget::Tcp(address)))
+}
+
+/// Whether the text can be a host name, and is no mistyped IP address.
+fn is_host_name(text: &str) -> bool {
+    text.contains(|c: char| c.is_ascii_alphabetic())
+        && text.chars().all(|c| c.is_ascii_alphanumeric() || "-._".contains(c))
 }
 
 /// Parse an IP address, with or without brackets, or `localhost`.

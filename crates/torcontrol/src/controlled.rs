@@ -21,6 +21,9 @@ pub trait Controlled: Send + Sync {
     /// Whether the process is in single onion mode.
     fn is_single_onion(&self) -> bool;
 
+    /// The host names that may be the target of a port, in lower case.
+    fn host_names(&self) -> &[String];
+
     /// Whether an upgrade is under way, during which the services cannot be changed.
     fn is_upgrading(&self) -> bool;
 
@@ -73,8 +76,8 @@ pub struct OnionRequest {
     pub streams_max: u16,
     /// Whether a stream beyond `streams_max` closes the circuit.
     pub closes_circuit: bool,
-    /// Whether the service has proof of work.
-    pub has_pow: bool,
+    /// Whether the service has proof of work; `None` if the command does not say.
+    pub has_pow: Option<bool>,
     /// How many requests a second are taken from the proof-of-work queue; 0 is no limit.
     pub pow_queue_rate: Option<u32>,
     /// How many requests may be taken from that queue in a burst.
@@ -86,6 +89,8 @@ pub struct OnionRequest {
 pub enum OnionTarget {
     /// A TCP address.
     Tcp(SocketAddr),
+    /// A name from [`Controlled::host_names`], and a port.
+    Name(String, u16),
     /// A unix socket; the path may be relative.
     Unix(PathBuf),
 }

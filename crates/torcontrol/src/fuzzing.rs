@@ -40,6 +40,7 @@ const LINES_MAX: usize = 64;
 /// A mock process with room for two services, and one open circuit, number 7.
 pub(crate) struct MockProcess {
     pub(crate) events: broadcast::Sender<ControlEvent>,
+    host_names: [String; 1],
     state: Mutex<MockProcessState>,
 }
 
@@ -57,7 +58,11 @@ pub(crate) struct MockProcessState {
 
 impl MockProcess {
     pub(crate) fn new() -> MockProcess {
-        MockProcess { events: broadcast::Sender::new(CONTROL_EVENTS_MAX), state: Mutex::default() }
+        MockProcess {
+            events: broadcast::Sender::new(CONTROL_EVENTS_MAX),
+            host_names: ["app.internal".to_owned()],
+            state: Mutex::default(),
+        }
     }
 
     pub(crate) fn state(&self) -> MutexGuard<'_, MockProcessState> {
@@ -74,6 +79,10 @@ impl Controlled for &MockProcess {
 
     fn is_upgrading(&self) -> bool {
         self.state().is_upgrading
+    }
+
+    fn host_names(&self) -> &[String] {
+        &self.host_names
     }
 
     async fn add(&self, request: OnionRequest) -> Result<AddedOnion, AddOnionError> {
@@ -142,7 +151,7 @@ pub(crate) fn address(service_id: &str) -> OnionAddress {
 /// Returns the login secrets: the password `pw`, and a cookie in which every byte is `c`.
 pub(crate) fn secrets() -> ControlSecrets {
     let bytes = SecretBytes::copied_from(&[b'c'; COOKIE_BYTES]);
-    let cookie = ControlCookie { file: "/run/a \"é\"".into(), bytes };
+    let cookie = ControlCookie { file: "/run/a \"é\"".into(), bytes, is_shared: false };
     ControlSecrets { cookie: Some(cookie), password: PASSWORD_HASH.parse().ok() }
 }
 

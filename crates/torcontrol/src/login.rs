@@ -39,6 +39,8 @@ pub struct ControlCookie {
     pub file: PathBuf,
     /// The file's contents.
     pub bytes: SecretBytes<COOKIE_BYTES>,
+    /// Whether another user may know the cookie: a group can read it, or it crosses a network.
+    pub is_shared: bool,
 }
 
 /// The secrets with which a controller can log in. If neither is set, every login fails.
@@ -53,7 +55,10 @@ pub struct ControlSecrets {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub(crate) enum LoginMethod {
+    /// The cookie, of a controller that is known to have the rights of the process's user.
     Cookie,
+    /// The cookie, of a controller that may be another user.
+    SharedCookie,
     Password,
 }
 
@@ -67,12 +72,26 @@ pub(crate) struct LoginState {
     expected_hmac: Option<SecretBytes<COOKIE_BYTES>>,
 }
 
+impl ControlSecrets {
+    /// Returns these secrets for a connection whose peer is the process's own user, by the kernel's
+    /// word. Its login with a shared cookie counts as one with a private cookie.
+    #[must_use]
+    pub fn for_own_user(&self) -> ControlSecrets {
+        let cookie = self.cookie.as_ref().map(|cookie| ControlCookie {
+            file: cookie.file.clone(),
+            bytes: SecretBytes::copied_from(cookie.bytes.expose()),
+            is_shared: false,
+        });
+        ControlSecrets { cookie, password: self.password.clone() }
+    }
+}
+
 impl ControlCookie {
     /// A new random cookie, which the caller writes to `file`.
     pub fn random(file: PathBuf) -> ControlCookie {
         let mut bytes = SecretBytes::zeroed();
         rand::rng().fill_bytes(bytes.expose_mut());
-        ControlCookie { file, bytes }
+        ControlCookie { file, bytes, is_shared: false }
     }
 
     fn hmac(&self, key: &[u8], nonces: [&[u8]; 2]) -> SecretBytes<COOKIE_BYTES> {
@@ -186,9 +205,14 @@ impl LoginState {
             }
             _ => return Err(refusal(512, "Too many arguments to AUTHENTICATE.")),
         };
-        self.method = Some(match self.expected_hmac.take() {
+        let method = match self.expected_hmac.take() {
             Some(expected) => check_safe_cookie(&expected, given)?,
             None => check_secret(secrets, given, is_quoted)?,
+        };
+        let is_shared = secrets.cookie.as_ref().is_some_and(|cookie| cookie.is_shared);
+        self.method = Some(match method {
+            LoginMethod::Cookie if is_shared => LoginMethod::SharedCookie,
+            method => method,
         });
         Ok(ControlReply::ok())
     }

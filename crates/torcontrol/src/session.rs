@@ -209,15 +209,20 @@ impl<'a, P: Controlled> ControlSession<'a, P> {
     }
 
     async fn add_onion(&self, words: &[&str]) -> Result<ControlReply, ControlReply> {
-        let AddOnion { request, echo, .. } =
-            AddOnion::parse(words, self.process.is_single_onion())?;
+        let AddOnion { request, echo, .. } = AddOnion::parse(words, self.process)?;
         // The process connects to backends with the rights of its own user. A unix path, or a
         // symbolic link put there later, could therefore expose the admin socket as a backend. So
         // only a controller that has logged in with the cookie may give a path: a controller that
-        // can read the cookie file has the rights of the process's user already.
+        // can read a private cookie file has the rights of the process's user already.
         let has_path = request.ports.iter().any(|(_, to)| matches!(to, OnionTarget::Unix(_)));
         if has_path && self.login.method != Some(LoginMethod::Cookie) {
-            let text = "Invalid VIRTPORT/TARGET: a unix socket needs a login with the cookie";
+            let text = match self.login.method {
+                Some(LoginMethod::SharedCookie) => {
+                    "Invalid VIRTPORT/TARGET: a unix socket needs a controller of RustBalance's \
+                     own user, on the control port's socket file"
+                }
+                _ => "Invalid VIRTPORT/TARGET: a unix socket needs a login with the cookie",
+            };
             return Err(ControlReply::line(512, text));
         }
         let is_detached = request.is_detached;

@@ -31,19 +31,21 @@ async fn every_argument_of_add_onion_reaches_the_process() {
         "AUTHENTICATE {}\nADD_ONION NEW:BEST Port=80 Port=80,81 Port=82,::1 Port=83,[::1]:84 \
          Port=85,localhost:86 Port=87,unix:/a MaxStreams=3 PoWDefensesEnabled=1 PoWQueueRate=4 \
          PoWQueueBurst=5 ClientAuthV3={client} Flags=V3Auth,Detach,MaxStreamsCloseCircuit\n\
-         ADD_ONION NEW:BEST Port=1 Flags=Detach,PoWDefensesEnabled\n",
+         ADD_ONION NEW:BEST Port=1,App.Internal Port=2,app.internal:3 \
+         Flags=Detach,PoWDefensesEnabled\n",
         "63".repeat(32)
     );
     replies(&process, &script).await;
     let calls = &process.state().calls;
     let ports = "[(80, Tcp(127.0.0.1:80)), (80, Tcp(127.0.0.1:81)), (82, Tcp([::1]:82)), \
                  (83, Tcp([::1]:84)), (85, Tcp(127.0.0.1:86)), (87, Unix(\"/a\"))]";
-    let rest = "is_detached: true, streams_max: 3, closes_circuit: true, has_pow: true, \
+    let rest = "is_detached: true, streams_max: 3, closes_circuit: true, has_pow: Some(true), \
                 pow_queue_rate: Some(4), pow_queue_burst: Some(5)";
     for part in [ports, "clients: [ClientKey([133, 32, ", rest] {
         assert!(calls[0].contains(part), "{part}: {calls:?}");
     }
-    assert!(calls[1].contains("has_pow: true"), "{calls:?}");
+    let names = "[(1, Name(\"app.internal\", 1)), (2, Name(\"app.internal\", 3))]";
+    assert!(calls[1].contains("has_pow: Some(true)") && calls[1].contains(names), "{calls:?}");
 }
 
 #[tokio::test]
@@ -53,7 +55,8 @@ async fn what_the_process_would_not_do_as_asked_is_refused() {
     let add = "ADD_ONION NEW:BEST Flags=NonAnonymous";
     for (command, refusal) in [
         (&*format!("{add} Port=80,unix:/a"), "512 Invalid VIRTPORT/TARGET: a unix socket needs"),
-        (&format!("{add} Port=80,example.org:80"), "512 Invalid VIRTPORT/TARGET"),
+        (&format!("{add} Port=80,example.org:80"), "512 Invalid VIRTPORT/TARGET: [control] allow"),
+        (&format!("{add} Port=80,app.internal:0"), "512 Invalid VIRTPORT/TARGET\r"),
         (&format!("{add} Port=80 Flags=V3Auth ClientAuthV3={}", "A".repeat(52)), "512 Cannot"),
         ("ADD_ONION NEW:BEST Port=80", "512 Tor is in non-anonymous hidden service mode"),
         ("CLOSECIRCUIT 7 IfUnused", "552 Unrecognized flag"),

@@ -94,7 +94,7 @@ pub(super) fn check_target(raw: &RawPort, checker: &mut Checker<'_>) -> Option<P
 }
 
 /// Checks `allow_hostnames`, and returns the names in lower case.
-fn check_allowed_hosts(
+pub(super) fn check_allowed_hosts(
     entry: Option<&At<Vec<At<String>>>>,
     checker: &mut Checker<'_>,
 ) -> Vec<String> {

@@ -37,3 +37,41 @@ fn a_password_and_its_hash_are_never_printed_and_a_new_hash_is_reported() {
     assert!(printed.contains("hashed_password = \"[redacted]\"") && !printed.contains(&HASH[3..]));
     assert_eq!(differences(&config, &good(&line(&HASH.replace('A', "B")))), ["[control]"]);
 }
+
+#[test]
+fn a_listener_beyond_loopback_and_host_names_are_choices_with_a_warning() {
+    let chosen = "cookie_file = \"c\"\nlisten_beyond_loopback = true";
+    let listen = |address: &str| with(&format!("listen = \"{address}\"\n{chosen}"));
+    assert_eq!(good(&listen("127.0.0.1:9051")).warnings, [""; 0]);
+    for address in ["0.0.0.0:9051", "192.0.2.1:9051", "[::]:9051"] {
+        let warnings = good(&listen(address)).warnings.concat();
+        assert!(warnings.contains(address) && warnings.contains("keys unencrypted"), "{warnings}");
+    }
+    let shared = format!("{}[admin]\nlisten = \"127.0.0.1:9051\"", listen("0.0.0.0:9051"));
+    assert!(problem(&shared, 6, "control.listen").contains("[admin] has this address"));
+    let config = good(&with("allow_hostnames = [\"App\"]"));
+    assert_eq!(config.extension.control.host_names, ["app"]);
+    assert!(config.warnings.concat().contains("past Tor"), "{:?}", config.warnings);
+}
+
+#[test]
+fn a_group_has_a_name_or_a_number_or_is_that_of_the_process() {
+    let own = nix::unistd::getegid().as_raw();
+    for (value, id) in [("\"root\"", 0), ("4711", 4711), ("\"auto\"", own)] {
+        assert_eq!(good(&with(&format!("group = {value}"))).extension.control.group, Some(id));
+    }
+    for (value, words) in [("\"no-such-group\"", "no group"), ("4294967295", "out of range")] {
+        let text = problem(&with(&format!("group = {value}")), 6, "control.group");
+        assert!(text.contains(words), "{text}");
+    }
+}
+
+#[test]
+fn the_printed_configuration_has_the_same_control_keys() {
+    let config = good(&with(
+        "group = 7\nallow_hostnames = [\"a\", \"b\"]\ndefault_pow_queue_rate = \"auto\"\n\
+         default_streams_per_circuit_max = 1\ndefault_streams_per_circuit_per_second = 2\n\
+         default_bytes_per_circuit_per_second = 3\ndefault_over_limit = \"close\"",
+    ));
+    assert_eq!(good(&explain(&config)).extension.control, config.extension.control);
+}

@@ -108,6 +108,8 @@ fn what_holds_from_the_next_start_on_is_told_and_nothing_else() {
         "\"auto\"",
         "77",
         "777",
+        "[\"app\"]",
+        "\"close\"",
         &format!("{:?}", super::control::HASH),
     ];
     for table in RawConfig::TABLE.all() {

@@ -127,7 +127,9 @@ impl Connections {
                 next_connection(|| listener.accept(), "the control port", &repeats).await;
             let shared = self.clone();
             runtime::spawn(async move {
-                let state = shared.server.serve(slot, &mut stream, &shared.secrets).await;
+                let own_secrets = stream.is_own_user().then(|| shared.secrets.for_own_user());
+                let secrets = own_secrets.as_ref().unwrap_or(&shared.secrets);
+                let state = shared.server.serve(slot, &mut stream, secrets).await;
                 shared.pass_on(&*stream, state);
             });
         }

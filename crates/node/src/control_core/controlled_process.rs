@@ -1,25 +1,21 @@
 //! Carries out the control port's commands, such as `ADD_ONION`, in this process. The server in the
 //! crate `torcontrol` parses each command, and calls the trait [`Controlled`].
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::net::SocketAddr;
-use std::path::Path;
 use std::sync::Arc;
 
 use rustbalance_components::keys::vault::on_own_thread;
-use rustbalance_config::builder::{PortBuilder, ServiceBuilder};
-use rustbalance_config::tor_pow::queue_rate_and_burst;
-use rustbalance_proxy::config::BackendAddress;
+use rustbalance_config::full::ControlKeys;
 use rustbalance_torcontrol::{
     AddOnionError, AddedOnion, ControlEvent, Controlled, ListedOnion, NetworkState, OnionRequest,
-    OnionTarget,
 };
 use rustbalance_types::circuit_number;
 use rustbalance_vault::OnionAddress;
 use tokio::sync::{broadcast, oneshot};
 
-use crate::added::{NewService, ServiceError};
+use super::add_onion::new_service;
+use crate::added::ServiceError;
 use crate::admin_handler::AdminHandler;
 use crate::components::Components;
 use crate::control_port::ReloadQueue;
@@ -43,8 +39,8 @@ pub(super) struct ControlledProcess {
     pub(super) components: Components,
     pub(super) admin_handler: Arc<AdminHandler>,
     pub(super) reloads: ReloadQueue,
-    /// The value of `[control] socks_address`.
-    pub(super) socks_address: Option<SocketAddr>,
+    /// The table `[control]`, as it was at the start.
+    pub(super) keys: ControlKeys,
 }
 
 /// Returns the state of the network, as the control core's Tor stack sees it.
@@ -65,9 +61,13 @@ impl Controlled for ControlledProcess {
         self.components.added.is_upgrading()
     }
 
+    fn host_names(&self) -> &[String] {
+        &self.keys.host_names
+    }
+
     async fn add(&self, request: OnionRequest) -> Result<AddedOnion, AddOnionError> {
         let refused = |error: &dyn std::error::Error| AddOnionError::Refused(error.to_string());
-        let service = new_service(request);
+        let service = new_service(request, &self.keys.defaults);
         let added_services = Arc::clone(&self.components.added);
         let result = on_own_thread(move || added_services.add(service)).await;
         match result.map_err(|error| refused(&error))? {
@@ -128,94 +128,10 @@ impl Controlled for ControlledProcess {
     }
 
     fn socks_address(&self) -> Option<SocketAddr> {
-        self.socks_address
+        self.keys.socks_address
     }
 
     fn events(&self) -> broadcast::Receiver<ControlEvent> {
         self.components.control_port.events.subscribe()
-    }
-}
-
-/// Build the service for `ADD_ONION`. The arguments are translated as `import torrc` translates the
-/// corresponding tor options.
-fn new_service(request: OnionRequest) -> NewService {
-    let mut service = ports(&request).fold(ServiceBuilder::new(""), ServiceBuilder::port);
-    if request.streams_max > 0 {
-        service = service.set("streams_per_circuit_max", i64::from(request.streams_max));
-        if request.closes_circuit {
-            service = service.set("over_limit", "close");
-        }
-    }
-    if request.has_pow {
-        service = service.set("pow", pow_table(&request));
-    }
-    let mut table = service.into_table();
-    // Without a name in the table, the service gets a generated name when it is added.
-    table.remove("name");
-    let mut service = NewService::from_table(table);
-    if let Some(key) = request.key {
-        service = service.key(key);
-    }
-    if !request.is_detached {
-        service = service.ends_with_process();
-    }
-    let clients = BTreeSet::from_iter(request.clients);
-    clients.into_iter().fold(service, |service, client| service.client(client.0))
-}
-
-/// Returns each virtual port, with all of its targets as backends.
-fn ports(request: &OnionRequest) -> impl Iterator<Item = PortBuilder> {
-    let mut ports = BTreeMap::<u16, BTreeSet<String>>::new();
-    for (port, target) in &request.ports {
-        let backend = match target {
-            OnionTarget::Tcp(address) => BackendAddress::Tcp(*address),
-            // The prefix `./` keeps a path that begins with @ from naming an abstract socket.
-            OnionTarget::Unix(path) => BackendAddress::Unix(Path::new(".").join(path)),
-        };
-        ports.entry(*port).or_default().insert(backend.to_string());
-    }
-    let port = |(port, backends): (u16, BTreeSet<String>)| {
-        backends.into_iter().fold(PortBuilder::new(port), PortBuilder::backend)
-    };
-    ports.into_iter().map(port)
-}
-
-/// Returns the `[service.pow]` table for the request.
-fn pow_table(request: &OnionRequest) -> toml::Table {
-    let (rate, burst) = queue_rate_and_burst(request.pow_queue_rate, request.pow_queue_burst);
-    toml::Table::from_iter([
-        ("enabled".to_owned(), true.into()),
-        ("queue_rate".to_owned(), rate.into()),
-        ("queue_burst".to_owned(), burst.into()),
-    ])
-}
-
-#[cfg(test)]
-mod tests {
-    use rustbalance_torcontrol::{OnionRequest, OnionTarget};
-    use rustbalance_vault::client_keys::ClientKey;
-
-    use super::new_service;
-    use crate::added::NewService;
-
-    #[test]
-    fn the_arguments_of_add_onion_become_the_keys_of_a_service() {
-        let tcp = OnionTarget::Tcp(([127, 0, 0, 1], 81).into());
-        let request = OnionRequest {
-            ports: vec![(80, tcp.clone()), (80, OnionTarget::Unix("@a".into())), (80, tcp)],
-            clients: vec![ClientKey([9; 32]); 2],
-            streams_max: 3,
-            closes_circuit: true,
-            has_pow: true,
-            pow_queue_rate: Some(10),
-            pow_queue_burst: Some(5),
-            ..OnionRequest::default()
-        };
-        let table = "streams_per_circuit_max = 3\nover_limit = 'close'\n\
-                     pow = { enabled = true, queue_rate = 10, queue_burst = 10 }\n\
-                     port = [{ virtual = 80, backends = ['127.0.0.1:81', 'unix:./@a'] }]";
-        let expected = NewService::from_table(table.parse().expect("the text is TOML"));
-        let expected = expected.client([9; 32]).ends_with_process();
-        assert_eq!(format!("{:?}", new_service(request)), format!("{expected:?}"));
     }
 }
