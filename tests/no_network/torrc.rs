@@ -2,6 +2,7 @@
 
 mod addresses;
 mod clients;
+mod control;
 mod generated;
 mod input;
 mod keys;

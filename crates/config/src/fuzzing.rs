@@ -14,7 +14,7 @@ use crate::import::torrc::import_text;
 const NOWHERE: &str = "/proc/no-such-directory/";
 
 /// The top-level TOML tables that the converted configuration may have.
-const TABLES: [&str; 4] = ["service", "single_onion", "turbo", "arti"];
+const TABLES: [&str; 5] = ["service", "single_onion", "turbo", "arti", "control"];
 
 /// Converts `data` as `rustbalance import torrc --without Sandbox` would, and checks the result.
 /// `--without` makes the import ignore an option.
@@ -32,12 +32,12 @@ pub fn torrc(data: &[u8]) -> bool {
     assert!(!warnings.iter().any(|warning| warning.contains(char::is_control)), "{warnings:?}");
     let tables: toml::Table = text.parse().expect("an import writes TOML");
     assert!(tables.keys().all(|name| TABLES.contains(&name.as_str())), "{text}");
-    let services = tables["service"].as_array().expect("services are an array of tables");
+    let services = tables.get("service").and_then(toml::Value::as_array).map_or(0, Vec::len);
     let key_imports = text.lines().filter(|line| line.starts_with("#   rustbalance key import "));
-    assert_eq!(key_imports.count(), services.len(), "{text}");
+    assert_eq!(key_imports.count(), services, "{text}");
     let config = FullConfig::from_text(&text, &Path::new(NOWHERE).join("rustbalance.toml"));
     let config = config.unwrap_or_else(|error| panic!("the result is refused: {error}\n{text}"));
-    assert_eq!(config.services.len(), services.len());
+    assert_eq!(config.services.len(), services);
     true
 }
 

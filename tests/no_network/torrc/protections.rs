@@ -110,7 +110,7 @@ fn a_proxy_and_a_source_address_are_carried_over() {
                  Socks5Proxy 127.0.0.1:9\nHashedControlPassword hunter2\nBridge hunter2\n";
     let said = import(&place, format!("{SERVICE}{lines}"));
     assert!(said.out.contains("[turbo]\nsource_addresses = [\"127.0.0.2\"]\n"), "{said:?}");
-    assert!(said.out.contains("[control] hashed_password\n") && !said.out.contains("hunter2"));
+    assert!(said.out.contains("there is no control port\n") && !said.out.contains("hunter2"));
     directory(&place, "etc");
     let checked = follow(&place, &said.out);
     assert_eq!(checked.code, 0, "{checked:?}");
@@ -180,12 +180,38 @@ fn clients_are_named_where_tor_has_some_and_an_unreadable_list_is_an_error() {
 }
 
 #[test]
-fn a_control_port_stays_closed_and_its_table_is_named() {
+fn a_dropped_option_that_changes_the_choice_of_relays_is_a_warning() {
     let place = place();
-    for line in ["ControlPort 9051", "ControlSocket /run/tor/control"] {
-        let said = import(&place, format!("{SERVICE}{line}\nCookieAuthentication 1\n"));
-        let words = ["write [control] listen", "write [control] cookie_file"];
-        assert!(words.iter().all(|words| said.out.contains(words)), "{said:?}");
-        assert!(said.code == 0 && !said.out.contains("\n[control]"), "{said:?}");
+    for line in [
+        "Bridge 192.0.2.1:443",
+        "UseEntryGuards 0",
+        "VanguardsLiteEnabled 0",
+        "EnforceDistinctSubnets 0",
+        "LearnCircuitBuildTimeout 0",
+        "CircuitBuildTimeout 5",
+        "StrictNodes 1",
+        "ExtendAllowPrivateAddresses 1",
+        "GeoIPExcludeUnknown 1",
+        "ClientPreferIPv6ORPort 1",
+        "FirewallPorts 443",
+        "LongLivedPorts 80",
+        "PathsNeededToBuildCircuits 0.9",
+        "UseGuardFraction 1",
+        "FallbackDir 192.0.2.1:80 orport=443 id=0123456789012345678901234567890123456789",
+        "ReachableDirAddresses *:80",
+        "UseDefaultFallbackDirs 0",
+        "FetchDirInfoEarly 1",
+        "DirAuthorityFallbackRate 0",
+        "ExitNodes {de}",
+        "ExcludeExitNodes {de}",
+    ] {
+        let name = line.split(' ').next().expect("it has a name");
+        let said = import(&place, format!("{SERVICE}{line}\n"));
+        let is_warned = said.err.starts_with(&format!("warning: torrc:3: {name}: "));
+        assert!(said.code == 0 && is_warned && !said.err.contains("no such"), "{said:?}");
+        assert!(!format!("{said:?}").contains("192.0.2.1"), "{said:?}");
     }
+    let harmless = "UseEntryGuards 1\nStrictNodes 0\nExitNodes {de}\n/ExitNodes\nSocksPort 0\n";
+    let said = import(&place, format!("{SERVICE}{harmless}"));
+    assert_eq!((said.code, said.err.as_str()), (0, ""));
 }

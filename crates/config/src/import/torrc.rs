@@ -1,14 +1,16 @@
-//! Converts the onion services of a C tor's torrc into a RustBalance configuration.
+//! Converts the onion services and the control port of a torrc into a RustBalance configuration.
 //!
 //! 1. `include`, `syntax` and `names` read the files into one list of options.
 //! 2. `service` and `ports` convert the options of each service to a `[[service]]`.
 //! 3. `process` and `links` convert or refuse the options of the whole process, such as its proxy.
+//!    `control` converts those of the control port.
 //!
 //! Called by the commands `import` and `check`. Writes no file and reads no secret key.
 //!
 //! tor's key files belong to tor's user, so the output does not use them in place. It begins with
 //! `rustbalance key import` commands that copy the keys, and refers to those copies.
 
+mod control;
 mod include;
 mod links;
 mod names;
@@ -28,11 +30,15 @@ use super::check_result;
 use super::escape::{printable, printable_path};
 use crate::limits::{CONFIG_FILE_BYTES_MAX, SERVICES_MAX, TORRC_BYTES_MAX};
 
-/// The comment at the top of the output. The commands that copy the keys follow it.
+/// The comment at the top of the output.
 const HEAD: &str = "\
 # Made from a torrc by `rustbalance import torrc`. RustBalance takes over the onion services, and
 # is no SOCKS proxy or relay. Options from tor's command line or from its defaults file were not
 # read. Stop tor's services before the start: two publishers replace each other's descriptors.
+";
+
+/// The comment before the commands that copy the keys.
+const KEYS_HEAD: &str = "\
 #
 # Copy each key and its authorized clients, as root, in the directory of this file:
 #
@@ -88,13 +94,11 @@ fn convert(
     let (service_lines, process_lines): (Vec<_>, Vec<_>) =
         lines.into_iter().partition(|line| line.option.is_some_and(process::is_service_option));
     let refused = |problem: &str| Err(TorrcRefusal::at(&printable_path(file), problem));
-    if service_lines.is_empty() {
-        report.finish()?;
-        return refused("there is no HiddenServiceDir; give the torrc of an onion service");
-    }
-
     let services = convert_services(&service_lines, &mut report);
     let mut text = HEAD.to_owned();
+    if !services.is_empty() {
+        text.push_str(KEYS_HEAD);
+    }
     text.extend(services.iter().map(|service| format!("#   {}\n", service.key_import_command)));
     text.extend(services.iter().map(|service| format!("\n{}", service.text)));
     // The text after the services: comments on ignored options, then the process-wide tables.
@@ -103,11 +107,18 @@ fn convert(
         report.warn(line, format_args!("left out by --without{}", omission_note(line)));
         rest.push_str(&line.comment("left out by --without"));
     }
-    rest.push_str(&process::convert(&process_lines, &mut report));
+    let process = process::convert(&process_lines, &mut report);
+    rest.push_str(&process.text);
     if !rest.is_empty() {
         text.push_str(&format!("\n{rest}"));
     }
     let warnings = report.finish()?;
+    if services.is_empty() && !process.has_control_port {
+        return refused(
+            "there is no HiddenServiceDir, and no ControlPort or ControlSocket with a fixed \
+             address; give the torrc of an onion service or of a program that adds some",
+        );
+    }
     if text.len() > CONFIG_FILE_BYTES_MAX {
         return refused("its configuration would be too large to be read; import fewer lines");
     }

@@ -2,11 +2,13 @@
 //!
 //! The torrc import calls [`convert`]. An option that affects the security of the services is
 //! either converted or makes the import fail. Every other option is left out, and a comment in the
-//! generated configuration names it. Of the options' values, only IP addresses are copied to the
-//! output, because other values may contain passwords or bridge addresses.
+//! generated configuration names it; one that changes which relays tor uses also gets a warning. Of
+//! the options' values, only IP addresses and those of the control port are copied to the output,
+//! because other values may contain passwords or bridge addresses.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
+use super::control::{self, EffectiveLines};
 use super::links::{self, SOURCE, SOURCE_OF_LINKS};
 use super::names::{self, SERVICE_PREFIX};
 use super::report::{TorrcLine, TorrcReport};
@@ -21,6 +23,11 @@ enum TorrcRule {
     /// The option is not converted, and the output gets the comment `Option -> text` with this
     /// text. The word "nothing" in the text says that the option was converted to nothing.
     Noted(&'static str),
+    /// The option changes which relays tor uses, and is left out with this reason as a warning,
+    /// unless its value has no effect in tor.
+    Warned(TorrcKind, &'static str),
+    /// Converted to `[control]`.
+    Control(TorrcKind),
     /// Converted to `outbound_proxy`, with this URL scheme and this default port.
     Proxy(&'static str, u16),
     /// `OutboundBindAddress` ([`SOURCE`]) or `OutboundBindAddressOR` ([`SOURCE_OF_LINKS`]).
@@ -48,7 +55,7 @@ enum TorrcKind {
 }
 
 use TorrcKind::{List, Number, Switch, Text};
-use TorrcRule::{Noted, Proxy, Refused, SingleOnion, Source};
+use TorrcRule::{Control, Noted, Proxy, Refused, SingleOnion, Source, Warned};
 
 /// The rule for each group of options.
 const RULES: &[(&[&str], TorrcRule)] = &[
@@ -56,7 +63,7 @@ const RULES: &[(&[&str], TorrcRule)] = &[
         &["UseBridges"],
         Refused(Switch(false), "RustBalance has no bridges, and would dial guards directly"),
     ),
-    (&["Bridge"], Noted("nothing: RustBalance has no bridges")),
+    (&["Bridge", "AlternateBridgeAuthority"], Warned(List, "RustBalance has no bridges")),
     (
         &[
             "EntryNodes",
@@ -114,21 +121,41 @@ const RULES: &[(&[&str], TorrcRule)] = &[
         ),
     ),
     (&["HiddenServiceSingleHopMode", "HiddenServiceNonAnonymousMode"], SingleOnion),
-    (&["UseEntryGuards"], Noted("nothing: RustBalance always has guards")),
-    (&["VanguardsLiteEnabled"], Noted("nothing: RustBalance has full vanguards by default")),
+    (&["UseEntryGuards"], Warned(Switch(true), "RustBalance always has guards")),
+    (&["VanguardsLiteEnabled"], Warned(Text, "RustBalance has full vanguards by default")),
+    (&["EnforceDistinctSubnets", "LearnCircuitBuildTimeout"], Warned(Switch(true), PATHS_REASON)),
+    (
+        &["StrictNodes", "StrictEntryNodes", "StrictExitNodes", "ExtendAllowPrivateAddresses"],
+        Warned(Switch(false), PATHS_REASON),
+    ),
+    (&["CircuitBuildTimeout"], Warned(Number, PATHS_REASON)),
+    (
+        &[
+            "GeoIPExcludeUnknown",
+            "ClientPreferIPv6ORPort",
+            "FirewallPorts",
+            "LongLivedPorts",
+            "PathsNeededToBuildCircuits",
+            "UseGuardFraction",
+        ],
+        Warned(Text, PATHS_REASON),
+    ),
+    (&["FallbackDir", "ReachableDirAddresses"], Warned(List, DIRECTORY_REASON)),
+    (&["UseDefaultFallbackDirs"], Warned(Switch(true), DIRECTORY_REASON)),
+    (&["FetchDirInfoEarly", "FetchDirInfoExtraEarly"], Warned(Switch(false), DIRECTORY_REASON)),
+    (&["DirAuthorityFallbackRate"], Warned(Text, DIRECTORY_REASON)),
+    (
+        &["ExitNodes", "ExcludeExitNodes", "TrackHostExits"],
+        Warned(List, "RustBalance uses no exit, so the option belongs to a tor beside it"),
+    ),
     (&["MaxMemInQueues"], Noted("nothing: memory_max bounds the whole process")),
     (&["User"], Noted("nothing: the unit of RustBalance starts it as the user rustbalance")),
+    (&[control::PORT, control::SOCKET, control::PASSWORD], Control(List)),
+    (&[control::COOKIE, control::COOKIE_GROUP, control::SOCKET_GROUP], Control(Switch(false))),
+    (&[control::COOKIE_FILE], Control(Text)),
     (
-        &["ControlPort", "ControlSocket"],
-        Noted("nothing: write [control] listen, if a program adds services or closes circuits"),
-    ),
-    (
-        &["CookieAuthentication", "CookieAuthFile"],
-        Noted("nothing: with a control port, write [control] cookie_file"),
-    ),
-    (
-        &["HashedControlPassword"],
-        Noted("nothing: with a control port, copy the value to [control] hashed_password"),
+        &["ControlPortWriteToFile"],
+        Noted("nothing: no file gets the address; give your program that of [control] listen"),
     ),
     (&["HiddenServiceStatistics"], Noted("nothing: it is an option of relays")),
 ];
@@ -141,6 +168,12 @@ const REACHABLE_REASON: &str = "RustBalance would dial guards at any address, un
 const PRIVATE_NETWORK_REASON: &str = "RustBalance would publish on the public Tor network, unless \
     [arti.tor_network] names another";
 
+/// The warning for options that change which relays a circuit may have.
+const PATHS_REASON: &str = "RustBalance chooses the relays of its circuits by its own rules";
+
+/// The warning for options that change where the Tor directory is fetched.
+const DIRECTORY_REASON: &str = "RustBalance chooses by itself which relays it asks for a directory";
+
 /// The maximum line length of the generated comment that lists the omitted options.
 const LIST_COLUMNS_MAX: usize = 100;
 
@@ -148,7 +181,7 @@ impl TorrcRule {
     /// Returns the value type of the options that have this rule.
     fn kind(self) -> TorrcKind {
         match self {
-            Refused(kind, _) => kind,
+            Refused(kind, _) | Warned(kind, _) | Control(kind) => kind,
             Noted(_) | Proxy(..) => Text,
             Source => List,
             SingleOnion => Switch(false),
@@ -174,14 +207,24 @@ pub(super) fn is_service_option(option: &str) -> bool {
 /// Whether an option configures a service or protects the services, and so must not be dropped
 /// silently.
 pub(super) fn is_critical(option: &str) -> bool {
-    is_service_option(option) || rule(option).is_some_and(|rule| !matches!(rule, Noted(_)))
+    is_service_option(option)
+        || rule(option).is_some_and(|rule| !matches!(rule, Noted(_) | Warned(..) | Control(_)))
 }
 
-/// Converts the process-wide options, and returns the TOML text for them: comments, then tables.
-/// Records in `report` each option that makes the import fail.
-pub(super) fn convert(lines: &[&TorrcLine], report: &mut TorrcReport) -> String {
+/// The TOML text for the process-wide options.
+pub(super) struct TorrcProcess {
+    /// Comments, then tables.
+    pub text: String,
+    /// Whether `text` has `[control]`.
+    pub has_control_port: bool,
+}
+
+/// Converts the process-wide options. Records in `report` each option that makes the import fail.
+pub(super) fn convert(lines: &[&TorrcLine], report: &mut TorrcReport) -> TorrcProcess {
     let mut comments = String::new();
     let effective = effective_lines(lines, &mut comments, report);
+    let data_directory = lines.iter().rfind(|line| line.is("DataDirectory")).copied();
+    let control = control::table(&effective, data_directory, report);
     let mut proxy = None;
     let mut single_onion = Vec::new();
     for (option, rule) in rules() {
@@ -201,14 +244,21 @@ pub(super) fn convert(lines: &[&TorrcLine], report: &mut TorrcReport) -> String 
                 report.refuse_protection(line, &reason);
             }
             Refused(_, reason) => report.refuse_protection(line, reason),
+            Warned(_, reason) => {
+                report.warn(line, format_args!("{reason}; it is left out"));
+                comments.push_str(&line.comment(format_args!("nothing: {reason}")));
+            }
+            Control(_) if control.is_none() => {
+                comments.push_str(&line.comment("nothing: there is no control port"));
+            }
             SingleOnion => single_onion.push(line),
             Proxy(..) if proxy.is_some() => report.refuse(line, "tor takes one proxy; keep one"),
             Proxy(scheme, port) => {
                 proxy = links::proxy(line, scheme, port, report);
                 comments.push_str(&line.comment("[arti.channel] outbound_proxy"));
             }
-            // `effective_lines` handles `Noted`, and `links::tables` below handles `Source`.
-            Noted(_) | Source => {}
+            // `effective_lines`, `control::table` and `links::tables` handle these.
+            Noted(_) | Control(_) | Source => {}
         }
     }
     let sources =
@@ -216,7 +266,8 @@ pub(super) fn convert(lines: &[&TorrcLine], report: &mut TorrcReport) -> String 
     let tables = links::tables(proxy, sources, &mut comments, report);
     let omitted = lines.iter().filter(|line| line.option.and_then(rule).is_none());
     comments.push_str(&omitted_comment(&omitted.map(|line| printable(&line.name)).collect()));
-    comments + &single_onion_table(&single_onion, report) + &tables
+    let text = comments + &single_onion_table(&single_onion, report) + &tables;
+    TorrcProcess { has_control_port: control.is_some(), text: text + &control.unwrap_or_default() }
 }
 
 /// For each option that is converted or refused, returns the lines that take effect in tor: those
@@ -226,8 +277,8 @@ fn effective_lines<'lines>(
     lines: &[&'lines TorrcLine],
     comments: &mut String,
     report: &mut TorrcReport,
-) -> BTreeMap<&'static str, Vec<&'lines TorrcLine>> {
-    let mut effective = BTreeMap::<_, Vec<_>>::new();
+) -> EffectiveLines<'lines> {
+    let mut effective = EffectiveLines::new();
     for &line in lines {
         let Some((option, rule)) = line.option.zip(line.option.and_then(rule)) else { continue };
         match (rule, rule.kind(), line.value.as_str()) {
