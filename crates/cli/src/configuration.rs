@@ -24,17 +24,18 @@ pub(crate) fn from_run_args(args: &RunArgs) -> Result<FullConfig, Vec<String>> {
 
 /// Loads the files of `--config` and `--onionbalance`; returns `None` if neither is given. If both
 /// are given, OnionBalance's file supplies the services, and the other file the remaining settings.
+/// From then on this process trusts the group of `trusted_group`.
 pub(crate) fn from_files(
     config: Option<&Path>,
     onionbalance: Option<&Path>,
 ) -> Option<Result<FullConfig, ConfigError>> {
-    match (onionbalance, config) {
-        (Some(file), base) => {
-            Some(OnionBalance::load(file).and_then(|parsed| parsed.into_full_config(base, None)))
+    let loaded = match onionbalance {
+        Some(file) => {
+            OnionBalance::load(file).and_then(|parsed| parsed.into_full_config(config, None))
         }
-        (None, Some(file)) => Some(FullConfig::load(file)),
-        (None, None) => None,
-    }
+        None => FullConfig::load(config?),
+    };
+    Some(loaded.inspect(FullConfig::trust_group))
 }
 
 /// Splits an error's text into its lines, one for each mistake.

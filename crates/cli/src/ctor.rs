@@ -48,6 +48,7 @@ fn execute(args: &GenerateArgs, out: &mut impl Write) -> Result<(), (u8, Vec<Str
     let config = match &args.config {
         Some(file) => {
             let full = FullConfig::load(file).map_err(|error| config_error(error_lines(&error)))?;
+            full.trust_group();
             supported_config(full)
         }
         None => {

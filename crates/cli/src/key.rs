@@ -18,7 +18,7 @@ use anyhow::Context;
 use rustbalance_config::import::AUTHORIZED_CLIENTS;
 use rustbalance_types::bounded_file::read_text;
 use rustbalance_types::clock::rfc3339;
-use rustbalance_types::secret;
+use rustbalance_types::{secret, trusted_group};
 use rustbalance_vault::authorized_clients::AuthorizedClients;
 use rustbalance_vault::config::Unlock;
 use rustbalance_vault::sealed::{self, Opener, Passphrase, SealTo};
@@ -40,6 +40,9 @@ use crate::passphrase;
 pub(crate) fn run(args: &KeyArgs) -> ExitCode {
     let mut out = std::io::stdout().lock();
     let mut err = std::io::stderr().lock();
+    if let Some(group) = args.trusted_group {
+        trusted_group::set(group);
+    }
     match execute(&args.command, &args.opening, &mut out, &mut err) {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {

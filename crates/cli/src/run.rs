@@ -70,6 +70,7 @@ fn serve(
     };
     drop(blocked_signals);
     let config = configuration::from_run_args(args).map_err(Failure::Config)?;
+    config.trust_group();
     logging::check(&config.log).map_err(|error| Failure::Config(vec![error]))?;
     check_predecessor(args, &config).map_err(|error| Failure::Config(vec![error]))?;
     logging::init(&config.log).map_err(Failure::Failed)?;

@@ -50,6 +50,8 @@ pub struct ConfigExtension {
     pub control: ControlKeys,
     /// The file with a further token for `/metrics`, which several processes can share.
     pub metrics_token_file: Option<PathBuf>,
+    /// The ID of the group that may share the state and the keys.
+    pub(crate) trusted_group: Option<u32>,
     /// The key `added_services_max`. `None` means the default; see
     /// [`ConfigExtension::added_services_max`].
     pub(crate) added_services_max: Option<usize>,
@@ -158,6 +160,15 @@ impl FullConfig {
     pub fn single_onion(&self) -> Option<&SingleOnion> {
         let fallback = self.extension.single_onion.as_ref();
         self.config.single_onion().or(fallback.filter(|_| self.services.is_empty()))
+    }
+
+    /// Makes this process trust the group of `trusted_group`, if that key is set. Call this before
+    /// the state or a key is read, and not at a reload.
+    #[doc(hidden)]
+    pub fn trust_group(&self) {
+        if let Some(group) = self.extension.trusted_group {
+            rustbalance_types::trusted_group::set(group);
+        }
     }
 
     /// The settings of `[defence]`.

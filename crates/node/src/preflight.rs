@@ -179,6 +179,7 @@ pub(crate) fn check(
     start_kind: StartKind,
     unlocker: &Unlocker,
 ) -> (Vec<StartProblem>, Option<CheckedInputs>) {
+    config.trust_group();
     let mut problems = Problems::default();
     let arti = problems.add_all("arti", check_arti(config));
     problems.add_all("backend", check_handlers(config, handlers));

@@ -15,11 +15,13 @@
 //! each of them.
 
 mod authorities;
+mod permissions;
 pub(crate) mod queues;
 
 use std::path::{Path, PathBuf};
 
 use arti_client::TorClientConfig;
+use rustbalance_types::trusted_group;
 use tor_basic_utils::ByteQty;
 use tor_chanmgr::{ChannelConfig, ChannelConfigBuilder, ProxyProtocol};
 use tor_config::load::ResolutionResults;
@@ -64,9 +66,10 @@ pub enum ArtiSettingsError {
     /// Other users can change the directory where arti will keep its state.
     #[error(
         "state_dir {}: {}; other users must not be able to change it or a directory above it; \
-         correct the permissions, or choose another directory with --state-dir or state_dir",
+         correct the permissions, or choose another directory with --state-dir or state_dir{}",
         .path.display(),
-        report(.source)
+        permissions::describe(.source),
+        permissions::advice(.source)
     )]
     Exposed {
         /// The state directory.
@@ -251,7 +254,11 @@ impl ArtiSettings {
     /// # Errors
     /// [`ArtiSettingsError::Exposed`].
     pub fn check_state_dir(&self, state_dir: &Path) -> Result<(), ArtiSettingsError> {
-        match self.config.fs_mistrust().verifier().require_directory().check(state_dir) {
+        let checked = match trusted_group::get() {
+            Some(group) => permissions::check_path(state_dir, group),
+            None => self.config.fs_mistrust().verifier().require_directory().check(state_dir),
+        };
+        match checked {
             Ok(()) | Err(fs_mistrust::Error::NotFound(_)) => Ok(()),
             Err(source) => Err(ArtiSettingsError::Exposed { path: state_dir.to_owned(), source }),
         }
@@ -315,6 +322,7 @@ fn put_defaults(table: &mut toml::Table, state_dir: &Path) {
     };
     put_default(table, &["storage", "state_dir"], literal(&arti_dir.join("state")));
     put_default(table, &["storage", "cache_dir"], literal(&arti_dir.join("cache")));
+    permissions::put_defaults(table);
     put_default(table, &["vanguards", "mode"], "full".into());
     // While the network is down the process should wait, so allow practically unlimited attempts.
     let attempts = i64::from(limits::DIRECTORY_ATTEMPTS_MAX).into();

@@ -9,6 +9,7 @@
 //! | the log | [`log_book`], [`redact`], [`repeats`], [`lost_lines`] |
 //! | stored state | [`state_dir`], [`whole_file`], [`file_version`], [`disk_space`] |
 //! | other files, secrets | [`bounded_file`], [`no_follow`], [`socket_file`], [`secret`] |
+//! | permissions in containers | [`trusted_group`], [`mounts`] |
 //! | time | [`clock`], [`timers`] |
 
 pub mod allowance;
@@ -22,6 +23,7 @@ pub mod histogram;
 pub mod limits;
 pub mod log_book;
 pub mod lost_lines;
+pub mod mounts;
 pub mod name32;
 pub mod no_follow;
 pub mod overload;
@@ -37,4 +39,5 @@ pub mod stream;
 #[cfg(feature = "testing")]
 pub mod testing;
 pub mod timers;
+pub mod trusted_group;
 pub mod whole_file;

@@ -1,5 +1,6 @@
 //! Checks, creates and locks the state directory. It must belong to our user, be closed to other
-//! users, and have a format that this release knows. Its main files:
+//! users, and have a format that this release knows; a [`trusted_group`] may share it. Its main
+//! files:
 //!
 //! | file | content |
 //! |---|---|
@@ -20,7 +21,7 @@ use std::time::{Duration, Instant};
 use nix::unistd::{AccessFlags, access};
 
 use crate::disk_space::{DiskSpace, is_lack_of_room};
-use crate::{no_follow, whole_file};
+use crate::{mounts, no_follow, trusted_group, whole_file};
 
 /// The pause between two attempts to take a lock that another process is releasing.
 const LOCK_POLL: Duration = Duration::from_millis(20);
@@ -54,7 +55,10 @@ pub enum StateDirError {
         path: PathBuf,
     },
     /// Others can read or write it.
-    #[error("state_dir {path} is open to other users (mode {mode:03o}); run: chmod 700 {path}")]
+    #[error(
+        "state_dir {path} is open to other users (mode {mode:03o}); {fix}",
+        path = .path.display(), fix = mode_fix(.path, *.mode)
+    )]
     Open {
         /// The path.
         path: PathBuf,
@@ -113,8 +117,37 @@ fn owner_fix(path: &Path, owner: u32, our_uid: u32) -> String {
             "run this as that user, as in `sudo -u '#{owner}' rustbalance ...`, or name another \
              state_dir"
         ),
-        _ => format!("run: chown {our_uid} {}; or name another state_dir", path.display()),
+        _ if is_new_volume(path) => volume_fix(path),
+        _ => format!(
+            "run: chown -R {our_uid} {}; or name another state_dir{}",
+            path.display(),
+            trusted_group::advice(path)
+        ),
     }
+}
+
+/// Returns the advice for a directory that has this `mode`, with rights for other users.
+fn mode_fix(path: &Path, mode: u32) -> String {
+    let is_ours = path.metadata().is_ok_and(|found| found.uid() == nix::unistd::geteuid().as_raw());
+    if !is_ours && is_new_volume(path) {
+        return volume_fix(path);
+    }
+    let other_way = if mode & 0o007 == 0 { trusted_group::advice(path) } else { String::new() };
+    format!("run: chmod 700 {}{other_way}", path.display())
+}
+
+/// Whether `path` is a mount point that has no state yet, and in which this user may make files.
+fn is_new_volume(path: &Path) -> bool {
+    let is_writable = access(path, AccessFlags::W_OK | AccessFlags::X_OK).is_ok();
+    is_writable && mounts::is_mount_point(path) && !path.join("format").exists()
+}
+
+/// Returns the advice for the root of a volume, whose owner and mode the platform has chosen.
+fn volume_fix(path: &Path) -> String {
+    format!(
+        "it is the root of a volume, so name {} as state_dir",
+        path.join("rustbalance").display()
+    )
 }
 
 /// Returns the message for a directory whose file `format` has the text `found`.
@@ -160,12 +193,15 @@ impl StateDir {
             return Err(StateDirError::NotADirectory { path: path.to_owned() });
         }
         let us = nix::unistd::geteuid().as_raw();
-        if metadata.uid() != us {
+        // Root would leave files that the group's users cannot open.
+        let is_shared =
+            us != 0 && trusted_group::has(&metadata) && metadata.mode() & 0o070 == 0o070;
+        if metadata.uid() != us && !is_shared {
             let path = path.to_owned();
             return Err(StateDirError::Owner { path, owner: metadata.uid(), us });
         }
         let mode = metadata.mode() & 0o777;
-        if mode & 0o077 != 0 {
+        if trusted_group::untrusted_mode(&metadata) & 0o077 != 0 {
             return Err(StateDirError::Open { path: path.to_owned(), mode });
         }
         check_files(path)
@@ -189,6 +225,8 @@ impl StateDir {
         Self::check(path)?;
         let state_dir = StateDir { path: path.to_owned(), lock: open_lock(path)? };
         state_dir.lock()?;
+        trusted_group::adopt_arti_files(&path.join("arti"))
+            .map_err(|(file, source)| io("take over", &file)(source))?;
         let format = path.join("format");
         if !format.metadata().is_ok_and(|file| file.len() > 0) {
             match whole_file::replace(&format, format!("{FORMAT}\n").as_bytes()) {
@@ -348,7 +386,7 @@ mod tests {
         let path = std::path::Path::new("/var/lib/rustbalance");
         let to_root = owner_fix(path, 33, 0);
         assert!(to_root.contains("sudo -u '#33'") && !to_root.contains("chown"), "{to_root}");
-        assert!(owner_fix(path, 33, 1000).contains("chown 1000 /var/lib/rustbalance"));
+        assert!(owner_fix(path, 33, 1000).contains("chown -R 1000 /var/lib/rustbalance"));
     }
 
     #[test]

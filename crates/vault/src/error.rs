@@ -5,7 +5,13 @@
 //! without it. A *sealed* file is encrypted with `age`, either with a passphrase or to public keys
 //! (*recipients*), whose secret keys are called *identities*.
 
+mod advice;
+
 use std::path::{Path, PathBuf};
+
+use fs_mistrust::anon_home::PathExt as _;
+
+use self::advice::advice;
 
 /// Why the contents of a file are not a valid master key.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -297,9 +303,13 @@ fn new_key_command(path: &Path, nearest: &Path) -> String {
     }
 }
 
-/// Returns the message of `error`, followed by the messages of its causes.
+/// Returns the message of `error`, followed by the messages of its causes. It has the real path,
+/// of which `error` would write a part as `${HOME}`.
 fn with_causes(error: &fs_mistrust::Error) -> String {
     let mut text = error.to_string();
+    if let Some(path) = error.path() {
+        text = text.replace(&path.anonymize_home().to_string(), &path.display().to_string());
+    }
     let mut cause = std::error::Error::source(error);
     while let Some(error) = cause {
         text.push_str(": ");
@@ -307,45 +317,4 @@ fn with_causes(error: &fs_mistrust::Error) -> String {
         cause = error.source();
     }
     text
-}
-
-/// Returns advice on how to correct the owner or the permissions that `refusal` objects to. `us` is
-/// the effective user ID of this process.
-fn advice(refusal: &fs_mistrust::Error, us: u32) -> String {
-    use fs_mistrust::Error::{BadOwner, BadPermission};
-    match refusal {
-        BadPermission(at, mode, _) if !at.is_dir() => {
-            format!(
-                "others may read or write it (mode {mode:04o}); run `chmod 600 {}`",
-                at.display()
-            )
-        }
-        BadPermission(at, ..) if is_sticky(at) => format!(
-            "everybody may make files in {}; put the key into a directory that is its owner's \
-             alone",
-            at.display()
-        ),
-        BadPermission(at, ..) => {
-            format!("others may replace the key there; run `chmod go-w {}`", at.display())
-        }
-        // Root usually runs this for another user's service, which a `chown` would lock out.
-        BadOwner(at, owner) if us == 0 => format!(
-            "{} belongs to user {owner}, who may change the key; if the service runs as that user, \
-             run this as that user too, as in `sudo -u '#{owner}' rustbalance ...`, else put the \
-             key where root alone may write",
-            at.display()
-        ),
-        BadOwner(at, owner) => format!(
-            "{at} belongs to user {owner}, who is neither us (user {us}) nor root and may change \
-             the key; run `chown {us} {at}` as root, or run this as user {owner}",
-            at = at.display()
-        ),
-        _ => "put the key where only this user and root may write".to_owned(),
-    }
-}
-
-/// Whether this is a directory with a sticky bit, like /tmp.
-fn is_sticky(directory: &Path) -> bool {
-    use std::os::unix::fs::MetadataExt as _;
-    directory.metadata().is_ok_and(|metadata| metadata.mode() & 0o1000 != 0)
 }

@@ -1,16 +1,18 @@
 //! Reads, creates and wipes files that hold keys, for the rest of the vault and for the `key` and
 //! `vault` commands.
 //!
-//! A file is read only if no other user can read or replace it. A new file is written completely or
-//! not at all. A *sealed* file is one that is encrypted with `age`.
+//! A file is read only if no other user can read or replace it, apart from a [`trusted_group`]. A
+//! new file is written completely or not at all. A *sealed* file is one that is encrypted with
+//! `age`.
 
 use std::fs::{DirBuilder, File, Metadata, OpenOptions};
 use std::io::{self, Read, Write};
 use std::os::unix::fs::{DirBuilderExt, MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 
-use fs_mistrust::Mistrust;
-use rustbalance_types::{no_follow, secret, whole_file};
+use fs_mistrust::Error::{BadOwner, BadPermission};
+use fs_mistrust::{Mistrust, TrustedGroup, Verifier};
+use rustbalance_types::{no_follow, secret, trusted_group, whole_file};
 use zeroize::Zeroizing;
 
 use crate::error::KeyError;
@@ -210,7 +212,19 @@ fn parent(path: &Path) -> PathBuf {
 /// others cannot write to it. No environment variable switches the rules off.
 fn mistrust() -> Result<Mistrust, fs_mistrust::Error> {
     let us = nix::unistd::geteuid().as_raw();
-    Mistrust::builder().ignore_environment().trust_user(us).trust_no_group_id().build()
+    let group = trusted_group::get().map_or(TrustedGroup::None, TrustedGroup::Id);
+    Mistrust::builder().ignore_environment().trust_user(us).trust_group(group).build()
+}
+
+/// Returns the first objection of `verifier` to `path` that the trusted group does not explain.
+fn verify(verifier: Verifier<'_>, path: &Path) -> Result<(), fs_mistrust::Error> {
+    let Err(all) = verifier.all_errors().check(path) else { return Ok(()) };
+    let refusal = all.errors().find(|error| match error {
+        BadOwner(step, _) => !trusted_group::allows_owner(step, path),
+        BadPermission(step, ..) => !trusted_group::allows_volume(step, path),
+        _ => true,
+    });
+    refusal.cloned().map_or(Ok(()), Err)
 }
 
 /// Returns what protects the file at `path`, which is open as `file`, or an error if nothing does.
@@ -235,7 +249,7 @@ fn check_protection(
 /// Check that the permissions of the file and of its whole path keep other users out.
 fn check_permissions(path: &Path, metadata: &Metadata) -> Result<(), fs_mistrust::Error> {
     let mistrust = mistrust()?;
-    mistrust.verifier().require_file().check(path)?;
+    verify(mistrust.verifier().require_file(), path)?;
     // Others must not be able to write to the file's own directory, even if it has the sticky bit:
     // they could have created the file first.
     check_directory(&mistrust, &parent(path))?;
@@ -255,5 +269,5 @@ fn check_permissions(path: &Path, metadata: &Metadata) -> Result<(), fs_mistrust
 
 /// Refuse a directory if others can replace a file in it, or a directory on the path to it.
 fn check_directory(mistrust: &Mistrust, directory: &Path) -> Result<(), fs_mistrust::Error> {
-    mistrust.verifier().require_directory().permit_readable().check(directory)
+    verify(mistrust.verifier().require_directory().permit_readable(), directory)
 }

@@ -16,12 +16,13 @@ use std::path::{Component, Path, PathBuf};
 use std::{fmt, io};
 
 use nix::sys::statfs::{FsType, TMPFS_MAGIC, fstatfs, statfs};
+use rustbalance_types::{mounts, trusted_group};
 
 /// `RAMFS_MAGIC` of linux/magic.h.
 const RAMFS_MAGIC: FsType = FsType(0x8584_58f6);
 
 /// Where Docker and Podman put secrets.
-const DOCKER_SECRETS: &str = "/run/secrets";
+pub(crate) const DOCKER_SECRETS: &str = "/run/secrets";
 
 /// The write permission bits of group and others.
 const OTHERS_WRITE: u32 = 0o022;
@@ -36,7 +37,8 @@ pub enum FileProtection {
     Permissions,
     /// systemd: a credential of this unit, below `$CREDENTIALS_DIRECTORY`, in memory.
     SystemdCredential,
-    /// Kubernetes: a secret's volume, which is a tmpfs of its own in this container.
+    /// Kubernetes: a secret's volume, which is a tmpfs of its own in this container, or a part of
+    /// one (`subPath`).
     KubernetesSecret,
     /// Docker or Podman: a secret below `/run/secrets`, on a tmpfs of this container.
     DockerSecret,
@@ -103,6 +105,8 @@ pub(crate) struct Facts {
     pub(crate) run_device: Option<u64>,
     /// The Kubernetes volume, if the path leads through the symbolic links of one.
     pub(crate) volume: Option<Volume>,
+    /// Whether the file's mount is a part of a Kubernetes volume, as `subPath` makes it.
+    pub(crate) is_sub_path: bool,
     /// Whether every directory above `directory` (or above the volume's root, if there is a volume)
     /// belongs to root or this user, and others can change none of them.
     pub(crate) ancestors_are_safe: bool,
@@ -152,6 +156,13 @@ pub(crate) fn decide(facts: &Facts) -> Result<FileProtection, Option<&'static st
             Err(Some("a Kubernetes secret is on a tmpfs of its own that only root changes"))
         };
     }
+    if facts.is_sub_path {
+        return if is_file_safe && file.in_memory && protects_entries(&facts.directory) {
+            Ok(FileProtection::KubernetesSecret)
+        } else {
+            Err(Some("a Kubernetes secret is on a tmpfs, at a path that only root changes"))
+        };
+    }
     if let Some(run_device) = facts.run_device {
         let is_own_mount = file.device != run_device && file.in_memory;
         return if is_file_safe && is_own_mount && protects_entries(&facts.directory) {
@@ -196,6 +207,7 @@ pub(crate) fn inspect(
         is_credential: credentials_dir.is_some_and(|dir| dir == directory),
         run_device,
         volume: volume.map(|(_, volume)| volume),
+        is_sub_path: mounts::root_of(&real).is_some_and(|root| is_in_time_directory(&root)),
         ancestors_are_safe: ancestors_are_safe(&secret_root, our_user)?,
     })
 }
@@ -223,18 +235,25 @@ fn is_in_memory(kind: FsType) -> bool {
     [TMPFS_MAGIC, RAMFS_MAGIC].contains(&kind)
 }
 
+/// Whether `path`, from the root of its file system, leads into the `..TIME` of a [`Volume`].
+fn is_in_time_directory(path: &str) -> bool {
+    path.strip_prefix("/..").is_some_and(|time| time.starts_with(|c: char| c.is_ascii_digit()))
+}
+
 /// The directory that a path is in; for `/`, itself.
 fn parent(path: &Path) -> PathBuf {
     path.parent().unwrap_or(path).to_owned()
 }
 
 /// Whether every directory above `directory` belongs to root or to the user `our_user`, and either
-/// has the sticky bit or cannot be written by others.
+/// has the sticky bit or cannot be written by others. The trusted group does not count as others.
 fn ancestors_are_safe(directory: &Path, our_user: u32) -> io::Result<bool> {
     for above in directory.ancestors().skip(1) {
         let metadata = above.metadata()?;
-        let trusted = [0, our_user].contains(&metadata.uid());
-        if !trusted || (metadata.mode() & OTHERS_WRITE != 0 && metadata.mode() & STICKY == 0) {
+        let trusted = [0, our_user].contains(&metadata.uid()) || trusted_group::has(&metadata);
+        let mode = trusted_group::untrusted_mode(&metadata);
+        let is_safe = trusted && (mode & OTHERS_WRITE == 0 || mode & STICKY != 0);
+        if !is_safe && !trusted_group::is_volume(above) {
             return Ok(false);
         }
     }

@@ -32,6 +32,10 @@ pub(crate) struct KeyArgs {
     #[command(flatten)]
     pub opening: OpeningArgs,
 
+    /// The number of a group that may share the files, as trusted_group in a configuration
+    #[arg(long, value_name = "GID", global = true)]
+    pub trusted_group: Option<u32>,
+
     /// What to do with a key.
     #[command(subcommand)]
     pub command: KeySubcommand,

@@ -81,7 +81,7 @@ impl Released for ReleasedKeyArgs {
     }
 
     fn into_current(self) -> KeyArgs {
-        KeyArgs { opening: self.opening, command: self.command.into_current() }
+        KeyArgs { opening: self.opening, trusted_group: None, command: self.command.into_current() }
     }
 }
 

@@ -66,20 +66,20 @@ pub(super) fn choose(args: &ProbeArgs) -> Result<ProbeRoute, TargetError> {
     Ok(standalone(config))
 }
 
-/// Loads `--config` if it has no key but `state_dir` and `[arti]`.
+/// Loads `--config` if it has no key but `state_dir`, `trusted_group` and `[arti]`.
 fn load_probe_file(target: &Target) -> Result<Option<Config>, TargetError> {
     let (Some(file), None) = (&target.config, &target.onionbalance) else { return Ok(None) };
     // The loader of a service's configuration reports a file that cannot be read or parsed.
     let text = bounded_file::read_regular_text(file, limits::CONFIG_FILE_BYTES_MAX as u64);
     let Ok(text) = text else { return Ok(None) };
-    let is_probe_file = text
-        .parse::<toml::Table>()
-        .is_ok_and(|table| table.keys().all(|key| key == "state_dir" || key == "arti"));
+    let is_probe_file = text.parse::<toml::Table>().is_ok_and(|table| {
+        table.keys().all(|key| ["state_dir", "trusted_group", "arti"].contains(&&**key))
+    });
     if !is_probe_file {
         return Ok(None);
     }
     let loaded = FullConfig::from_text(&format!("{text}{PLACEHOLDER_SERVICE}"), file);
-    Ok(Some(loaded.map_err(TargetError::of_configuration)?.config))
+    Ok(Some(loaded.inspect(FullConfig::trust_group).map_err(TargetError::of_configuration)?.config))
 }
 
 /// Loads `--config` and `--onionbalance` as `run` does; `None` if neither is given.

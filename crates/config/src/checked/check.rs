@@ -56,6 +56,7 @@ pub(super) fn check(
         Some(entry) => checker.path(entry),
         None => place::default_state_dir(),
     };
+    checker.extension.trusted_group = check_trusted_group(&raw, &mut checker);
     let drain = checker.within(raw.drain_s(), 0..=DRAIN_SECONDS_MAX);
     checker.extension.drain_serves_new =
         raw.drain_serves_new.as_ref().is_some_and(|entry| entry.value);
@@ -115,6 +116,11 @@ pub(super) fn check(
         warnings,
     };
     Some(FullConfig { config, extension: checker.extension })
+}
+
+/// Checks `trusted_group`. To the kernel, the highest number means "no group".
+fn check_trusted_group(raw: &RawConfig, checker: &mut Checker<'_>) -> Option<u32> {
+    raw.trusted_group.as_ref().map(|entry| checker.number(Some(entry), 0..=u32::MAX - 1, 0))
 }
 
 /// Copy `[defence]` and `[single_onion]` to each service. If there is no service, keep them in

@@ -46,6 +46,13 @@ table! {
             "\"/var/lib/rustbalance\"",
         ), Start, |config| config.state_dir.as_path();
 
+        /// The number of a group that may share the state directory and the keys, as with
+        /// Kubernetes' `fsGroup`. Every user of that group can take the onion address.
+        ///
+        /// See [A trusted group](docs/keys.md#a-trusted-group).
+        trusted_group: Number = unset("no group", "65532"), Restart,
+            |config| config.extension.trusted_group;
+
         /// Seconds for which open streams are served after SIGTERM or an upgrade, 0 to 3600. 30
         /// leaves room below the 90 seconds after which systemd kills.
         ///

@@ -31,6 +31,7 @@ fn facts(file: u32, directory: u32) -> Facts {
         is_credential: false,
         run_device: None,
         volume: None,
+        is_sub_path: false,
         ancestors_are_safe: true,
     }
 }
@@ -53,6 +54,10 @@ fn kubernetes() -> Facts {
     Facts { volume: Some(volume), ..facts(0o644, 0o755) }
 }
 
+fn sub_path() -> Facts {
+    Facts { is_sub_path: true, ..facts(0o644, 0o755) }
+}
+
 /// Facts, changed.
 fn with(mut facts: Facts, change: impl FnOnce(&mut Facts)) -> Facts {
     change(&mut facts);
@@ -69,6 +74,7 @@ fn what_each_platform_mounts_is_taken_by_its_name() {
     assert_eq!(decide(&credential()), Ok(FileProtection::SystemdCredential));
     assert_eq!(decide(&docker()), Ok(FileProtection::DockerSecret));
     assert_eq!(decide(&kubernetes()), Ok(FileProtection::KubernetesSecret));
+    assert_eq!(decide(&sub_path()), Ok(FileProtection::KubernetesSecret));
     // Modes in use, and fsGroup with its set-group bit.
     for mode in [0o400, 0o440, 0o444] {
         assert!(decide(&with(kubernetes(), |facts| facts.file.mode = mode)).is_ok());
@@ -87,7 +93,7 @@ fn what_each_platform_mounts_is_taken_by_its_name() {
 /// they can change.
 #[test]
 fn one_fact_less_and_it_is_refused() {
-    for platform in [credential, docker, kubernetes] {
+    for platform in [credential, docker, kubernetes, sub_path] {
         let refused = |change: fn(&mut Facts)| {
             let facts = with(platform(), change);
             assert!(matches!(decide(&facts), Err(Some(_))), "{facts:?}");
@@ -109,6 +115,7 @@ fn one_fact_less_and_it_is_refused() {
     refused(with(docker(), |facts| facts.run_device = Some(TMPFS)));
     refused(with(docker(), |facts| facts.directory.mode = 0o777));
     refused(with(docker(), |facts| facts.directory.owner = 4321));
+    refused(with(sub_path(), |facts| facts.directory.mode = 0o777));
     refused(volume(|volume| volume.above.device = TMPFS));
     refused(volume(|volume| volume.root.in_memory = false));
     refused(volume(|volume| volume.root.mode = 0o777));

@@ -14,7 +14,7 @@ use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use rand::RngExt as _;
 use rustbalance_types::secret::SecretBytes;
-use rustbalance_types::whole_file;
+use rustbalance_types::{trusted_group, whole_file};
 use subtle::ConstantTimeEq as _;
 use zeroize::Zeroizing;
 
@@ -119,8 +119,9 @@ impl Token {
             }
             opened => opened.map_err(failed)?,
         };
-        let mode = file.metadata().map_err(failed)?.permissions().mode() & 0o777;
-        if mode & refused_bits != 0 {
+        let metadata = file.metadata().map_err(failed)?;
+        if trusted_group::untrusted_mode(&metadata) & refused_bits != 0 {
+            let mode = metadata.permissions().mode() & 0o777;
             return Err(TokenError::Open { path: path.to_owned(), mode });
         }
         let mut text = Zeroizing::new(String::new());
