@@ -16,6 +16,8 @@ mod classic;
 mod clients;
 #[path = "end_to_end/cluster.rs"]
 mod cluster;
+#[path = "end_to_end/containers.rs"]
+mod containers;
 #[path = "end_to_end/control_keys.rs"]
 mod control_keys;
 #[path = "end_to_end/control_port.rs"]

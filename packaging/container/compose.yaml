@@ -4,7 +4,7 @@
 #   docker compose up --detach --wait                          # ready when clients can come
 #   docker compose exec onion rustbalance key show /data/rustbalance/main.key
 #
-# docs/install.md explains each part.
+# Keep rustbalance.toml beside this file. docs/install.md explains each part.
 
 name: onion
 
@@ -52,18 +52,5 @@ volumes:
 
 configs:
   rustbalance:
-    content: |
-      drain_s = 30
-
-      [turbo]
-      # One for each CPU that this container may use.
-      instances = 2
-
-      [[service]]
-      name = "main"
-
-      [[service.port]]
-      virtual = 80
-      backends = ["web:80"]
-      # Docker answers this name itself.
-      allow_hostnames = ["web"]
+    # A file is mounted. Compose would copy a `content` into the container, which is read-only.
+    file: ./rustbalance.toml

@@ -1,8 +1,8 @@
-# An onion service in front of nginx, for Kubernetes:
+# An onion service in front of nginx, for Kubernetes' restricted policy:
 #
 #   kubectl apply --filename kubernetes.yaml
 #   kubectl --namespace onion rollout status deployment/onion --timeout 10m
-#   kubectl --namespace onion exec deployment/onion -- rustbalance key show /data/rustbalance/main.key
+#   kubectl --namespace onion exec deployment/onion -- rustbalance status
 #
 # Name your registry's image in it first. docs/install.md explains each part.
 
@@ -10,6 +10,8 @@ apiVersion: v1
 kind: Namespace
 metadata:
   name: onion
+  labels:
+    pod-security.kubernetes.io/enforce: restricted
 ---
 apiVersion: v1
 kind: ConfigMap
@@ -18,6 +20,8 @@ metadata:
   namespace: onion
 data:
   rustbalance.toml: |
+    # The fsGroup below. Every user of this group who reaches the volume can take the address.
+    trusted_group = 65532
     drain_s = 30
 
     [turbo]
@@ -69,30 +73,10 @@ spec:
       terminationGracePeriodSeconds: 45
       securityContext:
         runAsNonRoot: true
-        runAsUser: 65532
-        runAsGroup: 65532
+        # On OpenShift, remove this line, and write the namespace's group as trusted_group.
+        fsGroup: 65532
         seccompProfile:
           type: RuntimeDefault
-      # No fsGroup: it opens the volume to a group, and RustBalance keeps no keys there. This makes a
-      # directory that is RustBalance's alone.
-      initContainers:
-        - name: directory
-          image: busybox:stable
-          command:
-            - sh
-            - -c
-            - chmod 755 /data && mkdir -p /data/rustbalance && chown 65532:65532 /data/rustbalance &&
-              chmod 700 /data/rustbalance
-          securityContext:
-            runAsNonRoot: false
-            runAsUser: 0
-            allowPrivilegeEscalation: false
-            capabilities:
-              drop: [ALL]
-              add: [CHOWN, DAC_OVERRIDE, FOWNER]
-          volumeMounts:
-            - name: state
-              mountPath: /data
       containers:
         - name: rustbalance
           image: registry.example/rustbalance:0.2.0
@@ -152,12 +136,20 @@ spec:
         app: web
     spec:
       automountServiceAccountToken: false
+      securityContext:
+        runAsNonRoot: true
+        seccompProfile:
+          type: RuntimeDefault
       containers:
         - name: nginx
-          image: nginx:stable
+          image: nginxinc/nginx-unprivileged:stable
+          securityContext:
+            allowPrivilegeEscalation: false
+            capabilities:
+              drop: [ALL]
           ports:
             - name: http
-              containerPort: 80
+              containerPort: 8080
 ---
 apiVersion: v1
 kind: Service

@@ -136,8 +136,8 @@ fn the_image_serves_a_page_as_docker_runs_it() {
             lab.arti_toml()
         )
     };
-    let told = |key: &str| {
-        let text = format!("[[service]]\nname = \"main\"\n{}", config(key));
+    let told = |top: &str, key: &str| {
+        let text = format!("{top}\n[[service]]\nname = \"main\"\n{}", config(key));
         image.write("etc/rustbalance/rustbalance.toml", &text);
         image.run(&["check", "--explain", "--config", "/etc/rustbalance/rustbalance.toml"])
     };
@@ -146,13 +146,13 @@ fn the_image_serves_a_page_as_docker_runs_it() {
         [(0, "0777", false), (0, "2775", false), (0, "1777", true), (65532, "0700", true)]
     {
         image.volume(owner, mode);
-        let (code, said) = told("");
+        let (code, said) = told("", "");
         assert_eq!(code, Some(if taken { 0 } else { 78 }), "{owner} {mode}: {said}");
     }
-    // As the init container of kubernetes.yaml leaves it.
-    image.prepared_volume();
+    // As in kubernetes.yaml, on an emptyDir.
+    image.volume(0, "2777");
     for (key, guard) in [("secrets", "Docker:"), ("onion", "Kubernetes:")] {
-        let (code, said) = told(&format!("key = \"/run/{key}/main.key\""));
+        let (code, said) = told("trusted_group = 65532", &format!("key = \"/run/{key}/main.key\""));
         assert!(code == Some(0) && said.contains(guard), "{said}");
     }
     let (_, said) = image.run(&["doctor"]);

@@ -3,6 +3,7 @@
 mod added;
 mod bad_input;
 mod commands;
+mod containers;
 mod control_port;
 mod cpus;
 mod csr;

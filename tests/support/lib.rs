@@ -19,6 +19,7 @@ pub mod named;
 pub mod nodes;
 pub mod offline;
 pub mod over;
+pub mod pod;
 pub mod program;
 pub mod python;
 pub mod recovery;

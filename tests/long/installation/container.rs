@@ -6,6 +6,7 @@ use std::process::Command;
 use serde_json::Value;
 
 use super::{file, released};
+use support::pod::block;
 use support::python::programs;
 
 /// Validators from PyPI, which have the schemas of Compose and Kubernetes in them.
@@ -32,6 +33,7 @@ fn the_examples_for_containers_follow_their_schemas() {
     for (name, key) in [
         ("compose.yaml", "stop_grace_period"),
         ("kubernetes.yaml", "terminationGracePeriodSeconds"),
+        ("kubernetes-cluster.yaml", "terminationGracePeriodSeconds"),
     ] {
         let text = file(&format!("packaging/container/{name}"));
         let (valid, said) = validated(&validators, name, &text);
@@ -41,27 +43,27 @@ fn the_examples_for_containers_follow_their_schemas() {
     }
 }
 
-/// The block of text below a key of a YAML file, without its indentation.
-fn block(yaml: &str, key: &str) -> String {
-    let (_, rest) = yaml.split_once(&format!("{key}: |\n")).expect("the key is there");
-    let indented = rest.len() - rest.trim_start_matches(' ').len();
-    let lines = rest.lines().take_while(|line| {
-        line.trim().is_empty() || line.len() - line.trim_start().len() >= indented
-    });
-    lines.map(|line| format!("{}\n", line.get(indented..).unwrap_or_default())).collect()
-}
-
 #[test]
 fn the_examples_have_a_right_configuration_and_stop_later_than_it_drains() {
     for (name, key, patience) in [
-        ("compose.yaml", "content", "stop_grace_period: "),
-        ("kubernetes.yaml", "rustbalance.toml", "terminationGracePeriodSeconds: "),
+        ("compose.yaml", None, "stop_grace_period: "),
+        ("kubernetes.yaml", Some("rustbalance.toml"), "terminationGracePeriodSeconds: "),
+        ("kubernetes-cluster.yaml", Some("onion-0.toml"), "terminationGracePeriodSeconds: "),
     ] {
         let example = file(&format!("packaging/container/{name}"));
         let dir = tempfile::tempdir().expect("a temporary directory can be made");
         let path = dir.path().join("rustbalance.toml");
-        std::fs::write(&path, block(&example, key)).expect("it is writable");
-        let config = rustbalance_config::Config::load(&path);
+        let text = match key {
+            Some(key) => block(&example, key),
+            None => {
+                // Compose cannot copy a `content` into a read-only container.
+                assert!(example.contains("read_only: true") && !example.contains("content:"));
+                assert!(example.contains("file: ./rustbalance.toml"));
+                file("packaging/container/rustbalance.toml")
+            }
+        };
+        std::fs::write(&path, text).expect("it is writable");
+        let config = rustbalance_config::FullConfig::load(&path);
         let config = config.unwrap_or_else(|error| panic!("{name}: {error}"));
         let (_, seconds) = example.split_once(patience).expect("it has one");
         let seconds: String = seconds.chars().take_while(char::is_ascii_digit).collect();

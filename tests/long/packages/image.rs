@@ -110,17 +110,6 @@ impl Image {
         run(Command::new("bash").args(["-c", &make]).current_dir(self.dir.path()));
     }
 
-    /// A new volume, open to everybody, after the init container of `kubernetes.yaml`.
-    pub fn prepared_volume(&self) {
-        self.volume(0, "0777");
-        let example = include_str!("../../../packaging/container/kubernetes.yaml");
-        let (_, rest) = example.split_once("            - -c\n            - ").expect("it has one");
-        let (command, _) = rest.split_once("          securityContext").expect("it follows");
-        let volume = self.dir.path().join("volume").display().to_string();
-        let command = command.replace('\n', " ").replace("/data", &volume);
-        run(Command::new("sh").args(["-c", &command]));
-    }
-
     /// The command that runs the image's binary.
     fn command(&self, arguments: &[&str]) -> Command {
         let mut command = Command::new("unshare");
