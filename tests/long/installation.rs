@@ -43,6 +43,31 @@ fn released(ending: &str) -> PathBuf {
 }
 
 #[test]
+fn the_package_has_the_alert_rules_the_grafana_dashboard_and_the_manual() {
+    let dir = tempfile::tempdir().expect("a temporary directory can be made");
+    let unpacked =
+        Command::new("dpkg-deb").arg("--extract").arg(released(".deb")).arg(dir.path()).status();
+    assert!(unpacked.expect("there is dpkg-deb").success());
+    for (source, packed) in [
+        ("packaging/monitoring/rustbalance.rules.yml", "examples/rustbalance.rules.yml"),
+        ("packaging/monitoring/grafana.json", "examples/grafana.json"),
+        ("docs", "manual"),
+    ] {
+        let mut diff = Command::new("diff");
+        diff.args(["--recursive", "--brief"])
+            .arg(Path::new(env!("CARGO_MANIFEST_DIR")).join(source));
+        let said = diff.arg(dir.path().join("usr/share/doc/rustbalance").join(packed)).output();
+        let said = said.expect("there is diff");
+        assert!(said.status.success(), "{said:?}");
+    }
+    // The page on upgrades replaces the program that the package's unit runs.
+    let unit = dir.path().join("usr/lib/systemd/system/rustbalance.service");
+    let unit = std::fs::read_to_string(unit).expect("it is in the package");
+    assert!(unit.contains("\nExecStart=/usr/bin/rustbalance "), "{unit}");
+    assert!(file("docs/operating.md").contains("install -m 0755 rustbalance /usr/bin/rustbalance"));
+}
+
+#[test]
 fn lintian_finds_no_error_in_the_package() {
     let said = Command::new("lintian")
         .args(["--fail-on", "error,warning", "--allow-root", "--no-cfg"])
