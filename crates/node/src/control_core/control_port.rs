@@ -14,6 +14,7 @@ use rustbalance_components::command::RunCommand;
 use rustbalance_config::full::{ControlAddress, ControlKeys};
 use rustbalance_runtime as runtime;
 use rustbalance_runtime::net::next_connection;
+use rustbalance_torcontrol::limits::CONTROL_CONNECTIONS_MAX;
 use rustbalance_torcontrol::{ControlEvent, ControlSecrets, ControlServer};
 use rustbalance_types::log_book::LogBook;
 use rustbalance_types::repeats::Repeats;
@@ -31,9 +32,9 @@ use crate::limits;
 struct Connections {
     server: Arc<ControlServer<ControlledProcess>>,
     secrets: Arc<ControlSecrets>,
-    /// Takes the paused connections. It has at most one message for each open connection, and
+    /// Takes the paused connections. It has room for every open connection, and
     /// closes when the last connection has ended or paused.
-    paused: mpsc::UnboundedSender<PassedConnection>,
+    paused: mpsc::Sender<PassedConnection>,
 }
 
 /// Serve the control port, if one is configured, once `holds_state_dir` is true. `keys` is the
@@ -50,7 +51,7 @@ pub(super) async fn serve(
     let mut command = process.components.command.clone();
     let Some(address) = &keys.listen else { return std::future::pending().await };
     let server = Arc::new(ControlServer::new(process));
-    let (paused, paused_connections) = mpsc::unbounded_channel();
+    let (paused, paused_connections) = mpsc::channel(CONTROL_CONNECTIONS_MAX);
     let mut events_since_start = is_upgrade.then(|| port.events.subscribe());
     // The waits in this function cannot fail: the control core holds the channels' senders.
     let _ = holds_state_dir.wait_for(|holds| *holds).await;
@@ -168,7 +169,7 @@ impl Connections {
         let Some(state) = state else { return };
         match stream.as_fd().try_clone_to_owned() {
             // Fails if the new process takes no connection.
-            Ok(socket) => drop(self.paused.send(PassedConnection { socket, state })),
+            Ok(socket) => drop(self.paused.try_send(PassedConnection { socket, state })),
             Err(error) => tracing::warn!("a connection of the control port cannot pass: {error}"),
         }
     }

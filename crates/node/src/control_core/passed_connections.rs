@@ -27,7 +27,7 @@ pub(super) struct PassedConnection {
 /// Send each of `connections` to the new process, until no connection is left to pause.
 pub(super) async fn send_all(
     new_process: UnixStream,
-    mut connections: mpsc::UnboundedReceiver<PassedConnection>,
+    mut connections: mpsc::Receiver<PassedConnection>,
 ) -> io::Result<()> {
     let time_max = Duration::from_secs(limits::CONTROL_PASS_SECONDS_MAX);
     new_process.set_nonblocking(false)?;

@@ -2,7 +2,7 @@
 //! or epoll driver) moves no bytes for such a socket; it only reports when the socket is ready.
 
 use std::io;
-use std::os::fd::{AsFd, AsRawFd, BorrowedFd, OwnedFd};
+use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use std::sync::{Arc, Mutex};
 use std::task::{Context, Poll};
 
