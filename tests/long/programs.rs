@@ -1,6 +1,6 @@
 //! Real programs, unchanged, on the control port. Each runs with C tor first, which shows that the
-//! test uses it rightly, and then with RustBalance: at its start, after a reload and after an
-//! upgrade. The programs get no address outside of loopback and the lab.
+//! test uses it correctly. Then it has to work with RustBalance: at its start, after a reload and
+//! after an upgrade. The programs are given no address outside of loopback and the lab.
 
 mod bine;
 mod litecoind;

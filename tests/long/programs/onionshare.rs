@@ -10,6 +10,8 @@ use support::python;
 use super::publisher::{Process, Publisher, visitor};
 use super::{Program, Setting, prove};
 
+const PACKAGES: [&str; 2] = ["onionshare-cli==2.7", "stem==1.8.1"];
+
 const CONTENT: &str = "the shared file\n";
 
 #[test]
@@ -19,7 +21,7 @@ fn onionshare_from_debian_shares_a_file_through_a_reload_and_an_upgrade() {
 
 #[test]
 fn onionshare_from_pypi_shares_a_file_through_a_reload_and_an_upgrade() {
-    let Some(programs) = python::programs("onionshare", &["onionshare-cli==2.7"]) else { return };
+    let Some(programs) = python::programs("onionshare", &PACKAGES) else { return };
     prove(|setting| start(setting, &programs));
 }
 

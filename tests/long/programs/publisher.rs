@@ -1,5 +1,6 @@
 //! A program that publishes an onion service, and the C tor client that visits that service.
 
+use std::os::unix::process::ExitStatusExt as _;
 use std::process::{Child, Command};
 
 use nix::sys::signal::{Signal, kill};
@@ -60,7 +61,10 @@ impl<V: Fn() -> anyhow::Result<()>> Program for Publisher<V> {
         let Process { child, log } = &mut self.process;
         kill(process(child.id().into()), Signal::SIGINT).expect("it is our child");
         match wait_until("it ends", SECONDS_MAX, || child.try_wait().expect("it is our child")) {
-            Ok(status) if status.success() => Ok(()),
+            // Tahoe-LAFS shuts down, and then sends the signal to itself.
+            Ok(status) if status.success() || status.signal() == Some(Signal::SIGINT as i32) => {
+                Ok(())
+            }
             other => Err(format!("{other:?}\n{}", log.text())),
         }
     }

@@ -11,7 +11,8 @@ use support::python;
 use super::publisher::{Process, Publisher, visitor};
 use super::{Program, Setting, prove, run};
 
-const PACKAGES: [&str; 1] = ["tahoe-lafs[tor]==1.20.0"];
+const PACKAGES: [&str; 4] =
+    ["tahoe-lafs[tor]==1.20.0", "txtorcon==26.6.0", "foolscap==24.9.0", "twisted==26.10.0"];
 
 #[test]
 fn tahoe_lafs_offers_storage_through_a_reload_and_an_upgrade() {
