@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::io::{BufRead as _, BufReader, Write as _};
 use std::path::Path;
 use std::process::{Child, Stdio};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use rustbalance_lab::client::{Stream, fresh_user};
 use rustbalance_lab::{Client, Lab, free_port, wait_until};
@@ -174,8 +174,11 @@ fn a_stream_outlives_its_service_whose_files_do_not_show_the_address() {
 
     assert_eq!(controller.ask(&format!("DEL_ONION {id}")), "250 OK\r\n");
     assert!(open().is_none(), "the open circuit takes no new stream");
-    std::thread::sleep(Duration::from_secs(4));
-    assert!(echoes(&mut stream, 5000), "{}", service.log());
+    let removed_at = Instant::now();
+    // Four times `drain_s`.
+    while removed_at.elapsed() < Duration::from_secs(4) {
+        assert!(echoes(&mut stream, 5000), "{}", service.log());
+    }
     drop(stream);
     let is_erased = || directories().is_empty().then_some(());
     wait_until("the service ends with its stream", 60, is_erased).expect("it has drained");

@@ -56,11 +56,11 @@ pub struct AdoptedConnection {
     number: u64,
     method: LoginMethod,
     events: Option<Subscription>,
-    buffers: Buffers,
+    buffers: ConnectionBuffers,
 }
 
 /// The bytes of a connection that were not answered or not sent yet.
-struct Buffers {
+struct ConnectionBuffers {
     lines: LineBuffer,
     /// The reply that is being sent.
     reply: Zeroizing<Vec<u8>>,
@@ -68,15 +68,15 @@ struct Buffers {
 }
 
 /// Why the server has stopped answering a connection.
-enum Ending {
+enum ConnectionEnd {
     Closed,
     FailedLogin,
     Paused,
 }
 
-impl Buffers {
-    fn new() -> Buffers {
-        Buffers { lines: LineBuffer::new(), reply: Zeroizing::default(), sent_bytes: 0 }
+impl ConnectionBuffers {
+    fn new() -> ConnectionBuffers {
+        ConnectionBuffers { lines: LineBuffer::new(), reply: Zeroizing::default(), sent_bytes: 0 }
     }
 
     fn unsent(&self) -> &[u8] {
@@ -126,7 +126,7 @@ impl<P: Controlled> ControlServer<P> {
     ) -> Option<Zeroizing<Vec<u8>>> {
         let number = self.connections_total.fetch_add(1, Ordering::Relaxed);
         let session = ControlSession::new(&self.process, secrets, &self.owners, number);
-        self.run(slot, stream, session, Buffers::new()).await
+        self.run(slot, stream, session, ConnectionBuffers::new()).await
     }
 
     /// Pause every connection once it has logged in, and has finished the command that it is
@@ -139,7 +139,7 @@ impl<P: Controlled> ControlServer<P> {
     /// first gets those of the `missed` events that it wants. Returns `None` for a malformed state.
     pub fn adopt(&self, state: &[u8], missed: &[ControlEvent]) -> Option<AdoptedConnection> {
         let (session, unanswered, unsent) = PausedSession::decode(state)?;
-        let mut buffers = Buffers::new();
+        let mut buffers = ConnectionBuffers::new();
         buffers.lines.free_space().get_mut(..unanswered.len())?.copy_from_slice(unanswered);
         buffers.lines.mark_filled(unanswered.len());
         let is_wanted = |name: &&str| session.events.iter().any(|wanted| wanted == name);
@@ -186,17 +186,17 @@ impl<P: Controlled> ControlServer<P> {
         slot: ConnectionSlot,
         mut stream: impl AsyncRead + AsyncWrite + Unpin,
         mut session: ControlSession<'_, P>,
-        mut buffers: Buffers,
+        mut buffers: ConnectionBuffers,
     ) -> Option<Zeroizing<Vec<u8>>> {
         let ending = self.answer_lines(&mut session, &mut stream, &mut buffers).await;
-        if matches!(ending, Ending::Paused) {
+        if matches!(ending, ConnectionEnd::Paused) {
             let paused = session.to_paused()?;
             return Some(paused.encode(buffers.lines.unanswered(), buffers.unsent()));
         }
         // Fails if the controller has closed the connection.
         let _ = stream.shutdown().await;
         self.remove_services(&session).await;
-        if matches!(ending, Ending::FailedLogin) {
+        if matches!(ending, ConnectionEnd::FailedLogin) {
             if let Some(repeats) = self.failed_login_warning.say() {
                 tracing::warn!("a login at the control port has failed{repeats}");
             }
@@ -219,8 +219,8 @@ impl<P: Controlled> ControlServer<P> {
         &self,
         session: &mut ControlSession<'_, P>,
         stream: &mut (impl AsyncRead + AsyncWrite + Unpin),
-        buffers: &mut Buffers,
-    ) -> Ending {
+        buffers: &mut ConnectionBuffers,
+    ) -> ConnectionEnd {
         let login_deadline = Instant::now() + Duration::from_secs(CONTROL_LOGIN_SECONDS_MAX);
         // `Some` while the last reply is being sent.
         let mut ending = None;
@@ -231,8 +231,8 @@ impl<P: Controlled> ControlServer<P> {
                 && buffers.unsent().len() <= CONTROL_UNSENT_BYTES_MAX;
             let interrupted = async {
                 tokio::select! {
-                    () = sleep_until(login_deadline), if !is_logged_in => Ending::Closed,
-                    () = self.until_paused(), if can_pause => Ending::Paused,
+                    () = sleep_until(login_deadline), if !is_logged_in => ConnectionEnd::Closed,
+                    () = self.until_paused(), if can_pause => ConnectionEnd::Paused,
                     else => std::future::pending().await,
                 }
             };
@@ -253,7 +253,7 @@ impl<P: Controlled> ControlServer<P> {
                 return ending;
             }
             if can_pause && *self.is_paused.borrow() {
-                return Ending::Paused;
+                return ConnectionEnd::Paused;
             }
             let lines = &mut buffers.lines;
             let mut reply = if let Some(line) = lines.first_line() {
@@ -273,7 +273,7 @@ impl<P: Controlled> ControlServer<P> {
                     ending = interrupted => return ending,
                     event = self.next_event(session.events.as_mut()) => event.to_reply(),
                     read = stream.read(lines.free_space()) => {
-                        let Ok(count @ 1..) = read else { return Ending::Closed };
+                        let Ok(count @ 1..) = read else { return ConnectionEnd::Closed };
                         lines.mark_filled(count);
                         continue;
                     }
@@ -281,8 +281,8 @@ impl<P: Controlled> ControlServer<P> {
             };
             // 515 is the code of a failed login.
             ending = reply.closes_connection.then(|| match reply.text.starts_with("515") {
-                true => Ending::FailedLogin,
-                false => Ending::Closed,
+                true => ConnectionEnd::FailedLogin,
+                false => ConnectionEnd::Closed,
             });
             buffers.reply = Zeroizing::new(std::mem::take(&mut *reply.text).into_bytes());
         }

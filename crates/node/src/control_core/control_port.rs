@@ -29,7 +29,7 @@ use crate::limits;
 
 /// The state that the tasks of the connections share. Each task holds a copy.
 #[derive(Clone)]
-struct Connections {
+struct ControlConnections {
     server: Arc<ControlServer<ControlledProcess>>,
     secrets: Arc<ControlSecrets>,
     /// Takes the paused connections. It has room for every open connection, and
@@ -61,7 +61,7 @@ pub(super) async fn serve(
             let (listener, secrets) = open(address, &keys, is_upgrade).await;
             tracing::info!("the control port is at {address}");
             let (server, secrets) = (Arc::clone(&server), Arc::new(secrets));
-            let connections = Connections { server, secrets, paused: paused.clone() };
+            let connections = ControlConnections { server, secrets, paused: paused.clone() };
             if let Some(events) = events_since_start.take() {
                 runtime::spawn(connections.clone().inherit(port.old_process.replace(None), events));
             }
@@ -117,7 +117,7 @@ pub(super) async fn send_events(components: Components, log_book: Option<Arc<dyn
     }
 }
 
-impl Connections {
+impl ControlConnections {
     /// Serve each new connection in a task of its own, while the future is polled.
     async fn accept(self, listener: ControlListener) {
         let repeats = Repeats::new();
