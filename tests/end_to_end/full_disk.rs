@@ -61,7 +61,7 @@ fn a_start_on_a_full_disk_keeps_guards_and_counters_and_has_new_points() {
     let first_points = stored_points(&service);
 
     for (number, script) in
-        [":", "rm arti/cache/dir_blobs/*", "rm -r arti/cache"].iter().enumerate()
+        [":", "rm -f arti/cache/dir_blobs/*", "rm -r arti/cache"].iter().enumerate()
     {
         let revisions_before = revisions(&service);
         service.signal(Signal::SIGTERM);

@@ -36,6 +36,7 @@ fn follow_advice(place: &Place, command: impl Fn(&[&str]) -> Command, path: &str
     let run = answer(&mut command(&RUN));
     let line = run.err.lines().find(|line| line.contains(path) && line.contains(cause));
     let line = line.unwrap_or_else(|| panic!("{path}, {cause}: {run:?}"));
+    let line = line.trim_start_matches("rustbalance: ");
     assert!(run.code == 78 && check.err.contains(line), "{run:?}\n{check:?}");
     match line.split_once("; run: ") {
         Some((_, advice)) => shell(place, advice),
@@ -119,7 +120,8 @@ fn an_address_that_only_the_operator_can_mend_is_78() {
         answer(Command::new(&binary).args(arguments).current_dir(place.path("")).uid(OTHER_USER))
     };
     shell(&place, "mkdir -m 755 closed");
-    configure(&place, "hello = true", "[admin]\nsocket = \"closed/admin.sock\"");
+    let admin = format!("[admin]\nsocket = {:?}", place.path("closed/admin.sock"));
+    configure(&place, "hello = true", &admin);
     for said in [says(&CHECK), says(&RUN)] {
         assert!(said.code == 78 && said.err.contains("admin.sock: Permission denied"), "{said:?}");
     }
