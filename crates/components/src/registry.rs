@@ -433,7 +433,7 @@ impl ServiceRegistry {
             self.configure_clients(form);
             let older = self.newest_form_of(form).map(|older| Arc::clone(&older.service));
             let keys = Arc::clone(&form.keys.borrow());
-            form.service.inherit_points(older.as_deref(), &form.directory, form.mask, &keys);
+            form.service.inherit_masked_points(older.as_deref(), &form.directory, form.mask, &keys);
         }
         if !services.is_empty() {
             self.current.send_modify(|current| current.extend(services));

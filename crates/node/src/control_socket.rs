@@ -71,7 +71,7 @@ pub(crate) enum ControlPortError {
         "[control] group: cannot give a file to the group {0}: {1}; add RustBalance's user to the \
          group, allow `SystemCallFilter=@chown` in its systemd unit, and restart; or write \"auto\""
     )]
-    Group(u32, io::Error),
+    Group(u32, #[source] io::Error),
 }
 
 impl ControlListener {
@@ -209,7 +209,7 @@ fn ensure_cookie(file: &Path, group: Option<u32>, is_upgrade: bool) -> io::Resul
     let mut cookie = ControlCookie::random(file.to_owned());
     if is_upgrade && let Some(bytes) = read_private_cookie(file, group) {
         cookie.bytes = bytes;
-        return share(file, group, 0o640).map(|()| cookie);
+        return Ok(cookie);
     }
     // The file gets its name last, so a controller that waits for it can read it at once.
     let new = file.with_added_extension("new");
@@ -222,13 +222,17 @@ fn ensure_cookie(file: &Path, group: Option<u32>, is_upgrade: bool) -> io::Resul
     Ok(cookie)
 }
 
-/// Read the cookie from a file; `None` if another user could have written the file, or a user
-/// outside `group` could have read it.
+/// Read the cookie from a file; `None` unless this user alone can write the file, and exactly this
+/// user and `group` can read it. So a new group gets a new cookie: the old process would take a
+/// login with its own cookie for one of its own user.
 fn read_private_cookie(path: &Path, group: Option<u32>) -> Option<SecretBytes<COOKIE_BYTES>> {
     let mut file = no_follow::options().read(true).open(path).ok()?;
     let metadata = file.metadata().ok()?;
-    let forbidden = if group == Some(metadata.gid()) { 0o037 } else { 0o077 };
-    let is_private = metadata.uid() == geteuid().as_raw() && metadata.mode() & forbidden == 0;
+    let has_readers = match group {
+        Some(group) => metadata.gid() == group && metadata.mode() & 0o077 == 0o040,
+        None => metadata.mode() & 0o077 == 0,
+    };
+    let is_private = metadata.uid() == geteuid().as_raw() && has_readers;
     let mut bytes = SecretBytes::zeroed();
     (is_private && file.read_exact(bytes.expose_mut()).is_ok()).then_some(bytes)
 }
@@ -294,7 +298,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn an_upgrade_gives_both_files_to_the_group_and_replaces_a_cookie_of_a_former_group() {
+    async fn an_upgrade_gives_both_files_to_the_group_and_replaces_a_cookie_whose_readers_change() {
         let directory = tempfile::tempdir().expect("a temporary directory");
         let [socket, file] = ["control", "cookie"].map(|name| directory.path().join(name));
         let address = ControlAddress::Unix(socket.clone());
@@ -313,8 +317,9 @@ mod tests {
             std::fs::read(&file).expect("the cookie is written")
         };
         let group = Some(nix::unistd::getegid().as_raw());
-        let cookie = upgrade(None);
-        assert_eq!([upgrade(group), upgrade(group)], [cookie.clone(), cookie.clone()]);
+        let [private, cookie] = [upgrade(None), upgrade(group)];
+        assert_ne!(cookie, private);
+        assert_eq!(upgrade(group), cookie);
         assert_ne!(upgrade(None), cookie);
     }
 }

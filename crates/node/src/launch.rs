@@ -22,6 +22,7 @@ use rustbalance_proxy::handler::Handlers;
 use rustbalance_proxy::passed::{PassedSocket, PassedSockets};
 use rustbalance_runtime::{IoChoice, driver, memory, pinning};
 use rustbalance_tor::ArtiSettings;
+use rustbalance_types::disk_space::is_lack_of_room;
 use rustbalance_types::log_book::LogBook;
 use rustbalance_types::state_dir::{StateDir, StateDirError};
 use rustbalance_vault::unlock::{Found, Unlocker};
@@ -340,6 +341,9 @@ fn state_dir_error(error: &StateDirError) -> LaunchError {
     match error {
         // The lock's holder does not listen on the admin socket: it may be about to end.
         StateDirError::InUse { .. } | StateDirError::Full { .. } => {
+            LaunchError::Failed(error.to_string())
+        }
+        StateDirError::Io { source, .. } if is_lack_of_room(source) => {
             LaunchError::Failed(error.to_string())
         }
         _ => LaunchError::Config(vec![error.to_string()]),

@@ -85,11 +85,15 @@ fn check_and_run_refuse_a_group_that_the_process_cannot_give_a_file_to() {
         command.args(["--config", "rustbalance.toml"]).current_dir(place.path(""));
         command
     };
-    for name in ["check", "run"] {
+    // A unit may give the group to the service alone, so `check` only warns.
+    for (name, expected) in [("check", 0), ("run", 78)] {
         let mut process = Process::begin(&place, &mut run("--clear-groups", name));
         let code = process.end().code();
         let said = process.read("err");
-        assert!(code == Some(78) && said.contains("add RustBalance's user to the group"), "{said}");
+        assert!(
+            code == Some(expected) && said.contains("add RustBalance's user to the group"),
+            "{said}"
+        );
     }
     let mut process = Process::spawn(&place, run(&format!("--groups={GROUP}"), "run"));
     let cookie = process.wait_for("a cookie", |_| place.path("cookie").metadata().ok());

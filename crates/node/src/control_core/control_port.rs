@@ -58,14 +58,25 @@ pub(super) async fn serve(
     port.has_connections.send_replace(true);
     loop {
         let open_and_accept = async {
-            let (listener, secrets) = open(address, &keys, is_upgrade).await;
+            let mut connections_with = |secrets| {
+                let (server, secrets) = (Arc::clone(&server), Arc::new(secrets));
+                let connections = ControlConnections { server, secrets, paused: paused.clone() };
+                if let Some(events) = events_since_start.take() {
+                    let old_process = port.old_process.replace(None);
+                    runtime::spawn(connections.clone().inherit(old_process, events));
+                }
+                connections
+            };
+            let (listener, secrets) = match ControlListener::open(address, &keys, is_upgrade) {
+                Ok(opened) => opened,
+                Err(_) => {
+                    // The old process's connections have logged in, and need not wait for the port.
+                    connections_with(ControlSecrets { cookie: None, password: None });
+                    open(address, &keys, is_upgrade).await
+                }
+            };
             tracing::info!("the control port is at {address}");
-            let (server, secrets) = (Arc::clone(&server), Arc::new(secrets));
-            let connections = ControlConnections { server, secrets, paused: paused.clone() };
-            if let Some(events) = events_since_start.take() {
-                runtime::spawn(connections.clone().inherit(port.old_process.replace(None), events));
-            }
-            connections.accept(listener).await;
+            connections_with(secrets).accept(listener).await;
         };
         // Completes a moment after this process has released the port to a new process.
         let overlap_ended = async {

@@ -211,7 +211,7 @@ impl Revisions {
     }
 
     fn overwrite(&self) -> io::Result<()> {
-        let mut text = serde_json::to_vec(&self.highest)?;
+        let mut text = serde_json::to_vec(&toggle_mask(self.highest.clone(), self.mask))?;
         let file = no_follow::options().write(true).open(&self.path)?;
         let old_length = file.metadata()?.len();
         let old_bytes = usize::try_from(old_length).map_err(io::Error::other)?;
@@ -305,7 +305,8 @@ mod tests {
         let disk = SmallDisk::mount(1);
         let path = disk.path().join("revisions.json");
         let keys = [7, 8].map(|byte| HsBlindId::from([byte; 32]));
-        let mut revisions = Revisions::load(&path).expect("no file is an empty file");
+        let mask = FileMask::random();
+        let mut revisions = Revisions::load_masked(&path, mask).expect("no file is an empty file");
         revisions.next(keys[0], 100, 1);
         revisions.store().expect("there is room");
         disk.fill();
@@ -314,7 +315,7 @@ mod tests {
             assert_eq!(revisions.next(key, 900, 2), 900);
             revisions.store().expect_err("the disk is full");
             revisions.store_urgently().expect("the file's block has room");
-            let mut restarted = Revisions::load(&path).expect("the file is whole");
+            let mut restarted = Revisions::load_masked(&path, mask).expect("the file is whole");
             assert_eq!(restarted.next(key, 5, 3), 901);
         }
     }

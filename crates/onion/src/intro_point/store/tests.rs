@@ -421,12 +421,7 @@ fn the_forms_of_a_reload_share_their_points() {
     let old = machine.start();
     let new = machine.prepare();
     let there = old.publish(0);
-    new.service.inherit_points(
-        Some(&old.service),
-        &machine.state_dir,
-        crate::FileMask::default(),
-        &machine.keys,
-    );
+    new.service.inherit_points(Some(&old.service), &machine.state_dir, &machine.keys);
     let here = &new.claim_all()[0];
     here.end();
     assert_eq!([old.phase(), new.phase()], [FormPhase::Active, FormPhase::Preparing]);
