@@ -17,8 +17,10 @@ readonly PACKAGES_TO_RELEASE=(binutils dpkg-dev jq)
 readonly PACKAGES_OF_BROWSER=(chromium nodejs npm)
 # prometheus: for promtool, and 100 MB large. nftables keeps nodes apart.
 readonly PACKAGES_OF_LONG_TESTS=(valgrind prometheus nftables qemu-system-x86 mmdebstrap e2fsprogs socat)
-# Programs that the long tests run on the control port. nyx runs in tmux.
-readonly PACKAGES_OF_CONTROLLERS=(onionshare-cli litecoind nyx tmux golang-go golang-github-cretz-bine-dev)
+# Programs that the long tests run on the control port. nyx runs in tmux, and pip compiles parts of
+# Tahoe-LAFS.
+readonly PACKAGES_OF_CONTROLLERS=(onionshare-cli litecoind nyx tmux python3-dev golang-go
+    golang-github-cretz-bine-dev)
 readonly NEXTEST_VERSION=0.9.143
 
 # Debian keeps nginx and haproxy here, and not in everybody's PATH.
