@@ -43,6 +43,19 @@ struct TorrcListener<'lines> {
     is_for_group: bool,
 }
 
+/// Why a listener of tor's is left out.
+#[derive(Debug, thiserror::Error)]
+enum TorrcListenerError {
+    #[error("RustBalance needs a port, IP:PORT or unix:PATH here")]
+    Unreadable,
+    #[error("RustBalance cannot make a socket at this path")]
+    Path,
+    #[error("RustBalance has one control port")]
+    Further,
+    #[error("tor opens no such port without a login")]
+    NoLogin,
+}
+
 /// Builds the text of `[control]`, in which a comment before a key names its line of the torrc.
 struct ControlTable<'a, 'lines> {
     effective: &'a EffectiveLines<'lines>,
@@ -82,9 +95,9 @@ impl<'lines> ControlTable<'_, 'lines> {
         for line in [PORT, SOCKET].map(|option| self.lines(option)).concat() {
             let reason = match parse_listener(line, self.report) {
                 Ok(None) => continue,
-                Ok(Some(_)) if chosen.is_some() => "RustBalance has one control port",
+                Ok(Some(_)) if chosen.is_some() => TorrcListenerError::Further,
                 Ok(Some(listener)) if is_beyond_loopback(&listener.address) && !has_login => {
-                    "tor opens no such port without a login"
+                    TorrcListenerError::NoLogin
                 }
                 Ok(listener) => {
                     chosen = listener;
@@ -181,13 +194,11 @@ impl<'lines> ControlTable<'_, 'lines> {
 }
 
 /// Parses `ControlPort [ADDRESS:]PORT|unix:PATH|auto [FLAGS]` or `ControlSocket PATH [FLAGS]`.
-/// Returns `None` for port 0, which opens nothing, and an error with the reason why RustBalance
-/// cannot listen there.
+/// Returns `None` for port 0, which opens nothing.
 fn parse_listener<'lines>(
     line: &'lines TorrcLine,
     report: &mut TorrcReport,
-) -> Result<Option<TorrcListener<'lines>>, &'static str> {
-    const UNREADABLE: &str = "RustBalance needs a port, IP:PORT or unix:PATH here";
+) -> Result<Option<TorrcListener<'lines>>, TorrcListenerError> {
     let value = line.value.trim_ascii();
     // Only a quoted path may have a space, and no flag has a quote.
     let quoted_end = value.rfind('"').filter(|_| value.starts_with("unix:\"")).map(|at| at + 1);
@@ -197,17 +208,17 @@ fn parse_listener<'lines>(
         return Ok(None);
     }
     let address = if !is_printable_text(place) {
-        return Err(UNREADABLE);
+        return Err(TorrcListenerError::Unreadable);
     } else if line.is(SOCKET) || place.starts_with("unix:") {
         let text = format!("unix:{}", place.strip_prefix("unix:").unwrap_or(place));
         match parse_backend(&text, &std::env::current_dir().unwrap_or_default(), &[]) {
             Ok(BackendAddress::Unix(path)) if path.to_str().is_some_and(is_printable_text) => {
                 ControlAddress::Unix(path)
             }
-            _ => return Err("RustBalance cannot make a socket at this path"),
+            _ => return Err(TorrcListenerError::Path),
         }
     } else {
-        ControlAddress::Tcp(parse_tcp(place).ok_or(UNREADABLE)?)
+        ControlAddress::Tcp(parse_tcp(place).ok_or(TorrcListenerError::Unreadable)?)
     };
     let has_flag =
         |name: &str| flags.split_ascii_whitespace().any(|flag| flag.eq_ignore_ascii_case(name));
