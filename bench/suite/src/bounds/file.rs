@@ -1,5 +1,5 @@
 //! The file of bounds: a name and a limit on each line, `#` before a comment. Its tests hold
-//! `docs/performance.md` to this file and to the reports under `perf/runs`.
+//! `bench/README.md` to this file and to the reports under `perf/runs`.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -79,8 +79,11 @@ mod tests {
     use super::{Bound, Bounds, parse};
     use crate::bounds::{FILE, measured};
 
-    /// The page with the figures.
-    const PAGE: &str = "docs/performance.md";
+    /// The page with the bounds and the runs.
+    const PAGE: &str = "bench/README.md";
+
+    /// The manual's page with the main figures.
+    const MANUAL: &str = "docs/performance.md";
 
     /// The README's chart.
     const CHART: &str = "docs/pictures/figures.svg";
@@ -169,11 +172,11 @@ mod tests {
 
     #[test]
     fn the_figures_of_the_readme_are_those_of_the_page() {
-        let (readme, page) = (text("README.md"), text(PAGE));
+        let (readme, page) = (text("README.md"), text(MANUAL));
         let below = readme.split_once("\n## Figures").expect("the README has figures").1;
         let section = below.split_once("\n## ").expect("another section follows").0;
         for row in section.lines().filter(|line| line.starts_with('|')) {
-            assert!(page.lines().any(|line| line == row), "{PAGE} does not have {row}");
+            assert!(page.lines().any(|line| line == row), "{MANUAL} does not have {row}");
         }
     }
 
