@@ -41,7 +41,7 @@ fn a_torrc_with_only_a_control_port_becomes_the_table() {
     ] {
         let found = assert_read_as_by_tor(&place, &format!("{torrc}\n"));
         assert_eq!(Ok(found), format!("[control]\n{keys}").parse(), "{torrc}");
-        assert!(tables(&place, format!("{SERVICE}{torrc}\n")).contains_key("control"), "{torrc}");
+        assert_eq!(tables(&place, format!("{SERVICE}{torrc}\n")), tables(&place, SERVICE));
     }
 }
 
@@ -80,7 +80,8 @@ fn an_imported_control_port_serves_and_a_reload_takes_services_from_a_new_import
     let configure = |printed: &str| {
         place.configure(&format!("state_dir = \"state\"\n{printed}{NO_NETWORK}"));
     };
-    configure(&import(&place, &torrc).out);
+    let control = import(&place, &torrc).out;
+    configure(&control);
     let process = Process::start(&place);
     let address = format!("unix:{}", place.path("run/control").display());
     let mut controller = Controller::logged_in(&address, LOGIN);
@@ -94,7 +95,7 @@ fn an_imported_control_port_serves_and_a_reload_takes_services_from_a_new_import
     assert_eq!(controller.ask("SIGNAL RELOAD"), "250 OK\r\n");
     assert!(!serves(onion.trim()), "a reload reads no torrc");
     assert_eq!(place.rustbalance(&["key", "import", "site", "copy/master.key"]).code, 0);
-    configure(&printed);
+    configure(&(printed + &control));
     assert_eq!(controller.ask("SIGNAL RELOAD"), "250 OK\r\n");
     assert!(serves(onion.trim()) && serves(&added));
 }

@@ -110,7 +110,7 @@ fn a_proxy_and_a_source_address_are_carried_over() {
                  Socks5Proxy 127.0.0.1:9\nHashedControlPassword hunter2\nBridge hunter2\n";
     let said = import(&place, format!("{SERVICE}{lines}"));
     assert!(said.out.contains("[turbo]\nsource_addresses = [\"127.0.0.2\"]\n"), "{said:?}");
-    assert!(said.out.contains("there is no control port\n") && !said.out.contains("hunter2"));
+    assert!(said.out.contains("[control] hashed_password\n") && !said.out.contains("hunter2"));
     directory(&place, "etc");
     let checked = follow(&place, &said.out);
     assert_eq!(checked.code, 0, "{checked:?}");
@@ -214,4 +214,15 @@ fn a_dropped_option_that_changes_the_choice_of_relays_is_a_warning() {
     let harmless = "UseEntryGuards 1\nStrictNodes 0\nExitNodes {de}\n/ExitNodes\nSocksPort 0\n";
     let said = import(&place, format!("{SERVICE}{harmless}"));
     assert_eq!((said.code, said.err.as_str()), (0, ""));
+}
+
+#[test]
+fn a_control_port_stays_closed_and_its_table_is_named() {
+    let place = place();
+    for line in ["ControlPort 9051", "ControlSocket /run/tor/control"] {
+        let said = import(&place, format!("{SERVICE}{line}\nCookieAuthentication 1\n"));
+        let words = ["write [control] listen", "write [control] cookie_file"];
+        assert!(words.iter().all(|words| said.out.contains(words)), "{said:?}");
+        assert!(said.code == 0 && !said.out.contains("\n[control]"), "{said:?}");
+    }
 }

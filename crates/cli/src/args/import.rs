@@ -46,7 +46,7 @@ pub(crate) enum ImportSubcommand {
         #[arg(value_name = "CONFIG")]
         file: PathBuf,
     },
-    /// The onion services and the control port in a torrc of C tor
+    /// The onion services in a torrc of C tor, or its control port if it has none
     ///
     /// A comment says what became of each HiddenService line. An option that protects the services
     /// and cannot be carried over is an error. Run this as a user who may read each

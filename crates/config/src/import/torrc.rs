@@ -107,7 +107,7 @@ fn convert(
         report.warn(line, format_args!("left out by --without{}", omission_note(line)));
         rest.push_str(&line.comment("left out by --without"));
     }
-    let process = process::convert(&process_lines, &mut report);
+    let process = process::convert(&process_lines, !service_lines.is_empty(), &mut report);
     rest.push_str(&process.text);
     if !rest.is_empty() {
         text.push_str(&format!("\n{rest}"));

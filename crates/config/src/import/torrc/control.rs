@@ -63,6 +63,18 @@ struct ControlTable<'a, 'lines> {
     text: String,
 }
 
+/// Returns the comment for an option of a control port that is left to tor.
+pub(super) fn note(option: &str) -> &'static str {
+    match option {
+        PORT | SOCKET => {
+            "nothing: write [control] listen, if a program adds services or closes circuits"
+        }
+        COOKIE | COOKIE_FILE => "nothing: with a control port, write [control] cookie_file",
+        PASSWORD => "nothing: with a control port, copy the value to [control] hashed_password",
+        _ => "nothing: with a control port, write [control] group",
+    }
+}
+
 /// Returns the table `[control]`, or `None` if the torrc has no control port that can be carried
 /// over. `data_directory` is the last `DataDirectory` line.
 pub(super) fn table(

@@ -220,9 +220,15 @@ pub(super) struct TorrcProcess {
 }
 
 /// Converts the process-wide options. Records in `report` each option that makes the import fail.
-pub(super) fn convert(lines: &[&TorrcLine], report: &mut TorrcReport) -> TorrcProcess {
+///
+/// A torrc that `has_services` gets no control port: its tor may go on running, with that port.
+pub(super) fn convert(
+    lines: &[&TorrcLine],
+    has_services: bool,
+    report: &mut TorrcReport,
+) -> TorrcProcess {
     let mut comments = String::new();
-    let effective = effective_lines(lines, &mut comments, report);
+    let effective = effective_lines(lines, has_services, &mut comments, report);
     let data_directory = lines.iter().rfind(|line| line.is("DataDirectory")).copied();
     let control = control::table(&effective, data_directory, report);
     let mut proxy = None;
@@ -275,6 +281,7 @@ pub(super) fn convert(lines: &[&TorrcLine], report: &mut TorrcReport) -> TorrcPr
 /// skipped or whose rule is `Noted`.
 fn effective_lines<'lines>(
     lines: &[&'lines TorrcLine],
+    has_services: bool,
     comments: &mut String,
     report: &mut TorrcReport,
 ) -> EffectiveLines<'lines> {
@@ -283,6 +290,9 @@ fn effective_lines<'lines>(
         let Some((option, rule)) = line.option.zip(line.option.and_then(rule)) else { continue };
         match (rule, rule.kind(), line.value.as_str()) {
             (Noted(note), ..) => comments.push_str(&line.comment(note)),
+            (Control(_), ..) if has_services => {
+                comments.push_str(&line.comment(control::note(option)));
+            }
             (_, List, _) if line.clears => drop(effective.remove(option)),
             (_, List, "") => comments.push_str(&report.warn_no_value(line)),
             (_, List, _) => effective.entry(option).or_default().push(line),
