@@ -16,8 +16,8 @@ mod eviction;
 mod storage;
 
 use std::path::PathBuf;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, PoisonError};
 use std::time::{Duration, SystemTime};
 
 use rustbalance_policy::roulette::Level;
@@ -361,7 +361,7 @@ impl Membership {
             () = find_better_cluster(&self.host, node.member(), || self.endpoints()) => End::Merges,
         };
         self.stage.send_replace(MembershipStage::Gathering);
-        *storing_ended.lock().unwrap_or_else(PoisonError::into_inner) = true;
+        *storing_ended.lock() = true;
         store_at_end(&node, &self.state_dir);
         node.member().end().await;
         if self.is_leaving.swap(false, Ordering::Relaxed) && end == End::Removed {

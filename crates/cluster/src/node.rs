@@ -14,11 +14,12 @@ mod protections;
 mod selection;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use rustbalance_policy::roulette::failures::FailureTimers;
 use rustbalance_policy::roulette::{Rules, Scheduler};
+use rustbalance_types::sync::Mutex;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 
@@ -230,7 +231,7 @@ impl Node {
 
     /// Returns when the next publisher is due, and how often a publisher's term was cut short.
     pub fn turns(&self) -> (Option<SystemTime>, u64) {
-        let seen = *self.seen_publisher.lock().unwrap_or_else(PoisonError::into_inner);
+        let seen = *self.seen_publisher.lock();
         let next = seen.map(|seen| seen.wall_clock + self.waits.rotation);
         (next, seen.map_or(0, |seen| seen.takeovers))
     }
@@ -486,7 +487,7 @@ impl Node {
 
     /// Record the publish permit that is in the log, and count an early change of publisher.
     fn note_publisher(&self, token: FencingToken) {
-        let mut seen = self.seen_publisher.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut seen = self.seen_publisher.lock();
         if seen.is_some_and(|seen| seen.token == token) {
             return;
         }

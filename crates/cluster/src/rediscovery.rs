@@ -29,10 +29,11 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;
 use std::io;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::join_all;
+use rustbalance_types::sync::Mutex;
 use tokio::net::{TcpListener, TcpStream};
 
 use crate::access::{Access, Caller, access};
@@ -59,13 +60,13 @@ struct MovedAddresses(Arc<Mutex<BTreeMap<Name32, Vec<String>>>>);
 impl MovedAddresses {
     fn note(&self, machine: Name32, mut addresses: Vec<String>) {
         addresses.truncate(CLUSTER_ADDRESSES_MAX);
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).insert(machine, addresses);
+        self.0.lock().insert(machine, addresses);
     }
 
     /// Returns the endpoints at which to try a machine, in order. The stored addresses come first,
     /// because a report may be from an impostor that has a copy of the machine's key.
     fn endpoints(&self, stored: &PeerEndpoint) -> Vec<PeerEndpoint> {
-        let reported = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let reported = self.0.lock();
         let moved = reported.get(&stored.machine).cloned();
         let moved = moved.map(|addresses| PeerEndpoint { machine: stored.machine, addresses });
         [stored.clone()].into_iter().chain(moved).collect()

@@ -4,10 +4,11 @@
 //! A change is refused while the process is ending. It is also refused during the hand-over of an
 //! upgrade, because the new process that takes over has its own configuration.
 
+use std::sync::MutexGuard;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use rustbalance_onion::publish::revision::RevisionError;
+use rustbalance_types::sync::Mutex;
 use tokio::sync::watch;
 
 use crate::command::RunCommand;
@@ -74,7 +75,7 @@ impl ChangeLock {
     /// Take the lock, even while the process is ending or handing over. Waits for a change that is
     /// under way. No other thread changes a service until the guard is dropped.
     pub fn lock(&self) -> MutexGuard<'_, ()> {
-        self.one_at_a_time.lock().unwrap_or_else(PoisonError::into_inner)
+        self.one_at_a_time.lock()
     }
 
     /// Take the lock in order to change services.

@@ -12,7 +12,7 @@
 //! | selected | of a node: chosen by its cluster to have its points published |
 
 use std::collections::HashMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, MutexGuard, Weak};
 use std::time::{Duration, Instant, SystemTime};
 
 use rustbalance_admin::status::{HydraMode as Mode, HydraState, HydraStatus};
@@ -29,6 +29,7 @@ use rustbalance_types::clock::rfc3339;
 use rustbalance_types::repeats::Repeats;
 use rustbalance_types::role::Role;
 use rustbalance_types::stage::Stage;
+use rustbalance_types::sync::Mutex;
 use tokio::sync::watch;
 
 use crate::change_lock::ChangeLock;
@@ -100,7 +101,7 @@ impl Hydra {
     }
 
     fn lock(&self) -> MutexGuard<'_, ServiceWatches> {
-        self.services.lock().unwrap_or_else(PoisonError::into_inner)
+        self.services.lock()
     }
 
     /// Call `action` with a service's state, which is made on first use.

@@ -2,12 +2,13 @@
 
 use std::collections::HashMap;
 use std::io;
-use std::sync::{Arc, PoisonError, RwLock};
+use std::sync::Arc;
 
 use async_trait::async_trait;
 use rustbalance_runtime::{CoreId, current_core};
 use rustbalance_tor::OnionClient;
 use rustbalance_types::stream::{Apart, OnionStream, OpenOnion};
+use rustbalance_types::sync::RwLock;
 use tokio::sync::Notify;
 
 /// The Tor clients, by core. A core registers its client when it starts, and removes it when it
@@ -22,7 +23,7 @@ pub struct OnionClients {
 impl OnionClients {
     /// Register a core's client.
     pub fn register(&self, core: CoreId, client: OnionClient) {
-        let mut clients = self.clients.write().unwrap_or_else(PoisonError::into_inner);
+        let mut clients = self.clients.write();
         clients.insert(core, Arc::new(client));
         drop(clients);
         self.client_added.notify_waiters();
@@ -30,12 +31,12 @@ impl OnionClients {
 
     /// Remove a core's client.
     pub fn unregister(&self, core: CoreId) {
-        self.clients.write().unwrap_or_else(PoisonError::into_inner).remove(&core);
+        self.clients.write().remove(&core);
     }
 
     /// The calling core's client.
     fn current_client(&self) -> Option<Arc<OnionClient>> {
-        let clients = self.clients.read().unwrap_or_else(PoisonError::into_inner);
+        let clients = self.clients.read();
         current_core().and_then(|core| clients.get(&core).cloned())
     }
 }

@@ -13,8 +13,8 @@ pub mod testing;
 
 use std::collections::{BTreeSet, HashMap};
 use std::path::PathBuf;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
 
 use rustbalance_config::full::{ConfigExtension, ServiceExtension};
 use rustbalance_onion::config::RemoteConfig;
@@ -33,6 +33,7 @@ use rustbalance_proxy::handler::Handlers;
 use rustbalance_proxy::reach::Reach;
 use rustbalance_types::overload::Overload;
 use rustbalance_types::stream::OpenOnion;
+use rustbalance_types::sync::Mutex;
 use rustbalance_vault::ServiceKeys;
 use tokio::sync::watch;
 
@@ -214,7 +215,7 @@ impl ServiceShared {
 
     /// Take the control core's part of the service. Later calls return `None`.
     pub fn take_control_part(&self) -> Option<ControlPart> {
-        self.control_part.lock().unwrap_or_else(PoisonError::into_inner).take()
+        self.control_part.lock().take()
     }
 
     /// The service's name in configuration, log and status.
@@ -494,11 +495,12 @@ pub(crate) fn is_cluster_wide(service: &ServiceShared) -> bool {
 
 #[cfg(test)]
 mod tests {
+    use std::sync::Arc;
     use std::sync::atomic::{AtomicUsize, Ordering as Atomic};
-    use std::sync::{Arc, Mutex};
 
     use futures::FutureExt as _;
     use rustbalance_onion::publish::permit::Reason;
+    use rustbalance_types::sync::Mutex;
 
     use super::testing::{registry, service};
     use super::{RunCommand, ServiceRegistry};
@@ -558,7 +560,7 @@ mod tests {
         registry.add(vec![Arc::clone(&first)]);
         let (begun, ended) = (Mutex::new(Vec::new()), AtomicUsize::new(0));
         let mut tasks = Box::pin(registry.for_each(|form| {
-            begun.lock().expect("no panic").push(form.name().to_owned());
+            begun.lock().push(form.name().to_owned());
             async {
                 let form = form;
                 form.wait_until(RunCommand::Stop).await;
@@ -567,7 +569,7 @@ mod tests {
         }));
         let mut turn = |expected: &[&str], done: usize| {
             assert!((&mut tasks).now_or_never().is_none(), "it does not end");
-            assert_eq!(*begun.lock().expect("no panic"), expected);
+            assert_eq!(*begun.lock(), expected);
             assert_eq!(ended.load(Atomic::Relaxed), done);
         };
         turn(&["a"], 0);

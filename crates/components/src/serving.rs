@@ -16,7 +16,6 @@
 //! Another node of a cluster does not count: the question is whether *this* process serves.
 
 use std::collections::BTreeSet;
-use std::sync::PoisonError;
 use std::time::{Instant, SystemTime};
 
 use rustbalance_onion::publish::permit::Reason;
@@ -57,7 +56,7 @@ pub fn check(service: &ServiceShared, context: ServingContext<'_>) -> ServingSta
         faults.push(fault(ServingStep::Memory, FaultScope::All, cause));
     }
     let ports = ports.into_iter().map(|(port, _)| port).collect();
-    let mut state = service.serving.lock().unwrap_or_else(PoisonError::into_inner);
+    let mut state = service.serving.lock();
     state.note(faults, ports, Instant::now(), SystemTime::now());
     state.clone()
 }
@@ -65,7 +64,7 @@ pub fn check(service: &ServiceShared, context: ServingContext<'_>) -> ServingSta
 /// Returns the service's state at the last check.
 #[cfg(feature = "cluster")]
 pub(crate) fn last_state(service: &ServiceShared) -> ServingState {
-    service.serving.lock().unwrap_or_else(PoisonError::into_inner).clone()
+    service.serving.lock().clone()
 }
 
 /// Whether the step `directory` fails now. `publisher` is the service's own.

@@ -8,12 +8,13 @@
 //! same guards, so this module also holds this process's *share* of that limit.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, MutexGuard};
 
 use rustbalance_config::CircuitEngine;
 use rustbalance_runtime::CoreId;
 use rustbalance_tor::stack::CircuitPool;
 use rustbalance_tor::{ArtiSettings, GuardPlan, GuardShare, TorStack};
+use rustbalance_types::sync::Mutex;
 use tokio::sync::watch;
 
 /// One slot for each Tor stack.
@@ -108,7 +109,7 @@ impl Stacks {
     /// Lock the value of [`Self::share`]. A caller that changes it holds the lock until it has
     /// updated every stack, so a stack that starts meanwhile gets the newest value.
     pub fn lock_share(&self) -> MutexGuard<'_, Option<GuardShare>> {
-        self.share.lock().unwrap_or_else(PoisonError::into_inner)
+        self.share.lock()
     }
 
     /// Returns why no guard of stack `number` builds circuits; `None` if one does, or if the stack
@@ -120,7 +121,7 @@ impl Stacks {
     /// Sets the circuit pool of data core `number`, which owns the stack of that number; `None`
     /// when that core ends.
     pub fn set_owners_pool(&self, number: u16, pool: Option<CircuitPool>) {
-        let mut pools = self.owners_pools.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut pools = self.owners_pools.lock();
         match pool {
             Some(pool) => pools.insert(number, pool),
             None => pools.remove(&number),
@@ -131,7 +132,7 @@ impl Stacks {
     /// core's circuit pool.
     pub fn spare_pool(&self) -> Option<(CoreId, CircuitPool)> {
         self.guard_fault(0)?;
-        let pools = self.owners_pools.lock().unwrap_or_else(PoisonError::into_inner);
+        let pools = self.owners_pools.lock();
         let (number, pool) =
             pools.iter().find(|(number, _)| self.guard_fault(**number).is_none())?;
         Some((CoreId::data(*number), pool.clone()))

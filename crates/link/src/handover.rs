@@ -23,7 +23,7 @@ use std::io;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::os::fd::{AsFd as _, OwnedFd};
 use std::os::unix::net::UnixStream;
-use std::sync::{Arc, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use futures::channel::oneshot;
@@ -189,7 +189,7 @@ impl InheritedLinks {
 pub fn verify_inherited(stack: u16, mut dial: impl FnMut(InheritedLink)) {
     for (record, link) in shared_links().filter(|(record, _)| record.stack == stack) {
         // `unverified_relay` is set only on an inherited link that arti has not yet been given.
-        let relay = link.unverified_relay.lock().unwrap_or_else(PoisonError::into_inner).take();
+        let relay = link.unverified_relay.lock().take();
         let Some(relay) = relay else { continue };
         let replay = link.with_connection(|connection| {
             // The transcript is the recorded handshake. `age` is the time since it ended.
@@ -262,7 +262,7 @@ fn inherit(
     let stream = LinkStream::inherit(unix, offer.peer, offer.is_direct)?;
     let connection = LinkConnection::inherited(stream, tcp, &offer);
     let link = SharedLink::spawn(connection, lost);
-    *link.unverified_relay.lock().unwrap_or_else(PoisonError::into_inner) = Some(offer.relay);
+    *link.unverified_relay.lock() = Some(offer.relay);
     Ok(link)
 }
 

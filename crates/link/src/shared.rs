@@ -27,13 +27,14 @@ mod task;
 pub(crate) mod tests;
 
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, Weak};
+use std::sync::{Arc, MutexGuard, OnceLock, Weak};
 
 use crossbeam_queue::SegQueue;
 use futures::task::AtomicWaker;
 use rustbalance_runtime::first_hop::RelayIdentity;
 use rustbalance_runtime::link_stream::{DialHold, LinkStream};
 use rustbalance_runtime::{self as runtime, CoreId, link_record};
+use rustbalance_types::sync::Mutex;
 
 use self::budget::SendBudget;
 pub(crate) use self::connection::LinkConnection;
@@ -160,6 +161,6 @@ impl SharedLink {
     }
 
     fn connection(&self) -> MutexGuard<'_, Option<Box<LinkConnection>>> {
-        self.connection.lock().unwrap_or_else(PoisonError::into_inner)
+        self.connection.lock()
     }
 }

@@ -17,7 +17,7 @@ mod request;
 use std::hash::{BuildHasher as _, RandomState};
 use std::path::PathBuf;
 use std::sync::atomic::Ordering;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, MutexGuard};
 
 use rustbalance_components::change_lock::ChangeLock;
 use rustbalance_components::command::RunCommand;
@@ -27,6 +27,7 @@ use rustbalance_config::FullConfig;
 use rustbalance_config::full::ServiceExtension;
 use rustbalance_onion::FileMask;
 use rustbalance_proxy::handler::Handlers;
+use rustbalance_types::sync::Mutex;
 use rustbalance_vault::limits::CLIENTS_MAX;
 use rustbalance_vault::{MasterKey, OnionAddress, Protection, ServiceKeys};
 use serde::{Deserialize, Serialize};
@@ -85,7 +86,7 @@ pub(crate) struct CheckedService {
 }
 
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+    mutex.lock()
 }
 
 impl ServiceDefinition {

@@ -3,10 +3,10 @@
 //! [`crate::Progress`] read it.
 
 use std::sync::atomic::{AtomicU8, Ordering};
-use std::sync::{Mutex, PoisonError};
 use std::time::SystemTime;
 
 use rustbalance_tor::stack::BootstrapProgress;
+use rustbalance_types::sync::Mutex;
 use tokio::sync::watch;
 
 use crate::limits;
@@ -75,10 +75,10 @@ impl Bootstrap {
 
     /// Why the directory download is failing, and the time of the next attempt.
     pub(crate) fn trouble(&self) -> Option<(String, SystemTime)> {
-        self.trouble.lock().unwrap_or_else(PoisonError::into_inner).clone()
+        self.trouble.lock().clone()
     }
 
     fn set_trouble(&self, trouble: Option<(String, SystemTime)>) {
-        *self.trouble.lock().unwrap_or_else(PoisonError::into_inner) = trouble;
+        *self.trouble.lock() = trouble;
     }
 }

@@ -2,11 +2,12 @@
 //! `control_core::control_port` serves the port.
 
 use std::os::unix::net::UnixStream;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 use rustbalance_onion::publish::notice::{UploadNotice, UploadObserver, UploadStep};
 use rustbalance_torcontrol::limits::CONTROL_EVENTS_MAX;
 use rustbalance_torcontrol::{ControlEvent, UploadEvent, UploadStage};
+use rustbalance_types::sync::Mutex;
 use rustbalance_vault::OnionAddress;
 use tokio::sync::{broadcast, mpsc, oneshot, watch};
 
@@ -39,7 +40,7 @@ pub(crate) struct StreamSlot(Mutex<Option<UnixStream>>);
 
 impl StreamSlot {
     pub(crate) fn replace(&self, stream: Option<UnixStream>) -> Option<UnixStream> {
-        std::mem::replace(&mut *self.0.lock().unwrap_or_else(PoisonError::into_inner), stream)
+        std::mem::replace(&mut *self.0.lock(), stream)
     }
 }
 

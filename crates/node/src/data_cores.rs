@@ -7,12 +7,13 @@
 
 use std::collections::BTreeMap;
 use std::io;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, MutexGuard};
 use std::thread::JoinHandle;
 
 use rustbalance_components::turbo::{AddError, InstanceThreads};
 use rustbalance_host::cpus::Plan;
 use rustbalance_runtime::pinning;
+use rustbalance_types::sync::Mutex;
 
 use crate::data_core::DataCore;
 use crate::thread_slots::ThreadSlots;
@@ -69,7 +70,7 @@ impl DataCores {
     }
 
     fn threads(&self) -> MutexGuard<'_, BTreeMap<u16, JoinHandle<()>>> {
-        self.threads.lock().unwrap_or_else(PoisonError::into_inner)
+        self.threads.lock()
     }
 }
 

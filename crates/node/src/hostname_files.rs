@@ -6,11 +6,11 @@
 use std::collections::BTreeMap;
 use std::io;
 use std::path::Path;
-use std::sync::{Mutex, PoisonError};
 
 use rustbalance_components::command::RunCommand;
 use rustbalance_components::registry::ServiceRegistry;
 use rustbalance_config::full::ConfigExtension;
+use rustbalance_types::sync::Mutex;
 use rustbalance_types::{bounded_file, whole_file};
 
 use crate::limits::HOSTNAME_FILE_BYTES_MAX;
@@ -26,7 +26,7 @@ pub(crate) struct HostnameFiles {
 impl HostnameFiles {
     /// Returns the reason why this service's file could not be written, if the last attempt failed.
     pub(crate) fn error(&self, service: &str) -> Option<String> {
-        self.errors.lock().unwrap_or_else(PoisonError::into_inner).get(service).cloned()
+        self.errors.lock().get(service).cloned()
     }
 
     /// Write the file of every configured service, and record the errors.
@@ -45,7 +45,7 @@ impl HostnameFiles {
             }
             errors.insert(service.to_owned(), text);
         }
-        *self.errors.lock().unwrap_or_else(PoisonError::into_inner) = errors;
+        *self.errors.lock() = errors;
     }
 }
 

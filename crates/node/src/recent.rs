@@ -5,7 +5,7 @@
 //! data cores do no work for this.
 
 use std::collections::{BTreeMap, VecDeque};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use rustbalance_admin::status::questions::{backends_of, services_of};
@@ -13,6 +13,7 @@ use rustbalance_admin::status::recent::{instance_failures, service_failures};
 use rustbalance_admin::status::{BackendStatus, FullStatus, RecentStatus, ServiceStatus};
 use rustbalance_config::{DASHBOARD_SERVICE, DASHBOARD_SOCKET};
 use rustbalance_types::histogram::Percentiles;
+use rustbalance_types::sync::Mutex;
 
 use crate::limits::{RECENT_RATE_SECONDS_MIN, RECENT_SAMPLE_SECONDS, RECENT_SAMPLES_MAX};
 
@@ -60,7 +61,7 @@ impl RecentCounts {
     /// Sets `recent` in `status`, the recent times of its backends, and the rates of its links.
     pub(crate) fn add_figures(&self, status: &mut FullStatus, now: Instant) {
         let current = sample(status);
-        let samples = self.samples.lock().unwrap_or_else(PoisonError::into_inner);
+        let samples = self.samples.lock();
         let increase = increase_since(&current, samples.front().map(|(_, oldest)| oldest));
         let mut recent = summary(&increase);
         recent.seconds =
@@ -95,7 +96,7 @@ impl RecentCounts {
 
     fn note(&self, status: &FullStatus, now: Instant) {
         let current = sample(status);
-        let mut samples = self.samples.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut samples = self.samples.lock();
         if samples.len() >= RECENT_SAMPLES_MAX {
             samples.pop_front();
         }

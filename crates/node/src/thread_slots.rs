@@ -3,9 +3,10 @@
 //! again. Both happen under one lock, so that no instance is assigned to a thread that is ending.
 
 use std::collections::BTreeSet;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, MutexGuard};
 
 use rustbalance_onion::Instances;
+use rustbalance_types::sync::Mutex;
 
 /// One slot for each data core, taken while the core has a thread.
 pub(crate) struct ThreadSlots {
@@ -21,7 +22,7 @@ impl ThreadSlots {
     /// Lock the set of cores that have a thread. Hold the lock while adding an instance, and while
     /// starting or ending a thread.
     pub(crate) fn lock(&self) -> MutexGuard<'_, BTreeSet<u16>> {
-        self.cores_with_thread.lock().unwrap_or_else(PoisonError::into_inner)
+        self.cores_with_thread.lock()
     }
 
     /// Whether an instance is assigned to this core.

@@ -9,10 +9,11 @@ pub mod outages;
 mod rendezvous_uses;
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
-use std::sync::{Arc, Mutex, PoisonError};
 
+use rustbalance_types::sync::Mutex;
 use tor_linkspec::HasRelayIds;
 use tor_netdir::NetDir;
 
@@ -112,7 +113,7 @@ impl Defence {
     /// chosen more than `ratio` times as often as its consensus weight predicts. A `ratio` of 0
     /// turns the check off.
     pub(crate) fn note_point(&self, netdir: &NetDir, point: &impl HasRelayIds, ratio: u32) -> bool {
-        let uses = || self.rendezvous_uses.lock().unwrap_or_else(PoisonError::into_inner);
+        let uses = || self.rendezvous_uses.lock();
         let is_overused = ratio > 0 && uses().note(netdir, point, ratio);
         if is_overused {
             self.note(DefenceFinding::RendezvousPoint);

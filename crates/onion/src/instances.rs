@@ -26,10 +26,11 @@
 //! process never reuses a serial number.
 
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, MutexGuard, Weak};
 
 use rustbalance_types::overload::Overload;
 use rustbalance_types::role::Role;
+use rustbalance_types::sync::Mutex;
 use tokio::sync::watch;
 
 use crate::config::ServiceSettings;
@@ -195,7 +196,7 @@ impl Instances {
     }
 
     fn lock(&self) -> MutexGuard<'_, Vec<Weak<InstanceTable>>> {
-        self.tables.lock().unwrap_or_else(PoisonError::into_inner)
+        self.tables.lock()
     }
 
     fn find(&self, number: u16) -> Result<Arc<InstanceEntry>, InstancesError> {

@@ -9,14 +9,15 @@ pub mod replay;
 pub(crate) mod store;
 pub(crate) mod wear;
 
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Instant;
 
 use digest::Digest as _;
 use rand::{Rng as _, RngExt as _};
 use rustbalance_tor::circuits::{BuiltPointCircuit, CircuitError, PointCircuit};
 use rustbalance_types::secret::SecretBytes;
+use rustbalance_types::sync::Mutex;
 use tokio::sync::{Notify, watch};
 use tor_cell::relaycell::hs::est_intro::DosParams;
 use tor_cell::relaycell::msg::Introduce2;
@@ -136,17 +137,17 @@ impl PointKeys {
 
     /// Retires the point: it drops INTRODUCE2 from `end` on, unless an earlier end is set.
     pub(crate) fn end_by(&self, end: Instant) {
-        let mut ends_at = self.ends_at.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut ends_at = self.ends_at.lock();
         *ends_at = Some(ends_at.map_or(end, |previous| previous.min(end)));
     }
 
     pub(crate) fn is_retired(&self) -> bool {
-        self.ends_at.lock().unwrap_or_else(PoisonError::into_inner).is_some()
+        self.ends_at.lock().is_some()
     }
 
     /// Whether the point was retired, and the time given to [`Self::end_by`] has come.
     pub(crate) fn has_ended(&self, now: Instant) -> bool {
-        self.ends_at.lock().unwrap_or_else(PoisonError::into_inner).is_some_and(|end| end <= now)
+        self.ends_at.lock().is_some_and(|end| end <= now)
     }
 
     /// Counts an INTRODUCE2, and notifies `nearly_worn_out` or `worn_out` at their thresholds.

@@ -15,13 +15,14 @@
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, MutexGuard, Weak};
 use std::time::Duration;
 
 use rand::RngExt as _;
 use rustbalance_runtime::time;
 use rustbalance_tor::engine::Delivery;
 use rustbalance_types::overload::{ClosedFor, Shortage};
+use rustbalance_types::sync::Mutex;
 use tokio::sync::{Notify, Semaphore};
 
 use crate::limits;
@@ -185,7 +186,7 @@ impl OpenCircuit {
     /// Registers a stream, which counts as open until the returned value is dropped.
     pub(crate) fn open_flow(&self) -> Arc<Flow> {
         let flow = Arc::new(Flow::default());
-        let mut flows = self.flows.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut flows = self.flows.lock();
         // Remove ended streams only when the vector would otherwise grow.
         if flows.len() == flows.capacity() {
             flows.retain(|flow| flow.strong_count() > 0);
@@ -240,7 +241,7 @@ impl OpenCircuit {
 
     fn poll(&self, now_ms: u64) -> StreamActivity {
         let mut total = StreamActivity { queued_bytes: 0, stuck_bytes: 0, quiet_ms: u64::MAX };
-        let mut flows = self.flows.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut flows = self.flows.lock();
         flows.retain(|flow| {
             let Some(flow) = flow.upgrade() else { return false };
             let activity = flow.poll(now_ms);
@@ -347,7 +348,7 @@ impl Drop for ListedCircuit<'_> {
 
 impl OpenCircuits {
     fn lock(&self) -> MutexGuard<'_, BTreeMap<u32, Arc<OpenCircuit>>> {
-        self.by_serial.lock().unwrap_or_else(PoisonError::into_inner)
+        self.by_serial.lock()
     }
 
     /// Asks a circuit to close if it has one stream, and no cells of earlier streams under way.

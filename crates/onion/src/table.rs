@@ -29,12 +29,13 @@ mod relays;
 mod selection;
 
 use std::num::NonZeroU8;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, PoisonError, RwLock};
 use std::time::{Instant, SystemTime};
 
 use rustbalance_types::role::Role;
 use rustbalance_types::stream::CircuitId;
+use rustbalance_types::sync::{Mutex, RwLock};
 use tokio::sync::{Notify, watch};
 use tor_netdir::params::NetParameters;
 use tor_netdoc::doc::hsdesc::IntroPointDesc;
@@ -140,7 +141,7 @@ impl InstanceTable {
 
     /// The in-process instances, sorted by number.
     pub fn local_instances(&self) -> Arc<[Arc<LocalInstance>]> {
-        Arc::clone(&self.locals.read().unwrap_or_else(PoisonError::into_inner))
+        Arc::clone(&self.locals.read())
     }
 
     pub(crate) fn local_instance(&self, number: usize) -> Option<Arc<LocalInstance>> {
@@ -165,7 +166,7 @@ impl InstanceTable {
             kept.cloned().unwrap_or_else(|| LocalInstance::new(entry, role))
         };
         let current: Arc<[Arc<LocalInstance>]> = entries.iter().map(local).collect();
-        *self.locals.write().unwrap_or_else(PoisonError::into_inner) = Arc::clone(&current);
+        *self.locals.write() = Arc::clone(&current);
         self.choose_holders(role);
         let is_gone =
             |local: &&Arc<LocalInstance>| !current.iter().any(|other| Arc::ptr_eq(other, local));
@@ -178,7 +179,7 @@ impl InstanceTable {
 
     /// Returns the handle on the stored points of the onion address.
     pub(crate) fn form_points(&self) -> FormPoints {
-        self.form_points.lock().unwrap_or_else(PoisonError::into_inner).clone()
+        self.form_points.lock().clone()
     }
 
     /// Wake the publisher: the next descriptors differ from the last.
@@ -224,7 +225,7 @@ impl InstanceTable {
     /// being removed (`Stage::Leaves` or later), or has the role `Closed`.
     pub(crate) fn set_points(&self, local: &LocalInstance, mut points: Vec<IntroPointDesc>) {
         // Lock before reading the role: the control core sets the role, and then clears the points.
-        let mut current = local.points.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut current = local.points.lock();
         if local.entry.stage() >= Stage::Leaves || local.role() == Role::Closed {
             points.clear();
         }
@@ -259,7 +260,7 @@ impl InstanceTable {
     /// `None`, gives the share back to `local`. Returns whether the share has moved. Only the
     /// control core calls this.
     pub fn set_given_up(&self, local: &LocalInstance, why: Option<&'static str>) -> bool {
-        let mut given_up = local.given_up.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut given_up = local.given_up.lock();
         let changed = given_up.is_some() != why.is_some();
         *given_up = why;
         drop(given_up);
@@ -384,13 +385,13 @@ impl InstanceTable {
 
     /// Returns the cluster's current requirements for the descriptors.
     pub fn cluster_terms(&self) -> ClusterTerms {
-        *self.cluster_terms.lock().unwrap_or_else(PoisonError::into_inner)
+        *self.cluster_terms.lock()
     }
 
     /// Sets the cluster's requirements for the descriptors. Only the control core calls this. It
     /// does so before it sets the points of the nodes that the requirements come from.
     pub fn set_cluster_terms(&self, terms: ClusterTerms) {
-        let mut current = self.cluster_terms.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut current = self.cluster_terms.lock();
         if std::mem::replace(&mut *current, terms) != terms {
             self.wake_publisher();
         }

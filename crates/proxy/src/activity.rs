@@ -10,14 +10,15 @@
 //! events only. It takes no lock, and reads only the core's cached clock. The status reads the
 //! figures. No decision does, because a client can cause silence.
 
+use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
-use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant, SystemTime};
 
 use rustbalance_runtime::time;
 use rustbalance_types::clock::rfc3339;
 use rustbalance_types::histogram::Histogram;
+use rustbalance_types::sync::Mutex;
 
 use crate::limits::{BACKEND_BYTES_UNREPORTED_MAX, BACKEND_SILENT_MS};
 use crate::status::{AnswersStatus, BackendStatusExtension};
@@ -106,7 +107,7 @@ impl BackendActivity {
 
     /// Records why a connection or a health check has failed.
     pub(crate) fn note_error(&self, error: String) {
-        *self.last_error.lock().unwrap_or_else(PoisonError::into_inner) = Some((error, now_ms()));
+        *self.last_error.lock() = Some((error, now_ms()));
     }
 
     /// Returns the figures at the time `now_ms`. The fields that depend on the backend's state have
@@ -114,7 +115,7 @@ impl BackendActivity {
     pub(crate) fn status(&self, now_ms: u64) -> BackendStatusExtension {
         let asked_at_ms = self.asked_at_ms.load(Relaxed);
         let is_silent = asked_at_ms != 0 && now_ms.saturating_sub(asked_at_ms) >= BACKEND_SILENT_MS;
-        let last_error = self.last_error.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        let last_error = self.last_error.lock().clone();
         let (last_error, last_error_at_ms) = last_error.unzip();
         BackendStatusExtension {
             silent_since: is_silent.then(|| timestamp(asked_at_ms)),

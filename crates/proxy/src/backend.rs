@@ -17,14 +17,15 @@
 //! a *last resort*: when no backend that is up can take them.
 
 use std::io;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU32, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use rand::RngExt as _;
 use rustbalance_runtime::{self as runtime, net, time};
 use rustbalance_types::repeats::Repeats;
 use rustbalance_types::stream::{Apart, CircuitId};
+use rustbalance_types::sync::Mutex;
 
 use crate::activity::{BackendActivity, ServiceAnswers, now_ms, timestamp};
 use crate::config::BackendAddress;
@@ -370,7 +371,7 @@ impl Backend {
         if let Err(error) = &result {
             self.activity.note_error(format!("health check: {error}"));
         }
-        *self.last_check.lock().unwrap_or_else(PoisonError::into_inner) = Some(match result {
+        *self.last_check.lock() = Some(match result {
             Ok(()) => "ok".to_owned(),
             Err(error) => error.to_string(),
         });
@@ -378,7 +379,7 @@ impl Backend {
 
     /// Clear the results of health checks, because checks are no longer configured.
     pub(crate) fn forget_checks(&self) {
-        *self.last_check.lock().unwrap_or_else(PoisonError::into_inner) = None;
+        *self.last_check.lock() = None;
         self.checked_down.store(false, Ordering::Relaxed);
         self.note_state();
     }
@@ -419,7 +420,7 @@ impl Backend {
     pub(crate) fn status_extension(&self) -> BackendStatusExtension {
         let activity = self.activity.status(now_ms());
         let has_connected = activity.connect_times.as_ref().is_some_and(|times| times.count() > 0);
-        let is_checked = self.last_check.lock().unwrap_or_else(PoisonError::into_inner).is_some();
+        let is_checked = self.last_check.lock().is_some();
         let has_failed = self.failed_total.load(Ordering::Relaxed) > 0;
         BackendStatusExtension {
             untried: !(has_connected || is_checked || has_failed),
@@ -436,7 +437,7 @@ impl Backend {
             state: self.note_state(),
             open: self.open_now(),
             failed_total: self.failed_total.load(Ordering::Relaxed),
-            check: self.last_check.lock().unwrap_or_else(PoisonError::into_inner).clone(),
+            check: self.last_check.lock().clone(),
             queued: 0,
             queue_refused_total: 0,
         }

@@ -22,11 +22,12 @@
 use std::collections::HashMap;
 use std::hash::{BuildHasher as _, RandomState};
 use std::sync::atomic::{AtomicU8, AtomicU32, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock};
+use std::sync::{Arc, MutexGuard};
 use std::time::Duration;
 
 use rustbalance_runtime::time;
 use rustbalance_types::stream::CircuitId;
+use rustbalance_types::sync::{Mutex, RwLock};
 
 use crate::config::{CircuitLimits, OverLimit, Rate};
 use crate::limits;
@@ -255,11 +256,11 @@ impl Gates {
     }
 
     pub(crate) fn set_limits(&self, limits: CircuitLimits) {
-        *self.limits.write().unwrap_or_else(PoisonError::into_inner) = Arc::new(limits);
+        *self.limits.write() = Arc::new(limits);
     }
 
     pub(crate) fn limits(&self) -> Arc<CircuitLimits> {
-        Arc::clone(&self.limits.read().unwrap_or_else(PoisonError::into_inner))
+        Arc::clone(&self.limits.read())
     }
 
     /// Whether circuits that go over a limit, or are banned, are closed.
@@ -275,7 +276,7 @@ impl Gates {
 
     fn shard(&self, circuit: CircuitId) -> MutexGuard<'_, Shard> {
         let index = self.hasher.hash_one(circuit) as usize % SHARDS;
-        self.shards[index].lock().unwrap_or_else(PoisonError::into_inner)
+        self.shards[index].lock()
     }
 
     /// Returns the circuit's gate, and `false` if that is a shared gate instead of its own.
@@ -372,7 +373,7 @@ impl Gates {
             return status;
         }
         for shard in &self.shards {
-            let shard = shard.lock().unwrap_or_else(PoisonError::into_inner);
+            let shard = shard.lock();
             for gate in shard.gates.values() {
                 match gate.verdict(now) {
                     Verdict::Normal => {}

@@ -13,7 +13,7 @@ mod axum;
 use std::collections::HashMap;
 use std::io;
 use std::pin::Pin;
-use std::sync::{Arc, PoisonError, RwLock};
+use std::sync::Arc;
 use std::task::{Context, Poll};
 
 use tokio::io::{AsyncRead, AsyncWrite, DuplexStream, ReadBuf};
@@ -22,6 +22,7 @@ use tokio::sync::mpsc;
 #[cfg(feature = "axum")]
 pub use self::axum::{OnionListener, OnionOrigin, OnionPeer};
 use rustbalance_types::stream::CircuitId;
+use rustbalance_types::sync::RwLock;
 
 use crate::limits;
 
@@ -115,7 +116,7 @@ impl Handler {
     /// `WouldBlock` when the inbox is full, `ConnectionRefused` when it was dropped.
     pub(crate) fn connect(&self, circuit: CircuitId, port: u16) -> io::Result<DuplexStream> {
         let (proxy_end, handler_end) = tokio::io::duplex(limits::HANDLER_PIPE_BYTES);
-        let service = Arc::clone(&self.service.read().unwrap_or_else(PoisonError::into_inner));
+        let service = Arc::clone(&self.service.read());
         let stream = HandlerStream { pipe: handler_end, circuit, virtual_port: port, service };
         match self.inbox.try_send(stream) {
             Ok(()) => Ok(proxy_end),
@@ -170,7 +171,7 @@ impl Handlers {
     }
 
     pub(crate) fn rename_service(&self, service: &str) {
-        *self.service.write().unwrap_or_else(PoisonError::into_inner) = service.into();
+        *self.service.write() = service.into();
     }
 
     pub(crate) fn get(&self, name: &str) -> Option<Handler> {

@@ -9,7 +9,7 @@ mod connection;
 
 use std::io;
 use std::sync::atomic::Ordering;
-use std::sync::{Arc, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use futures::future::{Either, join_all, select};
@@ -105,7 +105,7 @@ struct WatchedBackend {
 /// Returns every backend of the proxy, with its check.
 fn watched_backends(proxy: &Plane) -> Vec<WatchedBackend> {
     let mut all = Vec::new();
-    let extensions = proxy.check_extensions.read().unwrap_or_else(PoisonError::into_inner).clone();
+    let extensions = proxy.check_extensions.read().clone();
     for port in proxy.ports().iter() {
         let timeout = port.config.connect_timeout;
         let extension = port.config.check.as_ref().and(extensions.get(&port.config.virtual_first));

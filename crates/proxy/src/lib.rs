@@ -68,13 +68,14 @@ pub mod status;
 mod stream;
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
-use std::sync::{Arc, PoisonError, RwLock};
 use std::time::Duration;
 
 use rustbalance_runtime::{net, time};
 use rustbalance_types::counters::{InstanceCounters, OpenGuard};
 use rustbalance_types::stream::{Apart, CircuitId, ClientStream, EndReason, IncomingStream};
+use rustbalance_types::sync::RwLock;
 use tokio::sync::watch;
 
 use self::activity::{ServiceAnswers, StreamWatch};
@@ -160,7 +161,7 @@ impl Plane {
     /// tor's format if its first port is in `tor_line_ports`.
     #[doc(hidden)]
     pub fn set_ports_and_tor_lines(&self, ports: Vec<PortConfig>, tor_line_ports: &BTreeSet<u16>) {
-        let mut current = self.ports.write().unwrap_or_else(PoisonError::into_inner);
+        let mut current = self.ports.write();
         let port = |config: PortConfig| {
             let old_ports: Vec<&Port> =
                 current.iter().filter(|old| old.serves(config.virtual_first)).collect();
@@ -189,7 +190,7 @@ impl Plane {
     /// with the next call that sets the ports, and outlast later ones.
     #[doc(hidden)]
     pub fn set_check_extensions(&self, checks: BTreeMap<u16, CheckExtension>) {
-        *self.check_extensions.write().unwrap_or_else(PoisonError::into_inner) = checks;
+        *self.check_extensions.write() = checks;
     }
 
     /// Set the service name that handlers see, from the next stream on.
@@ -246,7 +247,7 @@ impl Plane {
     }
 
     fn ports(&self) -> Arc<[Port]> {
-        Arc::clone(&self.ports.read().unwrap_or_else(PoisonError::into_inner))
+        Arc::clone(&self.ports.read())
     }
 
     /// Serve one stream to its end, on the calling core, and return how it ended.

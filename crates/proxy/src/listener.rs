@@ -25,7 +25,7 @@ use std::io;
 use std::os::fd::OwnedFd;
 use std::path::Path;
 use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, MutexGuard};
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
@@ -36,6 +36,7 @@ use rustbalance_types::counters::InstanceCounters;
 use rustbalance_types::repeats::Repeats;
 use rustbalance_types::socket_file::{self, SocketFile};
 use rustbalance_types::stream::{CircuitId, Party};
+use rustbalance_types::sync::Mutex;
 use socket2::Socket;
 use tokio::sync::{oneshot, watch};
 
@@ -238,7 +239,7 @@ impl ClientListener {
     }
 
     fn file(&self) -> MutexGuard<'_, Option<SocketFile>> {
-        self.file.lock().unwrap_or_else(PoisonError::into_inner)
+        self.file.lock()
     }
 
     /// Accept connections on the calling data core, until [`ClientListener::end`].

@@ -10,10 +10,11 @@
 
 use std::io;
 use std::net::SocketAddr;
-use std::sync::{Arc, PoisonError, RwLock};
+use std::sync::Arc;
 use std::time::Duration;
 
 use rustbalance_runtime::{self as runtime, net};
+use rustbalance_types::sync::RwLock;
 
 use crate::limits;
 
@@ -56,7 +57,7 @@ impl HostName {
 
     /// Returns the addresses from the last successful look-up.
     pub(crate) fn addresses(&self) -> Arc<[SocketAddr]> {
-        Arc::clone(&self.addresses.read().unwrap_or_else(PoisonError::into_inner))
+        Arc::clone(&self.addresses.read())
     }
 
     /// Looks the name up now and after each `interval`, for as long as the future is polled. In two
@@ -94,8 +95,7 @@ impl HostName {
                         "the backend's host name resolves to {} addresses",
                         addresses.len()
                     );
-                    *self.addresses.write().unwrap_or_else(PoisonError::into_inner) =
-                        addresses.into();
+                    *self.addresses.write() = addresses.into();
                 }
                 *failing = false;
             }

@@ -8,11 +8,12 @@
 //! touches no state that cores share.
 
 use std::cell::Cell;
+use std::sync::MutexGuard;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use rustbalance_runtime::kernel_socket::Pipe;
+use rustbalance_types::sync::Mutex;
 
 use crate::limits;
 
@@ -118,7 +119,7 @@ impl PipeBudget {
     }
 
     fn spare(&self) -> MutexGuard<'_, SparePipes> {
-        self.spare.lock().unwrap_or_else(PoisonError::into_inner)
+        self.spare.lock()
     }
 }
 

@@ -25,11 +25,12 @@
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::atomic::{AtomicU32, AtomicU64, Ordering, fence};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, MutexGuard};
 use std::time::{Duration, Instant};
 
 use rustbalance_runtime as runtime;
 use rustbalance_types::stream::Party;
+use rustbalance_types::sync::Mutex;
 use tokio::sync::Notify;
 
 use crate::limits;
@@ -104,7 +105,7 @@ struct QueueTicket {
 
 impl QueueTicket {
     fn state(&self) -> MutexGuard<'_, WaitState> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 
     /// Sets the state, and notifies the stream.
@@ -208,7 +209,7 @@ enum LinePosition {
 
 impl Queue {
     fn lanes(&self) -> MutexGuard<'_, [LaneQueue; LANES]> {
-        self.lanes.lock().unwrap_or_else(PoisonError::into_inner)
+        self.lanes.lock()
     }
 
     /// Reports that a slot has become free: wakes the next stream of each lane.

@@ -5,7 +5,8 @@
 //! counts.
 
 use std::io;
-use std::sync::{Mutex, PoisonError};
+
+use rustbalance_types::sync::Mutex;
 
 /// The result of one connection attempt.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -77,11 +78,11 @@ pub(crate) struct SharedAttempts(Mutex<Attempts>);
 
 impl SharedAttempts {
     pub(crate) fn note(&self, outcome: ConnectOutcome) {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).note(outcome);
+        self.0.lock().note(outcome);
     }
 
     pub(crate) fn snapshot(&self) -> Attempts {
-        *self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        *self.0.lock()
     }
 }
 

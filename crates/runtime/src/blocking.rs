@@ -10,10 +10,11 @@
 
 use std::collections::VecDeque;
 use std::panic::AssertUnwindSafe;
-use std::sync::{Condvar, Mutex, MutexGuard, PoisonError};
+use std::sync::MutexGuard;
 
 use futures::channel::oneshot;
 use rustbalance_types::repeats::Repeats;
+use rustbalance_types::sync::{Condvar, Mutex};
 
 use crate::{limits, pinning};
 
@@ -112,8 +113,7 @@ impl ThreadPool {
                 }
                 None => {
                     state.idle_threads += 1;
-                    let mut woken =
-                        self.has_job.wait(state).unwrap_or_else(PoisonError::into_inner);
+                    let mut woken = self.has_job.wait(state);
                     woken.idle_threads -= 1;
                     woken
                 }
@@ -122,7 +122,7 @@ impl ThreadPool {
     }
 
     fn state(&self) -> MutexGuard<'_, ThreadPoolState> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 }
 

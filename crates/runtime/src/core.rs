@@ -13,7 +13,9 @@ use std::cell::RefCell;
 use std::future::Future;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, OnceLock, PoisonError, RwLock};
+use std::sync::{Arc, OnceLock};
+
+use rustbalance_types::sync::{Mutex, RwLock};
 
 use crate::attempts::{Attempts, ConnectOutcome, SharedAttempts};
 use crate::executor::{self, RunQueue};
@@ -178,9 +180,9 @@ impl CoreGroup {
         let lag = Arc::default();
         let handle = CoreHandle { id, queue, thread, lag, resting: Arc::default() };
         if id == CoreId::CONTROL {
-            *self.control.write().unwrap_or_else(PoisonError::into_inner) = Some(handle.clone());
+            *self.control.write() = Some(handle.clone());
         } else {
-            let mut data = self.data.write().unwrap_or_else(PoisonError::into_inner);
+            let mut data = self.data.write();
             data.retain(|core| core.id != id);
             data.push(handle.clone());
             data.sort_by_key(|core| core.id);
@@ -192,9 +194,9 @@ impl CoreGroup {
     /// Remove a core that has ended. It gets no links or tasks until it enters the group again.
     pub fn leave(&self, id: CoreId) {
         if id == CoreId::CONTROL {
-            *self.control.write().unwrap_or_else(PoisonError::into_inner) = None;
+            *self.control.write() = None;
         }
-        let mut data = self.data.write().unwrap_or_else(PoisonError::into_inner);
+        let mut data = self.data.write();
         data.retain(|core| core.id != id);
     }
 
@@ -208,12 +210,12 @@ impl CoreGroup {
 
     /// Data cores that have entered so far, in order.
     pub fn data_cores(&self) -> Vec<CoreHandle> {
-        self.data.read().unwrap_or_else(PoisonError::into_inner).clone()
+        self.data.read().clone()
     }
 
     /// Every core that has entered and not left: the control core, then data cores in order.
     pub fn cores(&self) -> Vec<CoreHandle> {
-        let control = self.control.read().unwrap_or_else(PoisonError::into_inner).clone();
+        let control = self.control.read().clone();
         control.into_iter().chain(self.data_cores()).collect()
     }
 
@@ -266,7 +268,7 @@ impl CoreGroup {
     /// an active data core of its stack is chosen round-robin; `None` if the stack has none.
     fn place_link(&self, owner: Option<CoreId>) -> Option<CoreHandle> {
         let preferred = owner.or_else(current_core);
-        let data = self.data.read().unwrap_or_else(PoisonError::into_inner);
+        let data = self.data.read();
         let is_active = |core: &&CoreHandle| !core.resting.load(Ordering::Relaxed);
         if let Some(core) = data.iter().filter(is_active).find(|core| Some(core.id) == preferred) {
             return Some(core.clone());
@@ -305,7 +307,7 @@ impl CoreGroup {
             is_direct,
             index: Arc::clone(&self.link_index),
         });
-        let mut links = self.links.write().unwrap_or_else(PoisonError::into_inner);
+        let mut links = self.links.write();
         if links.len() == links.capacity() {
             links.retain(|link| link.strong_count() > 0);
         }
@@ -331,7 +333,7 @@ impl CoreGroup {
 
     /// Links that are open now, oldest first.
     pub fn links(&self) -> Vec<Arc<LinkRecord>> {
-        let links = self.links.read().unwrap_or_else(PoisonError::into_inner);
+        let links = self.links.read();
         links.iter().filter_map(std::sync::Weak::upgrade).collect()
     }
 
@@ -363,7 +365,7 @@ impl CoreGroup {
     }
 
     fn count_spawn(&self, kind: SpawnKind, core: CoreId) {
-        let mut spawned = self.spawned.write().unwrap_or_else(PoisonError::into_inner);
+        let mut spawned = self.spawned.write();
         match spawned.iter_mut().find(|count| count.kind == kind && count.core == core) {
             Some(count) => count.total += 1,
             None => spawned.push(SpawnCount { kind, core, total: 1 }),
@@ -372,7 +374,7 @@ impl CoreGroup {
 
     /// How many reactors of each kind were spawned on each core so far.
     pub fn spawn_counts(&self) -> Vec<SpawnCount> {
-        self.spawned.read().unwrap_or_else(PoisonError::into_inner).clone()
+        self.spawned.read().clone()
     }
 }
 
@@ -444,7 +446,7 @@ pub fn note_busy() {
 fn data_core_satisfies(number: u16, predicate: impl FnOnce(&CoreHandle) -> bool) -> bool {
     CURRENT.with_borrow(|current| {
         let Some((_, group)) = current else { return false };
-        let data = group.data.read().unwrap_or_else(PoisonError::into_inner);
+        let data = group.data.read();
         let found = data.binary_search_by_key(&CoreId::data(number), |core| core.id);
         found.is_ok_and(|at| predicate(&data[at]))
     })
@@ -459,8 +461,7 @@ pub fn note_circuit_started() {
 
 /// The number of data cores in the calling core's process.
 pub fn data_core_count() -> usize {
-    current_group()
-        .map_or(0, |group| group.data.read().unwrap_or_else(PoisonError::into_inner).len())
+    current_group().map_or(0, |group| group.data.read().len())
 }
 
 /// Returns the number of disjoint sets of guards in the calling core's process. Stacks with

@@ -31,13 +31,14 @@ use std::future::Future;
 use std::panic::AssertUnwindSafe;
 use std::pin::Pin;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering, fence};
-use std::sync::{Arc, Mutex, OnceLock, PoisonError};
+use std::sync::{Arc, OnceLock};
 use std::task::{Context, Poll, Waker};
 
 use async_task::Runnable;
 use crossbeam_queue::SegQueue;
 use pin_project_lite::pin_project;
 use rustbalance_types::repeats::Repeats;
+use rustbalance_types::sync::Mutex;
 use slab::Slab;
 
 use crate::busy::BusyFlag;
@@ -136,7 +137,7 @@ impl<F: Future<Output = ()>> Future for Task<F> {
 
 impl RunQueue {
     fn tasks(&self) -> std::sync::MutexGuard<'_, Option<Slab<Waker>>> {
-        self.tasks.lock().unwrap_or_else(PoisonError::into_inner)
+        self.tasks.lock()
     }
 
     pub(crate) fn len(&self) -> usize {

@@ -7,8 +7,10 @@
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::MutexGuard;
 use std::time::{Duration, Instant};
+
+use rustbalance_types::sync::Mutex;
 
 use crate::half_open::HalfOpenLinks;
 use crate::limits;
@@ -156,13 +158,13 @@ impl GuardHistory {
         stack: u16,
         access: impl FnOnce(&mut EndedLinks) -> T,
     ) -> T {
-        let mut by_stack = self.ended_links.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut by_stack = self.ended_links.lock();
         access(by_stack.entry(stack).or_default())
     }
 
     /// Forgets the guards that had no link in the last day, and returns the others.
     fn recent_guards(&self, now: Instant) -> MutexGuard<'_, BTreeMap<RelayIdentity, Instant>> {
-        let mut guards = self.guards.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut guards = self.guards.lock();
         let day = Duration::from_secs(limits::GUARD_COUNTED_SECONDS);
         guards.retain(|_, at| is_within(Some(*at), day, now));
         guards

@@ -12,8 +12,10 @@
 //! start after a power cut. Nothing here does I/O or reads a clock.
 
 use std::net::{IpAddr, SocketAddr};
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::MutexGuard;
 use std::time::{Duration, Instant};
+
+use rustbalance_types::sync::Mutex;
 
 use crate::limits;
 
@@ -102,7 +104,7 @@ impl HalfOpenLinks {
     }
 
     fn current(&self, now: Instant) -> MutexGuard<'_, Vec<HalfOpenLink>> {
-        let mut links = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut links = self.0.lock();
         links.retain(|link| now < link.forget_at);
         links
     }

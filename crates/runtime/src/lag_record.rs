@@ -1,10 +1,11 @@
 //! The record of one core's lag: how long a spawned task waits before it runs. The module `lag`
 //! measures this with *probes*, which are empty tasks. The core's `CoreHandle` holds the record.
 
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::MutexGuard;
 use std::time::Instant;
 
 use rustbalance_types::histogram::Histogram;
+use rustbalance_types::sync::Mutex;
 
 /// How long the probes of one core waited before they ran.
 #[derive(Debug, Default)]
@@ -17,6 +18,6 @@ pub(crate) struct Lag {
 
 impl Lag {
     pub(crate) fn pending_since(&self) -> MutexGuard<'_, Option<Instant>> {
-        self.pending_since.lock().unwrap_or_else(PoisonError::into_inner)
+        self.pending_since.lock()
     }
 }

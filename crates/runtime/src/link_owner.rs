@@ -3,7 +3,7 @@
 //! spread over different cores. `LinkStream::connect` makes the choice before it connects.
 
 use std::cell::Cell;
-use std::sync::{Arc, PoisonError};
+use std::sync::Arc;
 
 use crate::core::{CoreGroup, CoreHandle, current_group};
 
@@ -49,7 +49,7 @@ impl LinkOwner {
     /// circuit.
     pub(crate) fn choose() -> Option<LinkOwner> {
         let group = current_group().filter(|_| !opens_direct())?;
-        let mut connecting = group.connecting.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut connecting = group.connecting.lock();
         let links = group.links();
         let core = group.cores_for_links().into_iter().min_by_key(|core| {
             let core_links = links.iter().filter(|link| link.data_core() == core.id().data_index());
@@ -67,7 +67,7 @@ impl LinkOwner {
 
 impl Drop for LinkOwner {
     fn drop(&mut self) {
-        let mut connecting = self.group.connecting.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut connecting = self.group.connecting.lock();
         if let Some(at) = connecting.iter().position(|id| *id == self.core.id()) {
             connecting.swap_remove(at);
         }

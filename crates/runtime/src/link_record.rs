@@ -6,9 +6,10 @@
 use std::any::Any;
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, OnceLock, PoisonError, RwLock, Weak};
+use std::sync::{Arc, OnceLock, Weak};
 
 use rand::seq::IndexedRandom as _;
+use rustbalance_types::sync::{Mutex, RwLock};
 
 use crate::core::{CoreId, current_group};
 use crate::first_hop::{FirstHop, GuardHistory, RelayIdentity};
@@ -79,12 +80,12 @@ impl Drop for LinkRecord {
         let first_hop = self.first_hop();
         let now = time::now();
         if let Some(relay) = first_hop.relay {
-            let mut links = self.index.by_relay.write().unwrap_or_else(PoisonError::into_inner);
+            let mut links = self.index.by_relay.write();
             links.remove(&(relay, self.number));
         }
         if let Some(guard) = first_hop.guard().filter(|_| !self.is_direct) {
-            let cores = self.index.guard_cores.write();
-            cores.unwrap_or_else(PoisonError::into_inner).retain(|(link, _)| *link != self.number);
+            let mut cores = self.index.guard_cores.write();
+            cores.retain(|(link, _)| *link != self.number);
             self.guard_history.note_closed(guard, now);
             // A link that was only silent may end at a proxy, which goes on holding the guard's
             // side.
@@ -136,7 +137,7 @@ impl LinkRecord {
 
     /// Returns the relay's behaviour as a first hop so far.
     pub fn first_hop(&self) -> FirstHop {
-        *self.first_hop.lock().unwrap_or_else(PoisonError::into_inner)
+        *self.first_hop.lock()
     }
 }
 
@@ -148,7 +149,7 @@ pub fn set_shared(record: &LinkRecord, link: Arc<dyn Any + Send + Sync>) {
 
 /// Update a link's [`FirstHop`]. The link enters the index once its relay is known.
 pub fn set_first_hop(record: &Arc<LinkRecord>, first_hop: FirstHop) {
-    let mut current = record.first_hop.lock().unwrap_or_else(PoisonError::into_inner);
+    let mut current = record.first_hop.lock();
     // Under the lock, so that a reader who finds the relay finds this too.
     if let (None, Some(_), Some(ends)) = (current.relay, first_hop.relay, record.ends.get())
         && let Some(second) = record.guard_history.half_open.note_handshake(*ends, time::now())
@@ -158,11 +159,11 @@ pub fn set_first_hop(record: &Arc<LinkRecord>, first_hop: FirstHop) {
     let before = std::mem::replace(&mut *current, first_hop);
     drop(current);
     if let (None, Some(relay)) = (before.relay, first_hop.relay) {
-        let mut links = record.index.by_relay.write().unwrap_or_else(PoisonError::into_inner);
+        let mut links = record.index.by_relay.write();
         links.insert((relay, record.number), Arc::downgrade(record));
     }
     if before.guard().is_none() && first_hop.guard().is_some() && !record.is_direct {
-        let mut cores = record.index.guard_cores.write().unwrap_or_else(PoisonError::into_inner);
+        let mut cores = record.index.guard_cores.write();
         cores.extend(record.data_core().map(|core| (record.number, core)));
     }
 }
@@ -232,14 +233,14 @@ pub fn link_core(relay: &RelayIdentity) -> Option<u16> {
 /// Returns the data core that owns a randomly chosen link to a guard.
 pub fn random_guard_core() -> Option<u16> {
     let group = current_group()?;
-    let cores = group.link_index.guard_cores.read().unwrap_or_else(PoisonError::into_inner);
+    let cores = group.link_index.guard_cores.read();
     cores.choose(&mut rand::rng()).map(|(_, core)| *core)
 }
 
 /// Returns the part of the links to guards that data core `number` owns, from 0 to 1.
 pub fn guard_link_share(number: u16) -> f64 {
     let Some(group) = current_group() else { return 0.0 };
-    let cores = group.link_index.guard_cores.read().unwrap_or_else(PoisonError::into_inner);
+    let cores = group.link_index.guard_cores.read();
     cores.iter().filter(|(_, core)| *core == number).count() as f64 / cores.len().max(1) as f64
 }
 
@@ -247,7 +248,7 @@ pub fn guard_link_share(number: u16) -> f64 {
 fn links_to(relay: &RelayIdentity) -> Vec<Arc<LinkRecord>> {
     let Some(group) = current_group() else { return Vec::new() };
     // No record may be dropped under the lock, since its `Drop` takes the lock.
-    let links = group.link_index.by_relay.read().unwrap_or_else(PoisonError::into_inner);
+    let links = group.link_index.by_relay.read();
     let of_relay = links.range((*relay, 0)..=(*relay, u64::MAX));
     of_relay.rev().filter_map(|(_, link)| link.upgrade()).collect()
 }

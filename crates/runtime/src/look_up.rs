@@ -11,10 +11,11 @@
 //! * A look-up fails at once if all slots are taken by look-ups that hang.
 
 use std::io;
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::MutexGuard;
 use std::time::{Duration, Instant};
 
 use futures::channel::oneshot;
+use rustbalance_types::sync::Mutex;
 use tokio::sync::Notify;
 
 use crate::{limits, pinning, time};
@@ -104,7 +105,7 @@ impl LookUps {
     }
 
     fn state(&self) -> MutexGuard<'_, LookUpState> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 
     pub(crate) fn counts(&self) -> LookUpCounts {

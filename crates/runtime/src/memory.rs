@@ -3,9 +3,9 @@
 
 use std::path::Path;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Mutex, PoisonError};
 
 use nix::sys::prctl::{get_thp_disable, set_thp_disable};
+use rustbalance_types::sync::Mutex;
 
 use crate::cgroup;
 
@@ -36,7 +36,7 @@ pub fn with_huge_pages<T>(start: impl FnOnce() -> T) -> T {
     if !REFUSES_HUGE_PAGES.load(Ordering::Relaxed) {
         return start();
     }
-    let _lock = STARTING_CHILD.lock().unwrap_or_else(PoisonError::into_inner);
+    let _lock = STARTING_CHILD.lock();
     if let Err(error) = set_thp_disable(false) {
         tracing::debug!("a child takes no huge pages: {error}");
     }

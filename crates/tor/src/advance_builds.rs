@@ -5,8 +5,9 @@
 //! while another process has links to the same guards, as in an upgrade. Spare circuits that are
 //! already built stay open, because using one saves the guard a CREATE.
 
-use std::sync::{Arc, Mutex, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 
+use rustbalance_types::sync::Mutex;
 use tor_rtcompat::scheduler::TaskHandle;
 
 use crate::turns::GuardShare;
@@ -47,7 +48,7 @@ impl AdvanceBuilds {
     /// Add the schedules of a circuit pool, and suspend them if the guards are shared. The pool's
     /// tasks must not have been polled yet.
     pub(crate) fn add_pool(&self, schedules: &Arc<Vec<TaskHandle>>) {
-        let mut state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut state = self.state.lock();
         let (share, pools) = &mut *state;
         if share.is_some() {
             set_suspended(schedules, true);
@@ -59,7 +60,7 @@ impl AdvanceBuilds {
     /// Record this process's share of the guards' rate limit. `Some` suspends all schedules, and
     /// `None` resumes them. Returns whether the share has changed.
     pub(crate) fn set_guard_share(&self, share: Option<GuardShare>) -> bool {
-        let mut state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut state = self.state.lock();
         let before = std::mem::replace(&mut state.0, share);
         if before.is_some() != share.is_some() {
             set_suspended(&self.manager_schedules, share.is_some());

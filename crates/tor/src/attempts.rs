@@ -10,12 +10,12 @@
 //! that limit.
 
 use std::pin::pin;
-use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 use futures::future::{FusedFuture as _, FutureExt as _};
 use futures::stream::{FuturesUnordered, StreamExt as _};
 use rustbalance_runtime as runtime;
+use rustbalance_types::sync::Mutex;
 
 /// The expected build time of a core's first circuit: a second on the public network.
 const FIRST_ESTIMATE: Duration = Duration::from_secs(1);
@@ -39,14 +39,14 @@ impl Default for BuildTimes {
 impl BuildTimes {
     /// Records the time of a build.
     pub fn note(&self, time: Duration) {
-        let mut times = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut times = self.0.lock();
         let (mean, deviation) = *times;
         *times = ((7 * mean + time) / 8, (3 * deviation + mean.abs_diff(time)) / 4);
     }
 
     /// Returns the time after which an attempt counts as late.
     pub fn late_after(&self) -> Duration {
-        let (mean, deviation) = *self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let (mean, deviation) = *self.0.lock();
         mean + 4 * deviation + LAST_HOP_TIME
     }
 }

@@ -9,7 +9,7 @@
 
 mod keepalive;
 
-use std::sync::{Arc, Mutex, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use futures::FutureExt as _;
@@ -17,6 +17,7 @@ use nix::sys::resource::{Resource, getrlimit};
 use rustbalance_link::CoreRuntime;
 use rustbalance_runtime as runtime;
 use rustbalance_runtime::link_owner::as_direct;
+use rustbalance_types::sync::Mutex;
 use tor_chanmgr::{ChanMgr, ChanProvenance, ChannelUsage};
 use tor_circmgr::build::exit_circparams_from_netparams;
 use tor_linkspec::OwnedChanTarget;
@@ -71,7 +72,7 @@ impl DirectLinks {
 
     /// Count towards `links_max` the direct links that the old process handed over in an upgrade.
     pub(crate) fn count_inherited(&self, links: &[Weak<Channel>]) {
-        self.open.lock().unwrap_or_else(PoisonError::into_inner).extend_from_slice(links);
+        self.open.lock().extend_from_slice(links);
     }
 
     /// Returns a link to `relay`, at an address that the consensus lists. `None` if no link opens,
@@ -96,7 +97,7 @@ impl DirectLinks {
     /// Add a new link to `open`. If `links_max` is reached, first close the link that has been idle
     /// longest. Returns `false`, and does not add the link, if none is idle.
     fn admit(&self, channel: &Arc<Channel>) -> bool {
-        let mut open = self.open.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut open = self.open.lock();
         // The link may be listed already: arti reports `NewlyCreated` to every caller that has
         // waited for it.
         if open.iter().rev().any(|link| std::ptr::eq(link.as_ptr(), Arc::as_ptr(channel))) {

@@ -20,13 +20,14 @@ mod completed_directory;
 mod database;
 
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 use std::time::{Duration, SystemTime};
 
 use futures::StreamExt as _;
 use futures::stream::BoxStream;
 use rustbalance_link::CoreRuntime;
 use rustbalance_runtime as runtime;
+use rustbalance_types::sync::Mutex;
 use tokio::sync::{broadcast, watch};
 use tor_circmgr::CircMgr;
 use tor_dirmgr::{DirMgr, DirMgrConfig};
@@ -225,7 +226,7 @@ impl Directory {
         // The new manager may still lack microdescriptors that the old one has.
         self.completed.keep(self.netdir(Timeliness::Unchecked).ok());
         self.manager.send_replace(manager);
-        *self.cache.lock().unwrap_or_else(PoisonError::into_inner) = cache;
+        *self.cache.lock() = cache;
     }
 
     /// Make the cache keep the documents of the directory in use, and let the others expire.
@@ -242,7 +243,7 @@ impl Directory {
     }
 
     fn cache(&self) -> Arc<Cache> {
-        Arc::clone(&self.cache.lock().unwrap_or_else(PoisonError::into_inner))
+        Arc::clone(&self.cache.lock())
     }
 
     /// Returns the number of relays in the consensus; 0 without a directory.

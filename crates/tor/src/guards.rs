@@ -30,7 +30,7 @@ use std::future::{Future, poll_fn};
 use std::net::SocketAddr;
 use std::pin::{Pin, pin};
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, OnceLock, PoisonError, RwLock, Weak};
+use std::sync::{Arc, OnceLock, Weak};
 use std::time::{Duration, Instant};
 
 use futures::task::FutureObj;
@@ -38,6 +38,7 @@ use rustbalance_link::CoreRuntime;
 use rustbalance_runtime::core::ended_links;
 use rustbalance_runtime::first_hop::{FirstHop, RelayIdentity};
 use rustbalance_runtime::{self as runtime, open_links};
+use rustbalance_types::sync::RwLock;
 use tokio::sync::{Mutex, watch};
 use tor_chanmgr::{ChanMgr, ChannelUsage};
 use tor_guardmgr::GuardMgr;
@@ -117,7 +118,7 @@ impl GuardSupervisor {
     pub(crate) async fn with_choice_lock<F: Future>(&self, future: F) -> F::Output {
         let mut future = pin!(future);
         poll_fn(|cx| {
-            let _choice = self.choice_lock.read().unwrap_or_else(PoisonError::into_inner);
+            let _choice = self.choice_lock.read();
             future.as_mut().poll(cx)
         })
         .await
@@ -168,7 +169,7 @@ impl GuardSupervisor {
             let has_address = |relay: &_, address| self.has_address(relay, address) == Some(true);
             ended_links(self.stack).should_undo_failures(&open, has_address, runtime::time::now())
         };
-        let lock = || self.choice_lock.write().unwrap_or_else(PoisonError::into_inner);
+        let lock = || self.choice_lock.write();
         let _choice = are_marks_wrong().then(lock);
         let polled = poll();
         // Check again, because a link may have closed during the poll. The resulting mark is undone

@@ -15,10 +15,11 @@
 use std::collections::BTreeMap;
 use std::future::Future;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, MutexGuard};
 use std::time::{Duration, Instant};
 
 use rustbalance_runtime as runtime;
+use rustbalance_types::sync::Mutex;
 use tor_circmgr::Error as ArtiError;
 use tor_proto::Error as ProtocolError;
 use tor_proto::channel::Channel;
@@ -115,18 +116,18 @@ impl Load {
     }
 
     fn links(&self) -> MutexGuard<'_, Links> {
-        self.links.lock().unwrap_or_else(PoisonError::into_inner)
+        self.links.lock()
     }
 
     /// Returns the turns, at the pace that the guards allow now.
     fn turns(&self) -> MutexGuard<'_, Turns> {
-        let mut turns = self.turns.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut turns = self.turns.lock();
         turns.set_guard_pace(self.health.pace(), Instant::now());
         turns
     }
 
     fn allowance(&self) -> MutexGuard<'_, GuardAllowance> {
-        self.allowance.lock().unwrap_or_else(PoisonError::into_inner)
+        self.allowance.lock()
     }
 
     /// Record which arti channel belongs to `link`.

@@ -38,11 +38,12 @@
 
 use std::collections::BTreeMap;
 use std::fmt;
+use std::sync::MutexGuard;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, SystemTime};
 
 use nix::time::{ClockId, clock_gettime};
+use rustbalance_types::sync::Mutex;
 use tor_llcrypto::pk::rsa::RsaIdentity;
 use tor_netdoc::doc::netstatus::Lifetime;
 use tor_proto::ClockSkew;
@@ -113,7 +114,7 @@ pub(crate) struct Skews {
 
 impl Skews {
     fn reports(&self) -> MutexGuard<'_, BTreeMap<u64, Option<RelaySkew>>> {
-        self.by_link.lock().unwrap_or_else(PoisonError::into_inner)
+        self.by_link.lock()
     }
 
     /// Forget the links whose numbers are not in `open`.

@@ -12,11 +12,12 @@
 //!   from the leader's files, and writes only its vanguards to its own files.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, MutexGuard};
 use std::time::Duration;
 
 use rustbalance_runtime::{self as runtime, blocking};
 use rustbalance_types::repeats::Repeats;
+use rustbalance_types::sync::Mutex;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
@@ -168,7 +169,7 @@ impl CachedFiles {
     }
 
     fn cache(&self) -> MutexGuard<'_, StateCache> {
-        self.cache.lock().unwrap_or_else(PoisonError::into_inner)
+        self.cache.lock()
     }
 }
 

@@ -6,10 +6,11 @@
 
 use std::io;
 use std::net::SocketAddr;
-use std::sync::{Mutex, MutexGuard};
+use std::sync::MutexGuard;
 use std::task::{Context, Poll, Waker};
 
 use rustbalance_types::secret::SecretBytes;
+use rustbalance_types::sync::Mutex;
 use rustbalance_vault::{MasterKey, OnionAddress, control_port};
 use tokio::sync::broadcast;
 
@@ -66,7 +67,7 @@ impl MockProcess {
     }
 
     pub(crate) fn state(&self) -> MutexGuard<'_, MockProcessState> {
-        self.state.lock().expect("no holder of the lock has panicked")
+        self.state.lock()
     }
 }
 

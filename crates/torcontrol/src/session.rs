@@ -2,8 +2,9 @@
 //! back the reply. A session reads no socket and no clock.
 
 use std::collections::HashMap;
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::MutexGuard;
 
+use rustbalance_types::sync::Mutex;
 use rustbalance_vault::OnionAddress;
 use rustbalance_vault::stack::wiped;
 use tokio::sync::broadcast;
@@ -55,7 +56,7 @@ pub(crate) struct Subscription {
 
 impl OnionOwners {
     pub(crate) fn lock(&self) -> MutexGuard<'_, HashMap<OnionAddress, u64>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }
 

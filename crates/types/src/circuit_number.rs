@@ -14,12 +14,13 @@
 
 use std::collections::HashMap;
 use std::sync::atomic::{AtomicU32, Ordering};
-use std::sync::{LazyLock, Mutex, MutexGuard, PoisonError};
+use std::sync::{LazyLock, MutexGuard};
 
 use crate::limits::{
     CIRCUIT_NUMBER_MAX, CIRCUIT_NUMBER_UPGRADE_OFFSET, LISTEN_INSTANCE_FIRST, LISTENER_NUMBERS_MAX,
 };
 use crate::stream::CircuitId;
+use crate::sync::Mutex;
 
 /// The counter of circuit numbers. Shared by all threads that serve clients.
 struct NumberSource(AtomicU32);
@@ -81,7 +82,7 @@ pub fn listener_circuit(number: u32) -> Option<CircuitId> {
 }
 
 fn listener_numbers() -> MutexGuard<'static, ListenerNumbers> {
-    LISTENER_NUMBERS.lock().unwrap_or_else(PoisonError::into_inner)
+    LISTENER_NUMBERS.lock()
 }
 
 impl NumberSource {

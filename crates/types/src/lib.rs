@@ -10,7 +10,7 @@
 //! | stored state | [`state_dir`], [`whole_file`], [`file_version`], [`disk_space`] |
 //! | other files, secrets | [`bounded_file`], [`no_follow`], [`socket_file`], [`secret`] |
 //! | permissions in containers | [`trusted_group`], [`mounts`] |
-//! | time | [`clock`], [`timers`] |
+//! | time, locks | [`clock`], [`timers`], [`sync`] |
 
 pub mod allowance;
 pub mod bounded_file;
@@ -36,6 +36,7 @@ pub mod socket_file;
 pub mod stage;
 pub mod state_dir;
 pub mod stream;
+pub mod sync;
 #[cfg(feature = "testing")]
 pub mod testing;
 pub mod timers;

@@ -8,11 +8,12 @@
 
 use std::collections::VecDeque;
 use std::fmt;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, MutexGuard};
 use std::time::SystemTime;
 
 use crate::limits;
 use crate::redact::scrub;
+use crate::sync::Mutex;
 
 /// Access to a program's log, for `rustbalance events`, `rustbalance log` and the dashboard.
 pub trait LogBook: fmt::Debug + Send + Sync + 'static {
@@ -84,7 +85,7 @@ impl Entries {
     }
 
     fn list(&self) -> MutexGuard<'_, List> {
-        self.list.lock().unwrap_or_else(PoisonError::into_inner)
+        self.list.lock()
     }
 
     /// Add an event with the current time, and redact identifying values in its text. Events at

@@ -18,10 +18,11 @@
 
 use std::collections::HashMap;
 use std::fmt;
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::MutexGuard;
 use std::time::{Duration, Instant};
 
 use crate::limits;
+use crate::sync::Mutex;
 
 /// How long further warnings of a cause are suppressed after one was logged.
 const QUIET_TIME: Duration = Duration::from_secs(limits::REPEAT_SECONDS);
@@ -70,7 +71,7 @@ impl Repeats {
 
     /// As [`Self::say`], with the current time as an argument.
     pub fn say_at(&self, now: Instant) -> Option<LeftOut> {
-        let mut logged = self.logged.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut logged = self.logged.lock();
         match &mut *logged {
             Some(logged) => allow_repeat(logged, now),
             never => {
@@ -103,7 +104,7 @@ pub struct Causes {
 
 impl Causes {
     fn list(&self) -> MutexGuard<'_, HashMap<String, LastLogged>> {
-        self.logged.lock().unwrap_or_else(PoisonError::into_inner)
+        self.logged.lock()
     }
 
     /// As [`Repeats::say_at`], for the cause with this name.

@@ -28,11 +28,12 @@ use std::io::Write as _;
 use std::os::fd::OwnedFd;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, MutexGuard, Weak};
 use std::time::{Duration, Instant};
 
 use digest::Digest as _;
 use rustbalance_types::file_version;
+use rustbalance_types::sync::Mutex;
 use tor_llcrypto::d::Sha3_256;
 use zeroize::Zeroizing;
 
@@ -93,7 +94,7 @@ pub struct Unlocker {
 }
 
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+    mutex.lock()
 }
 
 impl KeySource {

@@ -23,13 +23,14 @@ use std::io::{self, BufRead as _, Read as _, Write as _};
 use std::os::fd::AsRawFd as _;
 use std::os::unix::net::UnixStream;
 use std::path::Path;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use nix::errno::Errno;
 use nix::sys::socket::{MsgFlags, recv};
 use rustbalance_onion::service::clients::ClientsUpdate;
 use rustbalance_types::circuit_number;
+use rustbalance_types::sync::Mutex;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use tokio::io::{AsyncBufRead, AsyncBufReadExt as _, AsyncReadExt as _, AsyncWrite};
@@ -156,7 +157,7 @@ impl OldProcess {
         let Some(stream) = &self.stream else { return false };
         // After a failure, answers may remain unread, and a peek would see them instead of the end
         // of the stream. So in that case consume the bytes.
-        let has_failed = self.failure.try_lock().is_ok_and(|failure| failure.is_some());
+        let has_failed = self.failure.try_lock().is_some_and(|failure| failure.is_some());
         let peek = if has_failed { MsgFlags::empty() } else { MsgFlags::MSG_PEEK };
         let read = recv(stream.as_raw_fd(), &mut [0; 256], MsgFlags::MSG_DONTWAIT | peek);
         matches!(read, Ok(1..) | Err(Errno::EAGAIN | Errno::EINTR))
@@ -186,7 +187,7 @@ impl OldProcess {
     /// the revocation names; `false` if the old process has exited.
     async fn send(self: Arc<Self>, revocation: Revocation) -> Result<bool, Unreached> {
         let work = move || {
-            let mut failure = self.failure.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut failure = self.failure.lock();
             let (Some(stream), None) = (&self.stream, &*failure) else {
                 return Err(failure.clone().unwrap_or(Unreached::EarlierRelease));
             };

@@ -37,10 +37,11 @@ mod tests;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::net::SocketAddr;
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, MutexGuard};
 use std::time::{Duration, SystemTime};
 
 use rustbalance_types::repeats::Repeats;
+use rustbalance_types::sync::Mutex;
 use rustbalance_vault::client_keys::ClientEntries;
 use rustbalance_vault::grant::{MasterSigned, NodeGrant};
 use rustbalance_vault::transfer::ReceiverKey;
@@ -272,7 +273,7 @@ impl ClusterVault {
     }
 
     fn state(&self) -> MutexGuard<'_, VaultState> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 
     fn me(&self) -> Name32 {
@@ -533,7 +534,7 @@ impl ClusterVault {
 
     /// Writes the record, if it has changed. Blocks.
     fn store(&self) {
-        let mut stored = self.stored.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut stored = self.stored.lock();
         let record = self.state().record.clone();
         if *stored == record {
             return;
@@ -555,7 +556,7 @@ impl ClusterVault {
 
     /// Runs [`Self::store`] on another thread, so that a slow disk delays no Raft heartbeat.
     async fn store_in_background(self: &Arc<Self>) {
-        let is_stored = self.stored.try_lock().is_ok_and(|stored| *stored == self.state().record);
+        let is_stored = self.stored.try_lock().is_some_and(|stored| *stored == self.state().record);
         if !is_stored {
             let vault = Arc::clone(self);
             let _ = tokio::task::spawn_blocking(move || vault.store()).await;

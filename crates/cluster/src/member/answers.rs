@@ -10,12 +10,13 @@ use std::collections::BTreeSet;
 use std::convert::Infallible;
 use std::io;
 use std::net::{IpAddr, SocketAddr};
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::sync::{Arc, Mutex};
 use std::time::{Duration, SystemTime};
 
 use rustbalance_runtime::net::next_connection;
 use rustbalance_types::repeats::Repeats;
+use rustbalance_types::sync::Mutex;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::task::JoinSet;
@@ -588,6 +589,6 @@ mod tests {
         drop(silent);
         assert!(take(first).is_some());
         drop(authenticated);
-        assert!(slots.by_address.lock().expect("no panic").is_empty());
+        assert!(slots.by_address.lock().is_empty());
     }
 }

@@ -5,9 +5,10 @@
 //! * The *rounds* record the recently published descriptors and their revision counters.
 
 use std::path::Path;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 use rustbalance_types::repeats::Repeats;
+use rustbalance_types::sync::Mutex;
 use tokio::sync::watch;
 
 use crate::command::{Away, Name32};
@@ -75,7 +76,7 @@ impl NameCache {
         if away.is_empty() {
             return Vec::new();
         }
-        let mut cache = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut cache = self.0.lock();
         if cache.0 != state.changed() {
             let stored = StoredMembership::load(state_dir).ok().flatten();
             *cache = (state.changed(), stored.map(|stored| stored.names).unwrap_or_default());
@@ -141,7 +142,7 @@ pub(super) async fn store_on_change(node: &Node, state_dir: &Path, ended: &Stori
         let state_dir = state_dir.to_owned();
         let ended = Arc::clone(ended);
         let write = move || {
-            let ended = ended.lock().unwrap_or_else(PoisonError::into_inner);
+            let ended = ended.lock();
             if *ended {
                 Ok(())
             } else {

@@ -11,7 +11,7 @@
 //! The leader polls the [`Scheduler`], which decides on all these, and commits its decisions.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{MutexGuard, PoisonError};
+use std::sync::MutexGuard;
 use std::time::{Duration, SystemTime};
 
 use rustbalance_policy::roulette::{Kept, Level, MEMBERS_MIN, Scheduler, Selection};
@@ -86,13 +86,13 @@ impl Node {
     /// is over.
     pub(super) fn poll_failure_timers(&self, state: &State) -> MachineSets {
         let sets = self.machine_sets(state);
-        let mut timers = self.failure_timers.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut timers = self.failure_timers.lock();
         let able = timers.poll(clock::now(), state.naming(), sets.pool());
         MachineSets { able, ..sets }
     }
 
     fn scheduler(&self) -> MutexGuard<'_, Scheduler> {
-        self.scheduler.lock().unwrap_or_else(PoisonError::into_inner)
+        self.scheduler.lock()
     }
 
     /// If a new epoch has begun, record its start in the scheduler and in [`SeenSelection`].
@@ -105,7 +105,7 @@ impl Node {
 
     /// Update the observed selection from `state`, and return it.
     fn observe_selection(&self, state: &State) -> SeenSelection {
-        let mut seen = self.seen_selection.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut seen = self.seen_selection.lock();
         if self.member.is_in(state) {
             let selection = state.naming();
             if seen.epoch.is_some_and(|(before, _)| before != selection.epoch) {

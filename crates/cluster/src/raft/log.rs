@@ -4,11 +4,12 @@ use std::collections::BTreeMap;
 use std::fmt::Debug;
 use std::io;
 use std::ops::RangeBounds;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, MutexGuard};
 
 use openraft::OptionalSend;
 use openraft::storage::{IOFlushed, LogState, RaftLogReader, RaftLogStorage};
 use openraft::type_config::alias::{EntryOf, LogIdOf, VoteOf};
+use rustbalance_types::sync::Mutex;
 
 use super::RaftTypes;
 
@@ -42,7 +43,7 @@ impl<C: RaftTypes> Clone for MemoryLog<C> {
 
 impl<C: RaftTypes> MemoryLog<C> {
     fn lock(&self) -> MutexGuard<'_, Contents<C>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }
 

@@ -2,12 +2,13 @@
 //! installs snapshots. `openraft` calls it; the rest of the process watches the resulting state.
 
 use std::io;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 use futures::{Stream, TryStreamExt as _};
 use openraft::storage::{EntryResponder, RaftSnapshotBuilder, RaftStateMachine};
 use openraft::type_config::alias::{LogIdOf, SnapshotMetaOf, SnapshotOf, StoredMembershipOf};
 use openraft::{EntryPayload, OptionalSend};
+use rustbalance_types::sync::Mutex;
 use tokio::sync::watch;
 
 use super::RaftTypes;
@@ -41,7 +42,7 @@ type LastSnapshot<C> = Arc<Mutex<Option<SnapshotOf<C, Vec<u8>>>>>;
 
 /// Replaces the snapshot in `last` with a copy of `snapshot`.
 fn store_snapshot<C: RaftTypes>(last: &LastSnapshot<C>, snapshot: &SnapshotOf<C, Vec<u8>>) {
-    *last.lock().unwrap_or_else(PoisonError::into_inner) = Some(snapshot.clone());
+    *last.lock() = Some(snapshot.clone());
 }
 
 /// Builds a snapshot of the state as it was when this builder was created.
@@ -126,6 +127,6 @@ impl<C: RaftTypes> RaftStateMachine<C> for StateMachine<C> {
     }
 
     async fn get_current_snapshot(&mut self) -> io::Result<Option<SnapshotOf<C, Vec<u8>>>> {
-        Ok(self.snapshot.lock().unwrap_or_else(PoisonError::into_inner).clone())
+        Ok(self.snapshot.lock().clone())
     }
 }

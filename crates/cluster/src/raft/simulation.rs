@@ -8,7 +8,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::future::Future;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, MutexGuard};
 use std::time::Duration;
 
 use openraft::async_runtime::WatchReceiver as _;
@@ -26,6 +26,7 @@ use openraft::{
 use openraft_rt_sim::{SimInstant, SimRuntime};
 use rand::rngs::{SmallRng, StdRng};
 use rand::{RngExt as _, SeedableRng as _};
+use rustbalance_types::sync::Mutex;
 use tokio::sync::watch;
 
 use super::Peer;
@@ -80,7 +81,7 @@ impl SharedWorld {
     }
 
     fn lock(&self) -> MutexGuard<'_, World> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }
 

@@ -2,10 +2,11 @@
 //! daemon is connected, and each daemon's queue of circuits to close. The parent module owns it.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 use rustbalance_ctor::Close;
 use rustbalance_proxy::listener::CloseCircuit;
+use rustbalance_types::sync::Mutex;
 use tokio::sync::{mpsc, oneshot};
 
 use crate::limits;
@@ -31,7 +32,7 @@ impl KnownDaemons {
     /// Make the queue of circuits that daemon `number` is to close, and return its receiving end.
     pub(super) fn close_requests(&self, number: u16) -> mpsc::Receiver<Close> {
         let (sender, receiver) = mpsc::channel(limits::CTOR_CLOSES_MAX);
-        self.close_queues.lock().unwrap_or_else(PoisonError::into_inner).insert(number, sender);
+        self.close_queues.lock().insert(number, sender);
         receiver
     }
 
@@ -44,9 +45,7 @@ impl KnownDaemons {
             let (closed, answer) = oneshot::channel();
             // If the request is not queued, `closed` is dropped. The caller then gets an error from
             // `answer`, which means that nothing was closed.
-            if let Some(daemon) =
-                close_queues.lock().unwrap_or_else(PoisonError::into_inner).get(&number)
-            {
+            if let Some(daemon) = close_queues.lock().get(&number) {
                 let _ = daemon.try_send(Close { circuit, closed });
             }
             answer
@@ -56,7 +55,7 @@ impl KnownDaemons {
     /// Record the guards of daemon `number`. A guard is *shared* if several daemons have links to
     /// it. Returns the number of shared guards, if that number has grown.
     pub(super) fn note_guards(&self, number: u16, guards: &[String]) -> Option<usize> {
-        let mut known = self.guards.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut known = self.guards.lock();
         let before = known.shared_count();
         let mut ids: Vec<u64> = guards.iter().map(|guard| known.id_of(guard)).collect();
         ids.sort_unstable();
@@ -67,7 +66,7 @@ impl KnownDaemons {
 
     /// The IDs of the guards that daemon `number` has links to.
     pub(super) fn guards(&self, number: u16) -> Vec<u64> {
-        let known = self.guards.lock().unwrap_or_else(PoisonError::into_inner);
+        let known = self.guards.lock();
         known.linked.get(&number).cloned().unwrap_or_default()
     }
 }

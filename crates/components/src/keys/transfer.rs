@@ -18,7 +18,7 @@ mod error;
 mod files;
 
 use std::sync::atomic::Ordering;
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, Weak};
+use std::sync::{Arc, MutexGuard, OnceLock, Weak};
 use std::time::{Duration, Instant, SystemTime};
 
 use rustbalance_admin::ClusterGrant;
@@ -32,6 +32,7 @@ use rustbalance_cluster::services::Configured;
 use rustbalance_cluster::ticket::Grant;
 use rustbalance_onion::ServiceSettings;
 use rustbalance_onion::rendezvous::referral::Taken;
+use rustbalance_types::sync::Mutex;
 use rustbalance_vault::client_keys::ClientEntries;
 use rustbalance_vault::{
     Credentials, KeysKind, Locked, MasterKey, NoCredentials, ServiceKeys, Window,
@@ -460,7 +461,7 @@ impl Keys {
 
 /// Lock a mutex. No code that can panic runs under these locks.
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+    mutex.lock()
 }
 
 /// Serve a client whose introduction another node has received and passed on. Returns whether the

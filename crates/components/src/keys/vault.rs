@@ -22,12 +22,13 @@ use std::io::ErrorKind;
 use std::os::fd::OwnedFd;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::sync::{Arc, MutexGuard, OnceLock};
 use std::time::{Duration, Instant, SystemTime};
 
 use futures::channel::oneshot;
 use rustbalance_config::{Config, Service};
 use rustbalance_types::bounded_file::read_text;
+use rustbalance_types::sync::Mutex;
 use rustbalance_types::whole_file;
 use rustbalance_vault::file::{self, sealed_address_file};
 use rustbalance_vault::sealed::Passphrase;
@@ -308,7 +309,7 @@ impl Vault {
     /// Returns a mutex guard with the number of times that keys were locked. While the guard lives,
     /// no other thread can put keys in use or lock them.
     pub fn lock_count(&self) -> MutexGuard<'_, u64> {
-        self.lock_count.lock().unwrap_or_else(PoisonError::into_inner)
+        self.lock_count.lock()
     }
 
     /// Returns the file descriptor that a new process needs to open the keys that are open here;
@@ -318,7 +319,7 @@ impl Vault {
     /// The I/O error of [`Unlocker::hand_over`].
     pub fn hand_over(&self) -> std::io::Result<Option<OwnedFd>> {
         let locks = self.lock_count();
-        *self.locks_at_hand_over.lock().unwrap_or_else(PoisonError::into_inner) = Some(*locks);
+        *self.locks_at_hand_over.lock() = Some(*locks);
         self.unlocker.hand_over()
     }
 
@@ -365,7 +366,7 @@ impl Vault {
     /// Use the key files of a reloaded configuration. The caller holds the guard of
     /// [`Self::lock_count`].
     pub fn reconfigure(&self, config: &Config) {
-        *self.sources.lock().unwrap_or_else(PoisonError::into_inner) = sources(config);
+        *self.sources.lock() = sources(config);
         self.stored_periods.send_replace(config.vault.stored_periods);
         self.requires_approval.store(config.vault.requires_approval, Ordering::Relaxed);
         self.remove_unused_credentials();
@@ -373,7 +374,7 @@ impl Vault {
 
     /// The file of a service's keys.
     fn source(&self, service: &str) -> Option<KeySource> {
-        let sources = self.sources.lock().unwrap_or_else(PoisonError::into_inner);
+        let sources = self.sources.lock();
         sources.iter().find(|(name, _)| name == service).map(|(_, source)| source.clone())
     }
 
@@ -536,7 +537,7 @@ impl Vault {
 
     /// Count a passphrase attempt, or refuse it if the last minute had too many.
     fn count_attempt(&self) -> Result<(), VaultError> {
-        let mut attempts = self.attempts.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut attempts = self.attempts.lock();
         attempts.retain(|tried_at| tried_at.elapsed() < Duration::from_secs(60));
         if attempts.len() >= UNLOCK_TRIES_A_MINUTE {
             return Err(VaultError::TooManyTries);

@@ -7,7 +7,7 @@ use std::collections::VecDeque;
 use std::io::{self, Read as _};
 use std::pin::Pin;
 use std::sync::atomic::Ordering;
-use std::sync::{Arc, MutexGuard, PoisonError};
+use std::sync::{Arc, MutexGuard};
 use std::task::{Context, Poll, Waker};
 
 use futures::io::{AsyncRead, AsyncWrite};
@@ -54,7 +54,7 @@ pub(crate) struct LinkPipe(Arc<SharedLink>);
 
 impl SharedLink {
     pub(super) fn pipe(&self) -> MutexGuard<'_, PipeState> {
-        self.pipe.lock().unwrap_or_else(PoisonError::into_inner)
+        self.pipe.lock()
     }
 }
 

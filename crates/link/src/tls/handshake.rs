@@ -7,9 +7,10 @@
 //! secrets, so these are taken from rustls's key log.
 
 use std::io;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 use futures::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
+use rustbalance_types::sync::Mutex;
 use rustls::client::Resumption;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::crypto::{self, WebPkiSupportedAlgorithms};
@@ -72,7 +73,7 @@ pub(crate) async fn connect(
         connection.peer_certificates().and_then(|chain| Some(chain.first()?.to_vec()));
     let suite =
         connection.negotiated_cipher_suite().and_then(|suite| TlsSuite::new(suite.suite().into()));
-    let secrets = std::mem::take(&mut *secrets.0.lock().unwrap_or_else(PoisonError::into_inner));
+    let secrets = std::mem::take(&mut *secrets.0.lock());
     let (Some(suite), [Some(ours), Some(theirs)]) = (suite, secrets) else {
         // TLS 1.2: rustls keeps handling the records.
         connection.set_buffer_limit(None);
@@ -117,8 +118,7 @@ impl KeyLog for TrafficSecrets {
 
     fn log(&self, label: &str, _: &[u8], secret: &[u8]) {
         if let Some(index) = SECRET_LABELS.iter().position(|known| *known == label) {
-            self.0.lock().unwrap_or_else(PoisonError::into_inner)[index] =
-                Some(secret.to_vec().into());
+            self.0.lock()[index] = Some(secret.to_vec().into());
         }
     }
 }

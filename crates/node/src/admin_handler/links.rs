@@ -11,7 +11,7 @@ use std::net::Ipv4Addr;
 use std::os::unix::net::UnixStream;
 use std::path::Path;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Mutex, MutexGuard, OnceLock, PoisonError};
+use std::sync::{MutexGuard, OnceLock};
 use std::time::{Duration, Instant};
 
 use futures::FutureExt as _;
@@ -22,6 +22,7 @@ use rustbalance_link::handover::{self, InheritedLinks, LinkTerms};
 use rustbalance_runtime::link_stream::DialHold;
 use rustbalance_tor::ArtiSettings;
 use rustbalance_tor::stack::link_settings;
+use rustbalance_types::sync::Mutex;
 use tokio::time::{sleep, timeout};
 
 use crate::limits;
@@ -190,6 +191,6 @@ impl UpgradeLinks {
     }
 
     fn inherited(&self) -> MutexGuard<'_, Option<InheritedLinks>> {
-        self.inherited.lock().unwrap_or_else(PoisonError::into_inner)
+        self.inherited.lock()
     }
 }

@@ -13,8 +13,8 @@
 
 use std::io;
 use std::os::unix::net::UnixStream;
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::sync::{Arc, PoisonError};
 use std::time::Duration;
 
 use futures::FutureExt as _;
@@ -180,8 +180,7 @@ impl AdminHandler {
         // that count at the time when the new process got its keys. If the two differ, refuse the
         // upgrade. `take` clears the stored count, so only this attempt is refused: the next
         // attempt gets the keys that are unlocked then.
-        let locks_at_hand_over =
-            vault.locks_at_hand_over.lock().unwrap_or_else(PoisonError::into_inner).take();
+        let locks_at_hand_over = vault.locks_at_hand_over.lock().take();
         if locks_at_hand_over.is_some_and(|locks_then| locks_then != *locks) {
             return Err(SuccessionError::KeysLocked);
         }

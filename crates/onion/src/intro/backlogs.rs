@@ -3,11 +3,12 @@
 //! point, and a backlog that overflows drops honest clients with it. So a core whose own backlog is
 //! empty takes batches of messages from the longest backlog.
 
-use std::sync::{Arc, PoisonError, RwLock, Weak};
+use std::sync::{Arc, Weak};
 use std::time::Instant;
 
 use rustbalance_runtime as runtime;
 use rustbalance_types::counters::InstanceCounters;
+use rustbalance_types::sync::RwLock;
 use tokio::sync::Notify;
 
 use crate::intro_point::Introduction;
@@ -62,14 +63,14 @@ impl SharedBacklogs {
     }
 
     fn add(&self, instance: usize, backlog: &Arc<Backlog>) {
-        let mut backlogs = self.backlogs.write().unwrap_or_else(PoisonError::into_inner);
+        let mut backlogs = self.backlogs.write();
         backlogs.retain(|(_, backlog)| backlog.strong_count() > 0);
         backlogs.push((instance, Arc::downgrade(backlog)));
     }
 
     /// The longest backlog, if it has more than a batch.
     fn longest(&self) -> Option<(usize, Arc<Backlog>)> {
-        let backlogs = self.backlogs.read().unwrap_or_else(PoisonError::into_inner);
+        let backlogs = self.backlogs.read();
         let alive = backlogs.iter().filter_map(|(number, weak)| Some((*number, weak.upgrade()?)));
         alive
             .max_by_key(|(_, backlog)| backlog.waiting())

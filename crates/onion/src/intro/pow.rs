@@ -33,11 +33,12 @@ mod stored_effort;
 use std::fmt;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock};
+use std::sync::{Arc, MutexGuard};
 use std::time::{Duration, Instant, SystemTime};
 
 use rustbalance_runtime as runtime;
 use rustbalance_types::clock::rfc3339;
+use rustbalance_types::sync::{Mutex, RwLock};
 use tokio::sync::Notify;
 use tor_cell::relaycell::hs::intro_payload::IntroduceHandshakePayload;
 
@@ -282,7 +283,7 @@ impl PowDefence {
 
     /// Pairs a solution with its seed. Returns `None` if this process does not know the seed.
     fn with_its_seed(&self, proof: ClaimedProof) -> Option<SolutionClaim> {
-        let seeds = self.seeds.read().unwrap_or_else(PoisonError::into_inner);
+        let seeds = self.seeds.read();
         let Some(seed) = seeds.iter().find(|seed| seed.head == proof.seed_head()) else {
             self.invalid_total.fetch_add(1, Relaxed);
             return None;
@@ -332,7 +333,7 @@ impl PowDefence {
     }
 
     fn renewal_seen_at(&self) -> MutexGuard<'_, Option<Instant>> {
-        self.renewal_seen_at.lock().unwrap_or_else(PoisonError::into_inner)
+        self.renewal_seen_at.lock()
     }
 }
 

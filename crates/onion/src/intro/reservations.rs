@@ -4,8 +4,9 @@
 //! Every core that chooses a relay for a point reads and writes the reservations.
 
 use std::collections::HashMap;
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::MutexGuard;
 
+use rustbalance_types::sync::Mutex;
 use tor_linkspec::RelayIds;
 
 /// The number of points at each reserved relay.
@@ -37,6 +38,6 @@ impl RelayReservations {
     }
 
     fn lock(&self) -> MutexGuard<'_, HashMap<RelayIds, usize>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }

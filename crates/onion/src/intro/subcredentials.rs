@@ -2,8 +2,9 @@
 //!
 //! The publisher writes them before a period's first upload; every core reads them.
 
-use std::sync::{Arc, PoisonError, RwLock};
+use std::sync::Arc;
 
+use rustbalance_types::sync::RwLock;
 use tor_hscrypto::Subcredential;
 
 #[derive(Debug, Default)]
@@ -12,10 +13,10 @@ pub(crate) struct Subcredentials(RwLock<Arc<Vec<Subcredential>>>);
 impl Subcredentials {
     /// Replaces the subcredentials. Every core uses the new ones from its next INTRODUCE2 on.
     pub(crate) fn set(&self, subcredentials: Vec<Subcredential>) {
-        *self.0.write().unwrap_or_else(PoisonError::into_inner) = Arc::new(subcredentials);
+        *self.0.write() = Arc::new(subcredentials);
     }
 
     pub(crate) fn get(&self) -> Arc<Vec<Subcredential>> {
-        Arc::clone(&self.0.read().unwrap_or_else(PoisonError::into_inner))
+        Arc::clone(&self.0.read())
     }
 }

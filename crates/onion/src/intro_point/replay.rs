@@ -13,8 +13,9 @@ mod log;
 mod messages;
 
 use std::collections::HashSet;
-use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
+
+use rustbalance_types::sync::Mutex;
 
 pub(crate) use self::log::ReplayLog;
 pub(crate) use self::messages::{MessageMac, SeenMessages, TagRefusal, TagWrite};
@@ -53,7 +54,7 @@ impl SeenCookies {
     /// In a flood, the generations are rotated as soon as the young one is full. That bounds the
     /// memory. An attacker gains only that one of their own cookies may be used twice.
     pub(crate) fn insert(&self, cookie: Cookie, now: Instant) -> bool {
-        let mut generations = self.generations.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut generations = self.generations.lock();
         let age = now.saturating_duration_since(generations.rotated_at);
         let interval = Duration::from_secs(limits::COOKIE_MEMORY_SECONDS);
         if age >= interval * 2 {
@@ -70,7 +71,7 @@ impl SeenCookies {
     /// Forgets a cookie whose rendezvous failed, because the client tries again with the same
     /// cookie through another point.
     pub(crate) fn forget(&self, cookie: &Cookie) {
-        let mut generations = self.generations.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut generations = self.generations.lock();
         generations.young.remove(cookie);
         generations.old.remove(cookie);
     }
@@ -117,7 +118,7 @@ mod tests {
             cookie[..8].copy_from_slice(&number.to_le_bytes());
             assert!(seen.insert(cookie, start));
         }
-        let generations = seen.generations.lock().expect("no test panics with the lock");
+        let generations = seen.generations.lock();
         let kept = generations.young.len() + generations.old.len();
         assert!(kept <= 2 * limits::COOKIES_PER_GENERATION_MAX, "{kept}");
     }

@@ -28,11 +28,12 @@ mod tests;
 mod writer;
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex};
 use std::time::Instant;
 
 use rustbalance_types::role::Role;
+use rustbalance_types::sync::Mutex;
 use tokio::sync::{Notify, watch};
 use tor_linkspec::RelayIds;
 

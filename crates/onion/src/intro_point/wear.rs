@@ -7,10 +7,10 @@
 //! schedule has no free time before the point reaches its limit, the point is replaced at its
 //! limit, as in C tor.
 
-use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 use rustbalance_runtime as runtime;
+use rustbalance_types::sync::Mutex;
 
 use super::PointKeys;
 use crate::limits::{WEAR_AHEAD_SECONDS, WEAR_GAP_SECONDS, WEAR_POLL_SECONDS};
@@ -49,7 +49,7 @@ impl ReplacementSchedule {
     fn reserve(&self, left_before: u32, left: u32, now: Instant) -> Option<Instant> {
         let time_to_limit =
             (Duration::from_secs(WEAR_POLL_SECONDS) * left).checked_div(left_before - left)?;
-        let mut next_free = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut next_free = self.0.lock();
         let at = next_free.map_or(now, |free| free.max(now));
         let is_near_limit = time_to_limit <= Duration::from_secs(WEAR_AHEAD_SECONDS);
         (is_near_limit && at < now + time_to_limit).then(|| {

@@ -166,7 +166,7 @@ fn streams_that_are_gone_take_no_room() {
     let place = enter(&list, 0, 1, 1);
     let _kept = place.circuit.open_flow();
     (0..10_000).for_each(|_| drop(place.circuit.open_flow()));
-    let flows = place.circuit.flows.lock().expect("no panic").len();
+    let flows = place.circuit.flows.lock().len();
     assert!(flows < 10, "{flows}");
 }
 

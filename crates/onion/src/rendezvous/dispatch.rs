@@ -5,14 +5,15 @@
 //! Every core calls [`Dispatcher::place`] for its clients. The control core sends and receives the
 //! referrals.
 
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Instant;
 
 use rustbalance_runtime::Full;
 use rustbalance_runtime::core::is_busy;
 use rustbalance_runtime::link_record::{guard_link_share, random_guard_core};
 use rustbalance_types::overload::Overload;
+use rustbalance_types::sync::Mutex;
 
 use super::core_choice::{self, CoreFacts};
 use super::referral::{Referrals, Taken, decode, encode};
@@ -75,14 +76,14 @@ impl Dispatcher {
 
     /// Closes all open circuits. Clients that arrived before `until` get no new circuit either.
     pub(crate) fn disconnect(&self, until: Instant) {
-        *self.disconnected_until.lock().unwrap_or_else(PoisonError::into_inner) = Some(until);
+        *self.disconnected_until.lock() = Some(until);
         self.table.close_circuits();
     }
 
     /// Whether [`Self::disconnect`] applies to a client that arrived at `arrived` and has no open
     /// circuit yet.
     pub(crate) fn is_disconnected(&self, arrived: Instant) -> bool {
-        let until = *self.disconnected_until.lock().unwrap_or_else(PoisonError::into_inner);
+        let until = *self.disconnected_until.lock();
         until.is_some_and(|until| arrived <= until)
     }
 

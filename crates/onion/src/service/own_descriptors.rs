@@ -3,8 +3,10 @@
 //! no other node has published since. The publisher writes this state, and commands read it.
 
 use std::collections::VecDeque;
+use std::sync::MutexGuard;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Mutex, MutexGuard, PoisonError};
+
+use rustbalance_types::sync::Mutex;
 
 use crate::limits::ISLAND_OWN_DESCRIPTORS_MAX;
 
@@ -19,7 +21,7 @@ pub(crate) struct OwnDescriptors {
 
 impl OwnDescriptors {
     fn digests(&self) -> MutexGuard<'_, VecDeque<u128>> {
-        self.digests.lock().unwrap_or_else(PoisonError::into_inner)
+        self.digests.lock()
     }
 
     /// Adds new descriptors, and forgets the oldest ones beyond the limit.

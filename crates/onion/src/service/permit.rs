@@ -19,9 +19,10 @@
 //! a reason, add a variant of [`Reason`], and set it where the condition is detected.
 
 use std::collections::BTreeMap;
+use std::sync::MutexGuard;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 
+use rustbalance_types::sync::Mutex;
 use tokio::sync::{Notify, watch};
 
 /// Why a process may not publish. If several reasons apply, the status shows the one that is
@@ -107,7 +108,7 @@ pub struct PublishPermit {
 
 impl PublishPermit {
     fn reasons(&self) -> MutexGuard<'_, BTreeMap<Reason, String>> {
-        self.withheld.lock().unwrap_or_else(PoisonError::into_inner)
+        self.withheld.lock()
     }
 
     /// Withholds the permit for this reason.

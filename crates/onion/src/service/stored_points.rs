@@ -8,7 +8,7 @@
 
 use std::io;
 use std::path::Path;
-use std::sync::{Arc, PoisonError};
+use std::sync::Arc;
 
 use rustbalance_types::role::Role;
 use rustbalance_vault::ServiceKeys;
@@ -37,7 +37,7 @@ impl Service {
         keys: &ServiceKeys,
     ) {
         if let Some(older) = older.map(|older| older.form_points()) {
-            self.form_points.lock().unwrap_or_else(PoisonError::into_inner).join(&older);
+            self.form_points.lock().join(&older);
         } else {
             let directory =
                 points_directory(state_dir, &mask.name(keys.onion_address().to_string()));

@@ -4,9 +4,10 @@
 //! A point is *accepted* if it is in the latest descriptors that HSDirs have accepted. This process
 //! reports the points of its own uploads, and the other nodes of a cluster report theirs.
 
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::MutexGuard;
 use std::time::{Duration, Instant};
 
+use rustbalance_types::sync::Mutex;
 use tor_netdoc::doc::hsdesc::IntroPointDesc;
 
 use super::{InstanceTable, LocalInstance};
@@ -40,7 +41,7 @@ impl AcceptedLists {
 
 impl AcceptedPoints {
     fn lock(&self) -> MutexGuard<'_, AcceptedLists> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }
 

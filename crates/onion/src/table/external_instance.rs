@@ -6,10 +6,11 @@
 //! from.
 
 use std::num::NonZeroU8;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU8, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
 use std::time::SystemTime;
 
+use rustbalance_types::sync::Mutex;
 use tor_netdoc::doc::hsdesc::IntroPointDesc;
 
 use crate::status::{Engine, ExternalState};
@@ -94,12 +95,12 @@ impl ExternalInstance {
 
     /// Returns the last report.
     pub fn now(&self) -> ExternalReport {
-        self.report.lock().unwrap_or_else(PoisonError::into_inner).clone()
+        self.report.lock().clone()
     }
 
     /// The points that may be published.
     pub fn points(&self) -> Arc<Vec<IntroPointDesc>> {
-        Arc::clone(&self.report.lock().unwrap_or_else(PoisonError::into_inner).points)
+        Arc::clone(&self.report.lock().points)
     }
 
     /// Returns the percentage of its share that the instance gets.
@@ -120,7 +121,7 @@ impl ExternalInstance {
         points: Vec<IntroPointDesc>,
         congestion_control: Option<NonZeroU8>,
     ) -> bool {
-        let mut report = self.report.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut report = self.report.lock();
         let time = SystemTime::now();
         report.received_at = Some(time);
         if !points.is_empty() {
@@ -138,7 +139,7 @@ impl ExternalInstance {
     /// Set a state in which the instance does not serve, and the reason. A failed instance loses
     /// its points; returns whether points were removed.
     pub(crate) fn set_state(&self, state: ExternalState, reason: Option<String>) -> bool {
-        let mut report = self.report.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut report = self.report.lock();
         (report.state, report.reason) = (state, reason);
         let loses_points = state == ExternalState::Failed && !report.points.is_empty();
         if loses_points {

@@ -6,7 +6,7 @@
 //! that builds and uploads them.
 
 use std::num::NonZeroU8;
-use std::sync::{Arc, PoisonError};
+use std::sync::Arc;
 
 use tor_netdoc::doc::hsdesc::IntroPointDesc;
 
@@ -35,7 +35,7 @@ pub struct OwnPoints {
 impl InstanceTable {
     /// Returns the instances that are not in this process, sorted by number.
     pub fn external_instances(&self) -> Arc<[Arc<ExternalInstance>]> {
-        Arc::clone(&self.externals.read().unwrap_or_else(PoisonError::into_inner))
+        Arc::clone(&self.externals.read())
     }
 
     /// Returns the largest percentage of its share that an instance on another machine has: 100 if
@@ -54,7 +54,7 @@ impl InstanceTable {
     /// Add an instance that is not in this process. It gets the smallest number that is free, from
     /// the first external number on.
     pub fn add_external(&self, config: ExternalConfig) -> Arc<ExternalInstance> {
-        let mut externals = self.externals.write().unwrap_or_else(PoisonError::into_inner);
+        let mut externals = self.externals.write();
         let is_free = |number: &usize| externals.iter().all(|external| external.number != *number);
         // The search cannot fail: there are more numbers than external instances.
         let number = (self.first_external..).find(is_free).unwrap_or(usize::MAX);
@@ -132,7 +132,7 @@ impl InstanceTable {
 
     /// Remove an instance that is not in this process: its points leave the descriptor.
     pub fn remove_external(&self, external: &Arc<ExternalInstance>) {
-        let mut externals = self.externals.write().unwrap_or_else(PoisonError::into_inner);
+        let mut externals = self.externals.write();
         *externals =
             externals.iter().filter(|listed| !Arc::ptr_eq(listed, external)).cloned().collect();
         drop(externals);

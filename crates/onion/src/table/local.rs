@@ -2,12 +2,13 @@
 //! set of introduction points and client circuits on one data core. Its *share* is its part of the
 //! points in the descriptors.
 
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
 
 use rustbalance_runtime::Mailbox;
 use rustbalance_types::counters::InstanceCounters;
 use rustbalance_types::role::Role;
+use rustbalance_types::sync::Mutex;
 use tokio::sync::watch;
 use tor_netdoc::doc::hsdesc::IntroPointDesc;
 
@@ -152,7 +153,7 @@ impl LocalInstance {
 
     /// Empties the list of the instance's points, so that the next descriptors omit them.
     pub(crate) fn forget_points(&self) {
-        *self.points.lock().unwrap_or_else(PoisonError::into_inner) = Arc::default();
+        *self.points.lock() = Arc::default();
     }
 
     /// Returns the instance's role: `Named` (published), `Standby` (points open, but unpublished),
@@ -175,7 +176,7 @@ impl LocalInstance {
 
     /// Returns the established introduction points.
     pub fn points(&self) -> Arc<Vec<IntroPointDesc>> {
-        Arc::clone(&self.points.lock().unwrap_or_else(PoisonError::into_inner))
+        Arc::clone(&self.points.lock())
     }
 
     /// Whether the instance runs.
@@ -185,7 +186,7 @@ impl LocalInstance {
 
     /// Returns the reason, if this instance has given up its share of the points to the others.
     pub fn given_up(&self) -> Option<&'static str> {
-        *self.given_up.lock().unwrap_or_else(PoisonError::into_inner)
+        *self.given_up.lock()
     }
 
     /// Records whether the instance runs. The instance's core sets the flag when it starts. The

@@ -2,9 +2,9 @@
 //! `InstanceTable` updates the count when points change, and the status reports it.
 
 use std::collections::BTreeSet;
-use std::sync::{Mutex, PoisonError};
 use std::time::SystemTime;
 
+use rustbalance_types::sync::Mutex;
 use tor_linkspec::RelayIds;
 
 use crate::limits;
@@ -28,7 +28,7 @@ impl DailyRelays {
     pub(super) fn note(&self, present: BTreeSet<RelayIds>, now: SystemTime) -> usize {
         let since_1970 = now.duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
         let number = since_1970.as_secs() / (24 * 3600);
-        let mut day = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut day = self.0.lock();
         if std::mem::replace(&mut day.number, number) != number {
             // A new day starts with the relays that had points at midnight.
             day.used = std::mem::take(&mut day.current);

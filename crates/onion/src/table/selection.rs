@@ -7,10 +7,11 @@
 //! points in the descriptors.
 
 use std::sync::atomic::Ordering;
-use std::sync::{Arc, Mutex, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 use std::time::Instant;
 
 use rustbalance_types::role::Role;
+use rustbalance_types::sync::Mutex;
 use tor_netdoc::doc::hsdesc::IntroPointDesc;
 
 use super::external_instance::ExternalInstance;
@@ -122,7 +123,7 @@ impl InstanceTable {
             }
         }
         if roles.iter().any(|(_, role)| *role == Role::Replaced) {
-            *self.swapped_at.lock().unwrap_or_else(PoisonError::into_inner) = Some(Instant::now());
+            *self.swapped_at.lock() = Some(Instant::now());
         }
         // `Named` adds an instance to the descriptors, and `Replaced` takes it out. The other roles
         // do not change the descriptors.
@@ -135,14 +136,14 @@ impl InstanceTable {
 
     /// Returns when an instance was last replaced by a standby.
     pub(crate) fn swapped_at(&self) -> Option<Instant> {
-        *self.swapped_at.lock().unwrap_or_else(PoisonError::into_inner)
+        *self.swapped_at.lock()
     }
 
     /// Adds a newly established point to the list of unpublished points, unless it was published
     /// before.
     pub(crate) fn note_unpublished_point(&self, keys: &Arc<PointKeys>) {
         if !keys.is_published() {
-            let mut unpublished = self.unpublished.0.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut unpublished = self.unpublished.0.lock();
             unpublished
                 .retain(|weak| weak.strong_count() > 0 && !weak.ptr_eq(&Arc::downgrade(keys)));
             unpublished.push(Arc::downgrade(keys));
@@ -155,7 +156,7 @@ impl InstanceTable {
         &self,
         points: impl Iterator<Item = &'a IntroPointDesc> + Clone,
     ) {
-        let mut unpublished = self.unpublished.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut unpublished = self.unpublished.0.lock();
         unpublished.retain(|weak| {
             let Some(keys) = weak.upgrade() else { return false };
             let session_id = keys.session_id();

@@ -6,8 +6,10 @@
 //! *swap*, an unpublished (standby) node replaces a selected one. A *round* is one build and upload
 //! of descriptors; the publishing node announces each round in the cluster's Raft log.
 
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::MutexGuard;
 use std::time::{Duration, Instant};
+
+use rustbalance_types::sync::Mutex;
 
 use crate::limits::{
     HYDRA_FRESH_POINTS_SECONDS_MAX, HYDRA_PEER_BASELINE_SECONDS, HYDRA_RATE_FLOOR_MAX,
@@ -82,7 +84,7 @@ struct PeerFacts {
 
 impl PeerState {
     fn lock(&self) -> MutexGuard<'_, PeerFacts> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 
     /// Records a peer's baseline: its usual rate of introductions per instance. A node that

@@ -20,7 +20,7 @@ fn circuit(serial: u32) -> CircuitId {
 
 /// How many circuits are known.
 fn known(gates: &Gates) -> usize {
-    gates.shards.iter().map(|shard| shard.lock().expect("no panic").gates.len()).sum()
+    gates.shards.iter().map(|shard| shard.lock().gates.len()).sum()
 }
 
 #[test]

@@ -110,7 +110,7 @@ async fn a_circuit_that_sends_too_much_ends_as_it_was_configured() {
         let _ = client.write_all(&[1; 100_000]).await;
         assert_eq!(soon(served).await.expect("no panic"), StreamOutcome::OverLimit);
         assert_eq!(proxy.circuits().ended_bytes_total, 1);
-        let fate = fate.lock().expect("no panic");
+        let fate = fate.lock();
         // Where this process cannot close the circuit, its stream is aborted.
         assert_eq!(fate.aborted, Some(EndReason::ResourceLimit));
     }

@@ -95,7 +95,7 @@ fn an_idle_stream_of_a_circuit_is_aborted_and_its_backend_reset() {
         };
         let (outcome, (_client, half)) = futures::join!(served, client);
         assert_eq!((outcome, half.as_slice()), (StreamOutcome::Idle, HALF));
-        assert_eq!(fate.lock().expect("no panic").aborted, Some(EndReason::Timeout));
+        assert_eq!(fate.lock().aborted, Some(EndReason::Timeout));
         let joined = std::thread::spawn(|| backend.join());
         // The ring closes the connection in its next turns.
         while !joined.is_finished() {

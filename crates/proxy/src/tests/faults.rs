@@ -313,7 +313,7 @@ async fn a_backend_that_hangs_is_found_by_its_check_and_keeps_the_streams_it_has
         assert!(answer.starts_with("HTTP/1.1 200"), "{answer}");
         soon(served).await.expect("no panic");
     }
-    assert!(fate.lock().expect("no panic").accepted && !stuck.is_finished());
+    assert!(fate.lock().accepted && !stuck.is_finished());
     assert_eq!(proxy.status()[0].open, 1, "the stream that it has is its own to end");
     drop(client);
     held.abort();

@@ -41,7 +41,7 @@ async fn a_handler_gets_the_stream_with_its_circuit_and_its_port() {
     soon(client.read_to_string(&mut answer)).await.expect("a clean end");
     assert_eq!(answer, "answer");
     assert_eq!(soon(served).await.expect("no panic"), StreamOutcome::Done);
-    assert!(fate.lock().expect("no panic").accepted);
+    assert!(fate.lock().accepted);
     assert_eq!(proxy.status()[0].open, 0);
 }
 

@@ -1,12 +1,13 @@
 //! Backends that are onion services, reached through a Tor stack that is a pipe in memory.
 
 use std::io;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
 use rustbalance_types::counters::InstanceCounters;
 use rustbalance_types::stream::{Apart, EndReason, OnionStream, OpenOnion};
+use rustbalance_types::sync::Mutex;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, DuplexStream};
 use tokio::sync::watch;
 
@@ -29,7 +30,7 @@ struct Pipes(Mutex<Vec<Asked>>, watch::Sender<bool>);
 impl Pipes {
     /// What was asked for first, if anything was.
     fn first(&self) -> Option<Asked> {
-        let mut asked = self.0.lock().expect("no panic");
+        let mut asked = self.0.lock();
         (!asked.is_empty()).then(|| asked.remove(0))
     }
 
@@ -59,7 +60,7 @@ impl OpenOnion for Pipes {
         }
         let (near, far) = tokio::io::duplex(PIPE_BYTES);
         let (read, write) = tokio::io::split(near);
-        self.0.lock().expect("no panic").push((format!("{host}:{port}"), apart, far));
+        self.0.lock().push((format!("{host}:{port}"), apart, far));
         Ok(OnionStream { read: Box::new(read), write: Box::new(write) })
     }
 }

@@ -1,10 +1,11 @@
 //! Streams of several circuits that wait for one backend.
 
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
 use rustbalance_types::counters::InstanceCounters;
 use rustbalance_types::stream::EndReason;
+use rustbalance_types::sync::Mutex;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, DuplexStream};
 use tokio::net::{TcpListener, TcpStream};
 
@@ -62,7 +63,7 @@ async fn where_one_circuit_waits_with_1024_streams_anothers_only_stream_is_serve
     queued(&proxy, most).await;
     // The other is let in, the greedy circuit's newest is refused, and no other of its streams.
     let (_other, fate) = client(&proxy, 2).await;
-    let refused = |fate: &Mutex<Fate>| fate.lock().expect("no panic").rejected;
+    let refused = |fate: &Mutex<Fate>| fate.lock().rejected;
     let goes = async {
         while proxy.status()[0].queue_refused_total == 0 {
             tokio::task::yield_now().await;

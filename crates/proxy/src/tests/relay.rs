@@ -68,7 +68,7 @@ async fn both_directions_carry_12_mib_at_once_and_every_byte_arrives() {
     assert_eq!(counters.bytes_in_total(), BODY_BYTES as u64);
     assert_eq!(counters.bytes_out_total(), BODY_BYTES as u64);
     assert_eq!((counters.streams_open(), proxy.status()[0].open), (0, 0));
-    assert_eq!(fate.lock().expect("no panic").aborted, None);
+    assert_eq!(fate.lock().aborted, None);
 }
 
 /// Write until nothing moves any more; how much went in. Every task here shares this thread, so
@@ -153,7 +153,7 @@ async fn after_a_tor_client_has_ended_what_the_backend_sends_is_read_and_dropped
     drop(backend);
     assert_eq!(soon(served).await.expect("no panic"), StreamOutcome::Done);
     assert_eq!(counters.bytes_out_total(), 0);
-    assert_eq!(fate.lock().expect("no panic").aborted, None);
+    assert_eq!(fate.lock().aborted, None);
 }
 
 /// Proves that an upload arrives whole where the client's END came before all of it was read, and
@@ -165,7 +165,7 @@ async fn an_upload_arrives_whole_though_the_backend_answers_a_client_that_has_en
         let proxy = Plane::new(vec![port_80(vec![address])]);
         let counters = Arc::new(InstanceCounters::default());
         let (begun, mut client, fate) = begin(80);
-        fate.lock().expect("no panic").takes_nothing = true;
+        fate.lock().takes_nothing = true;
         let served = serve(&proxy, begun, &counters);
         let upload = async {
             send_noise(&mut client, 6, BODY_BYTES).await;
@@ -183,7 +183,7 @@ async fn an_upload_arrives_whole_though_the_backend_answers_a_client_that_has_en
         };
         soon(async { tokio::join!(upload, backend) }).await;
         assert_eq!(soon(served).await.expect("no panic"), StreamOutcome::Done);
-        assert_eq!(fate.lock().expect("no panic").aborted, None);
+        assert_eq!(fate.lock().aborted, None);
     }
 }
 
@@ -192,7 +192,7 @@ async fn an_upload_arrives_whole_though_the_backend_answers_a_client_that_has_en
 #[tokio::test]
 async fn a_backend_that_does_not_take_the_rest_of_an_upload_is_left() {
     let (begun, mut client, fate) = begin(80);
-    fate.lock().expect("no panic").takes_nothing = true;
+    fate.lock().takes_nothing = true;
     let (backend_near, mut backend) = tokio::io::duplex(64);
     let counters = Arc::new(InstanceCounters::default());
     let halves = tokio::io::split(backend_near);
@@ -220,7 +220,7 @@ async fn a_backend_that_does_not_close_after_the_client_is_left() {
     let ((outcome, _), read) = soon(async { tokio::join!(relay, other) }).await;
     assert_eq!((outcome, read), (StreamOutcome::Left, 0));
     // It may have been half an answer.
-    assert_eq!(fate.lock().expect("no panic").aborted, Some(EndReason::Timeout));
+    assert_eq!(fate.lock().aborted, Some(EndReason::Timeout));
 }
 
 #[tokio::test]
@@ -237,7 +237,7 @@ async fn a_backend_that_breaks_off_in_mid_stream_aborts_the_stream_after_what_it
     reset(backend);
     assert_eq!(soon(served).await.expect("no panic"), StreamOutcome::BackendDied);
     assert_eq!(&half, b"half of it");
-    assert_eq!(fate.lock().expect("no panic").aborted, Some(EndReason::ConnReset));
+    assert_eq!(fate.lock().aborted, Some(EndReason::ConnReset));
     assert_eq!((counters.streams_open(), proxy.status()[0].open), (0, 0));
 }
 
@@ -330,7 +330,7 @@ async fn a_client_that_breaks_off_closes_the_backend() {
     let (begun, client, fate) = begin(80);
     let served = serve(&proxy, begun, &counters);
     let (mut backend, _) = soon(listener.accept()).await.expect("it connects");
-    fate.lock().expect("no panic").broken = true;
+    fate.lock().broken = true;
     drop(client);
     assert_eq!(soon(served).await.expect("no panic"), StreamOutcome::ClientGone);
     assert_eq!(soon(backend.read(&mut [0])).await.expect("a close"), 0);

@@ -17,7 +17,7 @@ pub(super) async fn refused(proxy: &Arc<Plane>, port: u16) -> EndReason {
     let counters = Arc::new(InstanceCounters::default());
     let (begun, _client, fate) = begin(port);
     let outcome = soon(serve(proxy, begun, &counters)).await.expect("no panic");
-    let fate = fate.lock().expect("no panic");
+    let fate = fate.lock();
     let reason = fate.rejected.expect("it was rejected");
     assert_eq!(outcome, StreamOutcome::Refused(reason));
     assert!(!fate.accepted);
@@ -36,7 +36,7 @@ async fn a_port_that_is_not_served_closes_the_circuit_and_each_of_a_range_is_ser
         let (begun, _client, fate) = begin(port);
         let outcome = soon(serve(&proxy, begun, &counters)).await.expect("no panic");
         assert_eq!(outcome, StreamOutcome::Refused(EndReason::Done));
-        let fate = fate.lock().expect("no panic");
+        let fate = fate.lock();
         assert!(fate.circuit_closed && fate.rejected.is_none() && !fate.accepted);
         assert_eq!(counters.streams_refused_total(), 1);
     }
@@ -51,7 +51,7 @@ async fn a_port_that_is_not_served_closes_the_circuit_and_each_of_a_range_is_ser
         let served = serve(&proxy, begun, &counters);
         soon(_listener.accept()).await.expect("it connects");
         assert_eq!(soon(served).await.expect("no panic"), StreamOutcome::Done);
-        assert!(fate.lock().expect("no panic").accepted);
+        assert!(fate.lock().accepted);
     }
 }
 

@@ -3,14 +3,15 @@
 use std::io;
 use std::net::SocketAddr;
 use std::pin::Pin;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex};
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use futures::io::{AsyncRead, AsyncWrite};
 use rustbalance_types::counters::InstanceCounters;
 use rustbalance_types::stream::{CircuitId, ClientStream, EndReason, IncomingStream};
+use rustbalance_types::sync::Mutex;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, DuplexStream};
 use tokio::net::{TcpListener, TcpStream};
 use tokio_util::compat::{Compat, TokioAsyncReadCompatExt as _};
@@ -90,7 +91,7 @@ impl Begun {
 
     /// Accept it at once.
     pub(super) fn open(self) -> Open {
-        self.fate.lock().expect("no panic").accepted = true;
+        self.fate.lock().accepted = true;
         Open { near: self.near.compat(), as_tor: self.as_tor, fate: self.fate }
     }
 }
@@ -112,18 +113,18 @@ impl IncomingStream for Begun {
     }
 
     async fn reject(self, reason: EndReason) -> io::Result<()> {
-        self.fate.lock().expect("no panic").rejected = Some(reason);
+        self.fate.lock().rejected = Some(reason);
         Ok(())
     }
 
     fn close_circuit(self) {
-        self.fate.lock().expect("no panic").circuit_closed = true;
+        self.fate.lock().circuit_closed = true;
     }
 }
 
 impl ClientStream for Open {
     fn abort(self, reason: EndReason) {
-        self.fate.lock().expect("no panic").aborted = Some(reason);
+        self.fate.lock().aborted = Some(reason);
     }
 }
 
@@ -134,11 +135,11 @@ impl AsyncRead for Open {
         buffer: &mut [u8],
     ) -> Poll<io::Result<usize>> {
         let read = Pin::new(&mut self.near).poll_read(cx, buffer);
-        if self.fate.lock().expect("no panic").broken {
+        if self.fate.lock().broken {
             return Poll::Ready(Err(io::ErrorKind::ConnectionReset.into()));
         }
         if matches!(read, Poll::Ready(Ok(0))) {
-            self.fate.lock().expect("no panic").ended = true;
+            self.fate.lock().ended = true;
         }
         read
     }
@@ -150,7 +151,7 @@ impl AsyncWrite for Open {
         cx: &mut Context<'_>,
         bytes: &[u8],
     ) -> Poll<io::Result<usize>> {
-        let fate = self.fate.lock().expect("no panic");
+        let fate = self.fate.lock();
         if fate.takes_nothing || self.as_tor && fate.ended {
             return Poll::Ready(Err(io::ErrorKind::BrokenPipe.into()));
         }

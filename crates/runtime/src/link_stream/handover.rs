@@ -7,7 +7,6 @@
 use std::io;
 use std::net::{Shutdown, SocketAddr};
 use std::os::fd::OwnedFd;
-use std::sync::PoisonError;
 
 use tokio::net::TcpStream;
 use tokio::sync::watch;
@@ -31,7 +30,7 @@ impl DialHold {
 /// Whether the calling core's process is opening a link that may lead to a guard.
 pub fn is_dialling() -> bool {
     let Some(group) = current_group() else { return false };
-    let is_connecting = !group.connecting.lock().unwrap_or_else(PoisonError::into_inner).is_empty();
+    let is_connecting = !group.connecting.lock().is_empty();
     // A link whose relay is not identified yet is still in its handshake.
     is_connecting
         || group.links().iter().any(|link| !link.is_direct && link.first_hop().relay.is_none())

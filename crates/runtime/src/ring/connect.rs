@@ -3,10 +3,11 @@
 
 use std::io;
 use std::os::fd::{AsRawFd, OwnedFd, RawFd};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::task::Waker;
 
 use io_uring::{opcode, squeue, types};
+use rustbalance_types::sync::Mutex;
 use socket2::{SockAddr, SockRef};
 
 use super::completion::{Completion, Next, OpAttempt, error};
@@ -62,7 +63,7 @@ impl Connect {
     /// Record the key of the operation. Returns whether the ring should start the operation:
     /// `false` if the future was dropped.
     pub(super) fn try_start(&self, key: OpKey) -> bool {
-        let mut state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut state = self.state.lock();
         state.key = Some(key);
         !state.is_abandoned
     }
@@ -74,7 +75,7 @@ impl Connect {
         wake: &mut Vec<Waker>,
         has_ring_ended: bool,
     ) -> Next<Connect> {
-        let mut state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut state = self.state.lock();
         // Retry after `EINTR`, unless a cancellation caused it: a cancelled connect may end with
         // `EINTR` too.
         if completion.result == Err(libc::EINTR) && !state.is_abandoned && !has_ring_ended {

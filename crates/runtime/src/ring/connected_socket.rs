@@ -4,11 +4,12 @@
 
 use std::os::fd::{AsRawFd, OwnedFd, RawFd};
 use std::sync::atomic::Ordering;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, MutexGuard};
 use std::task::Waker;
 use std::time::Instant;
 
 use rustbalance_types::overload;
+use rustbalance_types::sync::Mutex;
 
 use super::RemoteQueue;
 use super::bytes::ByteQueue;
@@ -120,7 +121,7 @@ pub(super) struct ConnectedSocket {
 
 impl ConnectedSocket {
     pub(super) fn state(&self) -> MutexGuard<'_, SocketState> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 
     /// Returns the raw descriptor, for an operation that keeps this socket alive.

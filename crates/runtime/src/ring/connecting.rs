@@ -4,9 +4,10 @@
 use std::io;
 use std::os::fd::OwnedFd;
 use std::pin::Pin;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::task::{Context, Poll};
 
+use rustbalance_types::sync::Mutex;
 use socket2::{Domain, SockAddr, Type};
 
 use super::RemoteQueue;
@@ -33,7 +34,7 @@ impl Future for Connecting {
     type Output = io::Result<Socket>;
 
     fn poll(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
-        let mut state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut state = self.state.lock();
         match state.result.take() {
             Some(result) => {
                 Poll::Ready(result.map(|fd| Socket::new(fd, Arc::clone(&self.remote_queue))))
@@ -52,7 +53,7 @@ impl Future for Connecting {
 impl Drop for Connecting {
     fn drop(&mut self) {
         let key = {
-            let mut state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut state = self.state.lock();
             state.is_abandoned = true;
             state.waker = None;
             state.key

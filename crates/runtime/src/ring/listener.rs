@@ -5,10 +5,11 @@
 
 use std::io;
 use std::os::fd::OwnedFd;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::task::{Context, Poll};
 
 use nix::sys::socket::SockFlag;
+use rustbalance_types::sync::Mutex;
 
 use super::RemoteQueue;
 use super::listening_socket::ListeningSocket;

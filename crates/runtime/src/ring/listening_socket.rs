@@ -5,10 +5,11 @@
 use std::collections::VecDeque;
 use std::io;
 use std::os::fd::OwnedFd;
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::MutexGuard;
 use std::task::Waker;
 
 use nix::sys::socket::SockFlag;
+use rustbalance_types::sync::Mutex;
 
 use super::slots::OpKey;
 
@@ -39,7 +40,7 @@ pub(super) struct AcceptState {
 
 impl ListeningSocket {
     pub(super) fn state(&self) -> MutexGuard<'_, AcceptState> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 
     /// Record that an accept operation with this key starts. Returns `false` if it must not start,

@@ -18,11 +18,12 @@ use std::net::Shutdown;
 use std::ops::Range;
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use std::pin::Pin;
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::sync::{Arc, MutexGuard};
 use std::task::{Context, Poll, Waker};
 
 use bytes::Bytes;
 use futures::io::{AsyncRead, AsyncWrite};
+use rustbalance_types::sync::Mutex;
 
 use super::bytes::ByteQueue;
 use super::completion::error;

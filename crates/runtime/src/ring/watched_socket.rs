@@ -3,8 +3,10 @@
 //! poll operation (`watch.rs`) that runs on the core's *ring*, its io_uring or epoll driver.
 
 use std::os::fd::OwnedFd;
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::MutexGuard;
 use std::task::Waker;
+
+use rustbalance_types::sync::Mutex;
 
 use super::slots::OpKey;
 
@@ -43,7 +45,7 @@ pub(super) struct WatchState {
 
 impl WatchedSocket {
     pub(super) fn state(&self) -> MutexGuard<'_, WatchState> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 
     /// Record that a poll operation with this key starts. Returns `false` if it must not start,

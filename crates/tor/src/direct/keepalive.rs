@@ -10,10 +10,11 @@
 //! time of the next keepalive, so the number of keepalives does not grow with the number of points.
 
 use std::collections::HashMap;
-use std::sync::{Arc, Mutex, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
 use rustbalance_runtime::{self as runtime, time};
+use rustbalance_types::sync::Mutex;
 use tor_proto::channel::{Channel, UniqId};
 use tor_proto::client::circuit::CircParameters;
 
@@ -48,7 +49,7 @@ impl Keepalives {
 
     /// Returns the schedule of `link`, and creates it if the link has none.
     fn schedule(&self, link: UniqId) -> Arc<Schedule> {
-        let mut schedules = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut schedules = self.0.lock();
         schedules.get(&link).and_then(Weak::upgrade).unwrap_or_else(|| {
             schedules.retain(|_, schedule| schedule.strong_count() > 0);
             let schedule = Arc::new(Schedule(Mutex::new(time::now() + INTERVAL)));
@@ -77,7 +78,7 @@ impl Schedule {
     /// Claim the keepalive that is due at `now`. If none is due, the error is the time of the next
     /// one.
     fn claim(&self, now: Instant) -> Result<(), Instant> {
-        let mut due = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut due = self.0.lock();
         if now < *due {
             return Err(*due);
         }

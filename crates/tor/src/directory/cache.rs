@@ -15,11 +15,12 @@ use std::fs::Permissions;
 use std::io;
 use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _};
 use std::path::{Path, PathBuf};
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::MutexGuard;
 
 use nix::fcntl::posix_fallocate;
 use nix::sys::statvfs::statvfs;
 use rustbalance_link::CoreRuntime;
+use rustbalance_types::sync::Mutex;
 use tempfile::TempDir;
 use tor_dirmgr::{DirMgrConfig, DirMgrStore};
 use tor_netdir::{MdReceiver as _, NetDir};
@@ -175,7 +176,7 @@ impl Cache {
     }
 
     fn database(&self) -> MutexGuard<'_, Option<OpenDatabase>> {
-        self.database.lock().unwrap_or_else(PoisonError::into_inner)
+        self.database.lock()
     }
 
     fn parent(&self) -> &Path {

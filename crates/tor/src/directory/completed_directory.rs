@@ -8,8 +8,9 @@
 //! list is empty. Without this module, their relays would be missing from the HSDir ring until the
 //! next consensus.
 
-use std::sync::{Arc, PoisonError, RwLock};
+use std::sync::Arc;
 
+use rustbalance_types::sync::RwLock;
 use tor_dirmgr::DocId;
 use tor_netdir::{MdReceiver as _, NetDir, NetDirProvider as _, Timeliness};
 use tor_netdoc::doc::microdesc::MicrodescAndHash;
@@ -28,13 +29,13 @@ impl CompletedDirectory {
             copy.lifetime().valid_after() == netdir.lifetime().valid_after()
                 && copy.n_missing() < netdir.n_missing()
         };
-        let copy = self.0.read().unwrap_or_else(PoisonError::into_inner);
+        let copy = self.0.read();
         copy.as_ref().filter(is_more_complete).cloned().unwrap_or(netdir)
     }
 
     /// Use `netdir`, the directory of a manager that is being replaced, as the copy.
     pub(super) fn keep(&self, netdir: Option<Arc<NetDir>>) {
-        *self.0.write().unwrap_or_else(PoisonError::into_inner) = netdir;
+        *self.0.write() = netdir;
     }
 
     /// Look up the missing microdescriptors in the cache of arti's directory manager, and add those
@@ -54,7 +55,7 @@ impl CompletedDirectory {
         }
         let has_added = netdir.n_missing() < missing_before;
         let copy = (!Arc::ptr_eq(&netdir, &original)).then_some(netdir);
-        *self.0.write().unwrap_or_else(PoisonError::into_inner) = copy;
+        *self.0.write() = copy;
         has_added
     }
 }

@@ -4,11 +4,12 @@
 //! mode are built here too.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, Weak};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use rustbalance_circuit::{CloseCause, Hop};
 use rustbalance_runtime::time;
+use rustbalance_types::sync::Mutex;
 use tor_guardmgr::GuardMonitor;
 use tor_llcrypto::pk::ed25519::Ed25519Identity;
 use tor_netdir::{NetDir, Relay};

@@ -7,7 +7,7 @@
 use std::collections::VecDeque;
 use std::io;
 use std::pin::Pin;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, MutexGuard};
 use std::task::{Context, Poll, Wake};
 
 use bytes::Bytes;
@@ -18,6 +18,7 @@ use rustbalance_circuit::{
     BuildError, CircuitKey, CloseCause, Event, Hop, Rendezvous, StreamError, StreamKey,
 };
 use rustbalance_runtime::time;
+use rustbalance_types::sync::Mutex;
 use tokio::sync::Notify;
 use tor_netdir::params::NetParameters;
 use tor_proto::channel::Channel;
@@ -77,7 +78,7 @@ pub struct NativeStream {
 
 impl CircuitInbox {
     fn events(&self) -> MutexGuard<'_, CircuitEvents> {
-        self.events.lock().unwrap_or_else(PoisonError::into_inner)
+        self.events.lock()
     }
 
     /// Record an event. The driver wakes the inbox afterwards.

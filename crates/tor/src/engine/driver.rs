@@ -11,7 +11,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::future::poll_fn;
 use std::pin::Pin;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 use std::task::{Context, Poll, Wake, Waker};
 use std::time::{Duration, Instant};
 
@@ -24,6 +24,7 @@ use rustbalance_circuit::limits::{CIRCUITS_TOGETHER_MAX, GATHER_MS, RECEIVED_TOG
 use rustbalance_circuit::{CircuitKey, Engine, Event, LinkBatch, LinkKey, StreamKey};
 use rustbalance_link::shared::{LinkPort, SharedLink};
 use rustbalance_runtime::{self as runtime, Sleep, time};
+use rustbalance_types::sync::Mutex;
 
 use super::circuit::CircuitInbox;
 use super::counts::EngineCounts;
@@ -169,8 +170,7 @@ impl EngineDriver {
     /// task drops it, and the task's streams then take this lock.
     fn with_lock<T>(&self, call: impl FnOnce(&mut DrivenEngine, &mut Vec<Waker>) -> T) -> T {
         let mut to_wake = WAKER_BUFFER.try_with(Cell::take).unwrap_or_default();
-        let returned =
-            call(&mut self.0.lock().unwrap_or_else(PoisonError::into_inner), &mut to_wake);
+        let returned = call(&mut self.0.lock(), &mut to_wake);
         to_wake.drain(..).for_each(Waker::wake);
         let _ = WAKER_BUFFER.try_with(|buffer| buffer.set(to_wake));
         returned

@@ -1,9 +1,10 @@
 //! A core's handle to a link (a TLS connection to a relay). All circuits that the core's circuit
 //! engine has on the link share one handle. Dropping it detaches the engine from the link.
 
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
 use rustbalance_circuit::LinkKey;
+use rustbalance_types::sync::Mutex;
 use tor_proto::channel::Channel;
 
 use super::driver::EngineDriver;

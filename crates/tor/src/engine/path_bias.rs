@@ -8,9 +8,9 @@
 //! rendezvous point are not counted, because the client chooses that relay.
 
 use std::collections::BTreeMap;
-use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};
 
+use rustbalance_types::sync::Mutex;
 use tor_llcrypto::pk::ed25519::Ed25519Identity;
 
 use super::mutex::lock;

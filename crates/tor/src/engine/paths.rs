@@ -12,12 +12,13 @@
 //! to the rendezvous or introduction point. arti scans all relays each time it needs a middle hop;
 //! this module scans them only once for each new directory.
 
-use std::sync::{Arc, Mutex, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use rand::RngExt as _;
 use rand::seq::{IteratorRandom as _, SliceRandom as _};
 use rustbalance_link::CoreRuntime;
+use rustbalance_types::sync::Mutex;
 use tor_chanmgr::ChanMgr;
 use tor_circmgr::CircMgrConfig as _;
 use tor_guardmgr::vanguards::VanguardMgr;
@@ -282,7 +283,7 @@ impl RelayChooser {
 
     /// Returns the middle relays of `netdir`, from the cache unless the directory has changed.
     fn middles(&self, netdir: &Arc<NetDir>) -> Arc<Middles> {
-        let mut cache = self.middles.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut cache = self.middles.lock();
         if !std::ptr::eq(cache.0.as_ptr(), Arc::as_ptr(netdir)) {
             let usage = middle_usage();
             let mut sum = 0.0;

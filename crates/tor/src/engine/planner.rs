@@ -5,11 +5,12 @@
 //! arti has in use and the vanguards of the sets. A guard is reported to arti as failed only if no
 //! link to it opens. Failures that clients can cause, such as late or refused circuits, are not.
 
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
 use rustbalance_link::shared::SharedLink;
 use rustbalance_runtime::{self as runtime, time};
+use rustbalance_types::sync::Mutex;
 use tor_chanmgr::{ChanProvenance, ChannelUsage};
 use tor_guardmgr::{GuardMonitor, GuardStatus, VanguardMode};
 use tor_linkspec::{OwnedChanTarget, RelayIdSet, RelayIds};

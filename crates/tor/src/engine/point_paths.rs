@@ -8,9 +8,10 @@
 //! vanguard's mean share of circuits.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, Weak};
+use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
+use rustbalance_types::sync::Mutex;
 use tor_llcrypto::pk::ed25519::Ed25519Identity;
 
 use super::mutex::lock;

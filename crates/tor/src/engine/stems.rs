@@ -22,13 +22,14 @@
 
 use std::pin::pin;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, Weak};
+use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
 use futures::channel::oneshot;
 use rand::RngExt as _;
 use rustbalance_runtime::core::{data_core_count, is_busy};
 use rustbalance_runtime::{self as runtime, CoreId, current_core, time};
+use rustbalance_types::sync::Mutex;
 use tor_linkspec::{CircTarget, RelayIds};
 use tor_netdir::{NetDir, Timeliness};
 

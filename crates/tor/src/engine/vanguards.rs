@@ -6,10 +6,11 @@
 //! module starts a second vanguard manager, in the mode `full`, whose storage is in memory. The
 //! engine then has other vanguards than arti.
 
-use std::sync::{Arc, PoisonError, RwLock};
+use std::sync::Arc;
 use std::time::SystemTime;
 
 use rustbalance_link::CoreRuntime;
+use rustbalance_types::sync::RwLock;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use tor_config::ExplicitOrAuto;
@@ -48,12 +49,11 @@ impl StoredVanguards {
     pub(crate) fn note(&self, sets: &impl Serialize) {
         let sets = serde_json::to_value(sets).and_then(serde_json::from_value);
         let sets = sets.inspect_err(|_| tracing::error!("arti's vanguards cannot be read"));
-        *self.0.write().unwrap_or_else(PoisonError::into_inner) =
-            Arc::new(sets.unwrap_or_default());
+        *self.0.write() = Arc::new(sets.unwrap_or_default());
     }
 
     pub(super) fn sets(&self) -> Arc<VanguardSets> {
-        Arc::clone(&self.0.read().unwrap_or_else(PoisonError::into_inner))
+        Arc::clone(&self.0.read())
     }
 
     /// Start a vanguard manager that stores its sets in `self`, and not on disk. The manager runs

@@ -1,9 +1,10 @@
 //! Shares a stack's record among its cores, and feeds it the clock and the state of the links.
 
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::MutexGuard;
 use std::time::{Duration, Instant};
 
 use rustbalance_runtime::{link_record, open_links, time};
+use rustbalance_types::sync::Mutex;
 use tokio::sync::watch;
 use tor_llcrypto::pk::ed25519::Ed25519Identity;
 
@@ -39,7 +40,7 @@ impl StackHealth {
         StackHealth {
             stack,
             chooses_guards,
-            state: state.into(),
+            state: Mutex::new(state),
             summary: watch::Sender::default(),
         }
     }
@@ -140,6 +141,6 @@ impl StackHealth {
     }
 
     fn state(&self) -> MutexGuard<'_, HealthState> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock()
     }
 }

@@ -8,7 +8,7 @@ use std::convert::Infallible;
 use std::future::poll_fn;
 use std::io;
 use std::pin::Pin;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, MutexGuard};
 use std::time::{Duration, Instant};
 
 use axum::Router;
@@ -23,6 +23,7 @@ use rustbalance_runtime as runtime;
 use rustbalance_runtime::net::next_connection;
 use rustbalance_types::repeats::Repeats;
 use rustbalance_types::socket_file::SocketFile;
+use rustbalance_types::sync::Mutex;
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
 use tokio::net::{TcpListener, TcpStream, UnixListener, UnixStream};
 use tokio_io_timeout::TimeoutStream;
@@ -146,7 +147,7 @@ impl OpenConnections {
     /// Locks the list. Poisoning is ignored: no code panics with the lock held, and the list is
     /// consistent in any case.
     fn connections(&self) -> MutexGuard<'_, Connections> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }
 

@@ -1,10 +1,10 @@
 //! Delays the answers to HTTP requests that present a wrong access token. The login handler and the
 //! checks of bearer tokens call it.
 
-use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 use axum::http::StatusCode;
+use rustbalance_types::sync::Mutex;
 
 use super::refusal::Refusal;
 use crate::limits;
@@ -43,7 +43,7 @@ impl Guesses {
     pub(super) fn next_delay(&self, now: Instant) -> Option<Duration> {
         let interval = Duration::from_millis(limits::HTTP_GUESS_INTERVAL_MS);
         let burst = interval * limits::HTTP_GUESSES_BURST;
-        let mut backlog_end = self.backlog_end.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut backlog_end = self.backlog_end.lock();
         let new_end = backlog_end.unwrap_or(now).max(now) + interval;
         let wait = new_end.saturating_duration_since(now + burst);
         let wait_max = Duration::from_millis(limits::HTTP_GUESS_WAIT_MS_MAX);

@@ -8,7 +8,7 @@
 //! that reads too slowly misses snapshots and gets the newest snapshot next.
 
 use std::convert::Infallible;
-use std::sync::{Arc, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime};
 
 use axum::body::{Body, Bytes};
@@ -36,7 +36,7 @@ pub(super) async fn refresh(site: &Site) {
         let now = ticks.tick().await.into_std();
         if sampled_at.is_none_or(|at| now.saturating_duration_since(at) >= sample_interval) {
             let status = site.source.full_status();
-            let mut history = site.history.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut history = site.history.lock();
             history.note_full(SystemTime::now(), &status.process, &status.extension);
             sampled_at = Some(now);
         }

@@ -6,8 +6,10 @@
 //! The table is bounded: if it is full, a new login replaces the least recently used login. The
 //! current time is an argument, so that tests need no clock.
 
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::MutexGuard;
 use std::time::{Duration, Instant};
+
+use rustbalance_types::sync::Mutex;
 
 use super::pages::ActionNotice;
 use super::token::Token;
@@ -106,7 +108,7 @@ impl Logins {
     /// Lock the list. Poisoning is ignored: no code panics with the lock held, and the list is
     /// consistent in any case.
     fn lock(&self) -> MutexGuard<'_, Vec<Login>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }
 

@@ -1,7 +1,7 @@
 //! The route table, and the handlers outside the API: pages, the login, health and metrics.
 
 use std::panic::AssertUnwindSafe;
-use std::sync::{Arc, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use axum::Router;
@@ -155,7 +155,7 @@ impl Site {
         let status = self.source.full_status();
         let published = self.source.descriptors();
         let events = self.source.events(0);
-        let history = self.history.lock().unwrap_or_else(PoisonError::into_inner);
+        let history = self.history.lock();
         let view = PageView {
             status: &status.process,
             published: &published,
@@ -168,7 +168,7 @@ impl Site {
     /// Whether a new client gets through to every service. Any client can request `/readyz`
     /// without a token. So the result is cached for a second, which limits the work for requests.
     fn is_ready(&self, now: Instant) -> bool {
-        let mut cached = self.ready.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut cached = self.ready.lock();
         let max_age = Duration::from_millis(limits::HTTP_GLANCE_MS);
         match *cached {
             Some((at, ready)) if now.saturating_duration_since(at) < max_age => ready,

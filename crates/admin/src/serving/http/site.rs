@@ -2,8 +2,10 @@
 
 use std::net::SocketAddr;
 use std::path::Path;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Instant;
+
+use rustbalance_types::sync::Mutex;
 
 use super::guesses::Guesses;
 use super::live_view::LiveView;

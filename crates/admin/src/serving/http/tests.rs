@@ -7,11 +7,12 @@ mod bounds;
 use std::io::{Read as _, Write as _};
 use std::net::{SocketAddr, TcpStream};
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
+use rustbalance_types::sync::Mutex;
 use tokio::net::TcpListener;
 
 use super::connections::HttpListener;
@@ -33,7 +34,7 @@ struct Sample {
 
 impl Sample {
     fn note(&self, command: String) {
-        self.commands.lock().expect("no panic").push(command);
+        self.commands.lock().push(command);
     }
 }
 

@@ -1,10 +1,9 @@
 //! The old process's side, with successors that keep to the dialogue and with others.
 
-use std::sync::Mutex;
-
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
 use rustbalance_types::state_dir::StateDirError;
+use rustbalance_types::sync::Mutex;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, BufReader};
 
 use super::{HandoverTerms, Succession, SuccessionError, serve_handover};
@@ -25,7 +24,7 @@ struct Old {
 impl Old {
     /// Something was called.
     fn note(&self, call: &'static str) {
-        self.calls.lock().expect("no panic").push(call);
+        self.calls.lock().push(call);
     }
 }
 
@@ -62,7 +61,7 @@ impl Succession for Old {
 
     fn go_on(&self) -> Result<(), SuccessionError> {
         self.note("go on");
-        let mut held = self.held.lock().expect("no panic");
+        let mut held = self.held.lock();
         match held.checked_sub(1) {
             Some(less) => {
                 *held = less;
@@ -92,7 +91,7 @@ fn told(old: &Old, lines: &str) -> (String, Vec<&'static str>) {
         };
         tokio::join!(asking, conversing).0
     });
-    (answers, old.calls.lock().expect("no panic").clone())
+    (answers, old.calls.lock().clone())
 }
 
 const OFFERED: &str = "{\"handover\":\"offered\",\"state_dir\":\"/state\",\"creates\":25,\

@@ -2,11 +2,12 @@
 //! records each lock, wipe and installation of keys, so a test can see whether a message from
 //! another node had an effect.
 
-use std::sync::{Arc, Mutex, OnceLock, Weak};
+use std::sync::{Arc, OnceLock, Weak};
 use std::time::{Duration, SystemTime};
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
+use rustbalance_types::sync::Mutex;
 use rustbalance_vault::client_keys::{ClientEntries, ClientEntry, generate};
 use rustbalance_vault::grant::{MasterSigned, NodeGrant};
 use rustbalance_vault::transfer::{ReceiverKey, seal};
@@ -57,7 +58,7 @@ impl LocalKeys for TestKeys {
             is_sealed: true,
             needs_keys: false,
             takes_credentials: false,
-            clients: Some(self.clients.lock().expect("no test has panicked").clone()),
+            clients: Some(self.clients.lock().clone()),
         }]
     }
 
@@ -74,16 +75,16 @@ impl LocalKeys for TestKeys {
     }
 
     fn accept(&self, _: &Handed, _: &GrantTerms, _: &dyn Fn() -> bool) -> Result<(), NotGiven> {
-        self.events.lock().expect("no test has panicked").push(None);
+        self.events.lock().push(None);
         Ok(())
     }
 
     fn merge_clients(&self, _: &str, theirs: &ClientEntries) {
-        self.clients.lock().expect("no test has panicked").extend(theirs.clone());
+        self.clients.lock().extend(theirs.clone());
     }
 
     fn obey(&self, command: LockOrWipe) -> Result<bool, NotGiven> {
-        self.events.lock().expect("no test has panicked").push(Some(command));
+        self.events.lock().push(Some(command));
         Ok(true)
     }
 }
@@ -159,8 +160,8 @@ impl TestVault {
         let _ = self.vault.call(receiver.vault.me(), &mut None).await;
         let _ = receiver.vault.call(self.vault.me(), &mut None).await;
         self.vault.state().request = None;
-        let events = std::mem::take(&mut *receiver.keys.events.lock().expect("no panic"));
-        let clients = receiver.keys.clients.lock().expect("no test has panicked");
+        let events = std::mem::take(&mut *receiver.keys.events.lock());
+        let clients = receiver.keys.clients.lock();
         let mut state = receiver.vault.state();
         !events.is_empty()
             || clients.contains_key(&String::from(marker))

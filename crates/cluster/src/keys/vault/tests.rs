@@ -2,10 +2,11 @@
 //! they need no socket.
 
 use std::net::SocketAddr;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use rustbalance_types::clock::rfc3339;
+use rustbalance_types::sync::Mutex;
 use rustbalance_vault::client_keys::ClientEntries;
 use rustbalance_vault::grant::{MasterSigned, NodeGrant};
 use rustbalance_vault::{Credentials, KeysKind, Locked, MasterKey, ServiceKeys, Window};
@@ -26,11 +27,11 @@ struct MemoryKeys(Mutex<Arc<ServiceKeys>>);
 
 impl MemoryKeys {
     fn get(&self) -> Arc<ServiceKeys> {
-        Arc::clone(&self.0.lock().expect("no test has panicked"))
+        Arc::clone(&self.0.lock())
     }
 
     fn set(&self, keys: ServiceKeys) {
-        *self.0.lock().expect("no test has panicked") = Arc::new(keys);
+        *self.0.lock() = Arc::new(keys);
     }
 }
 

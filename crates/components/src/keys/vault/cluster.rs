@@ -2,7 +2,7 @@
 //! the sealed (encrypted) key files that are sent to other nodes, register the files of received
 //! keys, and carry out other nodes' commands to lock or wipe keys.
 
-use std::sync::{Arc, PoisonError};
+use std::sync::Arc;
 
 use rustbalance_cluster::keys::vault::LockOrWipe;
 use rustbalance_vault::OnionAddress;
@@ -34,7 +34,7 @@ impl Vault {
         if let Some(address) = address {
             save_address(self.state_dir(), service, source.path(), address);
         }
-        let mut sources = self.sources.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut sources = self.sources.lock();
         sources.retain(|(name, _)| name != service);
         sources.push((service.to_owned(), source));
     }

@@ -3,9 +3,10 @@
 //! to close them.
 
 use std::collections::VecDeque;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, MutexGuard};
 use std::time::Instant;
 
+use rustbalance_types::sync::Mutex;
 use tor_hscrypto::pk::HsIntroPtSessionIdKey;
 
 use crate::intro_point::PointKeys;
@@ -35,7 +36,7 @@ impl<C> LingeringPoints<C> {
     }
 
     fn lock(&self) -> MutexGuard<'_, VecDeque<Lingering<C>>> {
-        self.points.lock().unwrap_or_else(PoisonError::into_inner)
+        self.points.lock()
     }
 
     /// Whether clients can still use the point: its circuit is open, its time has not run out, and

@@ -9,9 +9,10 @@
 //! Two nodes of a cluster may choose the same relay before they learn of each other's points. One
 //! of the nodes then chooses another relay.
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, MutexGuard};
 
 use futures::StreamExt as _;
+use rustbalance_types::sync::Mutex;
 use tor_linkspec::{HasRelayIds as _, OwnedCircTarget, RelayIds};
 use tor_netdir::{NetDir, NetDirProvider, Timeliness};
 use tor_relay_selection::{RelayExclusion, RelaySelector, RelayUsage};
@@ -55,7 +56,7 @@ impl Relays {
 
     /// Lock the list of this instance's relays.
     fn lock_reserved(&self) -> MutexGuard<'_, Vec<RelayIds>> {
-        self.reserved.lock().unwrap_or_else(PoisonError::into_inner)
+        self.reserved.lock()
     }
 
     /// Reserve a random relay for a point; `None` when every suitable relay already carries a point

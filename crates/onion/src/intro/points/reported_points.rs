@@ -2,8 +2,9 @@
 //! which descriptors are built. Only reported points can be published. An instance has a fixed
 //! number of *slots*, and each slot has at most one point.
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
+use rustbalance_types::sync::Mutex;
 use tor_hscrypto::pk::HsIntroPtSessionIdKey;
 use tor_netdoc::doc::hsdesc::IntroPointDesc;
 
@@ -31,7 +32,7 @@ impl ReportedPoints {
     /// Sets or clears the point of a slot, and updates the table if that is a change.
     pub(super) fn set_point(&self, slot: usize, point: Option<IntroPointDesc>) {
         let points = {
-            let mut established = self.established.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut established = self.established.lock();
             let is_unchanged = match (&established[slot], &point) {
                 (None, None) => true,
                 (Some(old), Some(new)) => old.ipt_sid_key() == new.ipt_sid_key(),
@@ -53,7 +54,7 @@ impl ReportedPoints {
         slot: usize,
         still_answers: impl FnOnce(&HsIntroPtSessionIdKey) -> bool,
     ) {
-        let point = self.established.lock().unwrap_or_else(PoisonError::into_inner)[slot].clone();
+        let point = self.established.lock()[slot].clone();
         if point.is_some_and(|point| !still_answers(point.ipt_sid_key())) {
             self.set_point(slot, None);
         }

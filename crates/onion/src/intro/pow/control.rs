@@ -8,8 +8,8 @@ use std::fs::DirBuilder;
 use std::io;
 use std::os::unix::fs::DirBuilderExt as _;
 use std::path::PathBuf;
+use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
-use std::sync::{Arc, PoisonError};
 use std::time::{Duration, Instant};
 
 use rustbalance_types::repeats::Repeats;
@@ -170,7 +170,7 @@ impl PowControl {
     /// Makes the seeds visible to the data cores.
     fn share_seeds(&self, pow: &PowDefence) {
         let seeds = self.seeds.iter().map(|(seed, _)| Arc::clone(seed)).collect();
-        *pow.seeds.write().unwrap_or_else(PoisonError::into_inner) = seeds;
+        *pow.seeds.write() = seeds;
     }
 
     /// Writes each seed's new nonces to its file, and reads the nonces that other processes of the

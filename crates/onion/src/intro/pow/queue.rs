@@ -15,8 +15,9 @@
 use std::collections::BTreeMap;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicU32, AtomicU64};
-use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
+
+use rustbalance_types::sync::Mutex;
 
 use super::effort::QueueLoad;
 use super::rate::TokenBucket;
@@ -90,7 +91,7 @@ impl<T> SharedEffortQueue<T> {
 
     /// Runs `work` on the locked queue, and then updates the lowest priority that is admitted.
     pub(super) fn with<R>(&self, work: impl FnOnce(&mut EffortQueue<T>) -> R) -> R {
-        let mut queue = self.queue.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut queue = self.queue.lock();
         queue.refused_total = self.refused_total.load(Relaxed);
         let result = work(&mut queue);
         self.priority_min.store(queue.lowest_if_full().map_or(0, |lowest| lowest.0 + 1), Relaxed);

@@ -9,9 +9,10 @@
 //! Solutions are accepted for the current slot and the one before, as in C tor, and for the next
 //! one, which a node whose clock is ahead may have published.
 
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::MutexGuard;
 use std::time::Duration;
 
+use rustbalance_types::sync::Mutex;
 use rustbalance_vault::PeriodCredentials;
 use tor_hscrypto::pk::HsBlindId;
 
@@ -100,6 +101,6 @@ impl LiveSeed {
 
     /// Locks the nonces of the solutions that were accepted for this seed.
     pub(super) fn nonces(&self) -> MutexGuard<'_, SpentNonces> {
-        self.nonces.lock().unwrap_or_else(PoisonError::into_inner)
+        self.nonces.lock()
     }
 }

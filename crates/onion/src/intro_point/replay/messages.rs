@@ -16,12 +16,13 @@
 
 use std::collections::HashSet;
 use std::io;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, MutexGuard};
 use std::time::{Duration, Instant};
 
 use digest::Digest as _;
 use futures::channel::oneshot;
 use rustbalance_runtime::{self as runtime, blocking};
+use rustbalance_types::sync::Mutex;
 use tokio::sync::watch;
 use tor_llcrypto::d::Sha3_256;
 
@@ -278,11 +279,11 @@ impl TagCache {
     }
 
     fn seen(&self) -> MutexGuard<'_, SeenTags> {
-        self.seen.lock().unwrap_or_else(PoisonError::into_inner)
+        self.seen.lock()
     }
 
     fn log(&self) -> MutexGuard<'_, Option<ReplayLog>> {
-        self.log.lock().unwrap_or_else(PoisonError::into_inner)
+        self.log.lock()
     }
 }
 

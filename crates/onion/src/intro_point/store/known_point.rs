@@ -4,10 +4,11 @@
 //! that has left its slot *lingers* for a while: it only answers clients with older descriptors.
 
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, Weak};
+use std::sync::{Arc, MutexGuard, Weak};
 use std::time::{Duration, Instant};
 
 use rustbalance_runtime as runtime;
+use rustbalance_types::sync::Mutex;
 use tor_linkspec::RelayIds;
 
 use super::mutex::lock;

@@ -4,8 +4,9 @@
 //! waiting upload with the new round's upload to the same HSDir. So one circuit is enough for both
 //! rounds, and the HSDir keeps its place in the queue.
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
+use rustbalance_types::sync::Mutex;
 use tor_linkspec::HasRelayIds as _;
 
 use super::round::DueUpload;
@@ -22,7 +23,7 @@ impl QueuedUpload {
     /// Returns the notice that tells the publisher's observer that the upload has begun. The notice
     /// stays valid if the upload is replaced, because the HSDir and the time period stay the same.
     pub(super) fn notice(&self) -> Option<UploadNotice> {
-        let upload = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let upload = self.0.lock();
         Some(UploadNotice {
             hsdir: upload.hsdir.rsa_identity()?.to_bytes(),
             blinded_key: *upload.keys.blinded.as_ref(),
@@ -33,7 +34,7 @@ impl QueuedUpload {
     /// Ends the wait, and returns the upload to send. Call it on the publisher's thread, so that no
     /// replacement is under way.
     pub(super) fn begin(self) -> DueUpload {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).clone()
+        self.0.lock().clone()
     }
 }
 
@@ -52,7 +53,7 @@ impl QueuedUploads {
     ) {
         self.0.retain(|shared| Arc::strong_count(shared) > 1);
         for shared in &self.0 {
-            let mut upload = shared.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut upload = shared.lock();
             if let Some(newer) = successor(&upload) {
                 *upload = newer;
             }

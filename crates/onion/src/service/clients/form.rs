@@ -7,10 +7,11 @@
 
 use std::path::Path;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, MutexGuard};
 use std::time::{Duration, Instant};
 
 use digest::Digest as _;
+use rustbalance_types::sync::Mutex;
 use rustbalance_vault::client_keys::ClientKey;
 use tor_llcrypto::d::Sha3_256;
 
@@ -46,7 +47,7 @@ pub(super) struct ServiceForm {
 }
 
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+    mutex.lock()
 }
 
 impl ServiceClients {

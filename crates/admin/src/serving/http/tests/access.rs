@@ -64,10 +64,10 @@ fn a_browser_logs_in_acts_with_its_csrf_token_and_is_out_after_the_logout() {
         for wrong in [String::new(), "&csrf=".to_owned(), format!("&csrf={foreign}")] {
             assert_eq!(turbo(&wrong).status, 403, "{wrong}");
         }
-        assert!(served.source.commands.lock().expect("no panic").is_empty());
+        assert!(served.source.commands.lock().is_empty());
         let done = turbo(&format!("&csrf={csrf}"));
         assert_eq!((done.status, done.header("location")), (303, Some("/")));
-        assert_eq!(*served.source.commands.lock().expect("no panic"), ["Set(4)"]);
+        assert_eq!(*served.source.commands.lock(), ["Set(4)"]);
         let page = served.ask("GET /", &[&cookie], "").body;
         assert!(page.contains("Turbo is on, with 4 instances."), "{page}");
         assert!(!served.ask("GET /", &[&cookie], "").body.contains("Turbo is on"), "told once");
@@ -88,7 +88,7 @@ fn the_slider_counts_unless_a_number_was_typed() {
             let fields = format!("enabled=on&shown=2&{fields}&csrf={csrf}");
             assert_eq!(served.form("/actions/turbo", &cookie, &fields).status, 303);
         }
-        let commands = served.source.commands.lock().expect("no panic");
+        let commands = served.source.commands.lock();
         assert_eq!(*commands, ["Set(3)", "Set(9)", "Set(2)"]);
     });
 }

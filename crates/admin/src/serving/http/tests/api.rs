@@ -97,7 +97,7 @@ fn commands_are_applied_and_a_refusal_is_a_problem_document() {
             let value: Value = serde_json::from_str(&value).expect("JSON");
             assert_eq!((found.to_string(), &answered[key]), (code.to_owned(), &value), "{line}");
         }
-        let orders = served.source.commands.lock().expect("no panic").clone();
+        let orders = served.source.commands.lock().clone();
         assert_eq!(orders, ["Set(4)", "On", "Off", "Reset", "Drain None None"]);
         let (code, verified) = ask(served, "POST /api/v1/descriptors/verify", "");
         assert_eq!((code, &verified[0]["service"]), (200, &json!("main")));
@@ -121,13 +121,13 @@ fn taking_a_backend_out_asks_first_and_putting_it_back_does_not() {
         {
             assert!(asked.body.contains(field), "{field}: {}", asked.body);
         }
-        assert!(served.source.commands.lock().expect("no panic").is_empty());
+        assert!(served.source.commands.lock().is_empty());
         assert_eq!(send("drain", "&confirmed=yes").status, 303);
         assert_eq!(send("ready", "").status, 303);
         assert_eq!(send("explode", "&confirmed=yes").status, 303);
         let page = served.ask("GET /", &[&cookie], "").body;
         assert!(page.contains("The form has no valid backend"), "{page}");
-        let orders = served.source.commands.lock().expect("no panic").clone();
+        let orders = served.source.commands.lock().clone();
         assert_eq!(orders, ["Drain Some(\"main\") Some(80)", "Ready Some(\"main\") Some(80)"]);
     });
 }

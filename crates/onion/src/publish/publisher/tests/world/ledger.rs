@@ -1,11 +1,12 @@
 //! Several machines with one key, as the publishers' tests have them.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
+use rustbalance_types::sync::Mutex;
 use tor_netdoc::doc::hsdesc::IntroPointDesc;
 
 use super::{Happening, Kept, MINUTE, World, name, relay};
@@ -46,7 +47,7 @@ impl Sides {
 impl Ledger {
     /// Do something with what the sides know.
     fn with<T>(&self, ask: impl FnOnce(&mut Sides) -> T) -> T {
-        ask(&mut self.0.lock().expect("no panic"))
+        ask(&mut self.0.lock())
     }
 
     /// Take in a node's announcement.
